@@ -1,5 +1,5 @@
 # Alert rules for Prometheus. The job that scrapes the members must be named "quorate".
-# README.md describes how to use them. tests/e2e/checks_alerts.py creates the fault of each alert.
+# observe.md describes how to use them. tests/e2e/checks_alerts.py creates the fault of each alert.
 groups:
   - name: quorate
     rules:
@@ -9,7 +9,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: Start the member. If its machine is lost, replace the member (deploy/README.md, "Members").
+          description: Start the member. If its machine is lost, replace the member (deploy/members.md).
 
       - alert: QuorateDown
         expr: sum by (job) (up{job="quorate"}) == 0
@@ -41,7 +41,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has the alarm {{ $labels.type }}"
-          description: deploy/README.md lists the remedy for each alarm.
+          description: deploy/repair.md lists the remedy for each alarm.
 
       # Remove this rule for a cluster of one or two members, which always needs all of them.
       - alert: QuorateNoSpareMember

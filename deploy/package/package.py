@@ -84,7 +84,8 @@ def build_tree(tree, arguments):
     documents = "usr/share/doc/quorate"
     install(tree, f"{documents}/copyright", HERE / "copyright")
     install(tree, f"{documents}/NOTICES.gz", compressed(output(HERE / "notices.py")))
-    install(tree, f"{documents}/README.md.gz", compressed((DEPLOY / "README.md").read_bytes()))
+    for page in DEPLOY.glob("*.md"):
+        install(tree, f"{documents}/{page.name}.gz", compressed(page.read_bytes()))
     install(tree, f"{documents}/changelog.gz", compressed((ROOT / "CHANGELOG.md").read_bytes()))
     install(tree, f"{documents}/SECURITY.md.gz", compressed((ROOT / "SECURITY.md").read_bytes()))
     for example in ("alerts.yml", "dashboard.json", "cloud-config.yaml", "apache@.service", "apache-discovery@.service"):

@@ -1,4 +1,4 @@
-"""Runs the commands of deploy/README.md that secure a running cluster: first with TLS, then with users."""
+"""Runs the commands of the manual that secure a running cluster: first with TLS, then with users."""
 
 import os
 import pathlib
@@ -8,7 +8,7 @@ import textwrap
 from checking import check, eventually, expect, expect_equal
 from cluster import free_port
 
-DOCUMENT = pathlib.Path(__file__).resolve().parents[2] / "deploy/README.md"
+MANUAL = "\n".join(page.read_text() for page in sorted(pathlib.Path(__file__).resolve().parents[2].glob("deploy/*.md")))
 PASSWORD = "correct horse battery"
 PORTS = ("4001", "7001", "2379", "2380")
 
@@ -26,8 +26,8 @@ curl() { echo "$PASSWORD" | command curl --fail --cacert "$ETCDCTL_CA_FILE" --ce
 
 def blocks(heading):
     """The blocks of commands or settings in a section, without indentation."""
-    section = re.search(rf"^#+ {heading}\n(.*?)^#", DOCUMENT.read_text(), re.MULTILINE | re.DOTALL)
-    expect(section, f"{DOCUMENT} has no section {heading!r}")
+    section = re.search(rf"^#+ {heading}\n(.*?)(?:^#|\Z)", MANUAL, re.MULTILINE | re.DOTALL)
+    expect(section, f"the manual has no section {heading!r}")
     found = re.findall(r"(?:^ {4,}.+\n)+", section[1], re.MULTILINE)
     expect(found, f"the section {heading!r} has no commands")
     return [textwrap.dedent(block) for block in found]

@@ -1,14 +1,14 @@
-"""Installs the packages on machines with systemd, and runs the commands of deploy/README.md there."""
+"""Installs the packages on machines with systemd, and runs the commands of the manual there."""
 
 import json
 import pathlib
 import re
 
 from checking import check, eventually, expect, expect_equal
-from checks_documented import DOCUMENT, blocks
+from checks_documented import MANUAL, blocks
 from machines import Machine, Network
 
-# Blocks of deploy/README.md that no check runs, by their beginning.
+# Blocks of the manual that no check runs, by their beginning.
 NOT_RUN = {
     "docker load": "There is no container engine; `run_image` runs the image without one.",
     "cargo build": "The programs are built already.",
@@ -183,7 +183,7 @@ def use(network, member):
 def completely(ctx):
     """Each block of commands or settings is run by a check, or listed in `NOT_RUN`."""
     source = "".join((pathlib.Path(__file__).parent / name).read_text() for name in ("checks_documented.py", "checks_package.py"))
-    for section in re.split(r"^(?=#+ )", DOCUMENT.read_text(), flags=re.MULTILINE)[1:]:
+    for section in re.split(r"^(?=#+ )", MANUAL, flags=re.MULTILINE)[1:]:
         heading = section.splitlines()[0].lstrip("# ")
         if f'blocks("{heading}")' in source:
             continue

@@ -1,4 +1,4 @@
-"""Users and roles, with the commands of deploy/README.md and with real clients."""
+"""Users and roles, with the commands of deploy/security.md and with real clients."""
 
 import base64
 import json

@@ -1,4 +1,4 @@
-"""Machines with a systemd, a hostname and an address of their own, for the commands in deploy/README.md.
+"""Machines with a systemd, a hostname and an address of their own, for the commands in the manual.
 
 Each machine is a set of namespaces. Its files are those of this machine, and changes to them are kept in memory.
 """

@@ -1,4 +1,4 @@
-//! Clusters with the certificates of `quorate cert`. The variables and commands are those in `deploy/README.md`.
+//! Clusters with the certificates of `quorate cert`. The variables and commands are those in `deploy/tls.md`.
 
 use crate::support::certificates::Authority;
 use crate::support::http::Connection;
