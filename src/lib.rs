@@ -65,6 +65,7 @@ mod replica;
 mod server;
 mod storage;
 mod store;
+mod text;
 mod tls;
 #[cfg(feature = "server")]
 mod tools;
