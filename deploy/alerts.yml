@@ -19,6 +19,14 @@ groups:
           summary: No member answers
           description: Start the members, or check the network between them and Prometheus.
 
+      - alert: QuorateNotMonitored
+        expr: absent(up{job="quorate"})
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: Prometheus knows no member, so no other alert can fire
+          description: Name the job "quorate", and check its targets.
+
       - alert: QuorateNoLeader
         expr: etcd_server_has_leader{job="quorate"} == 0
         for: 1m

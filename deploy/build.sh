@@ -1,18 +1,17 @@
 #!/usr/bin/env bash
-# Builds the programs of a release for x86-64 and arm64, and packs them into target/packages: an archive,
-# a Debian package and a container image for each.
+# Builds the programs for this machine with the installed toolchain, and packs them into target/packages: an archive,
+# a Debian package and a container image. Needs Rust, the C build tools, Python and dpkg-deb:
 #
 #   deploy/build.sh
 #
-# The programs are linked statically with musl, so they run on every Linux. With a static glibc, they
-# would crash on hosts whose glibc has another version, when they look up a name. musl's slow allocator
-# does not matter, because src/bin/quorate.rs sets another one.
+# For another target, with the tools that install.md lists:
 #
-# Needs dpkg-deb, a toolchain of rustup, and a C compiler for both processors, which is zig:
+#   deploy/build.sh --target aarch64-unknown-linux-musl
 #
-#   pipx install cargo-zigbuild && pipx inject cargo-zigbuild ziglang
+# Other targets use musl, because their programs must be static. With a static glibc, they would crash when they look
+# up a name on a host with another glibc. musl's slow allocator does not matter: src/bin/quorate.rs sets another one.
 #
-# To build only for this machine, with profile-guided optimization:
+# To build only the programs, with profile-guided optimization:
 #
 #   deploy/build.sh --pgo
 #
@@ -25,23 +24,25 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 host=$(rustc -vV | sed -n 's/^host: //p')
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
+# build_packages TRIPLE
 build_packages() {
-    local processor triple arch runnable=
-    local processors=(x86_64 aarch64)
-    # The programs print their manuals, so those that run on this machine come first.
-    if [[ $host = aarch64-* ]]; then processors=(aarch64 x86_64); fi
+    local triple=$1 programs=$target/dist arch
+    case $triple in
+        x86_64-*) arch=amd64 ;;
+        aarch64-*) arch=arm64 ;;
+        *) echo "build.sh: there are no packages for $triple" >&2; exit 1 ;;
+    esac
+    command -v dpkg-deb > /dev/null || { echo "build.sh: needs dpkg-deb" >&2; exit 1; }
     # Without names of functions, a program has a tenth of the size. The message of a crash still names the line.
     export CARGO_PROFILE_DIST_DEBUG=false CARGO_PROFILE_DIST_STRIP=symbols
-    command -v cargo-zigbuild > /dev/null || { echo "build.sh: needs cargo-zigbuild, see the comment in this file" >&2; exit 1; }
-    for processor in "${processors[@]}"; do
-        triple=$processor-unknown-linux-musl
-        if command -v rustup > /dev/null; then rustup target add "$triple"; fi
+    if [ "$triple" != "$host" ]; then
+        command -v cargo-zigbuild > /dev/null || { echo "build.sh: needs cargo-zigbuild, see install.md" >&2; exit 1; }
         cargo zigbuild --locked --profile dist --bins --target "$triple" --target-dir "$target"
-        runnable=${runnable:-$target/$triple/dist}
-        arch=${processor/x86_64/amd64}
-        deploy/package/package.py --programs "$target/$triple/dist" --run "$runnable" --arch "${arch/aarch64/arm64}" \
-            --out "$target/packages"
-    done
+        programs=$target/$triple/dist
+    fi
+    # Every target needs the programs of this machine, because they print the manual pages.
+    cargo build --locked --profile dist --bins --target-dir "$target"
+    deploy/package/package.py --programs "$programs" --run "$target/dist" --arch "$arch" --out "$target/packages"
 }
 
 # build FLAG ARGUMENT...: runs cargo build with a compiler flag. Because of --target, the flag does
@@ -80,10 +81,11 @@ build_with_profile() {
 }
 
 case $* in
-    '') build_packages ;;
+    '') build_packages "$host" ;;
+    '--target '*-linux-musl) build_packages "$2" ;;
     --pgo) build_with_profile ;;
     *)
-        echo "usage: deploy/build.sh [--pgo]" >&2
+        echo "usage: deploy/build.sh [--pgo | --target PROCESSOR-unknown-linux-musl]" >&2
         exit 2
         ;;
 esac

@@ -22,8 +22,7 @@ if git rev-parse --quiet --verify "refs/tags/v$version" > /dev/null; then fail "
 notes=$(awk -v heading="## $version" 'index($0, "## ") == 1 { found = index($0, heading " ") == 1; next } found' CHANGELOG.md)
 [ -n "$notes" ] || fail "CHANGELOG.md has no section '## $version (DATE)'"
 
-for arch in amd64 arm64; do
-    package=$packages/quorate_${version}_$arch.deb
+for package in "$packages/quorate_${version}_"*.deb; do
     [ -e "$package" ] || fail "$package is missing: run deploy/build.sh"
     # The version of a program names its commit. `grep --quiet` would end before tar does.
     dpkg-deb --fsys-tarfile "$package" | tar --extract --to-stdout ./usr/bin/quorate \
@@ -37,5 +36,4 @@ cat << END
 Created the tag v$version. Now publish it, together with the files in $packages:
 
   git push origin v$version
-  gh release create v$version --notes-from-tag $packages/SHA256SUMS $packages/*$version*
 END

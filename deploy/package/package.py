@@ -92,9 +92,23 @@ def build_tree(tree, arguments):
         install(tree, f"{documents}/examples/{example}", DEPLOY / example)
 
 
+def shared_libraries(program: pathlib.Path) -> list[pathlib.Path]:
+    """The loader and the libraries that a program needs. A static program has none."""
+    if b"NEEDED" not in output("readelf", "--dynamic", program.resolve()):
+        return []
+    return [pathlib.Path(path) for path in re.findall(r"(/\S+) \(0x", output("ldd", program.resolve()).decode())]
+
+
+def library_dependencies(*programs: pathlib.Path) -> str:
+    """The Debian packages with the shared libraries of the programs, as the beginning of `Depends`."""
+    versions = re.findall(rb"GLIBC_2\.(\d+)", output("readelf", "--version-info", *programs))
+    return f"libc6 (>= 2.{max(map(int, versions))}), libgcc-s1, " if versions else ""
+
+
 def add_control_files(tree, arch, version):
     size = sum(path.stat().st_size for path in tree.rglob("*") if path.is_file()) // 1024
-    control = (HERE / "control").read_text().format(version=version, arch=arch, size=size)
+    libraries = library_dependencies(tree / "usr/bin/quorate", tree / "usr/lib/quorate/etcdctl")
+    control = (HERE / "control").read_text().format(version=version, arch=arch, size=size, libraries=libraries)
     install(tree, "DEBIAN/control", control.encode())
     install(tree, "DEBIAN/conffiles", f"/{NEEDRESTART}\n".encode())
     for script in ("postinst", "prerm", "postrm"):
@@ -143,6 +157,16 @@ def image(programs, tree, arch, version, epoch, level):
         layer.add(f"usr/bin/{name}", (programs / name).read_bytes())
     for name in ("copyright", "NOTICES.gz"):
         layer.add(f"usr/share/doc/quorate/{name}", (tree / "usr/share/doc/quorate" / name).read_bytes(), 0o644)
+    libraries = sorted({path for name in ("quorate", "etcdctl") for path in shared_libraries(programs / name)})
+    for directory in sorted({str(parent).lstrip("/") for path in libraries for parent in path.parents} - {"", "usr"}):
+        layer.add(directory)
+    for path in libraries:
+        layer.add(str(path).lstrip("/"), path.read_bytes())
+    for package in ("libc6", "libgcc-s1") if libraries else ():
+        for licence in pathlib.Path("/usr/share/doc", package).glob("copyright"):
+            layer.add(f"usr/share/doc/quorate/copyright-{package}", licence.read_bytes(), 0o644)
+    # `quorate check` and `quorate backup --data-dir` work on a temporary copy.
+    layer.add("tmp", mode=0o1777)
     layer.add("var/lib/quorate", mode=0o700, owner=USER)
     unpacked = layer.content()
     archive = Archive(epoch)

@@ -1,6 +1,7 @@
 """Installs the packages on machines with systemd, and runs the commands of the manual there."""
 
 import json
+import os
 import pathlib
 import re
 
@@ -11,7 +12,7 @@ from machines import Machine, Network
 # Blocks of the manual that no check runs, by their beginning.
 NOT_RUN = {
     "docker load": "There is no container engine; `run_image` runs the image without one.",
-    "cargo build": "The programs are built already.",
+    "cargo install": "tests/installation runs this command.",
     "openssl pkcs12": "It asks for a password at the terminal.",
     "rule_files:": "The check `alerts` uses the rules with Prometheus.",
     "etcdctl announce": "The check `announce` runs this command.",
@@ -54,7 +55,8 @@ def install(machine, packages, network, number):
 
 @check("packages", timeout=600)
 def packages(ctx):
-    built = build_packages(ctx)
+    """Checks the packages in the directory `PACKAGES`, or else packs the programs of this run."""
+    built = pathlib.Path(os.getenv("PACKAGES") or build_packages(ctx))
     run_image(ctx, built)
     run_cluster(ctx, built)
 
@@ -78,17 +80,18 @@ def run_image(ctx, packages):
     config = json.loads(blob(manifest["config"]).read_text())["config"]
     [layer] = manifest["layers"]
     unpack(blob(layer), root)
-    # The programs of a release are static. Those of a test use the libraries of this system.
-    libraries = "".join(f"mkdir -p {root}{path}; mount --bind {path} {root}{path}; " for path in ("/lib/x86_64-linux-gnu", "/lib64"))
-    start = f'{libraries} exec /usr/sbin/chroot --userspec={config["User"]} {root} {config["Entrypoint"][0]} "$@"'
+    program = ["/usr/sbin/chroot", f"--userspec={config['User']}", root, *config["Entrypoint"]]
     member = ctx.member("image", "-name", "image", "-addr", "{client}", "-peer-addr", "{peer}", data=False)
-    member.argv = ["unshare", "--mount", "bash", "-c", start, "start", *member.argv[1:]]
+    member.argv = [*program, *member.argv[1:]]
     member.env = dict(variable.split("=", 1) for variable in config["Env"])
     member.start()
     ctx.wait_healthy([member])
     ctx.put(member, "/a", "1")
     expect_equal(f"{(root / 'var/lib/quorate/member').stat().st_uid}", config["User"].split(":")[0], "the owner of the data")
     member.stop()
+    for tool in (["check", "/var/lib/quorate"], ["backup", "--data-dir", "/var/lib/quorate", "--out", "/tmp/keys.gz"]):
+        done = ctx.run(*program, *tool, env={"TMPDIR": "/tmp"})
+        expect_equal(done.returncode, 0, f"{tool[0]} in the image: {done.stderr}")
 
 
 def run_cluster(ctx, packages):
