@@ -9,7 +9,6 @@ Writes a CSV, a plot and a report to benches/results. Fails if a member ever nee
 
 import argparse
 import csv
-import datetime
 import os
 import pathlib
 import shutil
@@ -281,7 +280,7 @@ def main():
         shutil.rmtree(directory, ignore_errors=True)
     out = pathlib.Path(options.out)
     out.mkdir(parents=True, exist_ok=True)
-    name = f"{datetime.date.today()}-disk-use"
+    name = "disk-use"
     with open(out / f"{name}.csv", "w", newline="") as file:
         table = csv.writer(file)
         table.writerow(("seconds", "member", "disk_bytes", "log_bytes", "checkpoint_bytes", "resident_bytes", "live_bytes", "writes"))

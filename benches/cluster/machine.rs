@@ -5,7 +5,7 @@ use crate::histogram::Histogram;
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::Path;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
 const FSYNC_SAMPLES: usize = 200;
 const FSYNC_BYTES: usize = 256;
@@ -99,24 +99,4 @@ pub(crate) fn describe() -> String {
         .unwrap_or(std::env::consts::ARCH);
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     format!("{cores} cores, {model}, {} {}", std::env::consts::OS, kernel.trim())
-}
-
-/// The current date in UTC, as `YYYY-MM-DD`.
-pub(crate) fn today() -> String {
-    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    let (year, month, day) = civil((seconds / 86_400).cast_signed());
-    format!("{year:04}-{month:02}-{day:02}")
-}
-
-/// Converts days since 1970-01-01 to year, month and day.
-fn civil(days: i64) -> (i64, i64, i64) {
-    let shifted = days + 719_468;
-    let era = shifted.div_euclid(146_097);
-    let day_of_era = shifted.rem_euclid(146_097);
-    let year_of_era = (day_of_era - day_of_era / 1_460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let shifted_month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted_month + 2) / 5 + 1;
-    let month = if shifted_month < 10 { shifted_month + 3 } else { shifted_month - 9 };
-    (year_of_era + era * 400 + i64::from(month <= 2), month, day)
 }

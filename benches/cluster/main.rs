@@ -226,7 +226,6 @@ async fn compare(options: &Options) -> Result<(), Failure> {
         keys: options.keys,
         value_size: options.value_size,
         machine: machine::describe(),
-        date: machine::today(),
     };
     let mut text = report.render(&setting);
     if !found.figures.is_empty() {
@@ -248,11 +247,12 @@ async fn compare(options: &Options) -> Result<(), Failure> {
         (&found.gets, "get", "GET linearizable: latency against load"),
     ] {
         if !points.is_empty() {
-            std::fs::write(out.join(format!("{}-{name}.svg", setting.date)), plot::render(title, points))?;
+            std::fs::write(out.join(format!("{name}.svg")), plot::render(title, points))?;
         }
     }
-    let kind = if options.no_rows { "scenarios" } else { "cluster" };
-    let file = out.join(format!("{}-{kind}.md", setting.date));
+    let names: Vec<String> = options.scenarios.iter().map(|scenario| format!("{scenario:?}")).collect();
+    let kind = if options.no_rows { names.join("-").to_lowercase() } else { "cluster".to_owned() };
+    let file = out.join(format!("{kind}.md"));
     std::fs::write(&file, &text)?;
     eprintln!("written to {}", file.display());
     match report.failed_requests() {

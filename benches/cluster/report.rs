@@ -29,7 +29,6 @@ pub(crate) struct Setting {
     pub(crate) keys: u32,
     pub(crate) value_size: u32,
     pub(crate) machine: String,
-    pub(crate) date: String,
 }
 
 /// One row of one product, over all rounds.
@@ -91,8 +90,8 @@ impl Report {
 
     pub(crate) fn render(&self, setting: &Setting) -> String {
         let mut text = String::new();
-        let Setting { rounds, seconds, members, keys, value_size, machine, date } = setting;
-        line(&mut text, &format!("# {members} member{}, {date}", if *members == 1 { "" } else { "s" }));
+        let Setting { rounds, seconds, members, keys, value_size, machine } = setting;
+        line(&mut text, &format!("# {members} member{}", if *members == 1 { "" } else { "s" }));
         line(&mut text, "");
         line(&mut text, &format!("Machine: {machine}."));
         for (product, version) in &self.versions {

@@ -1,4 +1,4 @@
-//! Requests from public reports about clients of etcd. `tests/README.md` lists the reports.
+//! Requests from public reports about clients of etcd.
 
 use super::{Server, body, get_request, read_to_end, read_until, status, wait_until};
 use quorate::internals::http::ServeConfig;
