@@ -59,8 +59,9 @@ mod auth;
 mod client;
 mod discovery;
 mod embed;
-mod http;
+mod frontend;
 mod limits;
+mod proto;
 mod replica;
 mod server;
 mod storage;
@@ -124,8 +125,8 @@ pub mod internals {
     pub mod discovery {
         pub use crate::discovery::*;
     }
-    pub mod http {
-        pub use crate::http::*;
+    pub mod frontend {
+        pub use crate::frontend::*;
     }
     pub mod proto {
         pub use crate::proto::*;
@@ -153,40 +154,5 @@ pub mod internals {
     }
     pub mod transport {
         pub use crate::transport::*;
-    }
-}
-
-/// The types that `proto/*.proto` define. `proto/generate` creates this code.
-#[allow(missing_docs, clippy::all, clippy::pedantic)]
-mod proto {
-    pub mod command {
-        include!("../proto/generated/quorate.command.rs");
-    }
-    pub mod etcd {
-        include!("../proto/generated/quorate.etcd.rs");
-    }
-    pub mod peer {
-        include!("../proto/generated/quorate.peer.rs");
-
-        /// Maximum length of [`LeaderStatus::refused_requests`]. If a number is dropped, the peer
-        /// sends the request again.
-        const REFUSED_REQUESTS_MAX: usize = 1 << 14;
-
-        impl LeaderStatus {
-            /// Replaces an older status that was not sent yet, and takes over its refused requests.
-            pub(crate) fn merge_unsent(mut self, before: Option<Self>) -> Self {
-                let same = |before: &Self| self.refused_requests.is_empty() || before.session == self.session;
-                if let Some(before) = before.filter(|before| !before.refused_requests.is_empty()).filter(same)
-                {
-                    self.session = before.session;
-                    self.refused_requests.extend(before.refused_requests);
-                    self.refused_requests.truncate(REFUSED_REQUESTS_MAX);
-                }
-                self
-            }
-        }
-    }
-    pub mod state {
-        include!("../proto/generated/quorate.state.rs");
     }
 }

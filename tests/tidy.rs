@@ -17,7 +17,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("limits", &[]),
     ("transport", &["limits", "proto", "tls"]),
     ("api", &["auth", "replica", "store"]),
-    ("http", &["api", "auth", "discovery", "limits", "replica", "store", "tls", "transfer"]),
+    ("frontend", &["api", "auth", "discovery", "limits", "replica", "store", "tls", "transfer"]),
     ("transfer", &["api", "client", "proto", "replica", "storage", "store", "tls"]),
     ("discovery", &["tls"]),
     ("embed", &["api", "client", "replica", "server", "store"]),
@@ -32,7 +32,7 @@ const SERVER: [&str; 12] = [
     "api",
     "auth",
     "discovery",
-    "http",
+    "frontend",
     "limits",
     "proto",
     "replica",
@@ -120,8 +120,8 @@ fn modules_use_only_allowed_modules() {
 fn used_modules_are_found() {
     assert_eq!(used_modules("use crate::server::Handle;"), BTreeSet::from(["server".to_owned()]));
     assert_eq!(
-        used_modules("use crate::{http, store::Key};"),
-        BTreeSet::from(["http".to_owned(), "store".to_owned()])
+        used_modules("use crate::{frontend, store::Key};"),
+        BTreeSet::from(["frontend".to_owned(), "store".to_owned()])
     );
     assert!(used_modules("// crate::server\nuse std::fmt;").is_empty());
     assert!(ALLOWED.iter().filter(|(module, _)| !source_files(module).is_empty()).count() >= 9);

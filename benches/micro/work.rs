@@ -1,7 +1,7 @@
 //! The work of the micro-benchmarks and of `guard.rs`: fixed inputs, no clock, no threads.
 
 use bytes::Bytes;
-use quorate::internals::http::testing;
+use quorate::internals::frontend::testing;
 use quorate::internals::replica::{
     CommandVersions, Effect, Input, LogPosition, MemberInfo, Outgoing, Recovered, Replica, ReplicaConfig,
     Reply, State, Token,

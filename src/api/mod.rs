@@ -1,6 +1,6 @@
 //! The interface of a running member, for front ends and for programs that embed it.
 //!
-//! A front end, such as `http`, uses the trait [`Backend`] and the plain types of this module.
+//! The module `frontend` uses the trait [`Backend`] and the plain types of this module.
 //! `server` implements the trait for a real member. Tests of a front end can use a simpler
 //! implementation.
 

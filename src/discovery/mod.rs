@@ -15,7 +15,7 @@
 //! - The size of each response and the time until the first response are limited. The time until
 //!   the other members have registered is not limited.
 //!
-//! The server side is in `http`. `server` decides when to use discovery: a member with data only uses
+//! The server side is in `frontend`. `server` decides when to use discovery: a member with data only uses
 //! it to find members that have moved ([`exchange_addresses`]). Everybody who knows a discovery URL can
 //! register a member, so the URL is a secret.
 

@@ -13,7 +13,7 @@ pub(super) fn quota_bytes(configured: i64) -> u64 {
     }
 }
 
-/// Returns [`client_memory_bytes`](crate::http::ServeConfig::client_memory_bytes). The HTTP server
+/// Returns [`client_memory_bytes`](crate::frontend::ServeConfig::client_memory_bytes). The HTTP server
 /// uses this limit twice, so slow clients need at most a quarter of the memory.
 pub(super) fn client_memory_bytes() -> usize {
     usize::try_from(available() / 8).unwrap_or(usize::MAX)

@@ -15,7 +15,7 @@
 //! - The log thread writes the log. Checkpoints have a thread with low priority.
 //! - The watch thread sends events to watchers.
 //! - Clients are served on the runtime of the caller. While only a few clients are active, the core
-//!   thread serves their short requests, which is faster (`http::affinity`).
+//!   thread serves their short requests, which is faster (`frontend::shared::affinity`).
 //!
 //! Everything that all members must agree on is decided in `replica` and `store`, not here.
 
@@ -24,7 +24,6 @@ pub mod config;
 mod core;
 mod disk;
 mod error;
-mod frontend;
 mod handle;
 mod log;
 mod memory;
@@ -33,6 +32,7 @@ mod peers;
 mod process;
 mod running;
 mod start;
+mod starting;
 mod stats;
 mod tls;
 mod watch;

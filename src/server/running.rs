@@ -4,7 +4,6 @@ use super::config::{Config, HttpUrl};
 use super::core::input::DriverInput;
 use super::core::thread::{CoreRuntime, register_listeners};
 use super::error::{ServerError, StartError};
-use super::frontend::Frontend;
 use super::handle::Handle;
 use super::memory::client_memory_bytes;
 use super::peers::addresses;
@@ -14,10 +13,11 @@ use super::peers::inbox::MemberInbox;
 use super::peers::routes;
 use super::start::bootstrap;
 use super::start::listen::listen;
+use super::starting::Frontend;
 use super::tls::TlsPorts;
 use super::wiring::StartedMember;
 use crate::api::{Backend as _, Status};
-use crate::http;
+use crate::frontend;
 use crate::replica::{COMMAND_VERSION, Input};
 use crate::storage::DataDir;
 use crate::tls::Listener;
@@ -165,7 +165,7 @@ impl Server {
 
         let (stop_http, stopped) = watch::channel(false);
         let mut http = JoinSet::new();
-        let serve_config = http::ServeConfig {
+        let serve_config = frontend::ServeConfig {
             max_body_bytes: config.max_request_bytes,
             client_memory_bytes: client_memory_bytes(),
             cors: config.cors.clone(),
@@ -180,7 +180,7 @@ impl Server {
             request_timeout: config.request_timeout(),
             shutdown_grace: DRAIN_TIMEOUT,
             core_runtime: Some(core.1.clone()),
-            ..http::ServeConfig::default()
+            ..frontend::ServeConfig::default()
         };
         let mut stop = stopped.clone();
         let shutdown = async move {
@@ -188,7 +188,7 @@ impl Server {
         };
         let frontend =
             Frontend::new(tls.clone(), phase.subscribe(), bootstrap::is_founding(&config, &data_dir)?);
-        http.spawn(http::serve(client_listeners, frontend.clone(), serve_config, shutdown));
+        http.spawn(frontend::serve(client_listeners, frontend.clone(), serve_config, shutdown));
         http.spawn(until_stopped(tls.clone().follow_files(), stopped.clone()));
 
         let member = bootstrap::open(&config, &data_dir, &tls, &phase).await?;

@@ -2,8 +2,8 @@
 
 #![no_main]
 
-use quorate::internals::http::testing::SingleMember;
-use quorate::internals::http::{ServeConfig, serve};
+use quorate::internals::frontend::testing::SingleMember;
+use quorate::internals::frontend::{ServeConfig, serve};
 use quorate::internals::store::HistoryLimits;
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};

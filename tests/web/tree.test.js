@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Node, addPage, applyEvent, childOf, compareNames, findPath, rowAt, rowCount, rowOf } from "../../src/http/web/page/keys/tree.js";
+import { Node, addPage, applyEvent, childOf, compareNames, findPath, rowAt, rowCount, rowOf } from "../../src/frontend/admin/web/page/keys/tree.js";
 
 const file = (key, modifiedIndex = 1) => ({ key, value: "v", modifiedIndex, createdIndex: 1 });
 const dir = (key) => ({ key, dir: true, modifiedIndex: 1, createdIndex: 1 });

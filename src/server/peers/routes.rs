@@ -2,7 +2,7 @@
 //! because requests are not authenticated.
 
 use crate::api::Backend as _;
-use crate::http;
+use crate::frontend;
 use crate::server::handle::Handle;
 use crate::server::start::join::CLUSTER_ID_HEADER;
 use axum::Router;
@@ -28,15 +28,15 @@ fn json_bytes(body: Bytes) -> impl IntoResponse + use<> {
 }
 
 async fn admin_config(State(handle): State<Handle>) -> impl IntoResponse {
-    json_bytes(http::config_json(&handle))
+    json_bytes(frontend::config_json(&handle))
 }
 
 async fn admin_machines(State(handle): State<Handle>) -> impl IntoResponse {
-    json_bytes(http::machines_json(&handle, None))
+    json_bytes(frontend::machines_json(&handle, None))
 }
 
 async fn admin_machine(State(handle): State<Handle>, Path(name): Path<String>) -> impl IntoResponse {
-    json_bytes(http::machines_json(&handle, Some(name.as_bytes())))
+    json_bytes(frontend::machines_json(&handle, Some(name.as_bytes())))
 }
 
 fn json_value(body: &serde_json::Value) -> impl IntoResponse + use<> {

@@ -1,7 +1,7 @@
 //! Requests that a web page sends through the browser of a user.
 
 use super::{Server, body, status};
-use quorate::internals::http::ServeConfig;
+use quorate::internals::frontend::ServeConfig;
 
 /// Sends a form, or a request without a body, with these headers.
 async fn send(server: &Server, method: &str, path: &str, headers: &str) -> String {

@@ -1,7 +1,7 @@
 //! Connections that are unused for a long time, or that the client closes during a request.
 
 use super::{Server, TIMEOUT, get_request, read_to_end, read_until, status, wait_until};
-use quorate::internals::http::ServeConfig;
+use quorate::internals::frontend::ServeConfig;
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt as _;
 

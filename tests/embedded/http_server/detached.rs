@@ -2,7 +2,7 @@
 //! same responses as from other long polls.
 
 use super::{Server, TIMEOUT, body, get_request, read_to_end, read_until, status, unchunked, wait_until};
-use quorate::internals::http::ServeConfig;
+use quorate::internals::frontend::ServeConfig;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 

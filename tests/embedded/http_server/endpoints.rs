@@ -2,7 +2,7 @@
 
 use super::{Server, body, status};
 use quorate::internals::api::{Appends, Latency, PeerTraffic, Traffic};
-use quorate::internals::http::ServeConfig;
+use quorate::internals::frontend::ServeConfig;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

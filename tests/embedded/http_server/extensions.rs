@@ -2,7 +2,7 @@
 
 use super::{Server, body, get_request, read_to_end, read_until, status, unchunked, wait_until};
 use quorate::internals::api::WatchItem;
-use quorate::internals::http::ServeConfig;
+use quorate::internals::frontend::ServeConfig;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;

@@ -1,7 +1,7 @@
 //! Broken, slow and malicious clients. They must not affect other clients.
 
 use super::{Server, TIMEOUT, read_to_end, read_until, status, wait_until};
-use quorate::internals::http::ServeConfig;
+use quorate::internals::frontend::ServeConfig;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};

@@ -12,8 +12,8 @@ mod rights;
 mod tls;
 
 use quorate::internals::api::{BackendError, WatchItem};
-use quorate::internals::http::testing::SingleMember;
-use quorate::internals::http::{ServeConfig, serve};
+use quorate::internals::frontend::testing::SingleMember;
+use quorate::internals::frontend::{ServeConfig, serve};
 use quorate::internals::store::HistoryLimits;
 use std::fmt::Write as _;
 use std::net::SocketAddr;

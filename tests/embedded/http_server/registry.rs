@@ -1,7 +1,7 @@
 //! The discovery service: what clients can do with its keys.
 
 use super::{Server, body, status};
-use quorate::internals::http::ServeConfig;
+use quorate::internals::frontend::ServeConfig;
 use serde_json::Value;
 
 const REGISTRY: &str = "/v2/keys/_etcd/registry";

@@ -1,7 +1,7 @@
 //! Requests from public reports about clients of etcd.
 
 use super::{Server, body, get_request, read_to_end, read_until, status, wait_until};
-use quorate::internals::http::ServeConfig;
+use quorate::internals::frontend::ServeConfig;
 use tokio::io::AsyncWriteExt as _;
 
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded";

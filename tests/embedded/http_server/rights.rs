@@ -1,7 +1,7 @@
 //! Users and roles: no request shows or changes what its user has no right to.
 
 use super::{Server, body, read_until, status};
-use quorate::internals::http::ServeConfig;
+use quorate::internals::frontend::ServeConfig;
 use tokio::io::AsyncWriteExt;
 
 /// `root:correct_horse`.

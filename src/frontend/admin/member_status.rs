@@ -1,0 +1,153 @@
+//! `/v2/status`: what this member knows about itself and its cluster, as one JSON document. The web
+//! page reads it from every member. etcd does not have it.
+//!
+//! Numbers of requests count since the process started, and only those to this member. Times are in
+//! seconds. IDs are hexadecimal, as in `/v2/members`.
+
+use super::health::is_healthy;
+use crate::api::{Backend, Member, Traffic};
+use crate::frontend::http::response::{self, Response};
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::counters::{BOUNDED_BUCKETS, Counters, FAILURE_STATUSES, RequestKind};
+use hyper::StatusCode;
+use hyper::header::{CACHE_CONTROL, HeaderValue};
+use serde::Serialize;
+use std::sync::atomic::Ordering;
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct MemberStatus<'a> {
+    id: String,
+    name: &'a str,
+    cluster_id: String,
+    version: &'static str,
+    uptime: u64,
+    /// `null` if this member knows no leader.
+    leader: Option<String>,
+    /// How long this member has known the leader.
+    leader_uptime: f64,
+    term: u64,
+    /// Highest log index that is known to be committed, and that is applied.
+    committed: u64,
+    applied: u64,
+    /// The same as in `/health`.
+    healthy: bool,
+    alarms: Vec<&'static str>,
+    /// Why this member serves no keys.
+    refusal: Option<String>,
+    /// `X-Etcd-Index`.
+    index: u64,
+    keys: usize,
+    keys_with_ttl: usize,
+    /// Size of all keys and values.
+    bytes: u64,
+    free_disk_bytes: Option<u64>,
+    connections: u64,
+    watchers: u64,
+    reads: Requests,
+    writes: Requests,
+    /// Whether the web page offers to change keys.
+    web_editing: bool,
+    members: Vec<ListedMember<'a>>,
+}
+
+/// Requests for keys, without watches.
+#[derive(Debug, Default, Serialize)]
+struct Requests {
+    /// Successful requests by duration: at most 0.5 ms, at most 1 ms, and so on up to 2.048 s. The
+    /// last number counts the longer ones.
+    durations: [u64; BOUNDED_BUCKETS + 1],
+    /// Requests that this member could not serve.
+    failed: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct ListedMember<'a> {
+    id: String,
+    name: &'a str,
+    #[serde(rename = "peerURLs")]
+    peer_urls: &'a [String],
+    #[serde(rename = "clientURLs")]
+    client_urls: &'a [String],
+    #[serde(rename = "isLearner")]
+    is_learner: bool,
+    /// Whether this member has a connection to it; `null` for this member itself.
+    connected: Option<bool>,
+}
+
+/// Responds to `/v2/status`. Uses only what the member knows, so the response never waits.
+pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+    let status = app.backend.status();
+    let state = app.backend.summary();
+    let traffic = app.backend.traffic();
+    let document = MemberStatus {
+        id: hex(status.id),
+        name: &status.name,
+        cluster_id: hex(status.cluster_id),
+        version: env!("CARGO_PKG_VERSION"),
+        uptime: app.started.elapsed().unwrap_or_default().as_secs(),
+        leader: (status.leader != 0).then(|| hex(status.leader)),
+        leader_uptime: status.leader_uptime.as_secs_f64(),
+        term: status.term,
+        committed: status.commit,
+        applied: status.applied,
+        healthy: is_healthy(app, &status),
+        alarms: status.alarms.iter().map(|alarm| alarm.name()).collect(),
+        refusal: app.backend.refusal().map(|refusal| refusal.to_string()),
+        index: state.index,
+        keys: state.nodes,
+        keys_with_ttl: state.ttl_nodes,
+        bytes: state.bytes,
+        free_disk_bytes: status.free_disk_bytes,
+        connections: app.counters.connections(),
+        watchers: app.counters.watchers(),
+        reads: Requests::sum(&app.counters, &[RequestKind::Get, RequestKind::QuorumGet]),
+        writes: Requests::sum(&app.counters, &[RequestKind::Put, RequestKind::Post, RequestKind::Delete]),
+        web_editing: app.config.web_editing,
+        members: state.members.values().map(|member| ListedMember::new(member, &traffic)).collect(),
+    };
+    match serde_json::to_vec(&document) {
+        Ok(json) => {
+            let mut response = response::json(StatusCode::OK, json.into());
+            response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            response
+        }
+        Err(error) => response::message(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+    }
+}
+
+fn hex(id: u64) -> String {
+    format!("{id:x}")
+}
+
+impl Requests {
+    fn sum(counters: &Counters, kinds: &[RequestKind]) -> Self {
+        let mut sum = Self::default();
+        for &kind in kinds {
+            let counters = &counters.requests[kind as usize];
+            for (total, bucket) in sum.durations.iter_mut().zip(&counters.buckets) {
+                *total += bucket.load(Ordering::Relaxed);
+            }
+            for (status, failed) in FAILURE_STATUSES.iter().zip(&counters.failed) {
+                // Other statuses are caused by the client, such as 404 for a key that does not exist.
+                if *status >= 500 {
+                    sum.failed += failed.load(Ordering::Relaxed);
+                }
+            }
+        }
+        sum
+    }
+}
+
+impl<'a> ListedMember<'a> {
+    fn new(member: &'a Member, traffic: &Traffic) -> Self {
+        Self {
+            id: hex(member.id),
+            name: &member.name,
+            peer_urls: &member.peer_urls,
+            client_urls: &member.client_urls,
+            is_learner: member.learner,
+            connected: traffic.peers.get(&member.id).map(|peer| peer.connected),
+        }
+    }
+}

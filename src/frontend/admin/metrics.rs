@@ -1,0 +1,184 @@
+//! `/metrics`, for Prometheus. Metrics that etcd also has use etcd's names, so that its alerts and
+//! dashboards work. The names of other metrics begin with `quorate_`.
+
+use super::process::Process;
+use crate::api::{Backend, DurationCounts, Metrics, PeerTraffic, Traffic};
+use crate::frontend::http::response::{self, Response};
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::counters::{Counters, FAILURE_STATUSES, FIRST_BOUND, Operation, RequestKind};
+use hyper::StatusCode;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, UNIX_EPOCH};
+
+/// The upper bound of the first bucket of round trips, in seconds, as in etcd.
+const ROUND_TRIP_FIRST_BOUND: f64 = 0.0001;
+
+/// Responds to `/metrics`.
+pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+    let mut metrics = Metrics::default();
+    member(&mut metrics, app);
+    operations(&mut metrics, &app.counters);
+    requests(&mut metrics, &app.counters);
+    peers(&mut metrics, &app.backend.traffic());
+    process(&mut metrics, app);
+    app.backend.metrics(&mut metrics);
+    let text = match metrics.encode() {
+        Ok(text) => text,
+        Err(error) => return response::message(StatusCode::INTERNAL_SERVER_ERROR, &error),
+    };
+    let mut response = response::text(StatusCode::OK, text);
+    let content_type = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response
+}
+
+fn count(counter: &AtomicU64) -> f64 {
+    counter.load(Ordering::Relaxed) as f64
+}
+
+fn requests(metrics: &mut Metrics, counters: &Counters) {
+    let by_method =
+        || RequestKind::NAMES.iter().map(|method| ("method", (*method).to_owned())).zip(&counters.requests);
+    metrics.counters(
+        "etcd_http_received_total",
+        "Requests for keys.",
+        by_method().map(|(method, counters)| (vec![method], count(&counters.received))),
+    );
+    let failed = by_method().flat_map(|(method, counters)| {
+        FAILURE_STATUSES
+            .iter()
+            .zip(&counters.failed)
+            .map(move |(code, failed)| (vec![("code", code.to_string()), method.clone()], count(failed)))
+    });
+    metrics.counters("etcd_http_failed_total", "Failed requests for keys, by status.", failed);
+    metrics.counter(
+        "etcd_server_proposals_failed_total",
+        "Writes of clients that this member could not serve.",
+        counters.failed_writes() as f64,
+    );
+    metrics.histograms(
+        "etcd_http_successful_duration_seconds",
+        "Duration of successful requests for keys, except watches.",
+        FIRST_BOUND,
+        by_method().map(|(method, counters)| {
+            let buckets = counters.buckets.iter().map(|bucket| bucket.load(Ordering::Relaxed)).collect();
+            let sum = Duration::from_nanos(counters.nanos.load(Ordering::Relaxed));
+            (vec![method], DurationCounts { buckets, sum })
+        }),
+    );
+    metrics.counters(
+        "quorate_http_requests_total",
+        "Requests that are not for keys, by route and status.",
+        counters.routes().into_iter().map(|((route, status), count)| {
+            (vec![("route", route.to_owned()), ("code", status.to_string())], count as f64)
+        }),
+    );
+}
+
+fn member<B: Backend>(metrics: &mut Metrics, app: &App<B>) {
+    let status = app.backend.status();
+    let state = app.backend.summary();
+    let is_leader = status.leader != 0 && status.leader == status.id;
+    let is_learner = state.members.get(&status.id).is_some_and(|member| member.learner);
+    let mut gauge = |name, help, value: u64| metrics.gauge(name, help, value as f64);
+    gauge("etcd_server_has_leader", "Whether a leader is known.", (status.leader != 0).into());
+    gauge("etcd_server_is_leader", "Whether this member is the leader.", is_leader.into());
+    gauge("etcd_server_is_learner", "Whether this member is a learner, without a vote.", is_learner.into());
+    gauge("etcd_server_proposals_committed_total", "Highest committed log index.", status.commit);
+    gauge("etcd_server_proposals_applied_total", "Highest applied log index.", status.applied);
+    gauge("etcd_debugging_store_watchers", "Number of watchers.", app.counters.watchers());
+    gauge("quorate_healthy", "Whether /health returns 200.", super::health::is_healthy(app, &status).into());
+    gauge(
+        "quorate_ok_to_stop",
+        "Whether the cluster keeps its quorum if this member stops.",
+        status.can_stop.into(),
+    );
+    gauge("quorate_raft_term", "Current Raft term.", status.term);
+    gauge("quorate_store_index", "Current X-Etcd-Index.", state.index);
+    gauge("quorate_store_nodes", "Number of keys and directories.", state.nodes as u64);
+    gauge("quorate_store_bytes", "Total size of all keys and values.", state.bytes);
+    gauge("quorate_store_ttl_nodes", "Number of keys and directories with a TTL.", state.ttl_nodes as u64);
+    gauge(
+        "quorate_history_events",
+        "Number of past events that watches can start from.",
+        state.events as u64,
+    );
+    gauge("quorate_client_connections", "Open client connections.", app.counters.connections());
+    let mut counter = |name, help, value: u64| metrics.counter(name, help, value as f64);
+    counter("etcd_debugging_store_expires_total", "Expired keys.", status.expired);
+    counter(
+        "etcd_debugging_store_watch_requests_total",
+        "Watches started by clients.",
+        app.counters.watches(),
+    );
+    counter(
+        "quorate_stale_reads_total",
+        "Reads that returned the state of this member because there was no leader.",
+        app.counters.stale_reads(),
+    );
+    let id = format!("{:x}", status.id);
+    metrics.gauges("etcd_server_id", "Id of this member.", [(vec![("server_id", id)], 1.0)]);
+    let version = env!("CARGO_PKG_VERSION").to_owned();
+    metrics.gauges(
+        "quorate_version",
+        "Version of Quorate.",
+        [(vec![("version", version), ("commit", crate::COMMIT.to_owned())], 1.0)],
+    );
+}
+
+fn operations(metrics: &mut Metrics, counters: &Counters) {
+    for (name, help, is_read, is_failure) in [
+        ("etcd_debugging_store_reads_total", "Successful reads by clients.", true, false),
+        ("etcd_debugging_store_reads_failed_total", "Failed reads by clients.", true, true),
+        ("etcd_debugging_store_writes_total", "Successful writes by clients.", false, false),
+        ("etcd_debugging_store_writes_failed_total", "Failed writes by clients.", false, true),
+    ] {
+        let operations = Operation::ALL.into_iter().filter(|op| (*op == Operation::Get) == is_read);
+        let samples = operations.map(|operation| {
+            let (succeeded, failed) = counters.operation(operation);
+            let count = if is_failure { failed } else { succeeded };
+            (vec![("action", operation.name().to_owned())], count as f64)
+        });
+        metrics.counters(name, help, samples);
+    }
+}
+
+fn peers(metrics: &mut Metrics, traffic: &Traffic) {
+    let mut counter = |name, label, help, value: fn(&PeerTraffic) -> u64| {
+        let samples =
+            traffic.peers.iter().map(|(id, peer)| (vec![(label, format!("{id:x}"))], value(peer) as f64));
+        metrics.counters(name, help, samples);
+    };
+    counter("etcd_network_peer_sent_bytes_total", "To", "Bytes sent to a peer.", |peer| peer.bytes_sent);
+    counter("etcd_network_peer_received_bytes_total", "From", "Bytes received from a peer.", |peer| {
+        peer.bytes_received
+    });
+    counter("etcd_network_peer_sent_failures_total", "To", "Connections to a peer that failed.", |peer| {
+        peer.failures
+    });
+    metrics.histograms(
+        "etcd_network_peer_round_trip_time_seconds",
+        "Time from sending a message to its acknowledgement.",
+        ROUND_TRIP_FIRST_BOUND,
+        traffic.peers.iter().map(|(id, peer)| (vec![("To", format!("{id:x}"))], peer.round_trips.clone())),
+    );
+}
+
+fn process<B: Backend>(metrics: &mut Metrics, app: &App<B>) {
+    let Process { resident, virtual_size, cpu, open_files, max_files } = Process::read();
+    let mut gauge = |name, help, value: Option<u64>| {
+        if let Some(value) = value {
+            metrics.gauge(name, help, value as f64);
+        }
+    };
+    gauge("process_resident_memory_bytes", "Resident memory.", resident);
+    gauge("process_virtual_memory_bytes", "Virtual memory.", virtual_size);
+    gauge("process_open_fds", "Open files and sockets.", open_files);
+    gauge("process_max_fds", "Limit of open files and sockets.", max_files);
+    if let Some(seconds) = cpu {
+        metrics.counter("process_cpu_seconds_total", "Processor time of all threads.", seconds);
+    }
+    let started = app.started.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+    metrics.gauge("process_start_time_seconds", "Start time, in seconds since 1970.", started);
+}

@@ -1,0 +1,13 @@
+//! The endpoints for operators: health, metrics, backups, migrations, upgrades and the web page.
+
+pub(super) mod backup;
+pub(super) mod health;
+pub(super) mod log_level;
+pub(super) mod member_status;
+pub(super) mod metrics;
+pub(super) mod migration;
+mod process;
+pub(super) mod requests;
+pub(super) mod status;
+pub(super) mod upgrade;
+pub(super) mod web;

@@ -1,0 +1,17 @@
+//! `/debug/requests`: a JSON document for `etcdctl top` and for people.
+
+use crate::api::Backend;
+use crate::frontend::http::response::{self, Response};
+use crate::frontend::shared::app::App;
+use hyper::StatusCode;
+
+/// Responds to `/debug/requests`.
+pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+    let id = app.backend.status().id;
+    let member = app.backend.summary().members.get(&id).map(|member| member.name.clone()).unwrap_or_default();
+    let mut page = app.activity.page(member);
+    (page.connections, page.watchers) = (app.counters.connections(), app.counters.watchers());
+    let mut body = serde_json::to_vec_pretty(&page).unwrap_or_default(); // it has no key that can fail
+    body.push(b'\n');
+    response::json(StatusCode::OK, body.into())
+}

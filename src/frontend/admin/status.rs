@@ -1,0 +1,56 @@
+//! `/version` and `/debug/vars`.
+
+use super::process::Process;
+use crate::api::Backend;
+use crate::discovery::redact;
+use crate::frontend::http::compat::json;
+use crate::frontend::http::response::{self, Response};
+use crate::frontend::shared::app::App;
+use crate::frontend::v2::stats::state;
+use bytes::BytesMut;
+use hyper::StatusCode;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use std::fmt::Write as _;
+
+/// `/version`.
+///
+/// Clients choose their protocol by the version of etcd, and use gRPC from 3.1 on. 2.3.8 is the
+/// last version that has only the v2 API.
+///
+/// The version of Quorate must not be in this response: some clients search the whole text for a
+/// version. For example, registrator takes each server for etcd 0.4 whose response contains `0.4`.
+pub(crate) fn version<W>() -> Response<W> {
+    response::json(StatusCode::OK, r#"{"etcdserver":"2.3.8","etcdcluster":"2.3.0"}"#.into())
+}
+
+/// `/debug/vars`. Everybody can read it, so URLs are shown without secrets. `memstats` is the memory
+/// of the process as the operating system reports it.
+pub(crate) fn debug_vars<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+    let status = app.backend.status();
+    let command_line: Vec<String> =
+        std::env::args_os().map(|argument| redact(&argument.to_string_lossy())).collect();
+    let mut out = BytesMut::from(&b"{\n\"cmdline\": "[..]);
+    json::strings(&mut out, &command_line);
+    let process = Process::read();
+    _ = write!(
+        out,
+        ",\n\"file_descriptor_limit\": {},\n\"memstats\": {{\"Alloc\":{},\"Sys\":{}}}",
+        process.max_files.unwrap_or(u64::MAX),
+        process.resident.unwrap_or(0),
+        process.virtual_size.unwrap_or(0),
+    );
+    _ = write!(
+        out,
+        ",\n\"raft.status\": {{\"id\":\"{:x}\",\"term\":{},\"commit\":{},\"applied\":{},\"lead\":\"{:x}\",\"raftState\":\"{}\"}}\n}}\n",
+        status.id,
+        status.term,
+        status.commit,
+        status.applied,
+        status.leader,
+        state(&status),
+    );
+    let mut response = response::json(StatusCode::OK, out.freeze());
+    let content_type = HeaderValue::from_static("application/json; charset=utf-8");
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response
+}

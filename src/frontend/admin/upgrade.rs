@@ -1,0 +1,24 @@
+//! `/v2/upgrade`: which command version the cluster uses, see `replica::state::version`.
+
+use crate::api::Backend;
+use crate::frontend::http::response::{self, Response};
+use crate::frontend::shared::app::App;
+use hyper::{Method, StatusCode};
+use serde_json::json;
+
+/// Shows the versions. A `POST` finishes the upgrade first: afterwards, the cluster may use all commands that
+/// all members support.
+pub(crate) async fn handle<B: Backend>(app: &App<B>, method: &Method) -> Response<B::Watch> {
+    if method == Method::POST
+        && let Err(error) = app.backend.finish_upgrade().await
+    {
+        return response::message(StatusCode::SERVICE_UNAVAILABLE, &error.to_string());
+    }
+    let summary = app.backend.summary();
+    let versions = json!({
+        "enabled": summary.enabled_version,
+        "supported": summary.supported_version,
+        "newest": summary.newest_version,
+    });
+    response::json(StatusCode::OK, format!("{versions}\n").into())
+}

@@ -1,0 +1,35 @@
+//! The front end for clients (port 4001). Imports point down this list:
+//!
+//! | module | job |
+//! | --- | --- |
+//! | `port` | accepts connections, and passes each request to its handler |
+//! | `v2`, `admin` | the handlers. They do not import each other |
+//! | `http` | routes, request bodies and responses |
+//! | `shared` | the rules and limits for every client, whichever protocol it speaks |
+//!
+//! A [`Backend`](crate::api::Backend) serves the requests. The port uses hyper without a web
+//! framework, because it needs only one table of routes, and a framework would make each request
+//! slower.
+//!
+//! The server protects itself against slow and faulty clients:
+//! - Every wait for a client has a timeout: for the head and the body of a request, for the next
+//!   request, and for a write without progress. A watch may last forever, but TCP keep-alive
+//!   detects unreachable clients.
+//! - Heads, bodies and the number of connections are limited. Large responses are rendered while
+//!   they are sent.
+//! - When a client disconnects, its watcher is removed.
+//! - Invalid requests get an error response, and change nothing.
+
+mod admin;
+mod http;
+#[cfg(any(test, fuzzing))]
+mod pipeline_tests;
+mod port;
+mod shared;
+#[doc(hidden)]
+pub mod testing;
+mod v2;
+
+pub use port::serve;
+pub use shared::config::ServeConfig;
+pub use v2::legacy::{config_json, machines_json};

@@ -1,0 +1,131 @@
+//! The listener: accepts connections, limits their number, and shuts them down.
+
+use super::connection;
+use super::places::Places;
+use crate::api::Backend;
+use crate::frontend::shared::affinity::CoreRuntime;
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::config::ServeConfig;
+use crate::frontend::shared::state::ServerState;
+use crate::limits::LogLimit;
+use crate::tls::Listener;
+use rustix::process::{Resource, getrlimit};
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+
+/// File descriptors that clients cannot use. They are for files and for connections with other
+/// members.
+const RESERVED_DESCRIPTORS: u64 = 1024;
+
+/// Serves clients on all listeners until `shutdown` is ready. Then it stops accepting connections,
+/// ends watches, waits for requests in flight for at most [`ServeConfig::shutdown_grace`], and
+/// returns. Needs a tokio runtime with timers and I/O.
+pub fn serve<B: Backend>(
+    listeners: Vec<Listener>,
+    backend: B,
+    config: ServeConfig,
+    shutdown: impl Future<Output = ()>,
+) -> impl Future<Output = ()> {
+    let grace = config.shutdown_grace;
+    let connections = connections_max(&config);
+    let per_address = config.max_connections_per_address.unwrap_or(connections.div_ceil(2));
+    let places = Arc::new(Places::new(connections, per_address, config.header_timeout));
+    let core = config.core_runtime.clone().map(CoreRuntime::new);
+    let app = Arc::new(App::new(backend, config));
+    let closing = Arc::clone(&app.closing);
+    async move {
+        let (state, server) = watch::channel(ServerState::Running);
+        {
+            let accepting =
+                listeners.iter().map(|listener| accept(listener, &app, &places, &server, core.as_ref()));
+            let accepting = futures_util::future::join_all(accepting);
+            let shutdown = pin!(shutdown);
+            futures_util::future::select(accepting, shutdown).await;
+        }
+        drop((listeners, app));
+        closing.store(true, Ordering::Relaxed);
+        state.send_replace(ServerState::Draining);
+        if tokio::time::timeout(grace, places.all_free()).await.is_err() {
+            let connections = places.taken();
+            tracing::info!(connections, "aborting client connections whose requests did not end in time");
+            state.send_replace(ServerState::Aborting);
+        }
+    }
+}
+
+/// Maximum number of connections. It leaves [`RESERVED_DESCRIPTORS`], or half of all descriptors if
+/// that is less, because the log needs one for each new file.
+fn connections_max(config: &ServeConfig) -> u32 {
+    let Some(descriptors) = getrlimit(Resource::Nofile).current else { return config.max_connections };
+    let available = (descriptors / 2).max(descriptors.saturating_sub(RESERVED_DESCRIPTORS));
+    let available = u32::try_from(available).unwrap_or(u32::MAX);
+    if available < config.max_connections {
+        tracing::info!(connections = available, "the limit of open files also limits client connections");
+    }
+    available.min(config.max_connections)
+}
+
+/// Accepts connections in an endless loop.
+async fn accept<B: Backend>(
+    listener: &Listener,
+    app: &Arc<App<B>>,
+    places: &Arc<Places>,
+    server: &watch::Receiver<ServerState>,
+    core: Option<&CoreRuntime>,
+) {
+    let log_limit = LogLimit::new(1);
+    loop {
+        let (socket, address) = match listener.socket.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                pause_after(&error).await;
+                continue;
+            }
+        };
+        match places.take(address.ip()) {
+            Ok(place) => {
+                let (app, server) = (Arc::clone(app), server.clone());
+                let client = (socket, address.ip(), listener.tls.clone());
+                let connection = |affinity| connection::serve(client, app, place, server, affinity);
+                match core {
+                    Some(core) => core.spawn(connection),
+                    None => _ = tokio::spawn(connection(Arc::default())),
+                }
+            }
+            Err(full) => {
+                if log_limit.allows() {
+                    tracing::warn!(%address, ?full, "refused a client, because there are too many connections");
+                }
+                if listener.tls.is_none() {
+                    reject(&socket); // a client with TLS cannot read a plain response
+                }
+            }
+        }
+    }
+}
+
+/// Waits before the next attempt to accept, unless the error concerns a single connection. If the
+/// process has no file descriptors or memory left, an immediate retry would fail again.
+async fn pause_after(error: &io::Error) {
+    use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset, Interrupted};
+    const PAUSE: Duration = Duration::from_millis(100);
+    if matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset | Interrupted) {
+        return;
+    }
+    tracing::warn!(%error, "cannot accept client connections");
+    tokio::time::sleep(PAUSE).await;
+}
+
+/// Responds to a client that exceeds the maximum number of connections.
+fn reject(socket: &TcpStream) {
+    const FULL: &[u8] =
+        b"HTTP/1.1 503 Service Unavailable\r\nRetry-After: 1\r\nConnection: close\r\nContent-Length: 0\r\n\r\n";
+    if socket.try_write(FULL).is_err() {
+        tracing::debug!("rejected a connection without a response");
+    }
+}

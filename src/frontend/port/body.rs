@@ -1,0 +1,130 @@
+//! Response bodies for hyper.
+
+use super::detached::WatchSlot;
+use crate::api::Watch;
+use crate::frontend::http::chunks::{Aborted, Chunks};
+use crate::frontend::http::response::Content;
+use crate::frontend::shared::state::InFlight;
+use bytes::Bytes;
+use hyper::body::{Body, Frame, SizeHint};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll, ready};
+
+/// Maximum size of the data that hyper gets at once, in bytes, because hyper copies it.
+pub(super) const FRAME_BYTES: usize = 64 * 1024;
+
+/// The body of a response. The request is in flight until the body is dropped.
+#[derive(Debug)]
+pub(super) struct ResponseBody<W> {
+    source: Source<W>,
+    /// Data that hyper has not taken yet.
+    data: Bytes,
+    in_flight: InFlight,
+}
+
+/// Where more data comes from.
+#[derive(Debug)]
+enum Source<W> {
+    /// The body is complete.
+    Nothing,
+    Chunks {
+        chunks: Box<dyn Chunks>,
+        /// Whether the task has yielded since the last chunk.
+        has_yielded: bool,
+    },
+    Watch(WatchSlot<W>),
+    Stream(reqwest::Body),
+}
+
+impl<W: Watch> ResponseBody<W> {
+    /// Creates the body of a response. Stores a watch in `slot`, so that the connection can detach
+    /// it, unless the watch ends with a trailer.
+    pub(super) fn new(content: Content<W>, in_flight: InFlight, slot: Option<WatchSlot<W>>) -> Self {
+        let mut data = Bytes::new();
+        let source = match content {
+            Content::Full(bytes) => {
+                data = bytes;
+                Source::Nothing
+            }
+            Content::Chunks(chunks) => Source::Chunks { chunks, has_yielded: true },
+            Content::Watch(watch) => {
+                let slot = slot.filter(|_| !watch.has_trailer()).unwrap_or_default();
+                slot.put(watch);
+                Source::Watch(slot)
+            }
+            Content::Stream(body) => Source::Stream(body),
+        };
+        Self { source, data, in_flight }
+    }
+
+    /// Removes at most [`FRAME_BYTES`] from the data.
+    fn take_frame(&mut self) -> Frame<Bytes> {
+        let frame = self.data.split_to(self.data.len().min(FRAME_BYTES));
+        let held = match &self.source {
+            Source::Chunks { chunks, .. } => chunks.held_bytes(),
+            Source::Watch(slot) => slot.held_bytes(),
+            Source::Nothing | Source::Stream(_) => 0,
+        };
+        self.in_flight.0.set_body_bytes(self.data.len() + held);
+        Frame::data(frame)
+    }
+}
+
+/// Yields to the other tasks and sockets of this thread. Otherwise, a fast client could read
+/// megabytes without a pause.
+fn yield_now<T>(context: &mut Context<'_>) -> Poll<T> {
+    // Waking the task directly would run it again before the sockets are polled.
+    _ = pin!(tokio::task::yield_now()).poll(context);
+    Poll::Pending
+}
+
+impl<W: Watch> Body for ResponseBody<W> {
+    type Data = Bytes;
+    type Error = Aborted;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Aborted>>> {
+        if self.data.is_empty() {
+            let frame = match &mut self.source {
+                Source::Nothing => return Poll::Ready(None),
+                Source::Chunks { chunks, has_yielded } => {
+                    if !std::mem::replace(has_yielded, true) {
+                        return yield_now(context);
+                    }
+                    let chunk = chunks.next_chunk();
+                    if matches!(&chunk, Some(Ok(chunk)) if chunk.is_empty()) {
+                        return yield_now(context);
+                    }
+                    *has_yielded = false;
+                    chunk.map(|chunk| chunk.map(Frame::data))
+                }
+                Source::Watch(slot) => ready!(slot.poll_frame(context)),
+                Source::Stream(body) => {
+                    let frame = ready!(Pin::new(body).poll_frame(context));
+                    frame.map(|frame| frame.map_err(|_| Aborted))
+                }
+            };
+            match frame.map(|frame| frame.map(Frame::into_data)) {
+                Some(Ok(Ok(data))) => self.data = data,
+                Some(Ok(Err(trailers))) => return Poll::Ready(Some(Ok(trailers))),
+                Some(Err(aborted)) => return Poll::Ready(Some(Err(aborted))),
+                None => return Poll::Ready(None),
+            }
+        }
+        Poll::Ready(Some(Ok(self.take_frame())))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        matches!(self.source, Source::Nothing) && self.data.is_empty()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match &self.source {
+            Source::Nothing => SizeHint::with_exact(self.data.len() as u64),
+            Source::Chunks { .. } | Source::Watch(_) => SizeHint::default(),
+            Source::Stream(body) => body.size_hint(),
+        }
+    }
+}

@@ -1,0 +1,287 @@
+//! The lifecycle of a connection.
+//!
+//! hyper serves the requests of a connection one after the other. While a watch waits for events,
+//! the connection is detached from hyper (see `detached`), and also after large requests and responses,
+//! because hyper would keep its large buffers. When the next request arrives, hyper continues:
+//!
+//! ```text
+//! serve_with_hyper -> finish_response -> poll_readable -> serve_with_hyper -> ...
+//! ```
+
+use super::body::ResponseBody;
+use super::detached::{self, WatchSlot};
+use super::dispatch;
+use super::handshake;
+use super::large_head::HEAD_BYTES_MAX;
+use super::places::Place;
+use super::stream::{Limits, TimedStream};
+use crate::api::Backend;
+use crate::frontend::shared::affinity::{Affinity, Migrate};
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::counters::ConnectionCount;
+use crate::frontend::shared::state::{Client, ConnectionState, ServerState};
+use crate::frontend::v2::keys::watch_body::WatchBody;
+use crate::tls::{RemoteCertificate, Socket, TlsPort};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use rustix::net::sockopt;
+use std::convert::Infallible;
+use std::io;
+use std::net::IpAddr;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+
+/// The socket and the address of a client, and TLS if the connection is encrypted.
+type Accepted = (TcpStream, IpAddr, Option<Arc<TlsPort>>);
+
+/// Serves a connection until the client disconnects, the server shuts down, or another client needs the
+/// place.
+pub(super) async fn serve<B: Backend>(
+    (socket, address, tls): Accepted,
+    app: Arc<App<B>>,
+    mut place: Place,
+    mut server: watch::Receiver<ServerState>,
+    affinity: Arc<Affinity>,
+) {
+    let _count = ConnectionCount::new(&app.counters);
+    if let Err(error) = configure(&socket) {
+        tracing::debug!(%error, "cannot configure the socket of a client");
+        return;
+    }
+    let mut byte = [0]; // `readable` would also return without any
+    let used = async {
+        tokio::select! {
+            _ = socket.peek(&mut byte) => {}
+            _ = server.changed() => {}
+        }
+    };
+    if !place.first_use(used).await || *server.borrow() != ServerState::Running {
+        return;
+    }
+    tokio::select! {
+        biased;
+        () = serve_requests((socket, address, tls), app, server, affinity) => {}
+        () = place.lost() => tracing::debug!(%address, "closed a connection, because another client needed its place"),
+    }
+}
+
+/// Serves a connection that the client has begun to use.
+async fn serve_requests<B: Backend>(
+    (socket, address, tls): Accepted,
+    app: Arc<App<B>>,
+    mut server: watch::Receiver<ServerState>,
+    affinity: Arc<Affinity>,
+) {
+    let mut client = Client::plain(address);
+    let socket = match &tls {
+        None => Socket::Left(socket),
+        // Boxed, because the future of each connection would have the size of a handshake.
+        Some(tls) => {
+            let handshake = Box::pin(handshake::accept(tls, socket, &app.client_memory));
+            let Some(Some(encrypted)) = unless_aborted(handshake, &mut server).await else { return };
+            client.is_encrypted = true;
+            if app.config.certified_users {
+                let name = encrypted.certificate().and_then(RemoteCertificate::common_name);
+                client.certified_user = name.map(Arc::from);
+            }
+            Socket::Right(Box::new(encrypted))
+        }
+    };
+    let state = ConnectionState::new(affinity, Arc::clone(&app.client_memory), client);
+    let limits = Limits {
+        header: app.config.header_timeout,
+        idle: app.config.idle_timeout,
+        write_stall: app.config.write_stall_timeout,
+    };
+    let mut stream = TimedStream::new(socket, state.clone(), limits);
+    let _observed = app.activity.observe(state.clone());
+    loop {
+        match serve_with_hyper(&mut stream, &app, &state, &mut server).await {
+            Detached::Closed => return,
+            Detached::Idle => {
+                // With TLS, a part of the response may still be in a buffer.
+                let Some(Ok(())) = unless_aborted(stream.flush(), &mut server).await else { return };
+            }
+            Detached::Watching(watch) => {
+                let _in_flight = state.begin_request();
+                state.begin_watch();
+                match unless_aborted(detached::finish_response(&mut stream, watch), &mut server).await {
+                    Some(Ok(())) => {}
+                    result => {
+                        tracing::debug!(?result, "a connection ended during a watch");
+                        return;
+                    }
+                }
+            }
+        }
+        if *server.borrow() != ServerState::Running {
+            _ = unless_aborted(stream.shutdown(), &mut server).await;
+            return;
+        }
+        tokio::select! {
+            result = std::future::poll_fn(|context| stream.poll_readable(context)) => {
+                if result.is_err() {
+                    return;
+                }
+            }
+            _ = server.changed() => {
+                _ = unless_aborted(stream.shutdown(), &mut server).await;
+                return;
+            }
+        }
+    }
+}
+
+/// The state in which hyper leaves a connection.
+enum Detached<W> {
+    Closed,
+    /// Waiting for the next request.
+    Idle,
+    Watching(WatchBody<W>),
+}
+
+/// Serves requests with hyper. Returns when the connection ends or can be detached.
+async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin, B: Backend>(
+    stream: &mut TimedStream<S>,
+    app: &Arc<App<B>>,
+    state: &ConnectionState,
+    server: &mut watch::Receiver<ServerState>,
+) -> Detached<B::Watch> {
+    stream.reset_buffers();
+    let slot = WatchSlot::default();
+    let service = service_fn(|mut request| {
+        let in_flight = state.begin_request();
+        let slot = detached::can_detach(&request).then(|| slot.clone());
+        // Boxed, because hyper keeps the memory of this future as long as the connection exists.
+        Box::pin(async move {
+            let response = dispatch::respond(app, &mut request, state).await;
+            Ok::<_, Infallible>(response.map(|content| ResponseBody::new(content, in_flight, slot)))
+        })
+    });
+    // Boxed, so that a detached watch does not keep the memory of hyper's connection.
+    let mut connection = Box::new(
+        http1::Builder::new()
+            .header_read_timeout(None) // `TimedStream` limits the time
+            .half_close(true) // `TimedStream` detects the end of a connection during a watch
+            .max_buf_size(HEAD_BYTES_MAX)
+            .writev(false) // head and body of a small response are sent in one buffer
+            .title_case_headers(true) // scripts search for "X-Etcd-Index"
+            .serve_connection(TokioIo::new(stream), service),
+    );
+    let mut is_draining = false;
+    let detached = loop {
+        let step = std::future::poll_fn(|context| match Pin::new(&mut *connection).poll(context) {
+            Poll::Ready(result) => Poll::Ready(Err(result)),
+            Poll::Pending if state.is_sent() && !is_draining => match slot.take_if_pending() {
+                Some(watch) => Poll::Ready(Ok(Detached::Watching(watch))),
+                None if state.take_needs_new_buffers() => Poll::Ready(Ok(Detached::Idle)),
+                None => Poll::Pending,
+            },
+            Poll::Pending => Poll::Pending,
+        });
+        tokio::select! {
+            step = step => match step {
+                Ok(detached) => break detached,
+                Err(result) => {
+                    if let Err(error) = result {
+                        tracing::debug!(%error, "a connection failed");
+                    }
+                    return Detached::Closed;
+                }
+            },
+            changed = server.changed() => match *server.borrow_and_update() {
+                ServerState::Draining if changed.is_ok() => {
+                    is_draining = true;
+                    Pin::new(&mut *connection).graceful_shutdown();
+                }
+                // An error means that the server no longer waits for this connection.
+                ServerState::Running | ServerState::Draining | ServerState::Aborting => {
+                    return Detached::Closed;
+                }
+            }
+        }
+    };
+    let parts = connection.into_parts();
+    parts.io.into_inner().unread(&parts.read_buf);
+    detached
+}
+
+/// Returns the result of `work`, or `None` if the server aborts its connections first.
+async fn unless_aborted<T>(
+    work: impl Future<Output = T>,
+    server: &mut watch::Receiver<ServerState>,
+) -> Option<T> {
+    let mut work = pin!(work);
+    loop {
+        tokio::select! {
+            result = work.as_mut() => return Some(result),
+            changed = server.changed() => match *server.borrow_and_update() {
+                ServerState::Draining if changed.is_ok() => {} // polls `work` again, which ends a watch
+                ServerState::Running | ServerState::Draining | ServerState::Aborting => return None,
+            }
+        }
+    }
+}
+
+/// Configures a client's socket. Small responses are sent immediately. TCP keep-alive detects an
+/// unreachable client within two minutes, even during a watch, unless the client has sent more data
+/// than `stream` reads ahead.
+fn configure(socket: &TcpStream) -> io::Result<()> {
+    const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+    const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+    const KEEPALIVE_PROBES: u32 = 4;
+    socket.set_nodelay(true)?;
+    sockopt::set_socket_keepalive(socket, true)?;
+    sockopt::set_tcp_keepidle(socket, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL)?;
+    sockopt::set_tcp_keepcnt(socket, KEEPALIVE_PROBES)?;
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frontend::ServeConfig;
+    use crate::frontend::testing::SingleMember;
+    use crate::store::HistoryLimits;
+    use tokio::io::AsyncReadExt as _;
+
+    #[tokio::test]
+    async fn a_watch_is_not_detached_before_its_head_is_sent() {
+        let member = SingleMember::start("http://m", HistoryLimits { events: 10, bytes: 1 << 20 });
+        let app = Arc::new(App::new(member.clone(), ServeConfig::default()));
+        let (running, mut server) = watch::channel(ServerState::Running);
+        let (mut client, socket) = tokio::io::duplex(64); // less than a head
+        let second = Duration::from_secs(1);
+        let limits = Limits { header: second * 60, idle: second * 60, write_stall: second * 60 };
+        let client_side = Client::plain([127, 0, 0, 1].into());
+        let state = ConnectionState::new(Arc::default(), Arc::clone(&app.client_memory), client_side);
+        let mut socket = TimedStream::new(socket, state.clone(), limits);
+        let serving = tokio::spawn(async move {
+            let Detached::Watching(watch) = serve_with_hyper(&mut socket, &app, &state, &mut server).await
+            else {
+                panic!("the watch is not detached");
+            };
+            (state.is_sent(), detached::finish_response(&mut socket, watch).await)
+        });
+        client.write_all(b"GET /v2/keys/k?wait=true HTTP/1.1\r\nHost: m\r\n\r\n").await.unwrap();
+        while member.watchers() == 0 {
+            tokio::task::yield_now().await;
+        }
+        let mut head = Vec::new();
+        while !head.ends_with(b"\r\n\r\n") {
+            head.push(client.read_u8().await.unwrap());
+        }
+        assert!(head.starts_with(b"HTTP/1.1 200 OK\r\n"));
+        member.end_watches(&crate::api::WatchItem::Cleared);
+        let (sent, result) = serving.await.unwrap();
+        assert!(sent && result.is_err(), "a watch for one event is aborted");
+        drop(running);
+    }
+}

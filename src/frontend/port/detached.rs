@@ -1,0 +1,172 @@
+//! Watches that are served without hyper.
+//!
+//! There may be tens of thousands of watchers for days, and hyper needs 11 KiB for each, mainly for
+//! a read buffer and a write buffer. Therefore, a connection is detached from hyper when the
+//! response head has been sent and the watch waits for events. The socket and the watch then need
+//! 2 KiB, and this module writes the events. When the response is complete and the client sends its
+//! next request, hyper gets the socket back, with the bytes that have been read in the meantime.
+//!
+//! This module writes only chunked responses (RFC 9112, section 7.1) without trailers, on
+//! connections that stay open. Other watches are not detached (see [`can_detach`]).
+
+use super::stream::TimedStream;
+use crate::api::Watch;
+use crate::frontend::http::chunks::Aborted;
+use crate::frontend::shared::affinity::Migrate;
+use crate::frontend::v2::keys::watch_body::WatchBody;
+use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use hyper::body::{Body as _, Frame, Incoming};
+use hyper::header::CONNECTION;
+use hyper::{HeaderMap, Method, Request, Version};
+use std::fmt::Write as _;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// Events are buffered up to this size before they are written, in bytes.
+const WRITE_BYTES: usize = 64 * 1024;
+
+/// A watch that hyper reads as a response body until the connection detaches it.
+#[derive(Debug)]
+pub(super) struct WatchSlot<W>(Arc<Mutex<Slot<W>>>);
+
+#[derive(Debug)]
+struct Slot<W> {
+    watch: Option<WatchBody<W>>,
+    /// Whether the last poll was pending. If so, hyper has received all data of the watch.
+    is_pending: bool,
+}
+
+impl<W> Clone for WatchSlot<W> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<W> Default for WatchSlot<W> {
+    fn default() -> Self {
+        Self(Arc::new(Mutex::new(Slot { watch: None, is_pending: false })))
+    }
+}
+
+impl<W: Watch> WatchSlot<W> {
+    fn slot(&self) -> MutexGuard<'_, Slot<W>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Stores the watch of a new response.
+    pub(super) fn put(&self, watch: WatchBody<W>) {
+        *self.slot() = Slot { watch: Some(watch), is_pending: false };
+    }
+
+    /// See [`WatchBody::held_bytes`].
+    pub(super) fn held_bytes(&self) -> usize {
+        self.slot().watch.as_ref().map_or(0, WatchBody::held_bytes)
+    }
+
+    /// Detaches the watch from hyper if it is waiting for events.
+    pub(super) fn take_if_pending(&self) -> Option<WatchBody<W>> {
+        let mut slot = self.slot();
+        if slot.is_pending { slot.watch.take() } else { None }
+    }
+
+    /// Returns the next frame of the body to hyper.
+    pub(super) fn poll_frame(
+        &self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Aborted>>> {
+        let mut slot = self.slot();
+        let poll = match &mut slot.watch {
+            Some(watch) => watch.poll_frame(context),
+            None => Poll::Ready(Some(Err(Aborted))), // hyper does not poll a detached or complete watch
+        };
+        slot.is_pending = poll.is_pending();
+        if matches!(poll, Poll::Ready(None | Some(Err(_)))) {
+            slot.watch = None; // removes the watcher, even if the connection stays open
+        }
+        poll
+    }
+}
+
+/// Returns whether a watch for this request can be detached: the client understands chunked
+/// responses, keeps the connection open, and sends no body.
+pub(super) fn can_detach(request: &Request<Incoming>) -> bool {
+    let keeps_open = |headers: &HeaderMap| {
+        headers.get_all(CONNECTION).iter().all(|value| value.as_bytes().eq_ignore_ascii_case(b"keep-alive"))
+    };
+    request.version() == Version::HTTP_11
+        && request.method() == Method::GET
+        && request.body().is_end_stream()
+        && keeps_open(request.headers())
+}
+
+/// Writes the rest of a detached response.
+///
+/// # Errors
+/// Fails if the response was aborted, or if the client has disconnected or is too slow. The
+/// connection must then be closed.
+pub(super) async fn finish_response<S, W>(
+    stream: &mut TimedStream<S>,
+    mut watch: WatchBody<W>,
+) -> io::Result<()>
+where
+    S: AsyncRead + AsyncWrite + Migrate + Unpin,
+    W: Watch,
+{
+    let mut out = BytesMut::new();
+    // The rest of the current event. All its watchers share these bytes, so it is copied in parts.
+    let mut event = Bytes::new();
+    let mut is_complete = false;
+    std::future::poll_fn(|context| {
+        loop {
+            while !is_complete && out.len() < WRITE_BYTES {
+                if !event.is_empty() {
+                    put_chunk(&mut out, &event.split_to(event.len().min(WRITE_BYTES)));
+                    continue;
+                }
+                match watch.poll_frame(context) {
+                    Poll::Ready(Some(Ok(frame))) => {
+                        event = frame.into_data().unwrap_or_default();
+                    }
+                    Poll::Ready(Some(Err(Aborted))) => {
+                        return Poll::Ready(Err(io::ErrorKind::Interrupted.into()));
+                    }
+                    Poll::Ready(None) => {
+                        out.put_slice(b"0\r\n\r\n");
+                        is_complete = true;
+                    }
+                    Poll::Pending => break,
+                }
+            }
+            if out.is_empty() {
+                // TLS buffers data. Without TLS, this does nothing.
+                ready!(Pin::new(&mut *stream).poll_flush(context))?;
+                if is_complete {
+                    return Poll::Ready(Ok(()));
+                }
+                // The client may disconnect or send its next requests while the watch is pending.
+                return stream.poll_disconnect(context).map(Err);
+            }
+            stream.set_body_bytes(event.len() + watch.held_bytes());
+            while !out.is_empty() {
+                let written = ready!(Pin::new(&mut *stream).poll_write(context, &out))?;
+                if written == 0 {
+                    return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+                }
+                out.advance(written);
+            }
+            out = BytesMut::new();
+        }
+    })
+    .await
+}
+
+/// Appends data as a chunk. The data must not be empty, because an empty chunk ends the body.
+fn put_chunk(out: &mut BytesMut, data: &[u8]) {
+    out.reserve(data.len() + 24); // includes the chunk size and the end of the body
+    _ = write!(out, "{:X}\r\n", data.len());
+    out.put_slice(data);
+    out.put_slice(b"\r\n");
+}

@@ -1,0 +1,198 @@
+//! Passes each request to its handler.
+
+use crate::api::{Backend, BackendError};
+use crate::frontend::admin::requests;
+use crate::frontend::admin::web::handler as web_page;
+use crate::frontend::admin::{backup, health, log_level, member_status, metrics, migration, status, upgrade};
+use crate::frontend::http::compat::head;
+use crate::frontend::http::compat::url::percent_decode;
+use crate::frontend::http::cross_site;
+use crate::frontend::http::request_body;
+use crate::frontend::http::response::{self, Response};
+use crate::frontend::http::route::{Route, begins_with_token, route};
+use crate::frontend::shared::access;
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::registry;
+use crate::frontend::shared::state::ConnectionState;
+use crate::frontend::v2::keys;
+use crate::frontend::v2::{auth, discovery, legacy, members, stats};
+use crate::store::Key;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::CONNECTION;
+use hyper::{Method, Request, StatusCode};
+use std::time::Instant;
+
+/// Responds to one request, and logs it if the level of the target `access` is `debug`.
+pub(crate) async fn respond<B: Backend>(
+    app: &App<B>,
+    request: &mut Request<Incoming>,
+    connection: &ConnectionState,
+) -> Response<B::Watch> {
+    if !tracing::enabled!(target: "access", tracing::Level::DEBUG) {
+        return respond_to(app, request, connection).await;
+    }
+    let (method, path, started) =
+        (request.method().clone(), logged_path(request.uri().path()), Instant::now());
+    let response = Box::pin(respond_to(app, request, connection)).await;
+    tracing::debug!(
+        target: "access",
+        client = %connection.client_address(),
+        %method,
+        path,
+        status = response.status().as_u16(),
+        took_ms = started.elapsed().as_millis() as u64,
+        "request"
+    );
+    response
+}
+
+/// The path of a request. Hides discovery tokens, which are secret, even if the path or the method is invalid.
+fn logged_path(path: &str) -> String {
+    let Ok(decoded) = percent_decode(path.as_bytes(), false) else { return "an invalid path".to_owned() };
+    let clean = Key::parse(&decoded);
+    let names_token = match clean.as_bytes().strip_prefix(b"/v2/keys") {
+        Some(key) => registry::contains(&Key::parse(key)),
+        None => begins_with_token(clean.as_bytes()),
+    };
+    if names_token { "a discovery token".to_owned() } else { path.to_owned() }
+}
+
+/// Every request allocates this future, which is as large as the largest future that it awaits.
+/// Therefore, the futures of rare and long-running handlers are boxed.
+async fn respond_to<B: Backend>(
+    app: &App<B>,
+    request: &mut Request<Incoming>,
+    connection: &ConnectionState,
+) -> Response<B::Watch> {
+    if let Err((status, text)) = head::check(request.version(), request.method(), request.headers()) {
+        return response::closing(response::bad_head(status, text));
+    }
+    let cors = cross_site::allow(app, request.headers());
+    let uri = request.uri();
+    let route = route(request.method(), uri.path(), uri.query());
+    let only_reads = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
+    let changes = !only_reads || matches!(route, Ok(Route::NewToken));
+    if let Some(refusal) = cross_site::refuse(app, request, changes) {
+        return refusal;
+    }
+    if !matches!(route, Ok(Route::Keys(_))) {
+        connection.affinity().pin_to_workers().await; // some of these handlers make slow system calls
+    }
+    if let Ok(route) = &route
+        && !app.is_announced()
+        && !is_for_monitoring(route)
+        && let Err(error) = Box::pin(app.wait_until_announced()).await
+    {
+        return response::closing(unavailable(route, &error)); // the body was not read
+    }
+    let route = match route {
+        Ok(route) if !matches!(route, Route::Keys(_)) => {
+            Box::pin(access::check(app, route, request, connection)).await
+        }
+        route => route,
+    };
+    let name = route.as_ref().map_or("other", Route::name);
+    let is_for_keys = matches!(route, Ok(Route::Keys(_)));
+    if !is_for_keys {
+        connection.describe_request(name, b"", Instant::now());
+    }
+    let mut response = match route {
+        Ok(Route::Keys(key)) => keys::handle(app, key, request, connection).await,
+        Ok(Route::Members(route)) => Box::pin(members::handle(app, route, request, connection)).await,
+        Ok(Route::Machines) => members::machines(app),
+        Ok(Route::Leader) => legacy::leader(app),
+        Ok(Route::Admin(route)) => Box::pin(legacy::handle(app, route, request)).await,
+        Ok(Route::StatsStore) => stats::store(app),
+        Ok(Route::StatsSelf) => stats::member(app),
+        Ok(Route::StatsLeader) => stats::leader(app),
+        Ok(Route::Version) => status::version(),
+        Ok(Route::Health) => health::health(app, request.uri().query()),
+        Ok(Route::Live) => health::live(app),
+        Ok(Route::Ready) => health::ready(app),
+        Ok(Route::OkToStop) => health::ok_to_stop(app),
+        Ok(Route::MemberStatus) => member_status::handle(app),
+        Ok(Route::Metrics) => metrics::handle(app),
+        Ok(Route::LogLevel) => Box::pin(log_level::handle(app, request)).await,
+        Ok(Route::DebugVars) => status::debug_vars(app),
+        Ok(Route::DebugRequests) => requests::handle(app),
+        Ok(Route::Backup) => Box::pin(backup::handle(app, request.uri().query())).await,
+        Ok(Route::Auth(route)) => Box::pin(auth::handle(app, route, request, connection)).await,
+        Ok(Route::Upgrade) => Box::pin(upgrade::handle(app, request.method())).await,
+        Ok(Route::Migration) => Box::pin(migration::handle(app, request, connection)).await,
+        Ok(Route::NewToken) => Box::pin(discovery::new_token(app, request, connection)).await,
+        Ok(Route::WebPage(file)) => web_page::handle(app, file, request.method(), request.headers()),
+        Err(rejection) => response::not_routed(rejection, request.method()),
+    };
+    if !is_for_keys {
+        app.counters.count_route(name, response.status());
+    }
+    if !request.body().is_end_stream() && !response.headers().contains_key(CONNECTION) {
+        // The handler did not need the body, but the next request comes after it.
+        if Box::pin(request_body::read(app, request, app.config.max_body_bytes)).await.is_err() {
+            response = response::closing(response);
+        }
+    }
+    if let Some(cors) = cors {
+        cors.add_to(response.headers_mut());
+    }
+    response
+}
+
+/// Whether a request gets a response even before this member is announced.
+fn is_for_monitoring(route: &Route) -> bool {
+    match route {
+        Route::StatsStore
+        | Route::StatsSelf
+        | Route::StatsLeader
+        | Route::Version
+        | Route::Health
+        | Route::Live
+        | Route::Ready
+        | Route::OkToStop
+        | Route::MemberStatus
+        | Route::Metrics
+        | Route::LogLevel
+        | Route::DebugVars
+        | Route::DebugRequests
+        | Route::WebPage(_) => true,
+        Route::Keys(_)
+        | Route::Members(_)
+        | Route::Machines
+        | Route::Leader
+        | Route::Admin(_)
+        | Route::Backup
+        | Route::Auth(_)
+        | Route::Migration
+        | Route::Upgrade
+        | Route::NewToken => false,
+    }
+}
+
+/// The response to a request for which this member was not announced in time.
+fn unavailable<W>(route: &Route, error: &BackendError) -> Response<W> {
+    match route {
+        Route::Keys(_) => response::backend_error(error),
+        _ => response::message(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn discovery_tokens_are_not_logged() {
+    const TOKEN: &str = "0123456789abcdef0123456789abcdef";
+    for (path, is_hidden) in [
+        ("/TOKEN", true),
+        ("//TOKEN/m1", true),
+        ("/a/../TOKEN/m1/too/long", true),
+        ("/%30TOKEN", true),
+        ("/v2/keys/_etcd/registry/TOKEN", true),
+        ("/v2/keys//%5fetcd/registry/TOKEN", true),
+        ("/v2/keys/TOKEN", false),
+        ("/v2/other", false),
+    ] {
+        let path = path.replace("%30TOKEN", &TOKEN.replacen('0', "%30", 1)).replace("TOKEN", TOKEN);
+        assert_eq!(logged_path(&path) != path, is_hidden, "{path}");
+        assert_eq!(logged_path(&path).contains(TOKEN), !is_hidden && path.contains(TOKEN), "{path}");
+    }
+    assert_eq!(logged_path(&format!("/{TOKEN}%zz")), "an invalid path");
+}

@@ -1,0 +1,17 @@
+//! The client port.
+//!
+//! `accept` contains the listener, `places` the limit of connections, `connection` the lifecycle of
+//! a connection, `stream` the timeouts of its socket, and `detached` the watches that are served
+//! without hyper. `dispatch` passes each request to its handler.
+
+mod accept;
+mod body;
+mod connection;
+mod detached;
+mod dispatch;
+mod handshake;
+mod large_head;
+mod places;
+pub(super) mod stream;
+
+pub use accept::serve;

@@ -1,0 +1,162 @@
+//! Who sends a request, and what this user may do.
+
+use super::credentials::Credentials;
+use crate::api::{Backend, BackendError, Consistency};
+use crate::auth::{Access, Auth};
+use crate::frontend::http::response::{self, Response};
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::state::ConnectionState;
+use crate::store::{ErrorCode, StoreError};
+use hyper::header::AUTHORIZATION;
+use hyper::{Request, StatusCode};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// etcd's text for every refusal.
+const DENIED: &str = "Insufficient credentials";
+const TOO_MANY_LOGINS: &str = "too many clients log in, or too many passwords were wrong; try again later";
+
+/// The credentials of a request, the address of the client, and the end of the path.
+pub(crate) struct Caller {
+    /// `None` if the request has none.
+    credentials: Option<Arc<Credentials>>,
+    /// The common name of the client's certificate. As in etcd, it only counts without credentials.
+    certified_user: Option<Arc<str>>,
+    address: IpAddr,
+    /// Whether the path ends with a slash.
+    pub(crate) slash: bool,
+}
+
+/// Why a request is not allowed.
+#[derive(Clone, Debug)]
+pub(crate) enum Refusal {
+    /// The credentials are wrong, or the user lacks a right.
+    Denied,
+    /// Too many passwords are waiting, or too many of this address were wrong.
+    TooManyLogins,
+    /// The member cannot read the current users and roles.
+    Backend(BackendError),
+}
+
+impl From<BackendError> for Refusal {
+    fn from(error: BackendError) -> Self {
+        Self::Backend(error)
+    }
+}
+
+impl Refusal {
+    /// The status and message of the routes that are not about keys.
+    pub(crate) fn describe(&self) -> (StatusCode, String) {
+        match self {
+            Self::Denied => (StatusCode::UNAUTHORIZED, DENIED.to_owned()),
+            Self::TooManyLogins => (StatusCode::TOO_MANY_REQUESTS, TOO_MANY_LOGINS.to_owned()),
+            Self::Backend(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        }
+    }
+
+    /// The response to a request for a key.
+    pub(crate) fn respond_for_key<W>(self) -> Response<W> {
+        let error = |cause: &'static str| StoreError::new(ErrorCode::Unauthorized, cause, 0);
+        match self {
+            Self::Denied => response::error(&error(DENIED)),
+            Self::TooManyLogins => {
+                response::error_with(StatusCode::TOO_MANY_REQUESTS, &error(TOO_MANY_LOGINS))
+            }
+            Self::Backend(error) => response::backend_error(&error),
+        }
+    }
+}
+
+impl Caller {
+    pub(crate) fn of<T>(request: &Request<T>, connection: &ConnectionState) -> Self {
+        let header = request.headers().get(AUTHORIZATION).filter(|header| !header.is_empty());
+        Self {
+            credentials: header.map(|header| connection.credentials(header.as_bytes())),
+            certified_user: connection.certified_user().cloned(),
+            address: connection.client_address(),
+            slash: request.uri().path().ends_with('/'),
+        }
+    }
+
+    /// The user of a request without credentials. `None` is a guest.
+    fn user_without_password(&self, auth: &Auth) -> Option<Arc<str>> {
+        self.certified_user.clone().filter(|name| auth.users.contains_key(&**name))
+    }
+
+    /// Returns the rights of the client if no password has to be verified.
+    pub(super) fn known_permit<B: Backend>(&self, app: &App<B>, auth: &Arc<Auth>) -> Option<Permit> {
+        let user = match &self.credentials {
+            None => self.user_without_password(auth),
+            Some(credentials) => {
+                if credentials.verified.load(Ordering::Relaxed) != auth.revision {
+                    if !app.passwords.is_known(credentials.login(auth)?) {
+                        return None;
+                    }
+                    credentials.verified.store(auth.revision, Ordering::Relaxed);
+                }
+                Some(Arc::clone(&credentials.user))
+            }
+        };
+        Some(Permit { auth: Arc::clone(auth), user })
+    }
+
+    /// Checks a request with the users and roles of `auth`, in which authentication is enabled. If it
+    /// is not allowed, or if this member does not know the password yet, the newest ones decide.
+    pub(crate) async fn check<B: Backend>(
+        &self,
+        app: &App<B>,
+        auth: Arc<Auth>,
+        is_allowed: impl Fn(&Permit) -> bool + Send,
+    ) -> Result<Permit, Refusal> {
+        if let Some(permit) = self.known_permit(app, &auth).filter(&is_allowed) {
+            return Ok(permit);
+        }
+        let auth = newest(app, auth).await;
+        let user = match &self.credentials {
+            Some(credentials) if auth.enabled => {
+                let login = credentials.login(&auth).ok_or(Refusal::Denied)?;
+                let is_correct = app.passwords.verify(login, self.address).await;
+                if !is_correct.ok_or(Refusal::TooManyLogins)? {
+                    return Err(Refusal::Denied);
+                }
+                Some(Arc::clone(&credentials.user))
+            }
+            _ => self.user_without_password(&auth),
+        };
+        Some(Permit { auth, user }).filter(is_allowed).ok_or(Refusal::Denied)
+    }
+}
+
+/// Returns the newest users and roles. Without a leader, returns those of `known`.
+async fn newest<B: Backend>(app: &App<B>, known: Arc<Auth>) -> Arc<Auth> {
+    if app.backend.status().leader == 0 {
+        return known;
+    }
+    match app.backend.read(Consistency::Linearizable).await {
+        Ok(view) => Arc::clone(&view.summary.auth),
+        Err(_) => known,
+    }
+}
+
+/// A guest or a user with verified credentials, and the users and roles that say what they may do.
+#[derive(Clone, Debug)]
+pub(crate) struct Permit {
+    pub(super) auth: Arc<Auth>,
+    /// `None` is a guest.
+    pub(super) user: Option<Arc<str>>,
+}
+
+impl Permit {
+    pub(super) fn is_user(&self) -> bool {
+        !self.auth.enabled || self.user.is_some()
+    }
+
+    pub(super) fn is_root(&self) -> bool {
+        !self.auth.enabled || self.auth.is_root(self.user.as_deref())
+    }
+
+    pub(crate) fn allows(&self, access: Access, path: &[u8], recursive: bool) -> bool {
+        !self.auth.enabled || self.auth.allows(self.user.as_deref(), access, path, recursive)
+    }
+}

@@ -1,0 +1,309 @@
+//! Chooses the thread that serves a connection.
+//!
+//! The core thread runs Raft, and the worker threads serve clients. Normally, a request goes from a
+//! worker to the core thread and back. This wakes two threads, which takes longer than all other
+//! work for the request. Therefore, the core thread itself serves connections with short responses
+//! while at most [`CORE_CONNECTIONS_MAX`] connections are active. With more active connections, the
+//! workers serve all of them.
+//!
+//! - A connection starts on the workers, and moves to the core thread with its second request for a
+//!   key. A connection with a single request is not worth moving.
+//! - Some requests pin their connection to the workers: long ones (a watch, a listing, a large
+//!   value), requests that do not need Raft (a read of the member's own state, a health check), and
+//!   invalid ones. So the core thread is never busy for longer than a short response takes.
+//! - Pinned connections do not count as active, so thousands of watchers do not affect the other
+//!   connections.
+//!
+//! After a task has moved to the other runtime,
+//! `port::stream` registers its socket and timers there.
+
+use crate::tls::{self, Socket};
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+use tokio::runtime::Handle;
+use tokio_util::either::Either;
+
+/// Maximum number of active connections that the core thread serves. One request from each of them
+/// takes less than a millisecond in total.
+const CORE_CONNECTIONS_MAX: usize = 32;
+
+/// Requests and responses above this size, in bytes, pin their connection to the workers.
+pub(crate) const LARGE_BYTES: usize = 64 * 1024;
+
+/// The thread that serves a connection. Shared by its task and the handlers of its requests.
+#[derive(Debug, Default)]
+pub(crate) struct Affinity {
+    /// Whether the core thread serves the connection, not the workers.
+    on_core: AtomicBool,
+    /// Whether the task must move to the other runtime.
+    must_move: AtomicBool,
+    /// Whether the task has moved, but its socket is not registered with the new runtime yet.
+    has_moved: AtomicBool,
+    /// Whether the client has requested a key on this connection before.
+    has_requested: AtomicBool,
+    /// `None` if the workers serve all connections.
+    active: Option<ActiveConnection>,
+}
+
+/// Counts a connection as active until it is pinned to the workers.
+#[derive(Debug)]
+struct ActiveConnection {
+    count: Arc<AtomicUsize>,
+    pinned: AtomicBool,
+}
+
+impl ActiveConnection {
+    fn new(count: &Arc<AtomicUsize>) -> Self {
+        count.fetch_add(1, Ordering::Relaxed);
+        Self { count: Arc::clone(count), pinned: AtomicBool::new(false) }
+    }
+
+    fn is_pinned(&self) -> bool {
+        self.pinned.load(Ordering::Relaxed)
+    }
+
+    fn pin(&self) {
+        if !self.is_pinned() && !self.pinned.swap(true, Ordering::Relaxed) {
+            self.count.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for ActiveConnection {
+    fn drop(&mut self) {
+        self.pin();
+    }
+}
+
+impl Affinity {
+    /// Moves the task to the core thread for repeated requests, or to the workers if too many
+    /// connections are active. Await this at the beginning of a request for a key.
+    pub(crate) async fn prefer_core(&self) {
+        let Some(active) = self.active.as_ref().filter(|active| !active.is_pinned()) else { return };
+        let is_repeated =
+            self.has_requested.load(Ordering::Relaxed) || self.has_requested.swap(true, Ordering::Relaxed);
+        let prefers_core = is_repeated && active.count.load(Ordering::Relaxed) <= CORE_CONNECTIONS_MAX;
+        if prefers_core != self.on_core.load(Ordering::Relaxed) {
+            self.move_task().await;
+        }
+    }
+
+    /// Moves the task to the workers permanently. Await this before work that takes long or does
+    /// not need Raft.
+    pub(crate) async fn pin_to_workers(&self) {
+        if let Some(active) = &self.active {
+            active.pin();
+        }
+        if self.on_core.load(Ordering::Relaxed) {
+            self.move_task().await;
+        }
+    }
+
+    async fn move_task(&self) {
+        self.must_move.store(true, Ordering::Relaxed);
+        // `ConnectionTask` checks the flag after this poll, and spawns itself on the other runtime,
+        // which polls this future again.
+        std::future::poll_fn(|_| {
+            if self.must_move.load(Ordering::Relaxed) { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
+    }
+
+    /// Returns whether the task has moved since the last call.
+    pub(crate) fn take_has_moved(&self) -> bool {
+        self.has_moved.load(Ordering::Relaxed) && self.has_moved.swap(false, Ordering::Relaxed)
+    }
+}
+
+/// A socket that can move from one runtime to another.
+pub(crate) trait Migrate {
+    /// Registers the socket with the current runtime.
+    ///
+    /// # Errors
+    /// Fails if the process has no file descriptors left.
+    fn reregister(&mut self) -> io::Result<()>;
+}
+
+impl Migrate for Socket {
+    fn reregister(&mut self) -> io::Result<()> {
+        match self {
+            Either::Left(plain) => tls::reregister(plain),
+            Either::Right(encrypted) => encrypted.reregister(),
+        }
+    }
+}
+
+/// Spawns connections that the core thread may serve.
+#[derive(Debug)]
+pub(crate) struct CoreRuntime {
+    runtime: Handle,
+    active: Arc<AtomicUsize>,
+}
+
+impl CoreRuntime {
+    pub(crate) fn new(runtime: Handle) -> Self {
+        Self { runtime, active: Arc::default() }
+    }
+
+    /// Spawns the task of a connection on the current runtime. The task moves between this runtime
+    /// and that of the core thread according to its [`Affinity`].
+    pub(crate) fn spawn<F>(&self, connection: impl FnOnce(Arc<Affinity>) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let active = Some(ActiveConnection::new(&self.active));
+        let affinity = Arc::new(Affinity { active, ..Affinity::default() });
+        let connection = Some(Box::pin(connection(Arc::clone(&affinity))));
+        tokio::spawn(ConnectionTask { connection, affinity, other: self.runtime.clone() });
+    }
+}
+
+/// The task of a connection on one of two runtimes.
+struct ConnectionTask<F> {
+    /// `None` after it has moved to the other runtime.
+    connection: Option<Pin<Box<F>>>,
+    affinity: Arc<Affinity>,
+    other: Handle,
+}
+
+impl<F: Future<Output = ()> + Send + 'static> Future for ConnectionTask<F> {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        let Some(connection) = &mut self.connection else { return Poll::Ready(()) };
+        if connection.as_mut().poll(context).is_ready() {
+            return Poll::Ready(());
+        }
+        if !self.affinity.must_move.load(Ordering::Relaxed) {
+            return Poll::Pending;
+        }
+        let (connection, affinity) = (self.connection.take(), Arc::clone(&self.affinity));
+        affinity.on_core.fetch_not(Ordering::Relaxed);
+        affinity.has_moved.store(true, Ordering::Relaxed);
+        affinity.must_move.store(false, Ordering::Relaxed);
+        let target = std::mem::replace(&mut self.other, Handle::current());
+        target.spawn(Self { connection, affinity, other: self.other.clone() });
+        Poll::Ready(())
+    }
+}
+
+#[cfg(test)]
+impl Migrate for tokio::io::DuplexStream {
+    fn reregister(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frontend::port::stream::{Limits, TimedStream};
+    use crate::frontend::shared::client_memory::ClientMemory;
+    use crate::frontend::shared::state::{Client, ConnectionState};
+    use std::thread::{self, ThreadId};
+    use std::time::Duration;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::net::{TcpListener, TcpStream};
+    use tokio::sync::{mpsc, oneshot};
+
+    /// Starts a runtime on a new thread. It runs until the sender is dropped.
+    fn core_thread() -> (ThreadId, CoreRuntime, oneshot::Sender<()>, thread::JoinHandle<()>) {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let core = CoreRuntime::new(runtime.handle().clone());
+        let (running, stopped) = oneshot::channel();
+        let thread = thread::spawn(move || drop(runtime.block_on(stopped)));
+        (thread.thread().id(), core, running, thread)
+    }
+
+    /// Responds to each byte, and reports the current thread. Byte 2 pins the connection, and byte
+    /// 0 closes it.
+    async fn echo(
+        mut stream: TimedStream<Socket>,
+        state: ConnectionState,
+        seen: mpsc::UnboundedSender<ThreadId>,
+    ) {
+        loop {
+            match stream.read_u8().await.unwrap() {
+                0 => return,
+                2 => state.affinity().pin_to_workers().await,
+                _ => state.affinity().prefer_core().await,
+            }
+            let _ = seen.send(thread::current().id());
+            stream.write_u8(7).await.unwrap();
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_pinned_connection_is_independent_of_the_core_runtime() {
+        let (core_id, core, running, thread) = core_thread();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
+        let (seen, mut threads) = mpsc::unbounded_channel();
+        let limit = Duration::from_secs(60);
+        let limits = Limits { header: limit, idle: limit, write_stall: limit };
+        let serve = |affinity| {
+            let client = Client::plain([127, 0, 0, 1].into());
+            let state = ConnectionState::new(affinity, ClientMemory::new(1 << 20), client);
+            echo(TimedStream::new(Either::Left(stream), state.clone(), limits), state, seen)
+        };
+        core.spawn(serve);
+        for (byte, on_core) in [(1, false), (1, true), (1, true), (2, false), (1, false), (2, false)] {
+            client.write_u8(byte).await.unwrap();
+            assert_eq!(client.read_u8().await.unwrap(), 7);
+            assert_eq!(threads.recv().await.unwrap() == core_id, on_core, "{byte}");
+        }
+        // The connection still works after the core thread has ended.
+        drop(running);
+        thread.join().unwrap();
+        client.write_u8(1).await.unwrap();
+        assert_eq!(client.read_u8().await.unwrap(), 7);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn the_core_serves_a_limited_number_of_active_connections() {
+        let (core_id, core, _running, _thread) = core_thread();
+        let active = Arc::clone(&core.active);
+        let serve = |pinned: bool| {
+            let (requests, mut received) = mpsc::unbounded_channel::<oneshot::Sender<ThreadId>>();
+            core.spawn(move |affinity| async move {
+                if pinned {
+                    affinity.pin_to_workers().await;
+                }
+                while let Some(response) = received.recv().await {
+                    affinity.prefer_core().await;
+                    let _ = response.send(thread::current().id());
+                }
+            });
+            requests
+        };
+        let on_core = async |connection: &mpsc::UnboundedSender<_>| {
+            let (response, thread) = oneshot::channel();
+            connection.send(response).unwrap();
+            thread.await.unwrap() == core_id
+        };
+        let watchers: Vec<_> = (0..CORE_CONNECTIONS_MAX).map(|_| serve(true)).collect();
+        for watcher in &watchers {
+            assert!(!on_core(watcher).await && !on_core(watcher).await);
+        }
+        let few: Vec<_> = (0..CORE_CONNECTIONS_MAX).map(|_| serve(false)).collect();
+        for connection in &few {
+            assert!(!on_core(connection).await, "the first request does not move a connection");
+            assert!(on_core(connection).await);
+        }
+        let another = serve(false);
+        assert!(!on_core(&another).await && !on_core(&another).await && !on_core(&few[0]).await);
+        drop(another);
+        while active.load(Ordering::Relaxed) > CORE_CONNECTIONS_MAX {
+            tokio::task::yield_now().await;
+        }
+        assert!(on_core(&few[0]).await && on_core(&few[1]).await);
+        drop((watchers, few));
+        while active.load(Ordering::Relaxed) > 0 {
+            tokio::task::yield_now().await;
+        }
+    }
+}

@@ -1,0 +1,107 @@
+//! The shared state of the server.
+
+use super::access::passwords::Passwords;
+use super::access::watch_guard::AuthSource;
+use super::activity::Activity;
+use super::client_memory::ClientMemory;
+use super::config::ServeConfig;
+use super::counters::Counters;
+use super::new_tokens::NewTokens;
+use super::snapshots::Snapshots;
+use crate::api::{Backend, BackendError};
+use crate::transfer::migration::Forwarder;
+use hyper::header::HeaderValue;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
+use tokio::sync::Semaphore;
+
+/// Maximum number of backups at the same time. Each keeps the state of its beginning in memory.
+const BACKUPS_MAX: usize = 2;
+
+/// State that all requests share.
+pub(crate) struct App<B> {
+    pub(crate) backend: B,
+    pub(crate) config: ServeConfig,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) activity: Arc<Activity>,
+    pub(crate) started: SystemTime,
+    /// Set when the server shuts down, which ends all watches.
+    pub(crate) closing: Arc<AtomicBool>,
+    /// Snapshots that clients are reading page by page.
+    pub(crate) snapshots: Arc<Snapshots>,
+    /// Limits the memory for slow clients.
+    pub(crate) client_memory: Arc<ClientMemory>,
+    /// Limits the number of backups at the same time.
+    pub(crate) backups: Arc<Semaphore>,
+    pub(crate) passwords: Passwords,
+    /// The users and roles, for watches.
+    pub(crate) auth_source: AuthSource,
+    pub(crate) new_tokens: NewTokens,
+    /// Forwards requests during a migration from an etcd.
+    pub(crate) forwarder: Forwarder,
+    cluster_id: OnceLock<HeaderValue>,
+    /// Whether clients are served, see [`Self::wait_until_announced`].
+    is_announced: AtomicBool,
+    /// Limits the requests that wait for it.
+    held_requests: Semaphore,
+}
+
+impl<B: Backend> App<B> {
+    pub(crate) fn new(backend: B, config: ServeConfig) -> Self {
+        let auth_backend = backend.clone();
+        Self {
+            held_requests: Semaphore::new(config.max_held_requests),
+            is_announced: AtomicBool::new(false),
+            backend,
+            counters: Arc::default(),
+            activity: Arc::default(),
+            started: SystemTime::now(),
+            closing: Arc::default(),
+            snapshots: Arc::new(Snapshots::new(config.client_memory_bytes as u64)),
+            client_memory: ClientMemory::new(config.client_memory_bytes),
+            backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
+            passwords: Passwords::new(),
+            auth_source: Arc::new(move |revision| auth_backend.auth_if_changed(revision)),
+            new_tokens: NewTokens::default(),
+            forwarder: Forwarder::new(config.client_tls.clone()),
+            cluster_id: OnceLock::new(),
+            config,
+        }
+    }
+
+    /// Whether [`Self::wait_until_announced`] has succeeded.
+    pub(crate) fn is_announced(&self) -> bool {
+        self.is_announced.load(Ordering::Relaxed)
+    }
+
+    /// Waits until the cluster knows the client URLs of this member, as etcd does. Clients such as
+    /// etcdctl first ask for the URLs of all members, and fail if there are none.
+    ///
+    /// # Errors
+    /// They are still unknown after the timeout, or too many requests wait already.
+    pub(crate) async fn wait_until_announced(&self) -> Result<(), BackendError> {
+        // A member that the others reject never announces anything. Its response says why.
+        if self.backend.refusal().is_some() {
+            return Ok(());
+        }
+        let announced = self.backend.announced();
+        let Ok(_permit) = self.held_requests.try_acquire() else { return Err(BackendError::Overloaded) };
+        if tokio::time::timeout(self.config.request_timeout, announced).await.is_err() {
+            let has_leader = self.backend.status().leader != 0;
+            return Err(if has_leader { BackendError::Timeout } else { BackendError::NoLeader });
+        }
+        self.is_announced.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns the value of X-Etcd-Cluster-Id, or `None` if the cluster has no id yet.
+    pub(crate) fn cluster_id(&self) -> Option<HeaderValue> {
+        if let Some(id) = self.cluster_id.get() {
+            return Some(id.clone());
+        }
+        let id = self.backend.status().cluster_id;
+        let value = HeaderValue::from_str(&format!("{id:x}")).ok().filter(|_| id != 0)?;
+        Some(self.cluster_id.get_or_init(|| value).clone())
+    }
+}

@@ -1,0 +1,13 @@
+//! The state, rules and limits for every client, whichever protocol it speaks.
+
+pub(super) mod access;
+pub(super) mod activity;
+pub(super) mod affinity;
+pub(super) mod app;
+pub(super) mod client_memory;
+pub(super) mod config;
+pub(super) mod counters;
+pub(super) mod new_tokens;
+pub(super) mod registry;
+pub(super) mod snapshots;
+pub(super) mod state;

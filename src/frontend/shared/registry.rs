@@ -1,0 +1,214 @@
+//! Rules for the keys of the discovery service, below [`REGISTRY`].
+//!
+//! Everybody who knows a token can register a member, so tokens are secret: they cannot be listed.
+//! A registration decides which members form a cluster, so nobody can remove it or change its name.
+//! Its peer URLs are only hints once the cluster exists, because members prove their identity.
+//!
+//! Requests to `/v2/keys/_etcd/registry` and to the discovery URLs of `GET /new` have the same
+//! rules. These writes are allowed:
+//!
+//! | key below the token | write |
+//! | --- | --- |
+//! | `_config/size` | creates the token |
+//! | `<machine>` | registers a machine. The same value again renews the TTL of the registration |
+//! | `<machine>` with `prevExist=true` | replaces the peer URLs of a machine that has moved, but not its name. A permanent registration stays permanent |
+//! | `_state` | created once, by etcd 0.4 |
+//!
+//! A new token expires after a day, unless a machine has registered by then.
+
+use super::app::App;
+use crate::api::{Backend, BackendError, Consistency};
+use crate::discovery::parse_members;
+use crate::frontend::http::response::{self, Response};
+use crate::frontend::v2::keys::extensions::Contents;
+use crate::frontend::v2::keys::params::KeysRequest;
+use crate::store::{Command, Compare, ErrorCode, Key, Node, REGISTRY, StoreError};
+use bytes::Bytes;
+use hyper::StatusCode;
+
+/// Time until an unused token expires, and the shortest TTL of a registration, in milliseconds.
+const DAY_MS: u64 = 86_400_000;
+
+/// Maximum size of a new cluster. A cluster of Quorate cannot have more members.
+const SIZE_MAX: u32 = 64;
+
+/// Why a request is not served.
+pub(crate) enum Rejection {
+    /// The rules forbid it.
+    Forbidden(&'static str),
+    /// The size of a new cluster is invalid.
+    BadSize(String),
+    Backend(BackendError),
+}
+
+impl From<BackendError> for Rejection {
+    fn from(error: BackendError) -> Self {
+        Self::Backend(error)
+    }
+}
+
+impl Rejection {
+    pub(crate) fn respond<W>(self) -> Response<W> {
+        let error = |code, cause: String| StoreError::new(code, cause, 0);
+        match self {
+            Self::Forbidden(cause) => {
+                response::error_with(StatusCode::FORBIDDEN, &error(ErrorCode::Unauthorized, cause.to_owned()))
+            }
+            Self::BadSize(cause) => response::error(&error(ErrorCode::InvalidField, cause)),
+            Self::Backend(error) => response::backend_error(&error),
+        }
+    }
+}
+
+/// Returns whether a request for this key must be checked: tokens, and the directories above them.
+pub(crate) fn contains(key: &Key) -> bool {
+    let key = key.as_bytes();
+    key.starts_with(b"/_etcd") && (key.starts_with(REGISTRY.as_bytes()) || is_above_tokens(key))
+}
+
+fn is_above_tokens(key: &[u8]) -> bool {
+    matches!(key, b"/_etcd" | b"/_etcd/registry")
+}
+
+/// Checks a request for a key that the registry [`contains`]. Returns the request to serve instead.
+pub(crate) async fn check<B: Backend>(app: &App<B>, request: KeysRequest) -> Result<KeysRequest, Rejection> {
+    let shows_tokens = match &request {
+        KeysRequest::Read(read) => {
+            shows_tokens(&read.key, read.recursive || read.contents == Contents::Expiring)
+        }
+        KeysRequest::Watch { watch, .. } => shows_tokens(&watch.key, watch.recursive),
+        KeysRequest::Write { .. } => false,
+    };
+    if shows_tokens {
+        return Err(Rejection::Forbidden("discovery tokens are secret, and cannot be listed"));
+    }
+    match request {
+        KeysRequest::Write { command, no_value_on_success } => {
+            Ok(KeysRequest::Write { command: check_write(app, command).await?, no_value_on_success })
+        }
+        request => Ok(request),
+    }
+}
+
+fn shows_tokens(key: &Key, recursive: bool) -> bool {
+    let key = key.as_bytes();
+    is_above_tokens(key) && (recursive || key != b"/_etcd")
+}
+
+async fn check_write<B: Backend>(app: &App<B>, command: Command) -> Result<Command, Rejection> {
+    const REASON: &str = "discovery tokens and registrations cannot be changed or deleted";
+    let (key, value, ttl, can_renew) = match command {
+        Command::Update { key, value, ttl, refresh: false } if is_registration(&key) => {
+            let view = app.backend.read(Consistency::Linearizable).await?;
+            let found = view.store.get(&key).map_err(BackendError::Store)?;
+            if !found.value.as_ref().is_some_and(|found| is_same_machine(found, &value)) {
+                return Err(Rejection::Forbidden(REASON));
+            }
+            return Ok(Command::Update { key, value, ttl: renewed_ttl(&found, ttl), refresh: false });
+        }
+        Command::Set { key, value, dir: false, ttl, refresh: false } => (key, value, ttl, true),
+        Command::Create { key, value, dir: false, ttl, .. } => (key, value, ttl, false),
+        _ => return Err(Rejection::Forbidden(REASON)),
+    };
+    match segments(&key)[..] {
+        [token, b"_config", b"size"] => {
+            let size = parse_size(&String::from_utf8_lossy(&value)).map_err(Rejection::BadSize)?;
+            Ok(create_token(app, token, size).await?)
+        }
+        [token, name] if name == b"_state" || !name.starts_with(b"_") => {
+            Ok(register(app, &token_key(token), Registration { key, value, ttl, can_renew }).await?)
+        }
+        _ => Err(Rejection::Forbidden(REASON)),
+    }
+}
+
+/// The parts of a key below the registry: the token, and what follows it.
+fn segments(key: &Key) -> Vec<&[u8]> {
+    let path = key.as_bytes().strip_prefix(REGISTRY.as_bytes()).unwrap_or_default();
+    path.split(|byte| *byte == b'/').collect()
+}
+
+fn is_registration(key: &Key) -> bool {
+    matches!(segments(key)[..], [_, machine] if !machine.starts_with(b"_"))
+}
+
+/// Returns whether two registrations are equal, or differ only in the URLs. Their form is
+/// `name=URL,name=URL`.
+fn is_same_machine(one: &Bytes, other: &Bytes) -> bool {
+    let name = |registration: &Bytes| match &parse_members(&String::from_utf8_lossy(registration)).ok()?[..] {
+        [(name, _)] => Some(name.clone()),
+        _ => None,
+    };
+    one == other || name(one).is_some_and(|one| name(other) == Some(one))
+}
+
+/// Parses the size of a new cluster.
+pub(crate) fn parse_size(text: &str) -> Result<u32, String> {
+    match text.parse() {
+        Ok(size @ 1..=SIZE_MAX) => Ok(size),
+        _ => Err(format!("size must be a number of machines from 1 to {SIZE_MAX}, not {text:?}")),
+    }
+}
+
+fn token_key(token: &[u8]) -> Key {
+    Key::parse(&[REGISTRY.as_bytes(), token].concat())
+}
+
+/// Creates the directory of a token, which expires if no machine registers. Returns the command that
+/// completes the token. It fails if the token exists.
+pub(crate) async fn create_token<B: Backend>(
+    app: &App<B>,
+    token: &[u8],
+    size: u32,
+) -> Result<Command, BackendError> {
+    let key = token_key(token);
+    let size_key = key.child(b"_config").child(b"size");
+    let create = |key, value, dir, ttl| Command::Create { key, value, dir, ttl, refresh: false };
+    match app.backend.write(create(key, Bytes::new(), true, Some(DAY_MS))).await {
+        Err(BackendError::Store(StoreError { code: ErrorCode::NodeExist, .. })) | Ok(_) => {}
+        Err(error) => return Err(error),
+    }
+    Ok(create(size_key, size.to_string().into(), false, None))
+}
+
+struct Registration {
+    key: Key,
+    value: Bytes,
+    ttl: Option<u64>,
+    /// Whether the request may renew an existing registration.
+    can_renew: bool,
+}
+
+/// Makes the token permanent. Returns the command that creates or renews the registration. It fails
+/// if there is a registration with another value.
+async fn register<B: Backend>(
+    app: &App<B>,
+    token: &Key,
+    registration: Registration,
+) -> Result<Command, BackendError> {
+    let Registration { key, value, ttl, can_renew } = registration;
+    let view = app.backend.read(Consistency::Linearizable).await?;
+    if view.store.get(token).is_ok_and(|token| token.deadline.is_some()) {
+        // With `refresh`, watchers do not get this event. etcd would take it for a registration.
+        let keep = Command::Update { key: token.clone(), value: Bytes::new(), ttl: None, refresh: true };
+        app.backend.write(keep).await?;
+    }
+    let found = view.store.get(&key).ok().filter(|found| can_renew && found.value.as_ref() == Some(&value));
+    Ok(match found {
+        Some(found) => {
+            let compare = Compare { prev_value: Bytes::new(), prev_index: found.modified };
+            let ttl = renewed_ttl(&found, ttl);
+            Command::CompareAndSwap { key, compare, value, ttl, refresh: true }
+        }
+        None => Command::Create { key, value, dir: false, ttl: ttl.map(at_least_a_day), refresh: false },
+    })
+}
+
+/// Returns the TTL of a registration after a renewal. One without a TTL never expires.
+fn renewed_ttl(found: &Node, ttl: Option<u64>) -> Option<u64> {
+    found.deadline.and(ttl).map(at_least_a_day)
+}
+
+fn at_least_a_day(ttl: u64) -> u64 {
+    ttl.max(DAY_MS)
+}

@@ -1,0 +1,345 @@
+//! `/v2/auth`: users, roles, and the switch. The responses are those of etcd 3.4.
+//!
+//! `access` has checked that the request comes from root. A change is made on a copy of the current
+//! state, which then replaces it. If somebody else has changed the state in the meantime, the change
+//! is made again.
+
+use crate::api::{Backend, BackendError, Consistency};
+use crate::auth::{Auth, AuthError, Permissions, ROOT, User, check_password};
+use crate::frontend::http::compat::json;
+use crate::frontend::http::headers::CLUSTER_ID;
+use crate::frontend::http::request_body;
+use crate::frontend::http::response::{self, Response};
+use crate::frontend::http::route::AuthRoute;
+use crate::frontend::shared::access::{self, Refusal};
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::state::ConnectionState;
+use bytes::{BufMut, BytesMut};
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{Method, Request, StatusCode};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+
+/// Maximum size of a request body, in bytes.
+const BODY_BYTES_MAX: usize = 64 << 10;
+
+/// A user in a request.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct UserBody {
+    user: Option<String>,
+    password: Option<String>,
+    roles: Option<Vec<String>>,
+    grant: Option<Vec<String>>,
+    revoke: Option<Vec<String>>,
+}
+
+/// A role in a request.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct RoleBody {
+    role: Option<String>,
+    permissions: Option<PermissionsBody>,
+    grant: Option<PermissionsBody>,
+    revoke: Option<PermissionsBody>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct PermissionsBody {
+    kv: Option<PatternsBody>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct PatternsBody {
+    read: Option<Vec<String>>,
+    write: Option<Vec<String>>,
+}
+
+/// Why a request fails.
+enum Failure {
+    /// The status and message of the response.
+    Invalid(StatusCode, &'static str),
+    Change(AuthError),
+    Refusal(Refusal),
+}
+
+impl From<AuthError> for Failure {
+    fn from(error: AuthError) -> Self {
+        Self::Change(error)
+    }
+}
+
+impl From<BackendError> for Failure {
+    fn from(error: BackendError) -> Self {
+        Self::Refusal(error.into())
+    }
+}
+
+/// Responds to `/v2/auth`.
+pub(crate) async fn handle<B: Backend>(
+    app: &App<B>,
+    route: AuthRoute,
+    request: &mut Request<Incoming>,
+    connection: &ConnectionState,
+) -> Response<B::Watch> {
+    if route == AuthRoute::InvalidPath {
+        return response::message(StatusCode::BAD_REQUEST, "Invalid path");
+    }
+    let mut response = match serve(app, route, request, connection).await {
+        Ok((status, body)) => response::json(status, body.freeze()),
+        Err(Failure::Invalid(status, text)) => response::message(status, text),
+        Err(Failure::Change(error)) => response::message(status(&error), &error.to_string()),
+        Err(Failure::Refusal(refusal)) => {
+            let (status, text) = refusal.describe();
+            response::message(status, &text)
+        }
+    };
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    if let Some(id) = app.cluster_id() {
+        headers.insert(CLUSTER_ID, id);
+    }
+    response
+}
+
+async fn serve<B: Backend>(
+    app: &App<B>,
+    route: AuthRoute,
+    request: &mut Request<Incoming>,
+    connection: &ConnectionState,
+) -> Result<(StatusCode, BytesMut), Failure> {
+    let method = request.method().clone();
+    let mut out = BytesMut::new();
+    let mut status = StatusCode::OK;
+    match (route, method) {
+        (AuthRoute::InvalidPath, _) => {}
+        (AuthRoute::IsEnabled, _) => {
+            let enabled = app.backend.summary().auth.enabled;
+            out.put_slice(format!("{{\"enabled\":{enabled}}}\n").as_bytes());
+        }
+        (AuthRoute::Enable, _) => {
+            let guest = if app.config.auth_guest { Permissions::all() } else { Permissions::default() };
+            change(app, |auth| auth.enable(guest.clone())).await?;
+            tracing::warn!(
+                "authentication was enabled. Without TLS, everybody who can listen to the network can read the passwords"
+            );
+        }
+        (AuthRoute::Disable, _) => {
+            change(app, Auth::disable).await?;
+            tracing::warn!("authentication was disabled: everybody can read and change all keys");
+        }
+        (AuthRoute::Users, _) => write_users(&mut out, &app.backend.summary().auth),
+        (AuthRoute::Roles, _) => write_roles(&mut out, &app.backend.summary().auth),
+        (AuthRoute::User(name), Method::GET) => {
+            let auth = &app.backend.summary().auth;
+            let user = auth.user(&name)?;
+            // As in etcd, a role that does not exist is an error here, but not in the list of users.
+            for role in user.roles.iter().flatten() {
+                auth.role(role)?;
+            }
+            write_user(&mut out, auth, &name, &user);
+            out.put_u8(b'\n');
+        }
+        (AuthRoute::User(name), Method::PUT) => {
+            let (created, user) = put_user(app, &name, read_json(app, request, connection).await?).await?;
+            status = created;
+            out.put_slice(b"{\"user\":");
+            json::string(&mut out, name.as_bytes());
+            out.put_slice(b",\"roles\":");
+            write_texts(&mut out, user.roles.as_deref());
+            out.put_slice(b"}\n");
+        }
+        (AuthRoute::User(name), _) => change(app, |auth| auth.delete_user(&name)).await?,
+        (AuthRoute::Role(name), Method::GET) => {
+            write_role(&mut out, &name, &app.backend.summary().auth.role(&name)?);
+            out.put_u8(b'\n');
+        }
+        (AuthRoute::Role(name), Method::PUT) => {
+            let (created, permissions) =
+                put_role(app, &name, read_json(app, request, connection).await?).await?;
+            status = created;
+            write_role(&mut out, &name, &permissions);
+            out.put_u8(b'\n');
+        }
+        (AuthRoute::Role(name), _) => change(app, |auth| auth.delete_role(&name)).await?,
+    }
+    Ok((status, out))
+}
+
+/// Changes the users and roles.
+async fn change<B: Backend, T>(
+    app: &App<B>,
+    change: impl Fn(&mut Auth) -> Result<T, AuthError>,
+) -> Result<T, Failure> {
+    loop {
+        let view = app.backend.read(Consistency::Linearizable).await?;
+        let (next, result) = view.summary.auth.changed(&change)?;
+        if app.backend.change_auth(next).await? {
+            return Ok(result);
+        }
+    }
+}
+
+/// Creates or changes a user. As in etcd, the status of a creation is 200 if the request has roles.
+async fn put_user<B: Backend>(
+    app: &App<B>,
+    name: &str,
+    body: UserBody,
+) -> Result<(StatusCode, User), Failure> {
+    let invalid = |text| Err(Failure::Invalid(StatusCode::BAD_REQUEST, text));
+    if body.user.as_deref().unwrap_or_default() != name {
+        return invalid("User JSON name does not match the name in the URL");
+    }
+    let has_roles = body.roles.as_ref().is_some_and(|roles| !roles.is_empty());
+    let [grant, revoke] = [body.grant, body.revoke].map(Option::unwrap_or_default);
+    let updates = !grant.is_empty() || !revoke.is_empty();
+    if updates && has_roles {
+        return invalid("User JSON contains both roles and grant/revoke");
+    }
+    let password = match body.password.filter(|password| !password.is_empty()) {
+        None => None,
+        Some(password) => {
+            check_password(&password)?;
+            let hash = app.passwords.hash(password).await;
+            Some(hash.ok_or(Failure::Refusal(Refusal::TooManyLogins))?)
+        }
+    };
+    change(app, |auth| {
+        let creates = has_roles || (!updates && !auth.users.contains_key(name));
+        if creates {
+            let user = auth.create_user(name, password.clone(), body.roles.clone())?;
+            return Ok((if has_roles { StatusCode::OK } else { StatusCode::CREATED }, user));
+        }
+        Ok((StatusCode::OK, auth.update_user(name, password.clone(), &grant, &revoke)?))
+    })
+    .await
+}
+
+async fn put_role<B: Backend>(
+    app: &App<B>,
+    name: &str,
+    body: RoleBody,
+) -> Result<(StatusCode, Permissions), Failure> {
+    let invalid = |text| Err(Failure::Invalid(StatusCode::BAD_REQUEST, text));
+    if body.role.as_deref().unwrap_or_default() != name {
+        return invalid("Role JSON name does not match the name in the URL");
+    }
+    let permissions = |body: Option<PermissionsBody>| {
+        let patterns = body.unwrap_or_default().kv.unwrap_or_default();
+        Permissions { read: patterns.read, write: patterns.write }
+    };
+    let given = permissions(body.permissions);
+    let [grant, revoke] = [body.grant, body.revoke].map(|body| body.map(|body| permissions(Some(body))));
+    let is_empty = |permissions: &Option<Permissions>| permissions.as_ref().is_none_or(Permissions::is_empty);
+    if is_empty(&grant) && is_empty(&revoke) {
+        change(app, |auth| auth.create_role(name, given.clone())).await?;
+        return Ok((StatusCode::CREATED, given));
+    }
+    if !given.is_empty() {
+        return invalid("Role JSON contains both permissions and grant/revoke");
+    }
+    let updated = change(app, |auth| auth.update_role(name, grant.as_ref(), revoke.as_ref())).await?;
+    Ok((StatusCode::OK, updated))
+}
+
+/// Reads the body of a request, which must be a JSON object. Ignores its content type, as etcd does.
+async fn read_json<B: Backend, T: DeserializeOwned>(
+    app: &App<B>,
+    request: &mut Request<Incoming>,
+    connection: &ConnectionState,
+) -> Result<T, Failure> {
+    let invalid = || Failure::Invalid(StatusCode::BAD_REQUEST, "Invalid JSON in request body.");
+    let body = request_body::read(app, request, BODY_BYTES_MAX).await;
+    access::check_root_again(app, request, connection).await.map_err(Failure::Refusal)?;
+    let object: Map<String, Value> =
+        serde_json::from_slice(&body.map_err(|_| invalid())?).map_err(|_| invalid())?;
+    serde_json::from_value(Value::Object(object)).map_err(|_| invalid())
+}
+
+fn status(error: &AuthError) -> StatusCode {
+    match error {
+        AuthError::AlreadyEnabled
+        | AuthError::AlreadyDisabled
+        | AuthError::NoRootUser
+        | AuthError::UserExists(_)
+        | AuthError::RoleGranted { .. }
+        | AuthError::RoleNotGranted { .. }
+        | AuthError::RoleExists(_)
+        | AuthError::PermissionGranted { .. } => StatusCode::CONFLICT,
+        AuthError::RootUserNeeded | AuthError::RootRole => StatusCode::FORBIDDEN,
+        AuthError::NoUser(_)
+        | AuthError::NoUserToDelete(_)
+        | AuthError::NoRole(_)
+        | AuthError::NoRoleToDelete(_) => StatusCode::NOT_FOUND,
+        AuthError::EmptyPassword(_)
+        | AuthError::UserUnchanged
+        | AuthError::RoleUnchanged
+        | AuthError::PasswordLength
+        | AuthError::TooLarge => StatusCode::BAD_REQUEST,
+    }
+}
+
+fn write_users(out: &mut BytesMut, auth: &Auth) {
+    let users: Vec<_> = auth.users.keys().filter_map(|name| Some((name, auth.user(name).ok()?))).collect();
+    out.put_slice(b"{\"users\":");
+    write_list(out, (!users.is_empty()).then_some(users), |out, (name, user)| {
+        write_user(out, auth, name, &user);
+    });
+    out.put_slice(b"}\n");
+}
+
+fn write_roles(out: &mut BytesMut, auth: &Auth) {
+    let mut names: Vec<&str> = auth.roles.keys().map(String::as_str).chain([ROOT]).collect();
+    names.sort_unstable();
+    out.put_slice(b"{\"roles\":");
+    write_list(out, Some(names), |out, name| write_role(out, name, &auth.role(name).unwrap_or_default()));
+    out.put_slice(b"}\n");
+}
+
+/// Writes a user with the permissions of its roles. Roles that do not exist are omitted.
+fn write_user(out: &mut BytesMut, auth: &Auth, name: &str, user: &User) {
+    out.put_slice(b"{\"user\":");
+    json::string(out, name.as_bytes());
+    let roles = user.roles.iter().flatten().filter_map(|role| Some((role, auth.role(role).ok()?)));
+    let roles: Vec<_> = roles.collect();
+    if !roles.is_empty() {
+        out.put_slice(b",\"roles\":");
+        write_list(out, Some(roles), |out, (name, permissions)| write_role(out, name, &permissions));
+    }
+    out.put_u8(b'}');
+}
+
+fn write_role(out: &mut BytesMut, name: &str, permissions: &Permissions) {
+    out.put_slice(b"{\"role\":");
+    json::string(out, name.as_bytes());
+    out.put_slice(b",\"permissions\":{\"kv\":{\"read\":");
+    write_texts(out, permissions.read.as_deref());
+    out.put_slice(b",\"write\":");
+    write_texts(out, permissions.write.as_deref());
+    out.put_slice(b"}}}");
+}
+
+fn write_texts(out: &mut BytesMut, texts: Option<&[String]>) {
+    write_list(out, texts, |out, text| json::string(out, text.as_bytes()));
+}
+
+/// Writes a JSON array, or `null`.
+fn write_list<T>(
+    out: &mut BytesMut,
+    items: Option<impl IntoIterator<Item = T>>,
+    mut write: impl FnMut(&mut BytesMut, T),
+) {
+    let Some(items) = items else { return out.put_slice(b"null") };
+    out.put_u8(b'[');
+    for (at, item) in items.into_iter().enumerate() {
+        if at > 0 {
+            out.put_u8(b',');
+        }
+        write(out, item);
+    }
+    out.put_u8(b']');
+}

@@ -1,0 +1,215 @@
+//! Requests for keys during a migration from an etcd. See [`crate::transfer::migration`] for the reasons.
+//!
+//! Both clusters check the rights of the client, each with its own users. Watches read the copy
+//! without asking the etcd. See `Etcd::check`, which prevents that they show more than the etcd.
+
+use super::params::{self, KeysMethod, KeysRequest};
+use super::watch::{self, WatchHeaders};
+use super::{check_registry, read_form, release_head, serve};
+use crate::api::{Backend, BackendError, Consistency, WatchRequest};
+use crate::frontend::http::compat::url::percent_encode;
+use crate::frontend::http::headers::{ETCD_INDEX, RAFT_INDEX, RAFT_TERM};
+use crate::frontend::http::response::{self, Content, Response};
+#[cfg(test)]
+use crate::frontend::http::route::{Route, route};
+use crate::frontend::shared::access::{self, Caller};
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::registry;
+use crate::frontend::shared::state::ConnectionState;
+use crate::replica::{Migration, MigrationPhase};
+use crate::store::{ErrorCode, Key, StoreError};
+use crate::transfer::migration::{EtcdError, EtcdRequest, index_of};
+use hyper::body::Incoming;
+use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE};
+use hyper::{Method, Request, Uri};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// How long a request waits for the end of a cut-over.
+const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often a waiting request looks for the end of a cut-over.
+const HOLD_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Whether the etcd must answer requests for keys.
+pub(super) fn is_needed<B: Backend>(app: &App<B>) -> bool {
+    app.backend.summary().migration.as_ref().is_some_and(|migration| !migration.is_finished())
+}
+
+/// Responds with the answer of the etcd, or serves the request here if the migration has ended.
+pub(super) async fn handle<B: Backend>(
+    app: &App<B>,
+    key: Key,
+    request: &mut Request<Incoming>,
+    connection: &ConnectionState,
+) -> Response<B::Watch> {
+    connection.affinity().pin_to_workers().await;
+    let caller = Caller::of(request, connection);
+    let path_and_query = path_and_query(&key, request.uri());
+    let is_in_registry = registry::contains(&key);
+    let form = match read_form(app, request, connection.affinity()).await {
+        Ok(form) => form,
+        Err(error) => return *error,
+    };
+    let query = request.uri().query().unwrap_or("");
+    let parsed = match params::parse(KeysMethod::of(request.method()), key, query, &form) {
+        Ok(KeysRequest::Watch { watch, timeout }) => {
+            connection.begin_watch();
+            let headers = WatchHeaders::of(request.headers());
+            release_head(request);
+            return watch_copy(app, &caller, watch, timeout, headers).await;
+        }
+        Ok(parsed) => parsed,
+        Err(error) => return response::error(&error),
+    };
+    if let Err(refusal) = access::check_request(app, &caller, &parsed).await {
+        return refusal.respond_for_key();
+    }
+    let outgoing = EtcdRequest {
+        method: request.method().clone(),
+        path_and_query,
+        content_type: request.headers().get(CONTENT_TYPE).cloned(),
+        authorization: request.headers().get(AUTHORIZATION).cloned(),
+        body: form,
+    };
+    match forward(app, &outgoing).await {
+        Ok(Some(response)) => response,
+        Ok(None) if is_in_registry => match check_registry(app, &caller, parsed).await {
+            Ok(parsed) => serve(app, parsed, request, &caller, connection).await,
+            Err(error) => *error,
+        },
+        Ok(None) => serve(app, parsed, request, &caller, connection).await,
+        Err(error) => response::backend_error(&error),
+    }
+}
+
+/// The URL of a key without the address. It contains the key in its standard form: the client's path
+/// could mean another route to the etcd, for example because of a backslash.
+fn path_and_query(key: &Key, uri: &Uri) -> String {
+    let mut url = "/v2/keys".to_owned();
+    percent_encode(&mut url, key.as_bytes(), b"/-._~");
+    if uri.path().ends_with('/') && !key.is_root() {
+        url.push('/');
+    }
+    if let Some(query) = uri.query() {
+        url.push('?');
+        url.push_str(query);
+    }
+    url
+}
+
+/// Returns the answer of the etcd, or `None` if it does not count because the cluster has taken
+/// over.
+async fn forward<B: Backend>(
+    app: &App<B>,
+    request: &EtcdRequest,
+) -> Result<Option<Response<B::Watch>>, BackendError> {
+    let mut migration = app.backend.summary().migration.clone();
+    if migration.as_ref().is_some_and(|migration| migration.phase() == MigrationPhase::CuttingOver) {
+        migration = after_cut_over(app).await?;
+    }
+    let Some(migration) = migration.filter(|migration| !migration.is_finished()) else { return Ok(None) };
+    let answer =
+        async { app.forwarder.etcd(&migration.from, &migration.authorization)?.send(request).await }.await;
+    let is_write = !matches!(request.method, Method::GET | Method::HEAD);
+    let written = match &answer {
+        Ok(answer) if is_write && answer.status().is_success() => index_of(answer).ok(),
+        _ => None,
+    };
+    // The etcd may have applied such a write, so it must not be repeated here.
+    let is_uncertain = is_write
+        && match &answer {
+            Ok(answer) => answer.status().is_server_error(),
+            Err(error) => matches!(error, EtcdError::Uncertain(_)),
+        };
+    if let Some(index) = written {
+        app.forwarder.add_write(index);
+    }
+    let now = after_cut_over(app).await?;
+    if let Some(finished) = now.filter(|migration| migration.is_finished())
+        && !is_uncertain
+        && written.is_none_or(|index| index > finished.last_index)
+    {
+        return Ok(None);
+    }
+    Ok(Some(match answer {
+        Ok(answer) => respond(answer),
+        Err(error) => unavailable(&error),
+    }))
+}
+
+/// Waits while a cut-over is in progress, and returns the migration. The read is linearizable, so
+/// it sees a cut-over that ended before the call.
+async fn after_cut_over<B: Backend>(app: &App<B>) -> Result<Option<Arc<Migration>>, BackendError> {
+    let deadline = Instant::now() + HOLD_TIMEOUT;
+    loop {
+        let migration = app.backend.read(Consistency::Linearizable).await?.summary.migration.clone();
+        if migration.as_ref().is_none_or(|migration| migration.phase() != MigrationPhase::CuttingOver) {
+            return Ok(migration);
+        }
+        if Instant::now() >= deadline {
+            return Err(BackendError::Timeout);
+        }
+        tokio::time::sleep(HOLD_INTERVAL).await;
+    }
+}
+
+fn respond<W>(answer: reqwest::Response) -> Response<W> {
+    let (status, headers) = (answer.status(), answer.headers().clone());
+    let mut response = Response::new(Content::Stream(answer.into()));
+    *response.status_mut() = status;
+    for name in [CONTENT_TYPE, CONTENT_LENGTH, ETCD_INDEX, RAFT_INDEX, RAFT_TERM] {
+        if let Some(value) = headers.get(&name) {
+            response.headers_mut().insert(name, value.clone());
+        }
+    }
+    response
+}
+
+fn unavailable<W>(error: &EtcdError) -> Response<W> {
+    response::error(&StoreError::new(ErrorCode::RaftInternal, error.to_string(), 0))
+}
+
+/// Watches the copy. It may be a moment behind what the client has read from the etcd, so the
+/// indexes of the response are those of the etcd.
+async fn watch_copy<B: Backend>(
+    app: &App<B>,
+    caller: &Caller,
+    mut request: WatchRequest,
+    timeout: Option<Duration>,
+    headers: WatchHeaders,
+) -> Response<B::Watch> {
+    let migration = app.backend.summary().migration.clone().filter(|migration| !migration.is_finished());
+    let index = async {
+        let migration = migration?;
+        app.forwarder.etcd(&migration.from, &migration.authorization).ok()?.index(false).await.ok()
+    };
+    let index = index.await;
+    // The copy also serves watches while the etcd does not answer.
+    let index = index.unwrap_or(0);
+    if request.since == 0 && index > 0 {
+        request.since = index + 1;
+    }
+    let mut response = watch::handle(app, caller, request, timeout, headers).await;
+    if response.status().is_success() && index > app.backend.summary().index {
+        response.headers_mut().insert(ETCD_INDEX, index.into());
+    }
+    response
+}
+
+#[cfg(test)]
+#[test]
+fn the_path_contains_only_the_key() {
+    for (path, expected) in [
+        ("/v2/keys/a%20b/?wait=false", "/v2/keys/a%20b/?wait=false"),
+        ("/%762/keys/a", "/v2/keys/a"),
+        ("/v2/keys/..\\..\\members", "/v2/keys/..%5C..%5Cmembers"),
+        ("/v2/keys", "/v2/keys/"),
+        ("/v2/keys/", "/v2/keys/"),
+    ] {
+        let uri: Uri = path.parse().unwrap();
+        let Ok(Route::Keys(key)) = route(&Method::GET, uri.path(), uri.query()) else { panic!("{path}") };
+        assert_eq!(path_and_query(&key, &uri), expected);
+    }
+}

@@ -1,0 +1,45 @@
+//! Reads without `quorum` while there is no leader. As with etcd, clients can still look up services:
+//! they get the state of this member. The header `X-Quorate-Stale` says how old it may be.
+
+use super::params::ReadRequest;
+use super::read;
+use crate::api::{Backend, Consistency};
+use crate::frontend::http::headers::STALE;
+use crate::frontend::http::response::{self, Response};
+use crate::frontend::shared::access::Caller;
+use crate::frontend::shared::affinity::Affinity;
+use crate::frontend::shared::app::App;
+use hyper::Uri;
+use hyper::header::HeaderValue;
+use std::time::Duration;
+
+/// Responds to a read for which there was no leader.
+pub(super) async fn handle<B: Backend>(
+    app: &App<B>,
+    caller: &Caller,
+    request: ReadRequest,
+    uri: &Uri,
+    affinity: &Affinity,
+) -> Response<B::Watch> {
+    let request = ReadRequest { consistency: Consistency::Local, ..request };
+    let result = read::handle(app, caller, &request, uri, affinity).await;
+    let mut response = result.unwrap_or_else(|error| response::backend_error(&error));
+    app.counters.count_stale_read();
+    // Read the age after the state, which may be newer, but not older.
+    let age = HeaderValue::from_str(&describe(app.backend.status().leader_contact));
+    if let Ok(age) = age {
+        response.headers_mut().insert(STALE, age);
+    }
+    response
+}
+
+fn describe(leader_contact: Option<Duration>) -> String {
+    leader_contact.map_or_else(|| "unknown".to_owned(), |age| format!("{:.1}", age.as_secs_f64()))
+}
+
+#[cfg(test)]
+#[test]
+fn the_age_is_in_seconds() {
+    assert_eq!(describe(Some(Duration::from_millis(12_432))), "12.4");
+    assert_eq!(describe(None), "unknown");
+}

@@ -1,0 +1,61 @@
+//! Writes of keys.
+
+use super::render::{self, value_len};
+use crate::api::{Backend, BackendError, Written};
+use crate::frontend::http::response::{self, Indexes, Response};
+use crate::frontend::shared::access::{self, Caller, Refusal, Write};
+use crate::frontend::shared::affinity::{Affinity, LARGE_BYTES};
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::counters::Operation;
+use crate::store::{Action, Command, Event};
+use hyper::StatusCode;
+use std::sync::Arc;
+
+/// Replicates a command, and responds with the event.
+pub(super) async fn handle<B: Backend>(
+    app: &App<B>,
+    caller: &Caller,
+    command: Command,
+    no_value_on_success: bool,
+    affinity: &Affinity,
+) -> Response<B::Watch> {
+    let operation = Operation::of(&command);
+    let result = access::write(app, caller, command).await;
+    app.counters.count(operation, result.is_ok());
+    let response_bytes = match &result {
+        Ok(Write { written: Written { event, .. }, .. }) => {
+            value_len(&event.node) + event.prev_node.as_deref().map_or(0, value_len)
+        }
+        Err(Refusal::Backend(BackendError::Store(error))) => error.cause.len(),
+        Err(_) => 0,
+    };
+    if response_bytes > LARGE_BYTES {
+        affinity.pin_to_workers().await;
+    }
+    match result {
+        Ok(Write { written: Written { event, raft_index, raft_term }, shows_previous }) => {
+            let creates =
+                event.action == Action::Create || (event.action == Action::Set && event.prev_node.is_none());
+            let status = if creates { StatusCode::CREATED } else { StatusCode::OK };
+            let event = if shows_previous { event } else { without_previous(&event) };
+            let without_nodes = no_value_on_success && !event.action.removes();
+            let body = render::event(&event, &app.backend.clock(), without_nodes);
+            let indexes = Indexes { etcd_index: event.index, raft_index, raft_term };
+            response::keys(status, indexes, body.into_content())
+        }
+        Err(refusal) => refusal.respond_for_key(),
+    }
+}
+
+/// Removes the values that the client did not write: the previous one, and the current one after a
+/// refresh. The previous node itself stays, because `etcdctl rm` of etcd crashes without it.
+fn without_previous(event: &Event) -> Arc<Event> {
+    let mut event = event.clone();
+    if let Some(previous) = &mut event.prev_node {
+        Arc::make_mut(previous).value = None;
+    }
+    if event.refresh {
+        Arc::make_mut(&mut event.node).value = None;
+    }
+    Arc::new(event)
+}

@@ -1,0 +1,183 @@
+//! The endpoints that only etcd 0.4 had: `/v2/leader`, `/v2/admin/config` and `/v2/admin/machines`.
+//!
+//! The tools of etcd 0.4 still use them. They expect `/v2/admin` on the peer port, where `server`
+//! serves it with the public functions of this module.
+//!
+//! In etcd 0.4, `/v2/admin/config` controlled how the cluster turned members into standbys and
+//! back. Quorate does not have this feature. In responses, `activeSize` is the number of members
+//! with a vote, and the two times are the defaults of etcd 0.4. A request that sets the same values
+//! succeeds. Other values fail with 501, because a client that sets `activeSize` to 3 would rely on
+//! a limit that does not exist.
+
+use super::keys::render;
+use super::members;
+use crate::api::{Backend, Member};
+use crate::frontend::http::compat::json;
+use crate::frontend::http::request_body;
+use crate::frontend::http::response::{self, Content, Response};
+use crate::frontend::http::route::AdminRoute;
+use crate::frontend::shared::app::App;
+use crate::replica::MemberChange;
+use crate::store::{ErrorCode, StoreError};
+use bytes::{BufMut, Bytes, BytesMut};
+use hyper::body::Incoming;
+use hyper::{Method, Request, StatusCode};
+use serde::Deserialize;
+
+const REMOVE_DELAY_SECONDS: f64 = 1800.0;
+const SYNC_INTERVAL_SECONDS: f64 = 5.0;
+
+/// Responds to `/v2/leader` with the leader's peer URL.
+pub(crate) fn leader<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+    let summary = app.backend.summary();
+    let leader = summary.members.get(&app.backend.status().leader);
+    match leader.and_then(|member| member.peer_urls.first()) {
+        Some(url) => response::text(StatusCode::OK, url.clone()),
+        None => response::error(&StoreError::new(ErrorCode::LeaderElect, "", summary.index)),
+    }
+}
+
+/// Responds to `/v2/admin`.
+pub(crate) async fn handle<B: Backend>(
+    app: &App<B>,
+    route: AdminRoute,
+    request: &mut Request<Incoming>,
+) -> Response<B::Watch> {
+    match route {
+        AdminRoute::Config => response::json(StatusCode::OK, config_json(&app.backend)),
+        AdminRoute::ChangeConfig => {
+            let body = request_body::read(app, request, app.config.max_body_bytes).await;
+            match body.ok().and_then(|body| serde_json::from_slice::<ConfigBody>(&body).ok()) {
+                Some(config) => change_config(app, &config),
+                None => response::closing(response::message(StatusCode::BAD_REQUEST, "Invalid json body")),
+            }
+        }
+        AdminRoute::Machines => response::json(StatusCode::OK, machines_json(&app.backend, None)),
+        AdminRoute::Machine(name) => response::json(StatusCode::OK, machines_json(&app.backend, Some(&name))),
+        AdminRoute::Remove(name) => match remove_machine(&app.backend, &name).await {
+            Ok(index) => response::octets(Content::Full(index)),
+            Err((status, reason)) => response::json(status, reason),
+        },
+    }
+}
+
+/// The configuration in a request. All fields are optional.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ConfigBody {
+    active_size: Option<f64>,
+    remove_delay: Option<f64>,
+    sync_interval: Option<f64>,
+}
+
+fn change_config<B: Backend>(app: &App<B>, config: &ConfigBody) -> Response<B::Watch> {
+    let is_same = |new: Option<f64>, current: f64| new.is_none_or(|new| (new - current).abs() < 1e-9);
+    if is_same(config.active_size, active_size(&app.backend) as f64)
+        && is_same(config.remove_delay, REMOVE_DELAY_SECONDS)
+        && is_same(config.sync_interval, SYNC_INTERVAL_SECONDS)
+    {
+        return response::json(StatusCode::OK, config_json(&app.backend));
+    }
+    let text = "the cluster does not change its size automatically; add and remove members at /v2/members";
+    response::message(StatusCode::NOT_IMPLEMENTED, text)
+}
+
+fn active_size(backend: &impl Backend) -> usize {
+    backend.summary().members.values().filter(|member| !member.learner).count()
+}
+
+/// The response to `GET /v2/admin/config`.
+pub fn config_json(backend: &impl Backend) -> Bytes {
+    let active = active_size(backend);
+    let config = format!(
+        "{{\"activeSize\":{active},\"removeDelay\":{REMOVE_DELAY_SECONDS},\"syncInterval\":{SYNC_INTERVAL_SECONDS}}}\n"
+    );
+    config.into()
+}
+
+/// The response to `GET /v2/admin/machines`, or to `GET /v2/admin/machines/<name>`. The latter is
+/// `null` if there is no such machine.
+pub fn machines_json(backend: &impl Backend, name: Option<&[u8]>) -> Bytes {
+    let summary = backend.summary();
+    let leader = backend.status().leader;
+    let mut out = BytesMut::new();
+    if let Some(name) = name {
+        match summary.members.values().find(|member| member.name.as_bytes() == name) {
+            Some(member) => write_machine(&mut out, member, leader),
+            None => out.put_slice(b"null"),
+        }
+        return out.freeze();
+    }
+    out.put_u8(b'[');
+    for (at, member) in summary.members.values().enumerate() {
+        if at > 0 {
+            out.put_u8(b',');
+        }
+        write_machine(&mut out, member, leader);
+    }
+    out.put_u8(b']');
+    out.freeze()
+}
+
+fn write_machine(out: &mut BytesMut, member: &Member, leader: u64) {
+    let first = |urls: &[String]| urls.first().cloned().unwrap_or_default();
+    let state = if member.id == leader { "leader" } else { "follower" };
+    for (name, value) in [
+        ("{\"name\":", &member.name),
+        (",\"state\":", &state.to_owned()),
+        (",\"clientURL\":", &first(&member.client_urls)),
+        (",\"peerURL\":", &first(&member.peer_urls)),
+    ] {
+        out.put_slice(name.as_bytes());
+        json::string(out, value.as_bytes());
+    }
+    out.put_u8(b'}');
+}
+
+/// Removes the member with this name, under the same rules as `DELETE /v2/members/<id>`. Returns
+/// the body of the response: as in etcd 0.4, the commit index as a varint in eight bytes, or an
+/// empty body if there is no such member.
+///
+/// # Errors
+/// Returns the status and body of the response.
+async fn remove_machine(backend: &impl Backend, name: &[u8]) -> Result<Bytes, (StatusCode, Bytes)> {
+    let summary = backend.summary();
+    let Some(member) = summary.members.values().find(|member| member.name.as_bytes() == name) else {
+        return Ok(Bytes::new());
+    };
+    match backend.change_members(MemberChange::Remove { id: member.id }).await {
+        Ok(_) => Ok(uvarint(backend.status().commit)),
+        Err(error) => {
+            let (status, text) =
+                members::describe_error(&error, &Method::DELETE, &format!("{:x}", member.id));
+            Err((status, render::message(&text)))
+        }
+    }
+}
+
+/// Encodes a number like Go's `binary.PutUvarint`, in a buffer of eight bytes.
+fn uvarint(mut number: u64) -> Bytes {
+    let mut out = [0; 8];
+    for byte in &mut out {
+        *byte = (number & 0x7f) as u8;
+        number >>= 7;
+        if number == 0 {
+            break;
+        }
+        *byte |= 0x80;
+    }
+    Bytes::copy_from_slice(&out)
+}
+
+#[cfg(test)]
+#[test]
+fn varints_match_go() {
+    for (number, bytes) in [
+        (0, [0, 0, 0, 0, 0, 0, 0, 0]),
+        (127, [0x7f, 0, 0, 0, 0, 0, 0, 0]),
+        (300, [0xac, 2, 0, 0, 0, 0, 0, 0]),
+        (1 << 49, [0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 1]),
+    ] {
+        assert_eq!(uvarint(number), &bytes[..]);
+    }
+}
