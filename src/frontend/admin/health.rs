@@ -1,19 +1,17 @@
 //! Health checks: `/health` of etcd, `/livez` and `/readyz` as in Kubernetes, and `/ok-to-stop` for
 //! restarts. They use only what the member knows already, so the responses never wait.
 
-use crate::api::{Alarm, Backend, BackendError, Status};
+use crate::api::{Backend, BackendError};
 use crate::frontend::http::compat::form;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
+use crate::frontend::shared::readiness::{Check, readiness};
 use hyper::StatusCode;
 use std::fmt::Write as _;
 use std::time::Duration;
 
 /// The thread that runs Raft runs at least with each heartbeat. After this time, it is stuck.
 const CORE_DELAY_MAX: Duration = Duration::from_secs(30);
-
-/// One condition, and the problem if it is not met.
-type Check = (&'static str, Option<String>);
 
 /// `/health`: whether this member accepts reads and writes, and the cluster can rely on it.
 ///
@@ -42,11 +40,6 @@ pub(crate) fn health<B: Backend>(app: &App<B>, query: Option<&str>) -> Response<
     response::plain_error(StatusCode::SERVICE_UNAVAILABLE, body)
 }
 
-/// Whether `/health` returns 200.
-pub(super) fn is_healthy<B: Backend>(app: &App<B>, status: &Status) -> bool {
-    readiness(app, status).iter().all(|(_, problem)| problem.is_none())
-}
-
 /// `/readyz`: the same as `/health`, with the result of each check.
 pub(crate) fn ready<B: Backend>(app: &App<B>) -> Response<B::Watch> {
     report(&readiness(app, &app.backend.status()))
@@ -73,37 +66,6 @@ pub(crate) fn ok_to_stop<B: Backend>(app: &App<B>) -> Response<B::Watch> {
         Some("the other members are not a quorum: some are down, unreachable, or have not caught up yet")
     };
     report(&[("quorum", problem.map(str::to_owned))])
-}
-
-/// The conditions for a member that accepts reads and writes.
-fn readiness<B: Backend>(app: &App<B>, status: &Status) -> Vec<Check> {
-    let has_alarm = |alarm| status.alarms.contains(&alarm);
-    let starting = format!("this member is starting: {}", status.start_phase);
-    let leader = match status.leader_contact {
-        Some(age) => {
-            format!("there is no leader; this member last heard from one {:.1} s ago", age.as_secs_f64())
-        }
-        None => "this member has not heard from a leader since it started".to_owned(),
-    };
-    let behind = "this member has not caught up with the leader, has no vote yet, or cannot reach a majority";
-    let no_space = if has_alarm(Alarm::DiskFull) {
-        Some("the disk of this member is full; free some space")
-    } else if has_alarm(Alarm::Quota) {
-        Some("the keys have reached the quota; delete some, or increase -quota-backend-bytes")
-    } else if has_alarm(Alarm::WritesRefused) {
-        Some("the cluster refuses writes, because the disks of too many members are nearly full")
-    } else {
-        None
-    };
-    let has_started = status.id != 0;
-    let has_leader = status.leader != 0;
-    vec![
-        ("started", (!has_started).then_some(starting)),
-        ("membership", app.backend.refusal().map(|refusal| refusal.to_string())),
-        ("leader", (has_started && !has_leader).then_some(leader)),
-        ("caught-up", (has_leader && !status.healthy).then(|| behind.to_owned())),
-        ("writes", no_space.map(str::to_owned)),
-    ]
 }
 
 /// The result of each check as a line of text, in the format of Kubernetes and etcd 3.5.

@@ -4,11 +4,11 @@
 //! Numbers of requests count since the process started, and only those to this member. Times are in
 //! seconds. IDs are hexadecimal, as in `/v2/members`.
 
-use super::health::is_healthy;
 use crate::api::{Backend, Member, Traffic};
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::{BOUNDED_BUCKETS, Counters, FAILURE_STATUSES, RequestKind};
+use crate::frontend::shared::readiness::is_healthy;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
 use serde::Serialize;

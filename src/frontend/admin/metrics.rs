@@ -6,6 +6,7 @@ use crate::api::{Backend, DurationCounts, Metrics, PeerTraffic, Traffic};
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::{Counters, FAILURE_STATUSES, FIRST_BOUND, Operation, RequestKind};
+use crate::frontend::shared::readiness::is_healthy;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -88,7 +89,7 @@ fn member<B: Backend>(metrics: &mut Metrics, app: &App<B>) {
     gauge("etcd_server_proposals_committed_total", "Highest committed log index.", status.commit);
     gauge("etcd_server_proposals_applied_total", "Highest applied log index.", status.applied);
     gauge("etcd_debugging_store_watchers", "Number of watchers.", app.counters.watchers());
-    gauge("quorate_healthy", "Whether /health returns 200.", super::health::is_healthy(app, &status).into());
+    gauge("quorate_healthy", "Whether /health returns 200.", is_healthy(app, &status).into());
     gauge(
         "quorate_ok_to_stop",
         "Whether the cluster keeps its quorum if this member stops.",

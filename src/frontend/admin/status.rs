@@ -6,7 +6,7 @@ use crate::discovery::redact;
 use crate::frontend::http::compat::json;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
-use crate::frontend::v2::stats::state;
+use crate::frontend::shared::readiness::state;
 use bytes::BytesMut;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderValue};

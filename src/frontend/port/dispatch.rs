@@ -1,5 +1,6 @@
 //! Passes each request to its handler.
 
+use super::rights;
 use crate::api::{Backend, BackendError};
 use crate::frontend::admin::requests;
 use crate::frontend::admin::web::handler as web_page;
@@ -10,11 +11,11 @@ use crate::frontend::http::cross_site;
 use crate::frontend::http::request_body;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::http::route::{Route, begins_with_token, route};
-use crate::frontend::shared::access;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::v2::keys;
+use crate::frontend::v2::keys::reply;
 use crate::frontend::v2::{auth, discovery, legacy, members, stats};
 use crate::store::Key;
 use hyper::body::{Body as _, Incoming};
@@ -87,7 +88,7 @@ async fn respond_to<B: Backend>(
     }
     let route = match route {
         Ok(route) if !matches!(route, Route::Keys(_)) => {
-            Box::pin(access::check(app, route, request, connection)).await
+            Box::pin(rights::check(app, route, request, connection)).await
         }
         route => route,
     };
@@ -171,7 +172,7 @@ fn is_for_monitoring(route: &Route) -> bool {
 /// The response to a request for which this member was not announced in time.
 fn unavailable<W>(route: &Route, error: &BackendError) -> Response<W> {
     match route {
-        Route::Keys(_) => response::backend_error(error),
+        Route::Keys(_) => reply::backend_error(error),
         _ => response::message(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
     }
 }

@@ -12,6 +12,7 @@ mod dispatch;
 mod handshake;
 mod large_head;
 mod places;
+mod rights;
 pub(super) mod stream;
 
 pub use accept::serve;

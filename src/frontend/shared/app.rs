@@ -1,7 +1,6 @@
 //! The shared state of the server.
 
 use super::access::passwords::Passwords;
-use super::access::watch_guard::AuthSource;
 use super::activity::Activity;
 use super::client_memory::ClientMemory;
 use super::config::ServeConfig;
@@ -9,6 +8,7 @@ use super::counters::Counters;
 use super::new_tokens::NewTokens;
 use super::snapshots::Snapshots;
 use crate::api::{Backend, BackendError};
+use crate::auth::Auth;
 use crate::transfer::migration::Forwarder;
 use hyper::header::HeaderValue;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,6 +18,9 @@ use tokio::sync::Semaphore;
 
 /// Maximum number of backups at the same time. Each keeps the state of its beginning in memory.
 const BACKUPS_MAX: usize = 2;
+
+/// Returns the users and roles if this revision is not the current one.
+pub(crate) type AuthSource = Arc<dyn Fn(u64) -> Option<Arc<Auth>> + Send + Sync>;
 
 /// State that all requests share.
 pub(crate) struct App<B> {
@@ -93,6 +96,11 @@ impl<B: Backend> App<B> {
         }
         self.is_announced.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Whether the keys are an unfinished copy of an etcd, which must then answer requests for them.
+    pub(crate) fn is_migrating(&self) -> bool {
+        self.backend.summary().migration.as_ref().is_some_and(|migration| !migration.is_finished())
     }
 
     /// Returns the value of X-Etcd-Cluster-Id, or `None` if the cluster has no id yet.

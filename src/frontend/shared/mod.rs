@@ -8,6 +8,8 @@ pub(super) mod client_memory;
 pub(super) mod config;
 pub(super) mod counters;
 pub(super) mod new_tokens;
+pub(super) mod peer_urls;
+pub(super) mod readiness;
 pub(super) mod registry;
 pub(super) mod snapshots;
 pub(super) mod state;

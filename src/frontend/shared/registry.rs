@@ -19,12 +19,8 @@
 use super::app::App;
 use crate::api::{Backend, BackendError, Consistency};
 use crate::discovery::parse_members;
-use crate::frontend::http::response::{self, Response};
-use crate::frontend::v2::keys::extensions::Contents;
-use crate::frontend::v2::keys::params::KeysRequest;
 use crate::store::{Command, Compare, ErrorCode, Key, Node, REGISTRY, StoreError};
 use bytes::Bytes;
-use hyper::StatusCode;
 
 /// Time until an unused token expires, and the shortest TTL of a registration, in milliseconds.
 const DAY_MS: u64 = 86_400_000;
@@ -47,19 +43,6 @@ impl From<BackendError> for Rejection {
     }
 }
 
-impl Rejection {
-    pub(crate) fn respond<W>(self) -> Response<W> {
-        let error = |code, cause: String| StoreError::new(code, cause, 0);
-        match self {
-            Self::Forbidden(cause) => {
-                response::error_with(StatusCode::FORBIDDEN, &error(ErrorCode::Unauthorized, cause.to_owned()))
-            }
-            Self::BadSize(cause) => response::error(&error(ErrorCode::InvalidField, cause)),
-            Self::Backend(error) => response::backend_error(&error),
-        }
-    }
-}
-
 /// Returns whether a request for this key must be checked: tokens, and the directories above them.
 pub(crate) fn contains(key: &Key) -> bool {
     let key = key.as_bytes();
@@ -70,32 +53,14 @@ fn is_above_tokens(key: &[u8]) -> bool {
     matches!(key, b"/_etcd" | b"/_etcd/registry")
 }
 
-/// Checks a request for a key that the registry [`contains`]. Returns the request to serve instead.
-pub(crate) async fn check<B: Backend>(app: &App<B>, request: KeysRequest) -> Result<KeysRequest, Rejection> {
-    let shows_tokens = match &request {
-        KeysRequest::Read(read) => {
-            shows_tokens(&read.key, read.recursive || read.contents == Contents::Expiring)
-        }
-        KeysRequest::Watch { watch, .. } => shows_tokens(&watch.key, watch.recursive),
-        KeysRequest::Write { .. } => false,
-    };
-    if shows_tokens {
-        return Err(Rejection::Forbidden("discovery tokens are secret, and cannot be listed"));
-    }
-    match request {
-        KeysRequest::Write { command, no_value_on_success } => {
-            Ok(KeysRequest::Write { command: check_write(app, command).await?, no_value_on_success })
-        }
-        request => Ok(request),
-    }
-}
-
-fn shows_tokens(key: &Key, recursive: bool) -> bool {
+/// Whether a read of this key would list tokens.
+pub(crate) fn shows_tokens(key: &Key, recursive: bool) -> bool {
     let key = key.as_bytes();
     is_above_tokens(key) && (recursive || key != b"/_etcd")
 }
 
-async fn check_write<B: Backend>(app: &App<B>, command: Command) -> Result<Command, Rejection> {
+/// Checks a write. Returns the command to execute instead.
+pub(crate) async fn check_write<B: Backend>(app: &App<B>, command: Command) -> Result<Command, Rejection> {
     const REASON: &str = "discovery tokens and registrations cannot be changed or deleted";
     let (key, value, ttl, can_renew) = match command {
         Command::Update { key, value, ttl, refresh: false } if is_registration(&key) => {

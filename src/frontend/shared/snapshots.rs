@@ -9,11 +9,9 @@
 //! share a snapshot. [`Snapshots`] keeps at most [`SNAPSHOTS_MAX`] of them, each for [`KEEP_UNUSED`]
 //! after its last use.
 
-use crate::api::{Backend, BackendError, ClockReading, View};
-use crate::frontend::v2::keys::extensions::PageRequest;
-use crate::frontend::v2::keys::params::ReadRequest;
+use crate::api::{Backend, ClockReading, View};
 use crate::limits::LogLimit;
-use crate::store::{ErrorCode, Key, StoreError};
+use crate::store::Key;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -100,7 +98,7 @@ pub(crate) struct Snapshot {
     /// The X-Etcd-Index of all pages.
     pub(crate) index: u64,
     /// If set, `view` is newer than `index`, but this directory has not changed in between.
-    only_dir: Option<Key>,
+    pub(crate) only_dir: Option<Key>,
     pub(crate) view: Arc<View>,
     /// The time at which `ttl` starts on all pages.
     pub(crate) clock: ClockReading,
@@ -115,7 +113,7 @@ impl Snapshots {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn find(&self, index: u64, dir: &Key) -> Option<Snapshot> {
+    pub(crate) fn find(&self, index: u64, dir: &Key) -> Option<Snapshot> {
         let by_id = &mut self.entries().by_id;
         let whole = (index, None);
         let id = if by_id.contains_key(&whole) { whole } else { (index, Some(dir.clone())) };
@@ -220,33 +218,6 @@ impl Snapshots {
             }
         });
     }
-
-    /// Returns the snapshot for a page: the snapshot with the requested index, or the current `view`
-    /// if the client reads the first page or the directory has not changed since the requested
-    /// index.
-    pub(crate) async fn open(
-        &self,
-        view: Arc<View>,
-        backend: &impl Backend,
-        request: &ReadRequest,
-        page: &PageRequest,
-    ) -> Result<Snapshot, BackendError> {
-        if let Some(snapshot) = page.at.and_then(|index| self.find(index, &request.key)) {
-            return Ok(snapshot);
-        }
-        let current = Snapshot { index: view.store.index(), only_dir: None, view, clock: backend.clock() };
-        match page.at {
-            Some(index) if !is_unchanged(&current.view, &request.key, index).await => {
-                let cause =
-                    format!("the state at index {index} is not kept any more, and the directory has changed");
-                Err(StoreError::new(ErrorCode::EventIndexCleared, cause, current.index).into())
-            }
-            Some(index) if index != current.index => {
-                Ok(Snapshot { index, only_dir: Some(request.key.clone()), ..current })
-            }
-            Some(_) | None => Ok(current),
-        }
-    }
 }
 
 impl Entries {
@@ -256,7 +227,7 @@ impl Entries {
 }
 
 /// Returns whether the history proves that a directory has not changed since an index.
-async fn is_unchanged(view: &View, dir: &Key, since: u64) -> bool {
+pub(crate) async fn is_unchanged(view: &View, dir: &Key, since: u64) -> bool {
     let (first, last) = (view.store.history().first_index(), view.store.index());
     if since > last || since.saturating_add(1) < first {
         return false;

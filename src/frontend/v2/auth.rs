@@ -4,7 +4,7 @@
 //! state, which then replaces it. If somebody else has changed the state in the meantime, the change
 //! is made again.
 
-use crate::api::{Backend, BackendError, Consistency};
+use crate::api::{Backend, BackendError};
 use crate::auth::{Auth, AuthError, Permissions, ROOT, User, check_password};
 use crate::frontend::http::compat::json;
 use crate::frontend::http::headers::CLUSTER_ID;
@@ -175,13 +175,7 @@ async fn change<B: Backend, T>(
     app: &App<B>,
     change: impl Fn(&mut Auth) -> Result<T, AuthError>,
 ) -> Result<T, Failure> {
-    loop {
-        let view = app.backend.read(Consistency::Linearizable).await?;
-        let (next, result) = view.summary.auth.changed(&change)?;
-        if app.backend.change_auth(next).await? {
-            return Ok(result);
-        }
-    }
+    Ok(access::change_users(app, change).await??)
 }
 
 /// Creates or changes a user. As in etcd, the status of a creation is 200 if the request has roles.

@@ -9,7 +9,7 @@
 //! succeeds. Other values fail with 501, because a client that sets `activeSize` to 3 would rely on
 //! a limit that does not exist.
 
-use super::keys::render;
+use super::keys::reply;
 use super::members;
 use crate::api::{Backend, Member};
 use crate::frontend::http::compat::json;
@@ -33,7 +33,7 @@ pub(crate) fn leader<B: Backend>(app: &App<B>) -> Response<B::Watch> {
     let leader = summary.members.get(&app.backend.status().leader);
     match leader.and_then(|member| member.peer_urls.first()) {
         Some(url) => response::text(StatusCode::OK, url.clone()),
-        None => response::error(&StoreError::new(ErrorCode::LeaderElect, "", summary.index)),
+        None => reply::error(&StoreError::new(ErrorCode::LeaderElect, "", summary.index)),
     }
 }
 
@@ -150,7 +150,7 @@ async fn remove_machine(backend: &impl Backend, name: &[u8]) -> Result<Bytes, (S
         Err(error) => {
             let (status, text) =
                 members::describe_error(&error, &Method::DELETE, &format!("{:x}", member.id));
-            Err((status, render::message(&text)))
+            Err((status, response::message_body(&text)))
         }
     }
 }

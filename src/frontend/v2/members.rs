@@ -15,6 +15,7 @@ use crate::frontend::http::response::{self, Response};
 use crate::frontend::http::route::MembersRoute;
 use crate::frontend::shared::access;
 use crate::frontend::shared::app::App;
+use crate::frontend::shared::peer_urls;
 use crate::frontend::shared::state::ConnectionState;
 use crate::replica::{ChangeError, MemberChange};
 use bytes::{BufMut, BytesMut};
@@ -25,10 +26,6 @@ use serde::Deserialize;
 
 /// Maximum size of a request body, in bytes.
 const BODY_BYTES_MAX: usize = 64 << 10;
-
-/// Maximum number of URLs of a member, and maximum length of each URL in bytes.
-const URLS_MAX: usize = 16;
-const URL_BYTES_MAX: usize = 1024;
 
 /// The body of a request to add or update a member.
 #[derive(Debug, Default, Deserialize)]
@@ -186,38 +183,8 @@ fn parse_body(content_type: &str, body: &[u8]) -> Result<MemberBody, Invalid> {
     serde_json::from_slice(body).map_err(|error| Invalid(StatusCode::BAD_REQUEST, error.to_string()))
 }
 
-/// Checks URLs as etcd does: each must be `http(s)://host:port`. Returns them sorted.
 fn check_urls(urls: Option<Vec<String>>) -> Result<Vec<String>, Invalid> {
-    let bad = |text: String| Err(Invalid(StatusCode::BAD_REQUEST, text));
-    let mut urls = urls.unwrap_or_default();
-    if urls.is_empty() {
-        return bad("no valid URLs given".to_owned());
-    }
-    if urls.len() > URLS_MAX || urls.iter().any(|url| url.len() > URL_BYTES_MAX) {
-        return bad(format!("more than {URLS_MAX} URLs, or one of more than {URL_BYTES_MAX} bytes"));
-    }
-    for url in &mut urls {
-        let trimmed = url.trim().trim_end_matches('/').to_owned();
-        let Some((scheme, authority)) = trimmed.split_once("://") else {
-            return bad(format!("URL scheme must be http or https: {url}"));
-        };
-        if scheme != "http" && scheme != "https" {
-            return bad(format!("URL scheme must be http or https: {url}"));
-        }
-        if authority.contains('/') {
-            return bad(format!("URL must not contain a path: {url}"));
-        }
-        let port = authority.rsplit_once(':').and_then(|(host, port)| {
-            port.parse::<u16>().ok().filter(|port| *port > 0 && !host.is_empty() && !host.contains('@'))
-        });
-        if port.is_none() || authority.contains(|c: char| c.is_whitespace() || c.is_control()) {
-            return bad(format!("URL address does not have the form \"host:port\": {url}"));
-        }
-        *url = trimmed;
-    }
-    urls.sort_unstable();
-    urls.dedup();
-    Ok(urls)
+    peer_urls::check(urls.unwrap_or_default()).map_err(|text| Invalid(StatusCode::BAD_REQUEST, text))
 }
 
 /// Returns the status and message for a failed change. `id` is the path after `/v2/members/`.
@@ -240,35 +207,5 @@ pub(super) fn describe_error(error: &MembersError, method: &Method, id: &str) ->
             (StatusCode::SERVICE_UNAVAILABLE, error.to_string())
         }
         MembersError::Backend(_) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn urls_are_checked_as_etcd_does() {
-        type Checked = Result<&'static [&'static str], &'static str>;
-        let table: [(&[&str], Checked); 9] = [
-            (&["http://b:2", "http://a:1/"], Ok(&["http://a:1", "http://b:2"])),
-            (&["https://[::1]:7001"], Ok(&["https://[::1]:7001"])),
-            (&[], Err("no valid URLs given")),
-            (&["ftp://h:1"], Err("URL scheme must be http or https: ftp://h:1")),
-            (&["h:1"], Err("URL scheme must be http or https: h:1")),
-            (&["http://h"], Err("URL address does not have the form \"host:port\": http://h")),
-            (&["http://:1"], Err("URL address does not have the form \"host:port\": http://:1")),
-            (&["http://h:0"], Err("URL address does not have the form \"host:port\": http://h:0")),
-            (&["http://h:1/x"], Err("URL must not contain a path: http://h:1/x")),
-        ];
-        for (urls, expected) in table {
-            let given = urls.iter().map(ToString::to_string).collect();
-            let checked = check_urls(Some(given)).map_err(|Invalid(_, text)| text);
-            match expected {
-                Ok(expected) => assert_eq!(checked.unwrap(), expected),
-                Err(text) => assert_eq!(checked.unwrap_err(), text),
-            }
-        }
-        assert!(check_urls(Some(vec!["http://h:1".to_owned(); URLS_MAX + 1])).is_err());
     }
 }

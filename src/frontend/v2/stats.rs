@@ -5,11 +5,12 @@
 //! several messages are sent together. For a follower, `latency` is the latency of acknowledged
 //! messages, `success` is their number, and `fail` is the number of failed connections.
 
-use crate::api::{Appends, Backend, Latency, PeerTraffic, Status};
+use crate::api::{Appends, Backend, Latency, PeerTraffic};
 use crate::frontend::http::compat::{json, time};
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::{Counters, Operation};
+use crate::frontend::shared::readiness::state;
 use bytes::{BufMut, BytesMut};
 use hyper::StatusCode;
 use std::fmt::Write as _;
@@ -100,11 +101,6 @@ fn write_latency(out: &mut String, peer: &PeerTraffic) {
         _ = write!(out, "\"minimum\":{min}");
     }
     _ = write!(out, ",\"maximum\":{max}");
-}
-
-/// Returns etcd's name for the Raft state of the member.
-pub(crate) fn state(status: &Status) -> &'static str {
-    if status.leader != 0 && status.leader == status.id { "StateLeader" } else { "StateFollower" }
 }
 
 #[cfg(test)]

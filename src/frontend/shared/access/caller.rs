@@ -3,19 +3,20 @@
 use super::credentials::Credentials;
 use crate::api::{Backend, BackendError, Consistency};
 use crate::auth::{Access, Auth};
-use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
-use crate::store::{ErrorCode, StoreError};
+use crate::store::Key;
 use hyper::header::AUTHORIZATION;
 use hyper::{Request, StatusCode};
+use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// etcd's text for every refusal.
-const DENIED: &str = "Insufficient credentials";
-const TOO_MANY_LOGINS: &str = "too many clients log in, or too many passwords were wrong; try again later";
+pub(crate) const DENIED: &str = "Insufficient credentials";
+pub(crate) const TOO_MANY_LOGINS: &str =
+    "too many clients log in, or too many passwords were wrong; try again later";
 
 /// The credentials of a request, the address of the client, and the end of the path.
 pub(crate) struct Caller {
@@ -52,18 +53,6 @@ impl Refusal {
             Self::Denied => (StatusCode::UNAUTHORIZED, DENIED.to_owned()),
             Self::TooManyLogins => (StatusCode::TOO_MANY_REQUESTS, TOO_MANY_LOGINS.to_owned()),
             Self::Backend(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
-        }
-    }
-
-    /// The response to a request for a key.
-    pub(crate) fn respond_for_key<W>(self) -> Response<W> {
-        let error = |cause: &'static str| StoreError::new(ErrorCode::Unauthorized, cause, 0);
-        match self {
-            Self::Denied => response::error(&error(DENIED)),
-            Self::TooManyLogins => {
-                response::error_with(StatusCode::TOO_MANY_REQUESTS, &error(TOO_MANY_LOGINS))
-            }
-            Self::Backend(error) => response::backend_error(&error),
         }
     }
 }
@@ -148,15 +137,24 @@ pub(crate) struct Permit {
 }
 
 impl Permit {
-    pub(super) fn is_user(&self) -> bool {
+    pub(crate) fn is_user(&self) -> bool {
         !self.auth.enabled || self.user.is_some()
     }
 
-    pub(super) fn is_root(&self) -> bool {
+    pub(crate) fn is_root(&self) -> bool {
         !self.auth.enabled || self.auth.is_root(self.user.as_deref())
     }
 
     pub(crate) fn allows(&self, access: Access, path: &[u8], recursive: bool) -> bool {
         !self.auth.enabled || self.auth.allows(self.user.as_deref(), access, path, recursive)
     }
+}
+
+/// The path of a key, as patterns see it: `/a/*` covers the directory `/a` only if the request ends
+/// with a slash.
+pub(super) fn path(key: &Key, slash: bool) -> Cow<'_, [u8]> {
+    if !slash || key.is_root() {
+        return Cow::Borrowed(key.as_bytes());
+    }
+    Cow::Owned([key.as_bytes(), b"/"].concat())
 }

@@ -1,11 +1,9 @@
 //! Checks requests for keys.
 
-use super::caller::{Caller, Permit, Refusal};
-use super::path;
+use super::caller::{Caller, Permit, Refusal, path};
 use crate::api::{Backend, BackendError, Consistency, Written};
 use crate::auth::{Access, Auth};
 use crate::frontend::shared::app::App;
-use crate::frontend::v2::keys::params::{KeysRequest, ReadRequest};
 use crate::store::{Command, ErrorCode, Key, Node, StoreError};
 use std::sync::Arc;
 
@@ -66,7 +64,7 @@ fn can_change_directory(command: &Command) -> bool {
 }
 
 /// Checks the right to a command with these users and roles.
-async fn check_command<B: Backend>(
+pub(crate) async fn check_command<B: Backend>(
     app: &App<B>,
     caller: &Caller,
     auth: Arc<Auth>,
@@ -89,26 +87,6 @@ async fn check_command<B: Backend>(
         }
     }
     Ok(permit)
-}
-
-/// Checks the right to a request with the newest users and roles, but does not execute it. The
-/// right to a watch is checked when it begins.
-pub(crate) async fn check_request<B: Backend>(
-    app: &App<B>,
-    caller: &Caller,
-    request: &KeysRequest,
-) -> Result<(), Refusal> {
-    let view = app.backend.read(Consistency::Linearizable).await?;
-    let auth = &view.summary.auth;
-    match request {
-        KeysRequest::Read(ReadRequest { key, recursive, .. }) => {
-            check_key(app, caller, auth, (Access::Read, key, *recursive)).await.map(drop)
-        }
-        KeysRequest::Write { command, .. } if auth.enabled => {
-            check_command(app, caller, Arc::clone(auth), command).await.map(drop)
-        }
-        KeysRequest::Write { .. } | KeysRequest::Watch { .. } => Ok(()),
-    }
 }
 
 /// The result of a write.

@@ -1,13 +1,10 @@
 //! Ends a watch when its client loses the right to it.
 
-use super::caller::{Caller, Permit};
-use super::path;
+use super::caller::{Caller, Permit, path};
 use crate::auth::{Access, Auth};
+use crate::frontend::shared::app::AuthSource;
 use crate::store::{Event, Key};
 use std::sync::Arc;
-
-/// Returns the users and roles if this revision is not the current one.
-pub(crate) type AuthSource = Arc<dyn Fn(u64) -> Option<Arc<Auth>> + Send + Sync>;
 
 /// Checks the right to a watch before each event. An event is published together with the users and
 /// roles at that time, before it is delivered. So a client gets no event of a time at which it had

@@ -3,16 +3,18 @@
 //! Both clusters check the rights of the client, each with its own users. Watches read the copy
 //! without asking the etcd. See `Etcd::check`, which prevents that they show more than the etcd.
 
+use super::check::{check_registry, check_request};
 use super::params::{self, KeysMethod, KeysRequest};
+use super::reply;
+use super::serve::{read_form, release_head, serve};
 use super::watch::{self, WatchHeaders};
-use super::{check_registry, read_form, release_head, serve};
 use crate::api::{Backend, BackendError, Consistency, WatchRequest};
 use crate::frontend::http::compat::url::percent_encode;
 use crate::frontend::http::headers::{ETCD_INDEX, RAFT_INDEX, RAFT_TERM};
-use crate::frontend::http::response::{self, Content, Response};
+use crate::frontend::http::response::{Content, Response};
 #[cfg(test)]
 use crate::frontend::http::route::{Route, route};
-use crate::frontend::shared::access::{self, Caller};
+use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
@@ -31,11 +33,6 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often a waiting request looks for the end of a cut-over.
 const HOLD_INTERVAL: Duration = Duration::from_millis(10);
-
-/// Whether the etcd must answer requests for keys.
-pub(super) fn is_needed<B: Backend>(app: &App<B>) -> bool {
-    app.backend.summary().migration.as_ref().is_some_and(|migration| !migration.is_finished())
-}
 
 /// Responds with the answer of the etcd, or serves the request here if the migration has ended.
 pub(super) async fn handle<B: Backend>(
@@ -61,9 +58,9 @@ pub(super) async fn handle<B: Backend>(
             return watch_copy(app, &caller, watch, timeout, headers).await;
         }
         Ok(parsed) => parsed,
-        Err(error) => return response::error(&error),
+        Err(error) => return reply::error(&error),
     };
-    if let Err(refusal) = access::check_request(app, &caller, &parsed).await {
+    if let Err(refusal) = check_request(app, &caller, &parsed).await {
         return refusal.respond_for_key();
     }
     let outgoing = EtcdRequest {
@@ -80,7 +77,7 @@ pub(super) async fn handle<B: Backend>(
             Err(error) => *error,
         },
         Ok(None) => serve(app, parsed, request, &caller, connection).await,
-        Err(error) => response::backend_error(&error),
+        Err(error) => reply::backend_error(&error),
     }
 }
 
@@ -168,7 +165,7 @@ fn respond<W>(answer: reqwest::Response) -> Response<W> {
 }
 
 fn unavailable<W>(error: &EtcdError) -> Response<W> {
-    response::error(&StoreError::new(ErrorCode::RaftInternal, error.to_string(), 0))
+    reply::error(&StoreError::new(ErrorCode::RaftInternal, error.to_string(), 0))
 }
 
 /// Watches the copy. It may be a moment behind what the client has read from the etcd, so the

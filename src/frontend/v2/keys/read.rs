@@ -3,12 +3,14 @@
 use super::expiring;
 use super::extensions::{Contents, PageRequest};
 use super::listing::Listing;
+use super::pages;
 use super::params::ReadRequest;
 use super::render::{self, NodeRenderer, value_len};
+use super::reply::{self, Indexes};
 use crate::api::{Backend, BackendError, Consistency, View};
 use crate::auth::Access;
 use crate::frontend::http::compat::url::percent_encode;
-use crate::frontend::http::response::{self, Content, Indexes, Response};
+use crate::frontend::http::response::{Content, Response};
 use crate::frontend::shared::access::{self, Caller, Permit, Refusal};
 use crate::frontend::shared::affinity::{Affinity, LARGE_BYTES};
 use crate::frontend::shared::app::App;
@@ -63,7 +65,7 @@ pub(super) async fn handle<B: Backend>(
             }
             respond(app, view, &node, request, permit)
         }
-        Err(error) => response::error(&error),
+        Err(error) => reply::error(&error),
     })
 }
 
@@ -80,14 +82,14 @@ fn respond<B: Backend>(
     let renderer = NodeRenderer::at(app.backend.clock());
     if !node.dir {
         if request.contents == Contents::Raw {
-            return response::raw_value(indexes, node.value.clone().unwrap_or_default());
+            return reply::raw_value(indexes, node.value.clone().unwrap_or_default());
         }
         let body = render::read(renderer, node, request.keys_only);
-        return response::keys(StatusCode::OK, indexes, body.into_content());
+        return reply::keys(StatusCode::OK, indexes, body.into_content());
     }
     if request.contents == Contents::Expiring {
         let body = expiring::render(&view, node, request, permit.as_ref(), renderer);
-        return response::keys(StatusCode::OK, indexes, body.into_content());
+        return reply::keys(StatusCode::OK, indexes, body.into_content());
     }
     let view = ReadView::new(view);
     let mut listing = Listing::new(view.clone(), node, request.recursive, request.keys_only, renderer)
@@ -100,7 +102,7 @@ fn respond<B: Backend>(
             Content::Chunks(Box::new(listing))
         }
     };
-    response::keys(StatusCode::OK, indexes, content)
+    reply::keys(StatusCode::OK, indexes, content)
 }
 
 /// Responds with a page of a directory. If the key is not a directory, responds with the key.
@@ -118,7 +120,7 @@ async fn read_page<B: Backend>(
         Ok(permit) => permit,
         Err(refusal) => return Ok(refusal.respond_for_key()),
     };
-    let snapshot = app.snapshots.open(view, &app.backend, request, page).await?;
+    let snapshot = pages::open(&app.snapshots, view, &app.backend, request, page).await?;
     let found = snapshot.view.store.get(&request.key);
     app.counters.count(Operation::Get, found.is_ok());
     let node = found?;
@@ -139,7 +141,7 @@ async fn read_page<B: Backend>(
     }
     let link = listing.next_page().and_then(|start| next_link(uri, start, snapshot.index));
     let indexes = Indexes::of(&snapshot.view.summary, snapshot.index);
-    let mut response = response::keys(StatusCode::OK, indexes, listing.into_document().into_content());
+    let mut response = reply::keys(StatusCode::OK, indexes, listing.into_document().into_content());
     if let Some(link) = link {
         response.headers_mut().insert(LINK, link);
         app.snapshots.keep(snapshot, &app.backend);

@@ -57,15 +57,6 @@ pub(crate) fn timeout(index: u64) -> Bytes {
     format!("{{\"action\":\"timeout\",\"index\":{index}}}\n").into()
 }
 
-/// `{"message":"..."}`, the form of errors outside `/v2/keys`.
-pub(crate) fn message(text: &str) -> Bytes {
-    let mut out = BytesMut::with_capacity(16 + text.len());
-    out.put_slice(b"{\"message\":");
-    json::string(&mut out, text.as_bytes());
-    out.put_u8(b'}');
-    out.freeze()
-}
-
 /// An event, with a newline. `without_nodes` omits its nodes, for `noValueOnSuccess`.
 pub(crate) fn event(event: &Event, clock: &ClockReading, without_nodes: bool) -> Document {
     let mut out = Document::with_capacity(if without_nodes { 32 } else { event_size(event) });

@@ -3,9 +3,10 @@
 
 use super::params::ReadRequest;
 use super::read;
+use super::reply;
 use crate::api::{Backend, Consistency};
 use crate::frontend::http::headers::STALE;
-use crate::frontend::http::response::{self, Response};
+use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::affinity::Affinity;
 use crate::frontend::shared::app::App;
@@ -23,7 +24,7 @@ pub(super) async fn handle<B: Backend>(
 ) -> Response<B::Watch> {
     let request = ReadRequest { consistency: Consistency::Local, ..request };
     let result = read::handle(app, caller, &request, uri, affinity).await;
-    let mut response = result.unwrap_or_else(|error| response::backend_error(&error));
+    let mut response = result.unwrap_or_else(|error| reply::backend_error(&error));
     app.counters.count_stale_read();
     // Read the age after the state, which may be newer, but not older.
     let age = HeaderValue::from_str(&describe(app.backend.status().leader_contact));

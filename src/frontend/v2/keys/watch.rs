@@ -4,10 +4,11 @@
 use super::event_stream;
 use super::fields::number;
 use super::render;
+use super::reply::{self, Indexes};
 use super::watch_body::{self, Extras, Format, Step, WatchBody};
 use crate::api::{Backend, Watch as _, WatchItem, WatchRequest};
 use crate::auth::Access;
-use crate::frontend::http::response::{self, Content, Indexes, Response};
+use crate::frontend::http::response::{Content, Response};
 use crate::frontend::shared::access::{self, Caller, Refusal, WatchGuard};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::WatcherCount;
@@ -58,7 +59,7 @@ pub(crate) async fn handle<B: Backend>(
         match headers.last_event_id {
             Ok(Some(seen)) => request.since = seen.saturating_add(1),
             Ok(None) => {}
-            Err(error) => return response::error(&error),
+            Err(error) => return reply::error(&error),
         }
     }
     let format = match (is_event_stream, request.stream) {
@@ -77,9 +78,9 @@ pub(crate) async fn handle<B: Backend>(
         Err(error) if is_event_stream => {
             // A web page can read an error only if it is an event.
             let body = Content::Full(event_stream::error(&error));
-            return response::event_stream(Indexes::of(&app.backend.summary(), error.index), body);
+            return reply::event_stream(Indexes::of(&app.backend.summary(), error.index), body);
         }
-        Err(error) => return response::error(&error),
+        Err(error) => return reply::error(&error),
     };
     let count = WatcherCount::new(&app.counters);
     if let (Some(deadline), Format::Single) = (deadline, format) {
@@ -130,13 +131,13 @@ async fn wait_for_event<B: Backend>(
     let (index, body) = match step {
         Step::Item(Some(WatchItem::Event(event))) => (summary.index, watch_body::line(&event)),
         Step::Idle(seen) => (seen, render::timeout(seen)),
-        Step::Item(Some(end)) => return response::error(&watch_body::end_error(&end, registered)),
+        Step::Item(Some(end)) => return reply::error(&watch_body::end_error(&end, registered)),
         Step::Item(None) => {
             let error = StoreError::new(ErrorCode::RaftInternal, "etcdserver: server stopped", 0);
-            return response::error(&error);
+            return reply::error(&error);
         }
     };
-    response::keys(StatusCode::OK, Indexes::of(&summary, index), Content::Full(body))
+    reply::keys(StatusCode::OK, Indexes::of(&summary, index), Content::Full(body))
 }
 
 struct StreamOptions {
@@ -172,9 +173,9 @@ fn stream_events<B: Backend>(
     });
     let body = WatchBody::new(watch, guard, format, extras, Arc::clone(&app.closing), count);
     if is_event_stream {
-        return response::event_stream(indexes, Content::Watch(body));
+        return reply::event_stream(indexes, Content::Watch(body));
     }
-    let mut response = response::keys(StatusCode::OK, indexes, Content::Watch(body));
+    let mut response = reply::keys(StatusCode::OK, indexes, Content::Watch(body));
     if trailer {
         response.headers_mut().insert(TRAILER, HeaderValue::from_static("X-Etcd-Index"));
     }

@@ -1,8 +1,9 @@
 //! Writes of keys.
 
 use super::render::{self, value_len};
+use super::reply::{self, Indexes};
 use crate::api::{Backend, BackendError, Written};
-use crate::frontend::http::response::{self, Indexes, Response};
+use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::{self, Caller, Refusal, Write};
 use crate::frontend::shared::affinity::{Affinity, LARGE_BYTES};
 use crate::frontend::shared::app::App;
@@ -41,7 +42,7 @@ pub(super) async fn handle<B: Backend>(
             let without_nodes = no_value_on_success && !event.action.removes();
             let body = render::event(&event, &app.backend.clock(), without_nodes);
             let indexes = Indexes { etcd_index: event.index, raft_index, raft_term };
-            response::keys(status, indexes, body.into_content())
+            reply::keys(status, indexes, body.into_content())
         }
         Err(refusal) => refusal.respond_for_key(),
     }

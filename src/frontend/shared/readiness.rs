@@ -1,0 +1,48 @@
+//! The condition of this member, as health checks and statistics report it.
+
+use super::app::App;
+use crate::api::{Alarm, Backend, Status};
+
+/// One condition, and the problem if it is not met.
+pub(crate) type Check = (&'static str, Option<String>);
+
+/// Whether `/health` returns 200.
+pub(crate) fn is_healthy<B: Backend>(app: &App<B>, status: &Status) -> bool {
+    readiness(app, status).iter().all(|(_, problem)| problem.is_none())
+}
+
+/// The conditions for a member that accepts reads and writes.
+pub(crate) fn readiness<B: Backend>(app: &App<B>, status: &Status) -> Vec<Check> {
+    let has_alarm = |alarm| status.alarms.contains(&alarm);
+    let starting = format!("this member is starting: {}", status.start_phase);
+    let leader = match status.leader_contact {
+        Some(age) => {
+            format!("there is no leader; this member last heard from one {:.1} s ago", age.as_secs_f64())
+        }
+        None => "this member has not heard from a leader since it started".to_owned(),
+    };
+    let behind = "this member has not caught up with the leader, has no vote yet, or cannot reach a majority";
+    let no_space = if has_alarm(Alarm::DiskFull) {
+        Some("the disk of this member is full; free some space")
+    } else if has_alarm(Alarm::Quota) {
+        Some("the keys have reached the quota; delete some, or increase -quota-backend-bytes")
+    } else if has_alarm(Alarm::WritesRefused) {
+        Some("the cluster refuses writes, because the disks of too many members are nearly full")
+    } else {
+        None
+    };
+    let has_started = status.id != 0;
+    let has_leader = status.leader != 0;
+    vec![
+        ("started", (!has_started).then_some(starting)),
+        ("membership", app.backend.refusal().map(|refusal| refusal.to_string())),
+        ("leader", (has_started && !has_leader).then_some(leader)),
+        ("caught-up", (has_leader && !status.healthy).then(|| behind.to_owned())),
+        ("writes", no_space.map(str::to_owned)),
+    ]
+}
+
+/// Returns etcd's name for the Raft state of the member.
+pub(crate) fn state(status: &Status) -> &'static str {
+    if status.leader != 0 && status.leader == status.id { "StateLeader" } else { "StateFollower" }
+}

@@ -1,0 +1,124 @@
+//! The responses of `/v2/keys`.
+
+use super::render;
+use crate::api::{BackendError, Summary};
+use crate::frontend::http::headers::{ETCD_INDEX, RAFT_INDEX, RAFT_TERM};
+use crate::frontend::http::response::{Content, JSON, Response, with_type};
+use crate::frontend::shared::access::{DENIED, Refusal, TOO_MANY_LOGINS};
+use crate::frontend::shared::registry::Rejection;
+use crate::store::{ErrorCode, StoreError};
+use bytes::Bytes;
+use hyper::StatusCode;
+use hyper::header::{
+    CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, X_CONTENT_TYPE_OPTIONS,
+};
+
+/// The indexes in the headers of a response from the keyspace.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Indexes {
+    /// X-Etcd-Index.
+    pub(crate) etcd_index: u64,
+    /// X-Raft-Index.
+    pub(crate) raft_index: u64,
+    /// X-Raft-Term.
+    pub(crate) raft_term: u64,
+}
+
+impl Indexes {
+    /// Combines the Raft position of an applied state with an X-Etcd-Index.
+    pub(crate) fn of(state: &Summary, etcd_index: u64) -> Self {
+        Self { etcd_index, raft_index: state.raft_index, raft_term: state.raft_term }
+    }
+}
+
+/// JSON from the keyspace.
+pub(crate) fn keys<W>(status: StatusCode, indexes: Indexes, content: Content<W>) -> Response<W> {
+    let mut response = with_type(status, JSON, content);
+    let headers = response.headers_mut();
+    headers.insert(ETCD_INDEX, indexes.etcd_index.into());
+    headers.insert(RAFT_INDEX, indexes.raft_index.into());
+    headers.insert(RAFT_TERM, indexes.raft_term.into());
+    response
+}
+
+/// The bytes of a value. Browsers must not interpret them as another type, such as HTML.
+pub(crate) fn raw_value<W>(indexes: Indexes, value: Bytes) -> Response<W> {
+    let mut response = keys(StatusCode::OK, indexes, Content::Full(value));
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
+/// A stream of server-sent events.
+pub(crate) fn event_stream<W>(indexes: Indexes, content: Content<W>) -> Response<W> {
+    const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+    let mut response = keys(StatusCode::OK, indexes, content);
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/event-stream; charset=utf-8"));
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    // A proxy that buffers whole responses would never forward an event.
+    headers.insert(X_ACCEL_BUFFERING, HeaderValue::from_static("no"));
+    response
+}
+
+/// An error of the keys API, with the status for its error code.
+pub(crate) fn error<W>(error: &StoreError) -> Response<W> {
+    error_with(render::status(error.code), error)
+}
+
+/// An error of the keys API, with this status.
+pub(crate) fn error_with<W>(status: StatusCode, error: &StoreError) -> Response<W> {
+    let mut response = with_type(status, JSON, render::error(error).into_content());
+    response.headers_mut().insert(ETCD_INDEX, error.index.into());
+    response
+}
+
+/// The response to a request for a key that failed. If the member could not serve it, the status is
+/// 500 as in etcd, except for 503 (try another member, or try again later) and 507 (no space for a
+/// write).
+pub(crate) fn backend_error<W>(failure: &BackendError) -> Response<W> {
+    let internal = || StoreError::new(ErrorCode::RaftInternal, failure.to_string(), 0);
+    match failure {
+        BackendError::Store(store_error) => error(store_error),
+        BackendError::NoSpace | BackendError::Quota => {
+            error_with(StatusCode::INSUFFICIENT_STORAGE, &internal())
+        }
+        BackendError::Corrupt
+        | BackendError::Removed
+        | BackendError::Suspended
+        | BackendError::UnsupportedByMembers
+        | BackendError::UpgradeNotFinished => error_with(StatusCode::SERVICE_UNAVAILABLE, &internal()),
+        BackendError::Timeout | BackendError::NoLeader | BackendError::Stopped => error(&internal()),
+        BackendError::Overloaded => {
+            let mut response = error_with(StatusCode::SERVICE_UNAVAILABLE, &internal());
+            response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+            response
+        }
+    }
+}
+
+impl Refusal {
+    /// The response to a request for a key.
+    pub(crate) fn respond_for_key<W>(self) -> Response<W> {
+        let denied = |cause: &'static str| StoreError::new(ErrorCode::Unauthorized, cause, 0);
+        match self {
+            Self::Denied => error(&denied(DENIED)),
+            Self::TooManyLogins => error_with(StatusCode::TOO_MANY_REQUESTS, &denied(TOO_MANY_LOGINS)),
+            Self::Backend(error) => backend_error(&error),
+        }
+    }
+}
+
+impl Rejection {
+    pub(crate) fn respond<W>(self) -> Response<W> {
+        let refused = |code, cause: String| StoreError::new(code, cause, 0);
+        match self {
+            Self::Forbidden(cause) => {
+                error_with(StatusCode::FORBIDDEN, &refused(ErrorCode::Unauthorized, cause.to_owned()))
+            }
+            Self::BadSize(cause) => error(&refused(ErrorCode::InvalidField, cause)),
+            Self::Backend(error) => backend_error(&error),
+        }
+    }
+}

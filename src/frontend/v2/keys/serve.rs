@@ -1,0 +1,105 @@
+//! Serves a request for a key on this member.
+
+use super::params::{self, KeysRequest};
+use super::reply;
+use super::watch::{self, WatchHeaders};
+use super::{fields, read, stale, write};
+use crate::api::{Backend, BackendError, Consistency};
+use crate::frontend::http::compat::form;
+use crate::frontend::http::request_body;
+use crate::frontend::http::response::Response;
+use crate::frontend::shared::access::Caller;
+use crate::frontend::shared::affinity::{Affinity, LARGE_BYTES};
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::counters::{Operation, RequestKind};
+use crate::frontend::shared::state::ConnectionState;
+use crate::store::{Command, ErrorCode};
+use bytes::Bytes;
+use hyper::body::Incoming;
+use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::{HeaderMap, Method, Request, Uri};
+use std::time::Instant;
+
+/// Reads the body of a `PUT` or `POST`. Returns an empty form if the body is not a form.
+pub(super) async fn read_form<B: Backend>(
+    app: &App<B>,
+    request: &mut Request<Incoming>,
+    affinity: &Affinity,
+) -> Result<Bytes, Box<Response<B::Watch>>> {
+    if !matches!(*request.method(), Method::PUT | Method::POST) {
+        return Ok(Bytes::new());
+    }
+    let content_type = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes);
+    let is_form =
+        form::is_form(content_type).map_err(|error| Box::new(reply::error(&params::invalid_form(&error))))?;
+    let body = request_body::read(app, request, app.config.max_body_bytes).await;
+    let body = body.map_err(|error| {
+        let cause = fields::invalid(ErrorCode::InvalidForm, error.to_string());
+        Box::new(error.finish(reply::error_with(error.status(), &cause)))
+    })?;
+    if body.len() > LARGE_BYTES {
+        affinity.pin_to_workers().await;
+    }
+    Ok(if is_form { body } else { Bytes::new() })
+}
+
+/// Drops the request's head, which frees its buffer of 8 KiB. If this happens before the response,
+/// the next request uses the same buffer, which is still in the CPU cache. A watch may wait for a day.
+pub(super) fn release_head(request: &mut Request<Incoming>) {
+    *request.uri_mut() = Uri::default();
+    *request.headers_mut() = HeaderMap::new();
+}
+
+/// Serves a valid request, and counts it. The head is empty unless the handler needs it.
+pub(super) async fn serve<B: Backend>(
+    app: &App<B>,
+    parsed: KeysRequest,
+    request: &mut Request<Incoming>,
+    caller: &Caller,
+    connection: &ConnectionState,
+) -> Response<B::Watch> {
+    let affinity = connection.affinity();
+    let kind = kind(&parsed);
+    let started = Instant::now();
+    let is_watch = matches!(parsed, KeysRequest::Watch { .. });
+    app.counters.count_request(kind);
+    let key = parsed.key();
+    connection.describe_request(RequestKind::NAMES[kind as usize], key.as_bytes(), started);
+    app.activity.count(connection.client_address(), key, started);
+    let response = match parsed {
+        KeysRequest::Read(read) => match read::handle(app, caller, &read, request.uri(), affinity).await {
+            Ok(response) => response,
+            Err(BackendError::NoLeader) if read.consistency == Consistency::FailFast => {
+                Box::pin(stale::handle(app, caller, read, request.uri(), affinity)).await
+            }
+            Err(error) => {
+                app.counters.count(Operation::Get, false);
+                reply::backend_error(&error)
+            }
+        },
+        KeysRequest::Watch { watch, timeout } => {
+            affinity.pin_to_workers().await;
+            connection.begin_watch();
+            let headers = WatchHeaders::of(request.headers());
+            release_head(request);
+            Box::pin(watch::handle(app, caller, watch, timeout, headers)).await
+        }
+        KeysRequest::Write { command, no_value_on_success } => {
+            write::handle(app, caller, command, no_value_on_success, affinity).await
+        }
+    };
+    app.counters.count_response(kind, response.status(), (!is_watch).then(|| started.elapsed()));
+    response
+}
+
+fn kind(request: &KeysRequest) -> RequestKind {
+    match request {
+        KeysRequest::Read(read) if read.consistency != Consistency::Local => RequestKind::QuorumGet,
+        KeysRequest::Read(_) | KeysRequest::Watch { .. } => RequestKind::Get,
+        KeysRequest::Write { command, .. } => match command {
+            Command::CreateInOrder { .. } => RequestKind::Post,
+            Command::Delete { .. } | Command::CompareAndDelete { .. } => RequestKind::Delete,
+            _ => RequestKind::Put,
+        },
+    }
+}
