@@ -54,7 +54,7 @@ pub(crate) fn reads_own_state(query: Option<&str>) -> bool {
 
 /// Sends a backup. It contains all writes that were acknowledged before the request, unless the
 /// query is `quorum=false`.
-pub(crate) async fn handle<B: Backend>(app: &App<B>, query: Option<&str>) -> Response<B::Watch> {
+pub(crate) async fn handle<B: Backend>(app: &App<B>, query: Option<&str>) -> Response {
     let consistency = match query.unwrap_or("") {
         "" | "quorum=true" => Consistency::Linearizable,
         "quorum=false" => Consistency::Local,

@@ -17,7 +17,7 @@ const CORE_DELAY_MAX: Duration = Duration::from_secs(30);
 ///
 /// It names all alarms. With `exclude=NOSPACE`, as in etcd, a member that only lacks space is healthy:
 /// it still serves reads.
-pub(crate) fn health<B: Backend>(app: &App<B>, query: Option<&str>) -> Response<B::Watch> {
+pub(crate) fn health<B: Backend>(app: &App<B>, query: Option<&str>) -> Response {
     let mut ignores_space = false;
     // Invalid pairs are ignored.
     _ = form::pairs(query.unwrap_or("").as_bytes(), |name, value| {
@@ -41,19 +41,19 @@ pub(crate) fn health<B: Backend>(app: &App<B>, query: Option<&str>) -> Response<
 }
 
 /// `/readyz`: the same as `/health`, with the result of each check.
-pub(crate) fn ready<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+pub(crate) fn ready<B: Backend>(app: &App<B>) -> Response {
     report(&readiness(app, &app.backend.status()))
 }
 
 /// `/livez`: whether the process works. If not, restart it.
-pub(crate) fn live<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+pub(crate) fn live<B: Backend>(app: &App<B>) -> Response {
     let delay = app.backend.status().core_delay;
     let problem = format!("the thread that runs Raft has been stuck for {} s", delay.as_secs());
     report(&[("core", (delay > CORE_DELAY_MAX).then_some(problem))])
 }
 
 /// `/ok-to-stop`: whether the cluster keeps its quorum if this member stops now.
-pub(crate) fn ok_to_stop<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+pub(crate) fn ok_to_stop<B: Backend>(app: &App<B>) -> Response {
     let status = app.backend.status();
     let does_not_vote = matches!(app.backend.refusal(), Some(BackendError::Removed | BackendError::Corrupt));
     let problem = if status.can_stop || does_not_vote {
@@ -69,7 +69,7 @@ pub(crate) fn ok_to_stop<B: Backend>(app: &App<B>) -> Response<B::Watch> {
 }
 
 /// The result of each check as a line of text, in the format of Kubernetes and etcd 3.5.
-fn report<W>(checks: &[Check]) -> Response<W> {
+fn report(checks: &[Check]) -> Response {
     let mut body = String::new();
     for (name, problem) in checks {
         _ = match problem {

@@ -16,7 +16,7 @@ struct NewLevel {
 }
 
 /// Responds to `PUT /config/local/log`.
-pub(crate) async fn handle<B: Backend>(app: &App<B>, request: &mut Request<Incoming>) -> Response<B::Watch> {
+pub(crate) async fn handle<B: Backend>(app: &App<B>, request: &mut Request<Incoming>) -> Response {
     let body = match request_body::read(app, request, app.config.max_body_bytes).await {
         Ok(body) => body,
         Err(error) => {

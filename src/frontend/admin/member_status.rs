@@ -76,7 +76,7 @@ struct ListedMember<'a> {
 }
 
 /// Responds to `/v2/status`. Uses only what the member knows, so the response never waits.
-pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response {
     let status = app.backend.status();
     let state = app.backend.summary();
     let traffic = app.backend.traffic();

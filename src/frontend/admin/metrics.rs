@@ -16,7 +16,7 @@ use std::time::{Duration, UNIX_EPOCH};
 const ROUND_TRIP_FIRST_BOUND: f64 = 0.0001;
 
 /// Responds to `/metrics`.
-pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response {
     let mut metrics = Metrics::default();
     member(&mut metrics, app);
     operations(&mut metrics, &app.counters);

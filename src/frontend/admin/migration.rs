@@ -80,7 +80,7 @@ pub(crate) async fn handle<B: Backend>(
     app: &App<B>,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
-) -> Response<B::Watch> {
+) -> Response {
     let mut body = Bytes::new();
     if request.method() == Method::PUT {
         body = match request_body::read(app, request, BODY_BYTES_MAX).await {
@@ -139,7 +139,7 @@ pub(crate) async fn handle<B: Backend>(
     status(app, None).await
 }
 
-async fn status<B: Backend>(app: &App<B>, seconds: Option<u64>) -> Response<B::Watch> {
+async fn status<B: Backend>(app: &App<B>, seconds: Option<u64>) -> Response {
     let view = match app.backend.read(Consistency::Local).await {
         Ok(view) => view,
         Err(error) => return response::message(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),

@@ -6,7 +6,7 @@ use crate::frontend::shared::app::App;
 use hyper::StatusCode;
 
 /// Responds to `/debug/requests`.
-pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response {
     let id = app.backend.status().id;
     let member = app.backend.summary().members.get(&id).map(|member| member.name.clone()).unwrap_or_default();
     let mut page = app.activity.page(member);

@@ -19,13 +19,13 @@ use std::fmt::Write as _;
 ///
 /// The version of Quorate must not be in this response: some clients search the whole text for a
 /// version. For example, registrator takes each server for etcd 0.4 whose response contains `0.4`.
-pub(crate) fn version<W>() -> Response<W> {
+pub(crate) fn version() -> Response {
     response::json(StatusCode::OK, r#"{"etcdserver":"2.3.8","etcdcluster":"2.3.0"}"#.into())
 }
 
 /// `/debug/vars`. Everybody can read it, so URLs are shown without secrets. `memstats` is the memory
 /// of the process as the operating system reports it.
-pub(crate) fn debug_vars<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+pub(crate) fn debug_vars<B: Backend>(app: &App<B>) -> Response {
     let status = app.backend.status();
     let command_line: Vec<String> =
         std::env::args_os().map(|argument| redact(&argument.to_string_lossy())).collect();

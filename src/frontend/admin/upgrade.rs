@@ -8,7 +8,7 @@ use serde_json::json;
 
 /// Shows the versions. A `POST` finishes the upgrade first: afterwards, the cluster may use all commands that
 /// all members support.
-pub(crate) async fn handle<B: Backend>(app: &App<B>, method: &Method) -> Response<B::Watch> {
+pub(crate) async fn handle<B: Backend>(app: &App<B>, method: &Method) -> Response {
     if method == Method::POST
         && let Err(error) = app.backend.finish_upgrade().await
     {

@@ -1,7 +1,9 @@
 //! Bodies that are rendered while they are sent.
 
 use bytes::Bytes;
+use hyper::body::Frame;
 use std::fmt;
+use std::task::{Context, Poll};
 
 /// A body that is rendered in steps of a few milliseconds at most.
 pub(crate) trait Chunks: fmt::Debug + Send {
@@ -11,6 +13,18 @@ pub(crate) trait Chunks: fmt::Debug + Send {
 
     /// Size of the values and the text that this body holds for the next chunks, in bytes.
     fn held_bytes(&self) -> usize;
+}
+
+/// A body that waits for something to happen, such as that of a watch.
+pub(crate) trait Events: fmt::Debug + Send {
+    /// Returns whether the body ends with a trailer.
+    fn has_trailer(&self) -> bool;
+
+    /// Upper bound of the events that wait until the client reads them, in bytes.
+    fn held_bytes(&self) -> usize;
+
+    /// Returns the next frame of the body, or `None` at the end.
+    fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Aborted>>>;
 }
 
 /// A response is aborted before its end. The client detects this, and retries.

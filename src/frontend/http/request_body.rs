@@ -40,7 +40,7 @@ impl BodyError {
     }
 
     /// Completes the response to the request, which closes the connection.
-    pub(crate) fn finish<W>(self, response: Response<W>) -> Response<W> {
+    pub(crate) fn finish(self, response: Response) -> Response {
         let mut response = response::closing(response);
         if self == Self::Overloaded {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));

@@ -1,7 +1,6 @@
 //! Response bodies for hyper.
 
 use super::detached::WatchSlot;
-use crate::api::Watch;
 use crate::frontend::http::chunks::{Aborted, Chunks};
 use crate::frontend::http::response::Content;
 use crate::frontend::shared::state::InFlight;
@@ -15,8 +14,8 @@ pub(super) const FRAME_BYTES: usize = 64 * 1024;
 
 /// The body of a response. The request is in flight until the body is dropped.
 #[derive(Debug)]
-pub(super) struct ResponseBody<W> {
-    source: Source<W>,
+pub(super) struct ResponseBody {
+    source: Source,
     /// Data that hyper has not taken yet.
     data: Bytes,
     in_flight: InFlight,
@@ -24,7 +23,7 @@ pub(super) struct ResponseBody<W> {
 
 /// Where more data comes from.
 #[derive(Debug)]
-enum Source<W> {
+enum Source {
     /// The body is complete.
     Nothing,
     Chunks {
@@ -32,14 +31,14 @@ enum Source<W> {
         /// Whether the task has yielded since the last chunk.
         has_yielded: bool,
     },
-    Watch(WatchSlot<W>),
+    Watch(WatchSlot),
     Stream(reqwest::Body),
 }
 
-impl<W: Watch> ResponseBody<W> {
+impl ResponseBody {
     /// Creates the body of a response. Stores a watch in `slot`, so that the connection can detach
     /// it, unless the watch ends with a trailer.
-    pub(super) fn new(content: Content<W>, in_flight: InFlight, slot: Option<WatchSlot<W>>) -> Self {
+    pub(super) fn new(content: Content, in_flight: InFlight, slot: Option<WatchSlot>) -> Self {
         let mut data = Bytes::new();
         let source = match content {
             Content::Full(bytes) => {
@@ -78,7 +77,7 @@ fn yield_now<T>(context: &mut Context<'_>) -> Poll<T> {
     Poll::Pending
 }
 
-impl<W: Watch> Body for ResponseBody<W> {
+impl Body for ResponseBody {
     type Data = Bytes;
     type Error = Aborted;
 

@@ -16,11 +16,11 @@ use super::large_head::HEAD_BYTES_MAX;
 use super::places::Place;
 use super::stream::{Limits, TimedStream};
 use crate::api::Backend;
+use crate::frontend::http::chunks::Events;
 use crate::frontend::shared::affinity::{Affinity, Migrate};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::ConnectionCount;
 use crate::frontend::shared::state::{Client, ConnectionState, ServerState};
-use crate::frontend::v2::keys::watch_body::WatchBody;
 use crate::tls::{RemoteCertificate, Socket, TlsPort};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -139,11 +139,11 @@ async fn serve_requests<B: Backend>(
 }
 
 /// The state in which hyper leaves a connection.
-enum Detached<W> {
+enum Detached {
     Closed,
     /// Waiting for the next request.
     Idle,
-    Watching(WatchBody<W>),
+    Watching(Box<dyn Events>),
 }
 
 /// Serves requests with hyper. Returns when the connection ends or can be detached.
@@ -152,7 +152,7 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin, B: Backen
     app: &Arc<App<B>>,
     state: &ConnectionState,
     server: &mut watch::Receiver<ServerState>,
-) -> Detached<B::Watch> {
+) -> Detached {
     stream.reset_buffers();
     let slot = WatchSlot::default();
     let service = service_fn(|mut request| {

@@ -10,10 +10,8 @@
 //! connections that stay open. Other watches are not detached (see [`can_detach`]).
 
 use super::stream::TimedStream;
-use crate::api::Watch;
-use crate::frontend::http::chunks::Aborted;
+use crate::frontend::http::chunks::{Aborted, Events};
 use crate::frontend::shared::affinity::Migrate;
-use crate::frontend::v2::keys::watch_body::WatchBody;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use hyper::body::{Body as _, Frame, Incoming};
 use hyper::header::CONNECTION;
@@ -29,45 +27,33 @@ use tokio::io::{AsyncRead, AsyncWrite};
 const WRITE_BYTES: usize = 64 * 1024;
 
 /// A watch that hyper reads as a response body until the connection detaches it.
-#[derive(Debug)]
-pub(super) struct WatchSlot<W>(Arc<Mutex<Slot<W>>>);
+#[derive(Clone, Debug, Default)]
+pub(super) struct WatchSlot(Arc<Mutex<Slot>>);
 
-#[derive(Debug)]
-struct Slot<W> {
-    watch: Option<WatchBody<W>>,
+#[derive(Debug, Default)]
+struct Slot {
+    watch: Option<Box<dyn Events>>,
     /// Whether the last poll was pending. If so, hyper has received all data of the watch.
     is_pending: bool,
 }
 
-impl<W> Clone for WatchSlot<W> {
-    fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
-    }
-}
-
-impl<W> Default for WatchSlot<W> {
-    fn default() -> Self {
-        Self(Arc::new(Mutex::new(Slot { watch: None, is_pending: false })))
-    }
-}
-
-impl<W: Watch> WatchSlot<W> {
-    fn slot(&self) -> MutexGuard<'_, Slot<W>> {
+impl WatchSlot {
+    fn slot(&self) -> MutexGuard<'_, Slot> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stores the watch of a new response.
-    pub(super) fn put(&self, watch: WatchBody<W>) {
+    pub(super) fn put(&self, watch: Box<dyn Events>) {
         *self.slot() = Slot { watch: Some(watch), is_pending: false };
     }
 
-    /// See [`WatchBody::held_bytes`].
+    /// See [`Events::held_bytes`].
     pub(super) fn held_bytes(&self) -> usize {
-        self.slot().watch.as_ref().map_or(0, WatchBody::held_bytes)
+        self.slot().watch.as_ref().map_or(0, |watch| watch.held_bytes())
     }
 
     /// Detaches the watch from hyper if it is waiting for events.
-    pub(super) fn take_if_pending(&self) -> Option<WatchBody<W>> {
+    pub(super) fn take_if_pending(&self) -> Option<Box<dyn Events>> {
         let mut slot = self.slot();
         if slot.is_pending { slot.watch.take() } else { None }
     }
@@ -107,13 +93,12 @@ pub(super) fn can_detach(request: &Request<Incoming>) -> bool {
 /// # Errors
 /// Fails if the response was aborted, or if the client has disconnected or is too slow. The
 /// connection must then be closed.
-pub(super) async fn finish_response<S, W>(
+pub(super) async fn finish_response<S>(
     stream: &mut TimedStream<S>,
-    mut watch: WatchBody<W>,
+    mut watch: Box<dyn Events>,
 ) -> io::Result<()>
 where
     S: AsyncRead + AsyncWrite + Migrate + Unpin,
-    W: Watch,
 {
     let mut out = BytesMut::new();
     // The rest of the current event. All its watchers share these bytes, so it is copied in parts.

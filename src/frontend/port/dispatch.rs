@@ -28,7 +28,7 @@ pub(crate) async fn respond<B: Backend>(
     app: &App<B>,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
-) -> Response<B::Watch> {
+) -> Response {
     if !tracing::enabled!(target: "access", tracing::Level::DEBUG) {
         return respond_to(app, request, connection).await;
     }
@@ -64,7 +64,7 @@ async fn respond_to<B: Backend>(
     app: &App<B>,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
-) -> Response<B::Watch> {
+) -> Response {
     if let Err((status, text)) = head::check(request.version(), request.method(), request.headers()) {
         return response::closing(response::bad_head(status, text));
     }
@@ -121,7 +121,7 @@ async fn respond_to<B: Backend>(
         Ok(Route::Upgrade) => Box::pin(upgrade::handle(app, request.method())).await,
         Ok(Route::Migration) => Box::pin(migration::handle(app, request, connection)).await,
         Ok(Route::NewToken) => Box::pin(discovery::new_token(app, request, connection)).await,
-        Ok(Route::WebPage(file)) => web_page::handle(app, file, request.method(), request.headers()),
+        Ok(Route::WebPage(path)) => web_page::handle(app, &path, request.method(), request.headers()),
         Err(rejection) => response::not_routed(rejection, request.method()),
     };
     if !is_for_keys {
@@ -170,7 +170,7 @@ fn is_for_monitoring(route: &Route) -> bool {
 }
 
 /// The response to a request for which this member was not announced in time.
-fn unavailable<W>(route: &Route, error: &BackendError) -> Response<W> {
+fn unavailable(route: &Route, error: &BackendError) -> Response {
     match route {
         Route::Keys(_) => reply::backend_error(error),
         _ => response::message(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),

@@ -85,7 +85,7 @@ pub(crate) async fn handle<B: Backend>(
     route: AuthRoute,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
-) -> Response<B::Watch> {
+) -> Response {
     if route == AuthRoute::InvalidPath {
         return response::message(StatusCode::BAD_REQUEST, "Invalid path");
     }

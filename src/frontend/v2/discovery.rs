@@ -28,7 +28,7 @@ pub(crate) async fn new_token<B: Backend>(
     app: &App<B>,
     request: &Request<Incoming>,
     connection: &ConnectionState,
-) -> Response<B::Watch> {
+) -> Response {
     let size = match size(request.uri().query().unwrap_or("")) {
         Ok(size) => size,
         Err(text) => return response::plain_error(StatusCode::BAD_REQUEST, text),

@@ -28,7 +28,7 @@ const REMOVE_DELAY_SECONDS: f64 = 1800.0;
 const SYNC_INTERVAL_SECONDS: f64 = 5.0;
 
 /// Responds to `/v2/leader` with the leader's peer URL.
-pub(crate) fn leader<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+pub(crate) fn leader<B: Backend>(app: &App<B>) -> Response {
     let summary = app.backend.summary();
     let leader = summary.members.get(&app.backend.status().leader);
     match leader.and_then(|member| member.peer_urls.first()) {
@@ -42,7 +42,7 @@ pub(crate) async fn handle<B: Backend>(
     app: &App<B>,
     route: AdminRoute,
     request: &mut Request<Incoming>,
-) -> Response<B::Watch> {
+) -> Response {
     match route {
         AdminRoute::Config => response::json(StatusCode::OK, config_json(&app.backend)),
         AdminRoute::ChangeConfig => {
@@ -70,7 +70,7 @@ struct ConfigBody {
     sync_interval: Option<f64>,
 }
 
-fn change_config<B: Backend>(app: &App<B>, config: &ConfigBody) -> Response<B::Watch> {
+fn change_config<B: Backend>(app: &App<B>, config: &ConfigBody) -> Response {
     let is_same = |new: Option<f64>, current: f64| new.is_none_or(|new| (new - current).abs() < 1e-9);
     if is_same(config.active_size, active_size(&app.backend) as f64)
         && is_same(config.remove_delay, REMOVE_DELAY_SECONDS)

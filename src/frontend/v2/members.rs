@@ -45,7 +45,7 @@ pub(crate) async fn handle<B: Backend>(
     route: MembersRoute,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
-) -> Response<B::Watch> {
+) -> Response {
     let mut response = match route {
         MembersRoute::List => list(app),
         MembersRoute::Leader => leader(app),
@@ -60,7 +60,7 @@ pub(crate) async fn handle<B: Backend>(
 }
 
 /// Responds to `/v2/machines` with all client URLs. Clients of etcd 0.4 use it to find all members.
-pub(crate) fn machines<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+pub(crate) fn machines<B: Backend>(app: &App<B>) -> Response {
     let summary = app.backend.summary();
     let mut urls: Vec<&str> =
         summary.members.values().flat_map(|member| &member.client_urls).map(String::as_str).collect();
@@ -68,7 +68,7 @@ pub(crate) fn machines<B: Backend>(app: &App<B>) -> Response<B::Watch> {
     response::text(StatusCode::OK, urls.join(", "))
 }
 
-fn list<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+fn list<B: Backend>(app: &App<B>) -> Response {
     let mut out = BytesMut::new();
     out.put_slice(b"{\"members\":[");
     for (at, member) in app.backend.summary().members.values().enumerate() {
@@ -81,14 +81,14 @@ fn list<B: Backend>(app: &App<B>) -> Response<B::Watch> {
     response::json(StatusCode::OK, out.freeze())
 }
 
-fn leader<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+fn leader<B: Backend>(app: &App<B>) -> Response {
     match app.backend.summary().members.get(&app.backend.status().leader) {
         Some(member) => single_member(StatusCode::OK, member),
         None => response::message(StatusCode::SERVICE_UNAVAILABLE, "During election"),
     }
 }
 
-fn single_member<W>(status: StatusCode, member: &Member) -> Response<W> {
+fn single_member(status: StatusCode, member: &Member) -> Response {
     let mut out = BytesMut::new();
     write_member(&mut out, member);
     out.put_u8(b'\n');
@@ -114,7 +114,7 @@ async fn change<B: Backend>(
     app: &App<B>,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
-) -> Response<B::Watch> {
+) -> Response {
     let method = request.method().clone();
     let path = request.uri().path();
     let id = path.strip_prefix("/v2/members").unwrap_or_default().trim_matches('/').to_owned();

@@ -17,7 +17,7 @@ use std::fmt::Write as _;
 use std::time::SystemTime;
 
 /// `/v2/stats/store`.
-pub(crate) fn store<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+pub(crate) fn store<B: Backend>(app: &App<B>) -> Response {
     let stats = store_json(&app.counters, app.backend.status().expired);
     response::json(StatusCode::OK, stats.into())
 }
@@ -38,7 +38,7 @@ fn store_json(counters: &Counters, expired: u64) -> String {
 }
 
 /// `/v2/stats/self`.
-pub(crate) fn member<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+pub(crate) fn member<B: Backend>(app: &App<B>) -> Response {
     let status = app.backend.status();
     let mut out = BytesMut::with_capacity(320);
     out.put_slice(b"{\"name\":");
@@ -70,7 +70,7 @@ fn write_appends(out: &mut BytesMut, prefix: &str, appends: Appends) {
 }
 
 /// `/v2/stats/leader`, which only the leader has.
-pub(crate) fn leader<B: Backend>(app: &App<B>) -> Response<B::Watch> {
+pub(crate) fn leader<B: Backend>(app: &App<B>) -> Response {
     let status = app.backend.status();
     if state(&status) != "StateLeader" {
         return response::message(StatusCode::FORBIDDEN, "not current leader");

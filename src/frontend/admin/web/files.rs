@@ -1,6 +1,6 @@
 //! The list of the files of the page.
 
-use super::File;
+use super::file::{File, INDEX};
 
 const CSS: &str = "text/css; charset=utf-8";
 const HTML: &str = "text/html; charset=utf-8";
@@ -11,7 +11,7 @@ const SVG: &str = "image/svg+xml";
 macro_rules! files {
     ($($content_type:ident $name:literal,)*) => {
         &[
-            File { path: super::INDEX, content_type: HTML, content: include_bytes!("page/index.html") },
+            File { path: INDEX, content_type: HTML, content: include_bytes!("page/index.html") },
             $(File {
                 path: concat!("/web/", $name),
                 content_type: $content_type,

@@ -1,6 +1,6 @@
 //! The web page at `/`, and its files below `/web/`.
 
-use super::{File, IMPORT_MAP_HASH, INDEX};
+use super::{IMPORT_MAP_HASH, INDEX, find};
 use crate::api::Backend;
 use crate::frontend::http::cross_site;
 use crate::frontend::http::response::{self, Content, Response};
@@ -17,10 +17,11 @@ use xxhash_rust::xxh3::xxh3_64;
 /// Responds with a file of the page.
 pub(crate) fn handle<B: Backend>(
     app: &App<B>,
-    file: &'static File,
+    path: &[u8],
     method: &Method,
     headers: &HeaderMap,
-) -> Response<B::Watch> {
+) -> Response {
+    let Some(file) = find(path) else { return response::not_routed(Rejection::NotFound, method) };
     let is_index = file.path == INDEX;
     if is_index && !contains(headers, &ACCEPT, "text/html") {
         // Other clients than browsers get the response of etcd.
@@ -49,7 +50,7 @@ pub(crate) fn handle<B: Backend>(
     with_headers(response, &etag)
 }
 
-fn with_headers<W>(mut response: Response<W>, etag: &str) -> Response<W> {
+fn with_headers(mut response: Response, etag: &str) -> Response {
     let headers = response.headers_mut();
     if let Ok(etag) = HeaderValue::from_str(etag) {
         headers.insert(ETAG, etag);

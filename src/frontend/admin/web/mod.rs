@@ -5,11 +5,13 @@
 //!
 //! Without the feature `web`, there are no files.
 
+mod file;
 #[cfg(feature = "web")]
 mod files;
 pub(crate) mod handler;
 
 use bytes::Bytes;
+use file::{File, INDEX};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use std::collections::BTreeMap;
@@ -21,20 +23,8 @@ use files::FILES;
 #[cfg(not(feature = "web"))]
 const FILES: &[File] = &[];
 
-/// The path of the page itself.
-pub(crate) const INDEX: &str = "/";
-
 /// SHA-256 of the import map, the only inline script of the page, for its Content-Security-Policy.
 pub(crate) const IMPORT_MAP_HASH: &str = "sha256-1RiB/Yx7Rf9JnfkmNmc9ispizysbbq7XTzU2tUcFjv4=";
-
-/// A file of the page.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct File {
-    /// The path in its URL.
-    pub(crate) path: &'static str,
-    pub(crate) content_type: &'static str,
-    pub(crate) content: &'static [u8],
-}
 
 /// Finds a file by the path of its URL.
 pub(crate) fn find(path: &[u8]) -> Option<&'static File> {

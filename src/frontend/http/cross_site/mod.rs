@@ -58,11 +58,7 @@ pub(crate) fn member_origins<B: Backend>(app: &App<B>) -> Vec<String> {
 
 /// Returns the response to a forbidden request; `None` if the request is allowed. `changes` is
 /// whether the request may change something.
-pub(crate) fn refuse<B: Backend, T>(
-    app: &App<B>,
-    request: &Request<T>,
-    changes: bool,
-) -> Option<Response<B::Watch>> {
+pub(crate) fn refuse<B: Backend, T>(app: &App<B>, request: &Request<T>, changes: bool) -> Option<Response> {
     let (method, uri, headers) = (request.method(), request.uri(), request.headers());
     if app.config.host_whitelist.is_empty() && !is_browser(headers) {
         return None;

@@ -4,7 +4,6 @@
 //! (`//`, `.`, `..`), the response is a redirect to the clean path.
 
 use super::compat::url::{clean_path, location, percent_decode};
-use crate::frontend::admin::web;
 use crate::frontend::shared::activity::page as activity;
 use crate::store::{Key, REGISTRY};
 use bytes::Bytes;
@@ -59,8 +58,8 @@ pub(crate) enum Route {
     Upgrade,
     /// `/new`: a new discovery token.
     NewToken,
-    /// `/` and `/web/`: the web page.
-    WebPage(&'static web::File),
+    /// `/` and `/web/`: the file of the web page with this path.
+    WebPage(Vec<u8>),
 }
 
 impl Route {
@@ -224,10 +223,8 @@ fn subtree(method: &Method, path: &[u8]) -> Result<Route, Rejection> {
         let removes = method == Method::DELETE;
         return Ok(Route::Admin(if removes { AdminRoute::Remove(name) } else { AdminRoute::Machine(name) }));
     }
-    if let Some(file) = web::find(path)
-        && matches!(*method, Method::GET | Method::HEAD)
-    {
-        return Ok(Route::WebPage(file));
+    if (path == b"/" || path.starts_with(b"/web/")) && matches!(*method, Method::GET | Method::HEAD) {
+        return Ok(Route::WebPage(path.to_vec()));
     }
     if let Some(rest) = path.strip_prefix(b"/v2/auth/users") {
         return auth(method, rest, AuthRoute::Users, AuthRoute::User);

@@ -64,7 +64,7 @@ fn other_routes() {
 fn unknown_paths() {
     for path in [
         "/index.html",
-        "/web/",
+        "/web",
         "/v2",
         "/v2/keysfoo",
         "/v2/machines/",

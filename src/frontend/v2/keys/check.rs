@@ -36,7 +36,7 @@ pub(super) async fn check_registry<B: Backend>(
     app: &App<B>,
     caller: &Caller,
     request: KeysRequest,
-) -> Result<KeysRequest, Box<Response<B::Watch>>> {
+) -> Result<KeysRequest, Box<Response>> {
     if matches!(request, KeysRequest::Write { .. }) {
         check_request(app, caller, &request).await.map_err(|refusal| Box::new(refusal.respond_for_key()))?;
     }

@@ -66,7 +66,7 @@ impl Document {
     }
 
     /// Returns the content of a response.
-    pub(crate) fn into_content<W>(self) -> Content<W> {
+    pub(crate) fn into_content(self) -> Content {
         if self.long.is_empty() { Content::Full(self.text.freeze()) } else { Content::Chunks(Box::new(self)) }
     }
 

@@ -40,7 +40,7 @@ pub(super) async fn handle<B: Backend>(
     key: Key,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
-) -> Response<B::Watch> {
+) -> Response {
     connection.affinity().pin_to_workers().await;
     let caller = Caller::of(request, connection);
     let path_and_query = path_and_query(&key, request.uri());
@@ -98,10 +98,7 @@ fn path_and_query(key: &Key, uri: &Uri) -> String {
 
 /// Returns the answer of the etcd, or `None` if it does not count because the cluster has taken
 /// over.
-async fn forward<B: Backend>(
-    app: &App<B>,
-    request: &EtcdRequest,
-) -> Result<Option<Response<B::Watch>>, BackendError> {
+async fn forward<B: Backend>(app: &App<B>, request: &EtcdRequest) -> Result<Option<Response>, BackendError> {
     let mut migration = app.backend.summary().migration.clone();
     if migration.as_ref().is_some_and(|migration| migration.phase() == MigrationPhase::CuttingOver) {
         migration = after_cut_over(app).await?;
@@ -152,7 +149,7 @@ async fn after_cut_over<B: Backend>(app: &App<B>) -> Result<Option<Arc<Migration
     }
 }
 
-fn respond<W>(answer: reqwest::Response) -> Response<W> {
+fn respond(answer: reqwest::Response) -> Response {
     let (status, headers) = (answer.status(), answer.headers().clone());
     let mut response = Response::new(Content::Stream(answer.into()));
     *response.status_mut() = status;
@@ -164,7 +161,7 @@ fn respond<W>(answer: reqwest::Response) -> Response<W> {
     response
 }
 
-fn unavailable<W>(error: &EtcdError) -> Response<W> {
+fn unavailable(error: &EtcdError) -> Response {
     reply::error(&StoreError::new(ErrorCode::RaftInternal, error.to_string(), 0))
 }
 
@@ -176,7 +173,7 @@ async fn watch_copy<B: Backend>(
     mut request: WatchRequest,
     timeout: Option<Duration>,
     headers: WatchHeaders,
-) -> Response<B::Watch> {
+) -> Response {
     let migration = app.backend.summary().migration.clone().filter(|migration| !migration.is_finished());
     let index = async {
         let migration = migration?;

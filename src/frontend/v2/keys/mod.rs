@@ -40,7 +40,7 @@ pub(crate) async fn handle<B: Backend>(
     key: Key,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
-) -> Response<B::Watch> {
+) -> Response {
     let is_in_registry = registry::contains(&key);
     // The discovery URLs of this cluster are unknown to the etcd.
     let is_discovery_url = is_in_registry && !request.uri().path().starts_with("/v2/keys");
@@ -91,7 +91,7 @@ async fn parse<B: Backend>(
     key: Key,
     request: &mut Request<Incoming>,
     affinity: &Affinity,
-) -> Result<KeysRequest, Box<Response<B::Watch>>> {
+) -> Result<KeysRequest, Box<Response>> {
     let reject = |error: &StoreError| Box::new(reply::error(error));
     let method = KeysMethod::of(request.method());
     let form = read_form(app, request, affinity).await?;

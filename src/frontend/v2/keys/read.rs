@@ -32,7 +32,7 @@ pub(super) async fn handle<B: Backend>(
     request: &ReadRequest,
     uri: &Uri,
     affinity: &Affinity,
-) -> Result<Response<B::Watch>, BackendError> {
+) -> Result<Response, BackendError> {
     if let Some(page) = &request.page {
         affinity.pin_to_workers().await;
         return Box::pin(read_page(app, caller, request, page, uri)).await;
@@ -77,7 +77,7 @@ fn respond<B: Backend>(
     node: &Node,
     request: &ReadRequest,
     permit: Option<Permit>,
-) -> Response<B::Watch> {
+) -> Response {
     let indexes = Indexes::of(&view.summary, view.summary.index);
     let renderer = NodeRenderer::at(app.backend.clock());
     if !node.dir {
@@ -112,7 +112,7 @@ async fn read_page<B: Backend>(
     request: &ReadRequest,
     page: &PageRequest,
     uri: &Uri,
-) -> Result<Response<B::Watch>, BackendError> {
+) -> Result<Response, BackendError> {
     let view = app.backend.read(request.consistency).await?;
     // The rights at the time of the snapshot do not matter.
     let right = (Access::Read, &request.key, request.recursive);

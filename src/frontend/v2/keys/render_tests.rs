@@ -1,4 +1,5 @@
 use super::*;
+use crate::frontend::http::response::message_body;
 use crate::store::{Action, Key};
 use proptest::prelude::*;
 use std::sync::Arc;
@@ -111,7 +112,7 @@ fn errors() {
         text(ErrorCode::NotFile, "", 0),
         "{\"errorCode\":102,\"message\":\"Not a file\",\"index\":0}\n"
     );
-    assert_eq!(&message("Not found")[..], b"{\"message\":\"Not found\"}");
+    assert_eq!(&message_body("Not found")[..], b"{\"message\":\"Not found\"}");
 }
 
 proptest! {

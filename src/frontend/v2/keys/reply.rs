@@ -32,7 +32,7 @@ impl Indexes {
 }
 
 /// JSON from the keyspace.
-pub(crate) fn keys<W>(status: StatusCode, indexes: Indexes, content: Content<W>) -> Response<W> {
+pub(crate) fn keys(status: StatusCode, indexes: Indexes, content: Content) -> Response {
     let mut response = with_type(status, JSON, content);
     let headers = response.headers_mut();
     headers.insert(ETCD_INDEX, indexes.etcd_index.into());
@@ -42,7 +42,7 @@ pub(crate) fn keys<W>(status: StatusCode, indexes: Indexes, content: Content<W>)
 }
 
 /// The bytes of a value. Browsers must not interpret them as another type, such as HTML.
-pub(crate) fn raw_value<W>(indexes: Indexes, value: Bytes) -> Response<W> {
+pub(crate) fn raw_value(indexes: Indexes, value: Bytes) -> Response {
     let mut response = keys(StatusCode::OK, indexes, Content::Full(value));
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
@@ -51,7 +51,7 @@ pub(crate) fn raw_value<W>(indexes: Indexes, value: Bytes) -> Response<W> {
 }
 
 /// A stream of server-sent events.
-pub(crate) fn event_stream<W>(indexes: Indexes, content: Content<W>) -> Response<W> {
+pub(crate) fn event_stream(indexes: Indexes, content: Content) -> Response {
     const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
     let mut response = keys(StatusCode::OK, indexes, content);
     let headers = response.headers_mut();
@@ -63,12 +63,12 @@ pub(crate) fn event_stream<W>(indexes: Indexes, content: Content<W>) -> Response
 }
 
 /// An error of the keys API, with the status for its error code.
-pub(crate) fn error<W>(error: &StoreError) -> Response<W> {
+pub(crate) fn error(error: &StoreError) -> Response {
     error_with(render::status(error.code), error)
 }
 
 /// An error of the keys API, with this status.
-pub(crate) fn error_with<W>(status: StatusCode, error: &StoreError) -> Response<W> {
+pub(crate) fn error_with(status: StatusCode, error: &StoreError) -> Response {
     let mut response = with_type(status, JSON, render::error(error).into_content());
     response.headers_mut().insert(ETCD_INDEX, error.index.into());
     response
@@ -77,7 +77,7 @@ pub(crate) fn error_with<W>(status: StatusCode, error: &StoreError) -> Response<
 /// The response to a request for a key that failed. If the member could not serve it, the status is
 /// 500 as in etcd, except for 503 (try another member, or try again later) and 507 (no space for a
 /// write).
-pub(crate) fn backend_error<W>(failure: &BackendError) -> Response<W> {
+pub(crate) fn backend_error(failure: &BackendError) -> Response {
     let internal = || StoreError::new(ErrorCode::RaftInternal, failure.to_string(), 0);
     match failure {
         BackendError::Store(store_error) => error(store_error),
@@ -100,7 +100,7 @@ pub(crate) fn backend_error<W>(failure: &BackendError) -> Response<W> {
 
 impl Refusal {
     /// The response to a request for a key.
-    pub(crate) fn respond_for_key<W>(self) -> Response<W> {
+    pub(crate) fn respond_for_key(self) -> Response {
         let denied = |cause: &'static str| StoreError::new(ErrorCode::Unauthorized, cause, 0);
         match self {
             Self::Denied => error(&denied(DENIED)),
@@ -111,7 +111,7 @@ impl Refusal {
 }
 
 impl Rejection {
-    pub(crate) fn respond<W>(self) -> Response<W> {
+    pub(crate) fn respond(self) -> Response {
         let refused = |code, cause: String| StoreError::new(code, cause, 0);
         match self {
             Self::Forbidden(cause) => {

@@ -25,7 +25,7 @@ pub(super) async fn read_form<B: Backend>(
     app: &App<B>,
     request: &mut Request<Incoming>,
     affinity: &Affinity,
-) -> Result<Bytes, Box<Response<B::Watch>>> {
+) -> Result<Bytes, Box<Response>> {
     if !matches!(*request.method(), Method::PUT | Method::POST) {
         return Ok(Bytes::new());
     }
@@ -57,7 +57,7 @@ pub(super) async fn serve<B: Backend>(
     request: &mut Request<Incoming>,
     caller: &Caller,
     connection: &ConnectionState,
-) -> Response<B::Watch> {
+) -> Response {
     let affinity = connection.affinity();
     let kind = kind(&parsed);
     let started = Instant::now();

@@ -21,7 +21,7 @@ pub(super) async fn handle<B: Backend>(
     request: ReadRequest,
     uri: &Uri,
     affinity: &Affinity,
-) -> Response<B::Watch> {
+) -> Response {
     let request = ReadRequest { consistency: Consistency::Local, ..request };
     let result = read::handle(app, caller, &request, uri, affinity).await;
     let mut response = result.unwrap_or_else(|error| reply::backend_error(&error));

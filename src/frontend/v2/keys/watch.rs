@@ -52,7 +52,7 @@ pub(crate) async fn handle<B: Backend>(
     mut request: WatchRequest,
     timeout: Option<Duration>,
     headers: WatchHeaders,
-) -> Response<B::Watch> {
+) -> Response {
     let is_event_stream = headers.accepts_event_stream;
     if is_event_stream {
         request.stream = true;
@@ -111,7 +111,7 @@ async fn wait_for_event<B: Backend>(
     watch: B::Watch,
     mut guard: WatchGuard,
     deadline: Instant,
-) -> Response<B::Watch> {
+) -> Response {
     let registered = watch.registered_index();
     let mut next = watch_body::next_step(watch, Some(deadline));
     let step = std::future::poll_fn(|context| match next.as_mut().poll(context) {
@@ -155,7 +155,7 @@ fn stream_events<B: Backend>(
     (guard, count): (WatchGuard, WatcherCount),
     format: Format,
     StreamOptions { since, deadline, trailer }: StreamOptions,
-) -> Response<B::Watch> {
+) -> Response {
     let registered = watch.registered_index();
     let indexes = Indexes::of(&app.backend.summary(), registered);
     let is_event_stream = format == Format::EventStream;
@@ -173,9 +173,9 @@ fn stream_events<B: Backend>(
     });
     let body = WatchBody::new(watch, guard, format, extras, Arc::clone(&app.closing), count);
     if is_event_stream {
-        return reply::event_stream(indexes, Content::Watch(body));
+        return reply::event_stream(indexes, Content::Watch(Box::new(body)));
     }
-    let mut response = reply::keys(StatusCode::OK, indexes, Content::Watch(body));
+    let mut response = reply::keys(StatusCode::OK, indexes, Content::Watch(Box::new(body)));
     if trailer {
         response.headers_mut().insert(TRAILER, HeaderValue::from_static("X-Etcd-Index"));
     }

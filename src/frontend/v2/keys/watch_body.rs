@@ -18,7 +18,7 @@
 use super::document::Document;
 use super::{event_stream, render};
 use crate::api::{QUEUED_BYTES_MAX, Watch, WatchEvent, WatchItem};
-use crate::frontend::http::chunks::Aborted;
+use crate::frontend::http::chunks::{Aborted, Events};
 use crate::frontend::http::headers::ETCD_INDEX;
 use crate::frontend::shared::access::WatchGuard;
 use crate::frontend::shared::affinity::LARGE_BYTES;
@@ -136,52 +136,6 @@ impl<W: Watch> WatchBody<W> {
         Self { next, guard, format, large_event: None, delivered, closing, extras, _count: count }
     }
 
-    /// Returns whether the body ends with a trailer.
-    pub(crate) fn has_trailer(&self) -> bool {
-        self.extras.as_ref().is_some_and(|extras| extras.trailer.is_some())
-    }
-
-    /// Upper bound of the events that wait until the client reads them, in bytes.
-    pub(crate) fn held_bytes(&self) -> usize {
-        let queued = if self.format == Format::Single { 0 } else { QUEUED_BYTES_MAX };
-        queued + self.large_event.as_ref().map_or(0, |event| event.len())
-    }
-
-    /// Returns the next frame of the body, or `None` at the end.
-    pub(crate) fn poll_frame(
-        &mut self,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Aborted>>> {
-        if let Some(message) = self.extras.as_mut().and_then(|extras| extras.first_message.take()) {
-            return Poll::Ready(Some(Ok(Frame::data(message))));
-        }
-        if let Some(event) = &mut self.large_event {
-            if let Some(chunk) = event.take_chunk() {
-                return Poll::Ready(Some(Ok(Frame::data(chunk))));
-            }
-            self.large_event = None;
-        }
-        let Some(next) = &mut self.next else { return Poll::Ready(self.take_trailer().map(Ok)) };
-        let step = match next.as_mut().poll(context) {
-            Poll::Pending if self.closing.load(Ordering::Relaxed) => {
-                self.next = None;
-                Step::Item(None)
-            }
-            poll => {
-                let (watch, step) = ready!(poll);
-                let continues = match &step {
-                    Step::Item(Some(WatchItem::Event(_))) => self.format != Format::Single,
-                    Step::Item(_) => false,
-                    Step::Idle(_) => !self.extras.as_ref().is_some_and(|extras| extras.is_expired()),
-                };
-                let wake_at = self.extras.as_ref().and_then(|extras| extras.wake_at());
-                self.next = continues.then(|| next_step(watch, wake_at));
-                step
-            }
-        };
-        Poll::Ready(self.render(step).map(|data| data.map(Frame::data)))
-    }
-
     fn render(&mut self, step: Step) -> Option<Result<Bytes, Aborted>> {
         let is_event_stream = self.format == Format::EventStream;
         let is_allowed = match &step {
@@ -245,6 +199,48 @@ impl<W: Watch> WatchBody<W> {
     fn take_trailer(&mut self) -> Option<Frame<Bytes>> {
         let index = self.extras.as_mut()?.trailer.take()?();
         Some(Frame::trailers(HeaderMap::from_iter([(ETCD_INDEX, index.into())])))
+    }
+}
+
+impl<W: Watch> Events for WatchBody<W> {
+    fn has_trailer(&self) -> bool {
+        self.extras.as_ref().is_some_and(|extras| extras.trailer.is_some())
+    }
+
+    fn held_bytes(&self) -> usize {
+        let queued = if self.format == Format::Single { 0 } else { QUEUED_BYTES_MAX };
+        queued + self.large_event.as_ref().map_or(0, |event| event.len())
+    }
+
+    fn poll_frame(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Aborted>>> {
+        if let Some(message) = self.extras.as_mut().and_then(|extras| extras.first_message.take()) {
+            return Poll::Ready(Some(Ok(Frame::data(message))));
+        }
+        if let Some(event) = &mut self.large_event {
+            if let Some(chunk) = event.take_chunk() {
+                return Poll::Ready(Some(Ok(Frame::data(chunk))));
+            }
+            self.large_event = None;
+        }
+        let Some(next) = &mut self.next else { return Poll::Ready(self.take_trailer().map(Ok)) };
+        let step = match next.as_mut().poll(context) {
+            Poll::Pending if self.closing.load(Ordering::Relaxed) => {
+                self.next = None;
+                Step::Item(None)
+            }
+            poll => {
+                let (watch, step) = ready!(poll);
+                let continues = match &step {
+                    Step::Item(Some(WatchItem::Event(_))) => self.format != Format::Single,
+                    Step::Item(_) => false,
+                    Step::Idle(_) => !self.extras.as_ref().is_some_and(|extras| extras.is_expired()),
+                };
+                let wake_at = self.extras.as_ref().and_then(|extras| extras.wake_at());
+                self.next = continues.then(|| next_step(watch, wake_at));
+                step
+            }
+        };
+        Poll::Ready(self.render(step).map(|data| data.map(Frame::data)))
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) async fn handle<B: Backend>(
     command: Command,
     no_value_on_success: bool,
     affinity: &Affinity,
-) -> Response<B::Watch> {
+) -> Response {
     let operation = Operation::of(&command);
     let result = access::write(app, caller, command).await;
     app.counters.count(operation, result.is_ok());
