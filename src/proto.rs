@@ -31,3 +31,26 @@ pub mod peer {
 pub mod state {
     include!("../proto/generated/quorate.state.rs");
 }
+
+/// The messages of the etcd v3 API.
+#[cfg(feature = "v3")]
+pub mod v3 {
+    /// A `FileDescriptorSet` with all messages and services.
+    pub const DESCRIPTORS: &[u8] = include_bytes!("../proto/generated/v3.binpb");
+
+    pub mod authpb {
+        include!("../proto/generated/authpb.rs");
+    }
+    pub mod etcdserverpb {
+        include!("../proto/generated/etcdserverpb.rs");
+    }
+    pub mod mvccpb {
+        include!("../proto/generated/mvccpb.rs");
+    }
+    pub mod v3electionpb {
+        include!("../proto/generated/v3electionpb.rs");
+    }
+    pub mod v3lockpb {
+        include!("../proto/generated/v3lockpb.rs");
+    }
+}
