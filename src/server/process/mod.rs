@@ -138,7 +138,7 @@ async fn run(config: Config) -> ExitCode {
 async fn report_start(mut systemd: Systemd, mut phase: watch::Receiver<String>) -> Systemd {
     loop {
         systemd.update_start(&phase.borrow_and_update());
-        if let Ok(Err(_)) = timeout(STATUS_INTERVAL, phase.changed()).await {
+        if let Ok(Err(_)) = timeout(systemd.interval(STATUS_INTERVAL), phase.changed()).await {
             return systemd; // the start has ended
         }
     }
@@ -152,7 +152,7 @@ async fn follow(
     mut hangup: Option<&mut Signal>,
 ) -> Result<(), ServerError> {
     let handle = server.handle();
-    let mut status_due = interval(STATUS_INTERVAL);
+    let mut status_due = interval(systemd.interval(STATUS_INTERVAL));
     let mut is_ready = false;
     loop {
         let hung_up = async {

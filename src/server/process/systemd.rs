@@ -23,8 +23,8 @@ const CORE_DELAY_MAX: Duration = Duration::from_secs(30);
 /// `Type=notify`.
 pub(super) struct Systemd {
     socket: Option<OsString>,
-    /// Whether the unit has `WatchdogSec=`.
-    has_watchdog: bool,
+    /// The value of `WatchdogSec=` in the unit.
+    watchdog: Option<Duration>,
     status: String,
     listens_since: Option<Instant>,
     is_ready: bool,
@@ -32,11 +32,18 @@ pub(super) struct Systemd {
 
 impl Systemd {
     pub(super) fn from_env() -> Self {
-        Self::new(std::env::var_os("NOTIFY_SOCKET"), std::env::var_os("WATCHDOG_USEC").is_some())
+        Self::new(std::env::var_os("NOTIFY_SOCKET"), &std::env::var("WATCHDOG_USEC").unwrap_or_default())
     }
 
-    fn new(socket: Option<OsString>, has_watchdog: bool) -> Self {
-        Self { socket, has_watchdog, status: String::new(), listens_since: None, is_ready: false }
+    fn new(socket: Option<OsString>, watchdog_usec: &str) -> Self {
+        let watchdog = watchdog_usec.parse().ok().filter(|&usec| usec > 0).map(Duration::from_micros);
+        Self { socket, watchdog, status: String::new(), listens_since: None, is_ready: false }
+    }
+
+    /// Returns the time between two updates: `longest`, unless the watchdog needs them more often.
+    pub(super) fn interval(&self, longest: Duration) -> Duration {
+        // sd_watchdog_enabled(3) recommends half of the timeout.
+        self.watchdog.map_or(longest, |timeout| longest.min(timeout / 2))
     }
 
     pub(super) fn is_present(&self) -> bool {
@@ -50,7 +57,7 @@ impl Systemd {
         }
     }
 
-    /// Call this function every few seconds. The member listens for clients. `core_delay` is the time
+    /// Call this function after each [`Self::interval`]. The member listens for clients. `core_delay` is the time
     /// since its core thread last did anything.
     pub(super) fn update(&mut self, status: &str, accepts_writes: bool, core_delay: Duration) {
         if self.socket.is_none() {
@@ -66,7 +73,7 @@ impl Systemd {
             status.clone_into(&mut self.status);
             let _ = writeln!(message, "STATUS={}", status.replace('\n', " "));
         }
-        if self.has_watchdog && core_delay < CORE_DELAY_MAX {
+        if self.watchdog.is_some() && core_delay < CORE_DELAY_MAX {
             message.push_str("WATCHDOG=1\n");
         }
         self.send(&message);
@@ -148,7 +155,7 @@ mod tests {
             let name = format!("quorate-test-{}-{name}", std::process::id());
             let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
             socket.set_nonblocking(true).unwrap();
-            (Self(socket), Systemd::new(Some(format!("@{name}").into()), true))
+            (Self(socket), Systemd::new(Some(format!("@{name}").into()), "120000000"))
         }
 
         /// The next message, or an empty text if there is none.
@@ -173,6 +180,19 @@ mod tests {
         systemd.listens_since = systemd.listens_since.and_then(|since| since.checked_sub(READY_DELAY_MAX));
         systemd.update_start("waiting for n2");
         assert_eq!(manager.received(), "READY=1 WATCHDOG=1");
+    }
+
+    #[test]
+    fn a_short_watchdog_gets_signs_of_life_in_time() {
+        for (usec, millis) in
+            [("120000000", 1000), ("1000000", 500), ("200000", 100), ("0", 1000), ("", 1000)]
+        {
+            assert_eq!(
+                Systemd::new(None, usec).interval(Duration::from_secs(1)).as_millis(),
+                millis,
+                "{usec}"
+            );
+        }
     }
 
     #[test]
