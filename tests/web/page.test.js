@@ -1,6 +1,7 @@
 // The web page of a live cluster of three members, in Chromium.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { after, before, test } from "node:test";
 import { accessibilityProblems, openPage, startBrowser } from "./browser.js";
 import { Cluster, until } from "./cluster.js";
@@ -59,6 +60,27 @@ test("values are text, never HTML", async () => {
     assert.deepEqual(page.errors, []);
     await page.context().close();
   }
+});
+
+test("control and direction characters are shown and copied as escapes", async () => {
+  const name = "a\x15echo X #'\n\u202e";
+  await cluster.keys("PUT", `/${encodeURIComponent(name)}`, { value: "v\u202e\x9b", ttl: 600 });
+  const page = await openPage(browser, cluster.members[0].url, { permissions: ["clipboard-read", "clipboard-write"] });
+  for (const [view, title] of [["events", "Events"], ["services", "Services"], [`keys/${encodeURIComponent(name)}`, "Keys"]]) {
+    await page.evaluate((view) => { location.hash = `#/${view}`; }, view);
+    await page.getByRole("heading", { level: 1, name: title }).waitFor();
+    await page.getByText(String.raw`/a\u{15}echo X #'\n\u{202e}`).first().waitFor();
+    assert.doesNotMatch(await page.locator("main").textContent(), /[\x15\x9b\u202e]/, view);
+  }
+  assert.equal(await page.locator("pre.value").textContent(), String.raw`v\u{202e}\u{9b}`);
+  await page.getByText("Do this in a terminal").click();
+  await page.getByRole("button", { name: "Copy: etcdctl get" }).click();
+  await until(() => page.evaluate(() => navigator.clipboard.readText()));
+  const copied = await page.evaluate(() => navigator.clipboard.readText());
+  assert.match(copied, /^[ -~]+$/);
+  assert.equal(execFileSync("bash", ["-c", `etcdctl() { printf %s "$2"; }; ${copied}`], { encoding: "utf8" }), `/${name}`);
+  assert.deepEqual(page.errors, []);
+  await page.context().close();
 });
 
 test("a value is shown as JSON, as bytes or as a link", async () => {

@@ -1,6 +1,6 @@
 // The events of the cluster, the newest first.
 
-import { count, timeOfDay } from "../lib/format.js";
+import { count, printable, timeOfDay } from "../lib/format.js";
 import { html, useEffect, useState, useStore } from "../lib/ui.js";
 import { Commands } from "../help/commands.js";
 import { Scope } from "../login.js";
@@ -42,7 +42,7 @@ export function EventsView({ events, client, filter, navigate }) {
         <td>${event.time ? timeOfDay(event.time) : "earlier"}</td>
         <td class="number">${event.index}</td>
         <td><span class="action ${event.action}">${event.action}</span></td>
-        <td class="key"><a href=${`#/keys${encodeURI(event.key)}`}>${event.key}</a></td>
+        <td class="key"><a href=${`#/keys${encodeURI(event.key)}`}>${printable(event.key)}</a></td>
         <td class="preview">${event.value}</td>
       </tr>`)}</tbody>
     </table></div>`}

@@ -1,10 +1,17 @@
 // The commands that do the same in a terminal as the page does.
 
+import { printable } from "../lib/format.js";
 import { html, useState } from "../lib/ui.js";
 
 /** Quotes an argument for a POSIX shell, if necessary. */
 export function quote(argument) {
+  // A terminal obeys a pasted control character even between quotes.
+  if (printable(argument) !== argument) return `$'${argument.replace(/[^\w@%+=:,./ -]/gu, octalBytes)}'`;
   return /^[\w@%+=:,./-]+$/.test(argument) ? argument : `'${argument.replaceAll("'", "'\\''")}'`;
+}
+
+function octalBytes(character) {
+  return Array.from(new TextEncoder().encode(character), (byte) => `\\${byte.toString(8).padStart(3, "0")}`).join("");
 }
 
 /**
@@ -31,7 +38,7 @@ export function CommandList({ items, client }) {
 
 /** The `etcdctl` of etcd 3.4 and 3.5 needs `ETCDCTL_API`. */
 function environment({ urls, user }) {
-  const variables = ["ETCDCTL_API=2", `ETCDCTL_ENDPOINTS=${urls.join(",")}`];
+  const variables = ["ETCDCTL_API=2", `ETCDCTL_ENDPOINTS=${quote(urls.join(","))}`];
   if (user) variables.push(`ETCDCTL_USERNAME=${quote(user)}`);
   return `export ${variables.join(" ")}`;
 }

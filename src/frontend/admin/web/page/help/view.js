@@ -1,7 +1,7 @@
 // How to use and change this cluster, with its own addresses.
 
 import { html, useStore } from "../lib/ui.js";
-import { CommandList } from "./commands.js";
+import { CommandList, quote } from "./commands.js";
 
 export function HelpView({ monitor }) {
   const { members, client, isEditable } = useStore(monitor);
@@ -46,7 +46,7 @@ function addMember(members, usesTls) {
     ...(usesTls ? ["-cert-file CERT -key-file KEY"] : []),
     ...(peersUseTls ? ["-peer-cert-file CERT -peer-key-file KEY -peer-trusted-ca-file AUTHORITY"] : []),
     "-initial-cluster-state existing",
-    `-initial-cluster ${[...peers, `NAME=${url}`].join(",")}`,
+    `-initial-cluster ${quote([...peers, `NAME=${url}`].join(","))}`,
   ];
   return [
     { what: "On any machine", etcdctl: `member add NAME ${url}` },

@@ -1,6 +1,6 @@
 // One key: its value, its indexes, and what can be done with it.
 
-import { count } from "../lib/format.js";
+import { count, printable } from "../lib/format.js";
 import { keyPath } from "../lib/client.js";
 import { html, useEffect, useState } from "../lib/ui.js";
 import { Commands, quote } from "../help/commands.js";
@@ -17,7 +17,7 @@ export function Detail({ browser, selected, isEditable, onClose }) {
   const isDir = node?.isDir;
   return html`<article class="detail" aria-labelledby="detail-title">
     <header>
-      <h2 id="detail-title">${key}</h2>
+      <h2 id="detail-title">${printable(key)}</h2>
       <button type="button" class="quiet" onClick=${onClose} aria-label="Close">✕</button>
     </header>
     ${error && html`<p class="message warning" role="status">${error.message}</p>`}
@@ -56,5 +56,7 @@ function commandsFor(key, isDir, isEditable) {
     etcdctl: `watch ${isDir ? "--recursive " : ""}${name}`,
   };
   const set = { what: "Set it", curl: [path, "-XPUT", "-d", "value=VALUE"], etcdctl: `set ${name} VALUE` };
-  return [read, watch, ...(isEditable && !isDir ? [set] : [])];
+  const items = [read, watch, ...(isEditable && !isDir ? [set] : [])];
+  // An argument ends at a NUL byte, so etcdctl would get another key.
+  return key.includes("\0") ? items.map(({ what, curl }) => ({ what, curl })) : items;
 }

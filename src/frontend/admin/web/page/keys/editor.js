@@ -2,6 +2,7 @@
 // the key since the dialog was opened.
 
 import { RequestError, directoryPath, keyPath } from "../lib/client.js";
+import { printable } from "../lib/format.js";
 import { html, useEffect, useRef, useState } from "../lib/ui.js";
 
 /** Error codes of the keys API. */
@@ -72,7 +73,7 @@ function Dialog({ title, action, run, onClose, children }) {
   };
   return html`<dialog ref=${element} onClose=${onClose} aria-labelledby="dialog-title">
     <form onSubmit=${submit}>
-      <h2 id="dialog-title">${title}</h2>
+      <h2 id="dialog-title">${printable(title)}</h2>
       ${children}
       ${error && html`<p class="message bad" role="alert">${explain(error)}</p>`}
       <div class="actions">

@@ -1,6 +1,6 @@
 // The tree of keys. Only the visible rows exist in the page, so a million keys are no problem.
 
-import { duration } from "../lib/format.js";
+import { duration, printable } from "../lib/format.js";
 import { html, useEffect, useLayoutEffect, useNow, useRef, useState, useStore } from "../lib/ui.js";
 import { findPath, rowAt, rowCount, rowOf } from "./tree.js";
 import { kindOf } from "./value.js";
@@ -128,9 +128,9 @@ function Row({ row, id, isOpen, isCurrent, isSelected, onClick }) {
   const size = dir.next === null ? dir.children.length : -1;
   return html`<div class="row ${isCurrent ? "current" : ""}" role="treeitem" id=${id} style=${indent}
       aria-level=${level} aria-posinset=${position} aria-setsize=${size} aria-selected=${isSelected}
-      aria-expanded=${node.isDir ? Boolean(isOpen) : undefined} onClick=${onClick} title=${node.key}>
+      aria-expanded=${node.isDir ? Boolean(isOpen) : undefined} onClick=${onClick} title=${printable(node.key)}>
     <span class="arrow" aria-hidden="true">${node.isDir ? (isOpen ? "▾" : "▸") : ""}</span>
-    <span class="name">${node.name}${node.isDir ? "/" : ""}</span>
+    <span class="name">${printable(node.name)}${node.isDir ? "/" : ""}</span>
     <span class="preview">${node.isDir ? "" : preview(node.value)}</span>
     ${node.expiresAt !== null && html`<${TimeToLive} expiresAt=${node.expiresAt} />`}
   </div>`;

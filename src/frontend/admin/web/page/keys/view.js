@@ -1,5 +1,6 @@
 // The keys: a tree, a search by path, and the selected key.
 
+import { printable } from "../lib/format.js";
 import { html, useEffect, useRef, useState, useStore } from "../lib/ui.js";
 import { Scope } from "../login.js";
 import { Detail } from "./detail.js";
@@ -50,7 +51,8 @@ function Search({ browser, onSelect }) {
     const { signal } = request.current;
     const text = absolute(event.target.value);
     const keys = await browser.search(text, signal).catch(() => []);
-    if (!signal.aborted) setFound(keys);
+    // The browser shows suggestions without escapes. The tree has the other keys.
+    if (!signal.aborted) setFound(keys.filter((key) => printable(key) === key));
   };
   const onSubmit = (event) => {
     event.preventDefault();

@@ -1,6 +1,20 @@
-// Numbers and times as text.
+// Numbers, times and keys as text.
+
+/** Characters that control a terminal, break the line, or change the direction of the text. */
+const UNPRINTABLE = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu;
+const ESCAPES = { "\n": "\\n", "\r": "\\r", "\t": "\\t" };
 
 const UNITS = [[86_400, "d"], [3600, "h"], [60, "min"], [1, "s"]];
+
+/** Replaces unprintable characters by the escapes that the programs also use: `\n`, `\u{202e}`. */
+export function printable(text) {
+  return text.replace(UNPRINTABLE, (c) => ESCAPES[c] ?? `\\u{${c.codePointAt(0).toString(16)}}`);
+}
+
+/** Like `printable`, but keeps lines and tabs. */
+export function printableLines(text) {
+  return text.replaceAll("\r\n", "\n").replace(/[^\n\t]+/g, printable);
+}
 
 /** A duration in its two largest units: "3 d 4 h", "12 s". */
 export function duration(seconds) {

@@ -3,11 +3,18 @@
 import htm from "htm";
 import { h } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import { printableLines } from "./format.js";
 
 export { render } from "preact";
 export { useCallback, useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 
-export const html = htm.bind(h);
+/** All text passes here, so no view can show a control or direction character of a key, value or name. */
+export const html = htm.bind((type, props, ...children) => h(type, props, ...children.map(escapeText)));
+
+function escapeText(child) {
+  if (Array.isArray(child)) return child.map(escapeText);
+  return typeof child === "string" ? printableLines(child) : child;
+}
 
 /** State that changes over time. Components show it with `useStore`. */
 export class Store {

@@ -1,6 +1,6 @@
 // The announced services: how regularly each refreshes its key, and which one has stopped.
 
-import { duration, plural, timeOfDay } from "../lib/format.js";
+import { duration, plural, printable, timeOfDay } from "../lib/format.js";
 import { html, useEffect, useNow, useStore } from "../lib/ui.js";
 import { Commands } from "../help/commands.js";
 import { Scope } from "../login.js";
@@ -42,7 +42,7 @@ function Row({ service, now }) {
   const state = service.state(now);
   const ending = service.hasExpired ? "expired" : "removed";
   return html`<tr data-service=${service.key}>
-    <th scope="row"><a href=${`#/keys${encodeURI(service.key)}`}>${service.key}</a></th>
+    <th scope="row"><a href=${`#/keys${encodeURI(service.key)}`}>${printable(service.key)}</a></th>
     <td class="preview">${service.value.slice(0, 100)}</td>
     <td><span class="state ${LEVELS[state]}">${state === "stopped" ? `${ending} at ${timeOfDay(new Date(service.endedAt))}` : state}</span></td>
     <td><${Timeline} service=${service} now=${now} /></td>
