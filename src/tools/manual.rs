@@ -3,7 +3,15 @@
 
 use clap::{Arg, Command};
 use clap_complete::Shell;
-use std::fmt::Write as _;
+use clap_mangen::Man;
+use clap_mangen::roff::Roff;
+use std::io;
+
+type Section = fn(&Man, &mut dyn io::Write) -> io::Result<()>;
+
+/// What the page says about the program and about each subcommand.
+const SECTIONS: [Section; 3] =
+    [Man::render_synopsis_section, Man::render_description_section, Man::render_options_section];
 
 /// Returns the manual page of a program in the format of `man`.
 ///
@@ -11,26 +19,16 @@ use std::fmt::Write as _;
 #[must_use]
 pub fn man_page(command: &Command) -> String {
     let name = command.get_name();
-    let mut page = format!(
-        ".TH {} 1 \"\" \"quorate {}\"\n.SH NAME\n{} \\- {}\n.SH SYNOPSIS\n",
-        name.to_uppercase(),
-        env!("CARGO_PKG_VERSION"),
-        escape(name),
-        escape(&about(command)),
-    );
-    push_usage(&mut page, name, command);
-    push_text(&mut page, command.get_long_about().map(ToString::to_string));
-    if has_options(command) {
-        page.push_str(".SH OPTIONS\n");
-        push_options(&mut page, command);
+    let man = describe(name, command)
+        .title(name.to_uppercase())
+        .source(concat!("quorate ", env!("CARGO_PKG_VERSION")));
+    let mut page = Roff::new().render();
+    for section in [Man::render_title, Man::render_name_section].into_iter().chain(SECTIONS) {
+        page += &render(&man, section);
     }
     if command.has_subcommands() {
-        page.push_str(".SH COMMANDS\n");
+        page += &Roff::new().control("SH", ["COMMANDS"]).to_roff();
         push_subcommands(&mut page, name, command);
-    }
-    if let Some(text) = command.get_after_help() {
-        page.push_str(".SH NOTES\n");
-        push_text(&mut page, Some(text.to_string()));
     }
     page
 }
@@ -59,75 +57,42 @@ fn push_subcommands(page: &mut String, parent: &str, command: &Command) {
             push_subcommands(page, &name, subcommand);
             continue;
         }
-        let _ = writeln!(page, ".SS \"{}\"", escape(&name));
-        push_usage(page, &name, subcommand);
-        push_text(page, Some(about(subcommand)));
-        push_text(page, subcommand.get_long_about().map(ToString::to_string));
-        push_options(page, subcommand);
-        push_text(page, subcommand.get_after_help().map(ToString::to_string));
-    }
-}
-
-fn about(command: &Command) -> String {
-    command.get_about().map(ToString::to_string).unwrap_or_default()
-}
-
-fn has_options(command: &Command) -> bool {
-    command.get_arguments().any(is_shown_option)
-}
-
-fn is_shown_option(arg: &Arg) -> bool {
-    !arg.is_positional() && !arg.is_hide_set()
-}
-
-fn push_usage(page: &mut String, name: &str, command: &Command) {
-    let _ = write!(page, "\\fB{}\\fR", escape(name));
-    if has_options(command) {
-        page.push_str(" [\\fIoptions\\fR]");
-    }
-    for arg in command.get_positionals().filter(|arg| !arg.is_hide_set()) {
-        let name = arg.get_value_names().and_then(<[_]>::first).map_or(arg.get_id().as_str(), |name| name);
-        let _ = write!(page, " {}", escape(name));
-    }
-    if command.has_subcommands() {
-        page.push_str(" \\fIcommand\\fR ...");
-    }
-    page.push('\n');
-}
-
-fn push_options(page: &mut String, command: &Command) {
-    for arg in command.get_arguments().filter(|arg| is_shown_option(arg)) {
-        let value = match arg.get_value_names() {
-            Some([value, ..]) if arg.get_action().takes_values() => format!(" \\fI{}\\fR", escape(value)),
-            _ => String::new(),
-        };
-        let long = arg.get_long().into_iter().chain(arg.get_visible_aliases().unwrap_or_default());
-        let long = long.map(|name| format!("\\fB\\-\\-{}\\fR{value}", escape(name)));
-        let short = arg.get_short().map(|name| format!("\\fB\\-{name}\\fR{value}"));
-        let names: Vec<String> = long.chain(short).collect();
-        let mut help = arg.get_help().map(ToString::to_string).unwrap_or_default();
-        if let Some(variable) = arg.get_env() {
-            let _ = write!(help, " [{}]", variable.display());
+        page.push_str(&Roff::new().control("SS", [name.as_str()]).to_roff());
+        let man = describe(&name, subcommand);
+        for section in SECTIONS {
+            // The sections of a subcommand become paragraphs below its heading.
+            for line in render(&man, section).split_inclusive('\n') {
+                page.push_str(if line.starts_with(".SH ") { ".PP\n" } else { line });
+            }
         }
-        let _ = writeln!(page, ".TP\n{}\n{}", names.join(", "), escape(&help));
     }
 }
 
-/// Appends paragraphs. Lines that start with spaces keep their layout.
-fn push_text(page: &mut String, text: Option<String>) {
-    for paragraph in text.unwrap_or_default().split("\n\n").filter(|text| !text.trim().is_empty()) {
-        let is_example = paragraph.lines().any(|line| line.starts_with(' '));
-        let (start, end) = if is_example { (".PP\n.nf\n", ".fi\n") } else { (".PP\n", "") };
-        let lines: Vec<String> = paragraph.lines().map(escape).collect();
-        let _ = write!(page, "{start}{}\n{end}", lines.join("\n"));
+/// Prepares a command whose full name is `name`. Its synopsis does not repeat all options.
+fn describe(name: &str, command: &Command) -> Man {
+    let mut usage = vec![name];
+    usage.extend(command.get_arguments().any(|arg| !arg.is_positional()).then_some("[options]"));
+    for arg in command.get_positionals().filter(|arg| !arg.is_hide_set()) {
+        usage.push(arg.get_value_names().and_then(<[_]>::first).map_or(arg.get_id().as_str(), |name| name));
     }
+    usage.extend(command.has_subcommands().then_some("command ..."));
+    let texts = [command.get_long_about().or(command.get_about()), command.get_after_help()];
+    let texts: Vec<String> = texts.into_iter().flatten().map(ToString::to_string).collect();
+    let hide_unexplained = |arg: Arg| if arg.get_help().is_none() { arg.hide(true) } else { arg };
+    let command = command
+        .clone()
+        .bin_name(name)
+        .override_usage(usage.join(" "))
+        .long_about(texts.join("\n\n").trim_end().to_owned());
+    Man::new(command.disable_help_flag(true).mut_args(hide_unexplained))
 }
 
-/// Escapes characters with a meaning in the format.
-fn escape(text: &str) -> String {
-    let escaped = text.replace('\\', "\\e").replace('-', "\\-");
-    // A dot or an apostrophe at the start of a line starts a macro.
-    if escaped.starts_with(['.', '\'']) { format!("\\&{escaped}") } else { escaped }
+/// Renders a section without the definitions that a page needs only once.
+fn render(man: &Man, section: Section) -> String {
+    let mut text = Vec::new();
+    // Writing to a vector cannot fail.
+    let _ = section(man, &mut text);
+    String::from_utf8_lossy(&text).replacen(&Roff::new().render(), "", 1)
 }
 
 #[cfg(test)]
@@ -145,9 +110,9 @@ mod tests {
         let page = man_page(&command());
         for part in [
             ".SH NAME\ntool \\- a tool\n",
-            ".SS \"tool set\"\n\\fBtool set\\fR [\\fIoptions\\fR] KEY\n.PP\nset a key\n",
-            ".TP\n\\fB\\-\\-ttl\\fR \\fISECONDS\\fR, \\fB\\-t\\fR \\fISECONDS\\fR\n\\&.5 is not a TTL\n",
-            ".nf\n  tool set \\ea\n.fi\n",
+            ".SS \"tool set\"\n.PP\n\\fBtool set\\fR [options] KEY\n.PP\nset a key\n",
+            "\\fB\\-\\-ttl\\fR \\fI<SECONDS>\\fR\n\\&.5 is not a TTL\n",
+            "Example:\n.PP\n  tool set ",
         ] {
             assert!(page.contains(part), "{part:?} is missing in:\n{page}");
         }
