@@ -86,6 +86,12 @@ impl ClientBuilder {
         self
     }
 
+    /// Replaces `/v2/keys` in the URLs of keys.
+    pub(crate) fn keys_prefix(mut self, prefix: &str) -> Self {
+        self.settings.keys_prefix = Some(prefix.trim_end_matches('/').to_owned());
+        self
+    }
+
     /// Calls this function before each request is sent.
     #[must_use]
     pub fn trace(mut self, trace: impl Fn(&TracedRequest<'_>) + Send + Sync + 'static) -> Self {

@@ -218,7 +218,7 @@ impl Error {
 
 /// Formats the failures as `; error #0: A\n; error #1: B\n`. etcd's tools use this format, and
 /// scripts match on it.
-fn list_failures(failures: &[EndpointError]) -> String {
+pub(crate) fn list_failures(failures: &[impl fmt::Display]) -> String {
     failures
         .iter()
         .enumerate()

@@ -7,7 +7,7 @@ use reqwest::header::HeaderMap;
 use reqwest::{Method, StatusCode};
 use std::time::Duration;
 
-/// A request that is about to be sent. See [`ClientBuilder::trace`](super::ClientBuilder::trace).
+/// A request that is about to be sent, for the `trace` function of a client.
 #[derive(Debug)]
 pub struct TracedRequest<'a> {
     /// `GET`, `PUT`, `POST` or `DELETE`.

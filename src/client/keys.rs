@@ -22,7 +22,8 @@ impl Client {
         pairs.extend(options.quorum.map(|quorum| ("quorum", quorum.to_string())));
         pairs.push(("recursive", options.recursive.to_string()));
         pairs.push(("sorted", options.sorted.to_string()));
-        let request = Request { query: encode::form(pairs), ..Request::get(encode::key_url_path(key)) };
+        let request =
+            Request { query: encode::form(pairs), ..Request::get(self.transport.key_url_path(key)) };
         self.transport.execute(&request).await?.decode_keys()
     }
 
@@ -51,7 +52,7 @@ impl Client {
         }
         let request = Request {
             method: Method::PUT,
-            path: encode::key_url_path(key),
+            path: self.transport.key_url_path(key),
             query: encode::form(pairs),
             body: Some((FORM, encode::form(form))),
             long_poll: false,
@@ -95,7 +96,7 @@ impl Client {
             method: Method::POST,
             body: Some((FORM, form)),
             send_once: true,
-            ..Request::get(encode::key_url_path(dir))
+            ..Request::get(self.transport.key_url_path(dir))
         };
         self.transport.execute(&request).await?.decode_keys()
     }
@@ -145,7 +146,7 @@ impl Client {
             query: encode::form(pairs),
             // If a deletion succeeded, repeating it would fail with "not found".
             send_once: true,
-            ..Request::get(encode::key_url_path(key))
+            ..Request::get(self.transport.key_url_path(key))
         };
         self.transport.execute(&request).await?.decode_keys()
     }

@@ -22,6 +22,20 @@ impl Client {
         Ok(decode::<MemberList>(&response)?.members)
     }
 
+    /// Returns the client URLs of the members. Unlike [`Client::members`], this works with etcd 0.4.
+    pub(crate) async fn machines(&self) -> Result<Vec<String>, Error> {
+        let list = self.page("/v2/machines", "").await?;
+        Ok(list.split(',').map(str::trim).filter(|url| !url.is_empty()).map(str::to_owned).collect())
+    }
+
+    /// Returns the body of the response to a GET request.
+    pub(crate) async fn page(&self, path: &str, query: &str) -> Result<String, Error> {
+        let response =
+            self.transport.execute(&Request { query: query.to_owned(), ..Request::get(path) }).await?;
+        check_status(&response)?;
+        String::from_utf8(response.body.to_vec()).map_err(|error| response.invalid(&error))
+    }
+
     /// Returns the leader.
     pub async fn leader(&self) -> Result<Member, Error> {
         decode(&self.transport.execute(&Request::get("/v2/members/leader")).await?)
@@ -191,25 +205,8 @@ impl Client {
         Ok(())
     }
 
-    /// Like [`Client::sync`], but keeps the endpoint that has responded, and the endpoints `kept`. They follow
-    /// the announced URLs.
-    ///
-    /// # Errors
-    /// Those of [`Client::members`]. After an error, the endpoints are unchanged.
-    pub async fn sync_and_keep(&self, kept: &[String]) -> Result<(), Error> {
-        let (responded, mut urls) = self.announced_urls().await?;
-        for endpoint in kept.iter().chain([&responded]) {
-            let url = parse_endpoint(endpoint)?;
-            if !urls.contains(&url) {
-                urls.push(url);
-            }
-        }
-        self.transport.set_endpoints(urls.into());
-        Ok(())
-    }
-
     /// Returns the endpoint that has responded, and the client URLs that the members have announced.
-    async fn announced_urls(&self) -> Result<(String, Vec<Url>), Error> {
+    pub(super) async fn announced_urls(&self) -> Result<(String, Vec<Url>), Error> {
         let response = self.transport.execute(&Request::get("/v2/members")).await?;
         let members = decode::<MemberList>(&response)?.members;
         let urls = members.iter().flat_map(|member| &member.client_urls).map(|url| parse_endpoint(url));

@@ -12,6 +12,7 @@
 //!   [`Error::Uncertain`].
 //! - A watch continues after an interruption without missing events. If the server no longer has
 //!   these events, the watch fails with error 401.
+//! - A redirect takes the password only to the client's endpoints, or to https on one of their hosts.
 //! - The size of a response is limited. The duration of a call is also limited, except for watches.
 //!
 //! The client has no cache and does not resolve DNS SRV records. It discovers new members only in
@@ -23,6 +24,7 @@ mod auth;
 mod builder;
 mod encode;
 mod error;
+mod follow;
 mod http;
 mod http_client;
 mod keys;
@@ -38,8 +40,8 @@ pub(crate) use args::{ConnectionArgs, SecurityArgs};
 pub use auth::{Role, User};
 pub use builder::{Client, ClientBuilder};
 pub(crate) use encode::{form, key_url_path};
-pub(crate) use error::go_text;
 pub use error::{ApiError, EndpointError, Error, FailureKind};
+pub(crate) use error::{go_text, list_failures};
 pub use http::TracedRequest;
 pub(crate) use http_client::{configure, plain_client};
 pub use types::{

@@ -77,7 +77,8 @@ async fn handle(mut stream: TcpStream, log: Arc<Mutex<Vec<(String, String)>>>, r
     };
     let nth = {
         let mut log = log.lock().unwrap();
-        log.push((head.lines().next().unwrap().replace(" HTTP/1.1", ""), body.to_owned()));
+        let login = if head.contains("authorization: Basic") { " with a password" } else { "" };
+        log.push((head.lines().next().unwrap().replace(" HTTP/1.1", login), body.to_owned()));
         log.len() - 1
     };
     let text = match replies[nth.min(replies.len() - 1)] {
@@ -307,6 +308,19 @@ async fn redirects_keep_method_and_body() {
 }
 
 #[tokio::test]
+async fn a_redirect_takes_the_password_only_to_endpoints() {
+    let target = Server::start(&[FOUND]).await;
+    let location = format!("Location: {}/moved\r\n", target.url);
+    let first = Server::start(vec![Answer(307, location.leak(), "")].leak()).await;
+    for endpoints in [vec![&first.url], vec![&first.url, &target.url]] {
+        let client = Client::builder().credentials("u", "pw").build(endpoints).unwrap();
+        client.get("k", &get()).await.unwrap();
+    }
+    assert!(first.lines().iter().all(|line| line.ends_with("with a password")));
+    assert_eq!(target.lines(), ["GET /moved", "GET /moved with a password"]);
+}
+
+#[tokio::test]
 async fn a_watch_continues_after_polls_without_an_event() {
     let server = Server::start(&[
         Answer(200, "X-Etcd-Index: 41\r\n", ""),
@@ -355,12 +369,11 @@ async fn sync_replaces_the_endpoints_by_the_client_urls_of_the_members() {
 
 #[tokio::test]
 async fn a_client_can_keep_endpoints_that_no_member_announces() {
-    let members = format!(r#"{{"members":[{{"id":"a1","clientURLs":["{}"]}}]}}"#, dead_endpoint().await);
-    let replies = vec![Answer(200, "", members.leak()), FOUND];
-    let server = Server::start(replies.leak()).await;
+    const MEMBERS: &str = r#"{"members":[{"id":"a1","clientURLs":["http://announced:1"]}]}"#;
+    let server = Server::start(&[Answer(200, "", MEMBERS), FOUND]).await;
     let client = Client::new([&server.url]).unwrap();
     client.sync_and_keep(&["http://other:1".to_owned(), server.url.clone()]).await.unwrap();
-    assert_eq!(client.endpoints()[1..], ["http://other:1", &server.url]);
+    assert_eq!(client.endpoints(), ["http://other:1", &server.url, "http://announced:1"]);
     client.get("a", &get()).await.unwrap();
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The next request is first sent to the endpoint that responded last, but not to one that has just failed.
 
+use super::encode;
 use super::error::{EndpointError, Error, FailureKind};
 use super::http::{HttpResponse, Request, TracedRequest};
 use super::http_client::{TlsFiles, plain_client, tls_client};
@@ -31,6 +32,7 @@ pub(super) struct Settings {
     /// User and password.
     pub(super) credentials: Option<(String, String)>,
     pub(super) trace: Option<Trace>,
+    pub(super) keys_prefix: Option<String>,
 }
 
 impl Default for Settings {
@@ -41,6 +43,7 @@ impl Default for Settings {
             tls: TlsFiles::default(),
             credentials: None,
             trace: None,
+            keys_prefix: None,
         }
     }
 }
@@ -69,6 +72,14 @@ impl Transport {
 
     pub(super) fn endpoints(&self) -> Arc<[Url]> {
         Arc::clone(&self.endpoints.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the path of a key's URL.
+    pub(super) fn key_url_path(&self, key: &str) -> String {
+        match &self.settings.keys_prefix {
+            Some(prefix) => format!("{prefix}{}", encode::key_path(key)),
+            None => encode::key_url_path(key),
+        }
     }
 
     /// Replaces the endpoints. Continues to use the current endpoint if it is also a new one.
@@ -142,7 +153,7 @@ impl Transport {
                 let body = request.body.as_ref().map(|(_, text)| text.as_str());
                 trace(&TracedRequest { method: request.method.as_str(), url: url.as_str(), body });
             }
-            let response = match self.send(&name, &url, request).await? {
+            let response = match self.send(&name, &url, request, self.may_log_in(endpoint, &url)).await? {
                 Ok(response) => response,
                 Err(failure) => return Ok(Err(failure)),
             };
@@ -162,6 +173,14 @@ impl Transport {
         Ok(Err(EndpointError { endpoint: name, kind: FailureKind::Status(307), text, cause: None }))
     }
 
+    /// Whether `url` gets the password, if `endpoint` redirects to it.
+    fn may_log_in(&self, endpoint: &Url, url: &Url) -> bool {
+        let covers = |known: &Url| {
+            known.origin() == url.origin() || (url.scheme() == "https" && known.host() == url.host())
+        };
+        covers(endpoint) || self.endpoints().iter().any(covers)
+    }
+
     /// Sends the request only to this endpoint. Returns the response even if its status is an
     /// error. Does not call the trace function.
     pub(super) async fn send_to(
@@ -169,7 +188,7 @@ impl Transport {
         endpoint: &Url,
         request: &Request,
     ) -> Result<Result<HttpResponse, EndpointError>, Error> {
-        self.send(&endpoint_name(endpoint), &request_url(endpoint, request), request).await
+        self.send(&endpoint_name(endpoint), &request_url(endpoint, request), request, true).await
     }
 
     async fn send(
@@ -177,8 +196,14 @@ impl Transport {
         endpoint: &str,
         url: &Url,
         request: &Request,
+        logs_in: bool,
     ) -> Result<Result<HttpResponse, EndpointError>, Error> {
-        let mut builder = self.builder(request.method.clone(), url)?;
+        let method = request.method.clone();
+        let mut builder = if logs_in {
+            self.builder(method, url)?
+        } else {
+            self.client_for(url)?.request(method, url.clone())
+        };
         if let Some((content_type, text)) = &request.body {
             builder = builder.header(reqwest::header::CONTENT_TYPE, *content_type).body(text.clone());
         }

@@ -106,6 +106,6 @@ impl Watcher {
             ("wait", true.to_string()),
             ("waitIndex", self.wait_index.to_string()),
         ]);
-        Request { query, long_poll: true, ..Request::get(encode::key_url_path(&self.key)) }
+        Request { query, long_poll: true, ..Request::get(self.client.transport.key_url_path(&self.key)) }
     }
 }

@@ -64,7 +64,7 @@ pub(super) async fn join_with(
                 Reply::Node(node, _) => {
                     tracing::info!(%url, size, %value, "discovery: registered as {:x}", local.id);
                     crash_point!("discover.registered");
-                    service.wait_for_registration(local.id, node.created).await;
+                    service.wait_for_registration(local.id, node.created_index).await;
                 }
                 // The key was created after the registry was read: by an earlier request of this
                 // member whose response was lost, or by another member with this ID. The next

@@ -1,7 +1,7 @@
 //! The registrations of a discovery URL, and the next step of the local member. Contains no I/O.
 
 use super::error::DiscoveryError;
-use super::response::KeyNode;
+use crate::client::Node;
 use std::collections::BTreeMap;
 
 /// The name and the peer URLs of a member.
@@ -78,7 +78,7 @@ pub(super) enum Progress {
 }
 
 impl Registry {
-    pub(super) fn new(url: &str, size: usize, directory: KeyNode) -> Self {
+    pub(super) fn new(url: &str, size: usize, directory: Node) -> Self {
         let mut registrations: Vec<Registration> =
             directory.nodes.into_iter().filter_map(Registration::from_node).collect();
         registrations.sort_by(|a, b| (a.created, &a.id).cmp(&(b.created, &b.id)));
@@ -177,12 +177,12 @@ impl Registry {
 
 impl Registration {
     /// Returns `None` for directories and for hidden keys such as `_config`.
-    fn from_node(node: KeyNode) -> Option<Self> {
+    fn from_node(node: Node) -> Option<Self> {
         let id = node.key.rsplit('/').next().unwrap_or_default();
         if node.dir || id.is_empty() || id.starts_with('_') {
             return None;
         }
-        Some(Self { id: id.to_owned(), value: node.value, created: node.created })
+        Some(Self { id: id.to_owned(), value: node.value.unwrap_or_default(), created: node.created_index })
     }
 
     fn is_of(&self, id: u64) -> bool {

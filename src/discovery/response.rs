@@ -1,5 +1,6 @@
-//! Decodes the responses of the v2 keys API.
+//! Decides what a response of a discovery service means, and whether a retry can help.
 
+use crate::client::{ApiError, Node};
 use serde::Deserialize;
 
 /// A complete HTTP response.
@@ -15,7 +16,7 @@ pub(super) struct HttpResponse {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Reply {
     /// The key or directory, and the store's index.
-    Node(KeyNode, Option<u64>),
+    Node(Node, Option<u64>),
     NotFound,
     /// The key cannot be created, because it exists.
     Exists,
@@ -32,35 +33,11 @@ pub(super) enum Failure {
     NotKeysApi(String),
 }
 
-/// A key or a directory.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-pub(super) struct KeyNode {
-    #[serde(default)]
-    pub(super) key: String,
-    #[serde(default)]
-    pub(super) value: String,
-    #[serde(default)]
-    pub(super) dir: bool,
-    #[serde(default)]
-    pub(super) nodes: Vec<KeyNode>,
-    #[serde(default, rename = "createdIndex")]
-    pub(super) created: u64,
-}
-
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Body {
-    Error {
-        #[serde(rename = "errorCode")]
-        code: u16,
-        #[serde(default)]
-        message: String,
-        #[serde(default)]
-        cause: String,
-    },
-    Event {
-        node: KeyNode,
-    },
+    Error(ApiError),
+    Event { node: Node },
 }
 
 /// Error codes of the v2 API.
@@ -76,9 +53,9 @@ mod code {
 impl HttpResponse {
     pub(super) fn decode(&self) -> Result<Reply, Failure> {
         match serde_json::from_slice(&self.body) {
-            Ok(Body::Error { code: code::KEY_NOT_FOUND, .. }) => Ok(Reply::NotFound),
-            Ok(Body::Error { code: code::NODE_EXIST, .. }) => Ok(Reply::Exists),
-            Ok(Body::Error { code, message, cause }) => {
+            Ok(Body::Error(ApiError { code: code::KEY_NOT_FOUND, .. })) => Ok(Reply::NotFound),
+            Ok(Body::Error(ApiError { code: code::NODE_EXIST, .. })) => Ok(Reply::Exists),
+            Ok(Body::Error(ApiError { code, message, cause, .. })) => {
                 let text = format!("{code}: {message} ({cause})");
                 let temporary = self.has_temporary_status()
                     || code::RAFT.contains(&code)

@@ -4,18 +4,15 @@ use super::error::DiscoveryError;
 use super::redact::redact;
 use super::registry::{Registry, parse_size};
 use super::response::{Failure, HttpResponse, Reply};
+use crate::client;
+use crate::text::error_chain;
 use crate::tls::{TlsFiles, http_client};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use reqwest::{Client, Method, RequestBuilder, Url};
-use std::error::Error;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Upper bound of a response, in bytes. This is enough for thousands of registrations.
 const MAX_RESPONSE: usize = 1 << 20;
-
-/// Characters that are percent-encoded in the value of a form.
-const FORM_VALUE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Timeouts and delays.
 #[derive(Clone, Copy, Debug)]
@@ -84,7 +81,7 @@ impl Service {
                 .no_proxy()
                 .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
         });
-        let client = client.map_err(|error| bad(chain(&error)))?;
+        let client = client.map_err(|error| bad(error_chain(&error)))?;
         Ok(Self {
             client,
             url: url.trim_end_matches('/').to_owned(),
@@ -108,8 +105,9 @@ impl Service {
         else {
             return Err(missing);
         };
-        let Some(size) = parse_size(&size.value) else {
-            return Err(DiscoveryError::SizeBad { url: self.display_url.clone(), size: size.value });
+        let text = size.value.unwrap_or_default();
+        let Some(size) = parse_size(&text) else {
+            return Err(DiscoveryError::SizeBad { url: self.display_url.clone(), size: text });
         };
         let Reply::Node(directory, index) = self.request(Method::GET, &format!("?{query}"), None).await?
         else {
@@ -212,15 +210,15 @@ impl Service {
         let mut request: RequestBuilder =
             self.client.request(method, format!("{}{path}", self.url)).timeout(timeout);
         if let Some(value) = form {
-            let body = format!("value={}", utf8_percent_encode(value, FORM_VALUE));
+            let body = client::form([("value", value)]);
             request = request.header("Content-Type", "application/x-www-form-urlencoded").body(body);
         }
-        let mut response = request.send().await.map_err(|error| chain(&error.without_url()))?;
+        let mut response = request.send().await.map_err(|error| error_chain(&error.without_url()))?;
         let index =
             response.headers().get("X-Etcd-Index").and_then(|value| value.to_str().ok()?.parse().ok());
         let status = response.status().as_u16();
         let mut body = Vec::new();
-        while let Some(chunk) = response.chunk().await.map_err(|error| chain(&error.without_url()))? {
+        while let Some(chunk) = response.chunk().await.map_err(|error| error_chain(&error.without_url()))? {
             if body.len() + chunk.len() > MAX_RESPONSE {
                 return Err(format!("the response has more than {MAX_RESPONSE} bytes"));
             }
@@ -228,18 +226,4 @@ impl Service {
         }
         Ok(HttpResponse { status, index, body })
     }
-}
-
-/// Joins the messages of an error and its causes.
-fn chain(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let cause_text = cause.to_string();
-        if !text.ends_with(&cause_text) {
-            text = format!("{text}: {cause_text}");
-        }
-        source = cause.source();
-    }
-    text
 }

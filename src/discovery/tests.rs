@@ -2,9 +2,10 @@
 
 use super::join::join_with;
 use super::registry::{LocalMember, Progress, Registry, parse_size, registration_value};
-use super::response::{Failure, HttpResponse, KeyNode, Reply};
+use super::response::{Failure, HttpResponse, Reply};
 use super::service::{Service, Timing};
 use super::*;
+use crate::client::Node;
 use crate::tls::TlsFiles;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -15,12 +16,17 @@ use tokio::net::TcpListener;
 
 const URL: &str = "http://127.0.0.1:1/v2/keys/token";
 
-fn node(id: &str, value: &str, created: u64) -> KeyNode {
-    KeyNode { key: format!("/token/{id}"), value: value.to_owned(), created, ..KeyNode::default() }
+fn node(id: &str, value: &str, created: u64) -> Node {
+    Node {
+        key: format!("/token/{id}"),
+        value: Some(value.to_owned()),
+        created_index: created,
+        ..Node::default()
+    }
 }
 
-fn registry(size: usize, nodes: Vec<KeyNode>) -> Registry {
-    Registry::new(URL, size, KeyNode { key: "/token".to_owned(), dir: true, nodes, ..KeyNode::default() })
+fn registry(size: usize, nodes: Vec<Node>) -> Registry {
+    Registry::new(URL, size, Node { key: "/token".to_owned(), dir: true, nodes, ..Node::default() })
 }
 
 /// The members by ID. In these tests, each name is also the ID.
@@ -71,7 +77,7 @@ fn sizes_must_be_positive_numbers() {
 
 #[test]
 fn the_first_registrations_in_order_of_creation_are_the_cluster() {
-    let hidden = KeyNode { key: "/token/_config".to_owned(), dir: true, ..KeyNode::default() };
+    let hidden = Node { key: "/token/_config".to_owned(), dir: true, ..Node::default() };
     let late = node("1", "not even valid", 50);
     let nodes = vec![
         late,
@@ -165,7 +171,7 @@ proptest! {
     /// order.
     #[test]
     fn all_members_agree(size in 1usize..5, order in Just((1..7u64).collect::<Vec<_>>()).prop_shuffle()) {
-        let nodes: Vec<KeyNode> =
+        let nodes: Vec<Node> =
             order.iter().map(|i| node(&format!("{i:x}"), &format!("n{i}=http://n{i}:1"), 100 - i)).collect();
         let registry = registry(size, nodes);
         let all_progress: Vec<_> = (1..7u64)
@@ -189,11 +195,11 @@ fn responses_are_decoded() {
     let decode = |status, body: &str| HttpResponse { status, index: None, body: body.into() }.decode();
     let key =
         r#"{"action":"get","node":{"key":"/t/_config/size","value":"3","modifiedIndex":4,"createdIndex":4}}"#;
-    let size = KeyNode {
+    let size = Node {
         key: "/t/_config/size".to_owned(),
-        value: "3".to_owned(),
-        created: 4,
-        ..KeyNode::default()
+        value: Some("3".to_owned()),
+        created_index: 4,
+        ..Node::default()
     };
     assert_eq!(decode(200, key), Ok(Reply::Node(size, None)));
     let error = |code| format!("{{\"errorCode\":{code},\"message\":\"m\",\"cause\":\"/c\",\"index\":3}}\n");

@@ -4,7 +4,9 @@ use super::error::Error;
 use crate::client;
 use crate::server::{Handle, Server};
 use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use tokio::task::JoinHandle;
 
 /// Reads, writes and watches keys, and manages the members of a cluster.
 ///
@@ -14,9 +16,33 @@ use std::time::Duration;
 ///
 /// Keys are paths such as `/services/web`. Directories exist while they contain keys. Values are
 /// text, as in the HTTP API.
+///
+/// # When members fail or change
+///
+/// Over HTTP, the client asks the next member if one fails. From its first request on, it looks for new
+/// members every 10 seconds; see [`ClientBuilder::follow_members`].
+///
+/// A member that does not respond may have received the write:
+///
+/// | write | after a timeout, a broken connection or a server error |
+/// | --- | --- |
+/// | [`set`](Self::set) and [`update`](Self::update) without a condition, [`update_member`](Self::update_member) | The client sends it to the next member, so it **can be applied twice**. A member that was frozen can apply its copy after later writes, and so undo them. |
+/// | writes with `if_index` or `if_value`, [`create`](Self::create), [`delete`](Self::delete), [`add_member`](Self::add_member), [`remove_member`](Self::remove_member) | The call fails with [`Error::MaybeApplied`]. The write is applied at most once. |
+///
+/// Use [`if_index`](crate::request::Set::if_index) if an old value must never return.
+/// [`keep_alive`](Self::keep_alive) writes its key with `set`. The client of an embedded member applies
+/// every write at most once.
 #[derive(Clone)]
 pub struct Client {
     pub(super) connection: Connection,
+    member_sync: Option<Arc<MemberSync>>,
+}
+
+/// The task that looks for new members.
+struct MemberSync {
+    /// The endpoints that the program has named.
+    given: Vec<String>,
+    task: Mutex<Option<JoinHandle<()>>>,
 }
 
 /// How a client reaches the cluster.
@@ -46,7 +72,19 @@ impl Client {
 
     /// The same API for a client that the programs have configured.
     pub(crate) fn over_http(client: client::Client) -> Self {
-        Self { connection: Connection::Http(client) }
+        Self { connection: Connection::Http(client), member_sync: None }
+    }
+
+    /// Returns the connection for a request.
+    pub(super) fn connection(&self) -> &Connection {
+        // The task starts here, because a client can be created outside of a runtime, and can outlive one.
+        if let (Connection::Http(client), Some(sync)) = (&self.connection, &self.member_sync) {
+            let mut task = sync.task.lock().unwrap_or_else(PoisonError::into_inner);
+            if task.as_ref().is_none_or(JoinHandle::is_finished) {
+                *task = Some(client.follow_members(sync.given.clone()));
+            }
+        }
+        &self.connection
     }
 }
 
@@ -54,7 +92,7 @@ impl Server {
     /// Returns a client that sends its requests directly to this member. It needs no credentials.
     #[must_use]
     pub fn client(&self) -> Client {
-        Client { connection: Connection::Member(self.handle()) }
+        Client { connection: Connection::Member(self.handle()), member_sync: None }
     }
 }
 
@@ -84,6 +122,7 @@ impl fmt::Debug for Client {
 #[derive(Clone, Default)]
 pub struct ClientBuilder {
     settings: client::ClientBuilder,
+    fixed_endpoints: bool,
 }
 
 impl ClientBuilder {
@@ -99,6 +138,16 @@ impl ClientBuilder {
     #[must_use]
     pub fn total_timeout(mut self, timeout: Duration) -> Self {
         self.settings = self.settings.total_timeout(timeout);
+        self
+    }
+
+    /// Sets whether the client also uses the client URLs that the members announce. The default is `true`.
+    ///
+    /// The given endpoints always stay in use, and the client never changes from https to http. Pass
+    /// `false` if all requests must go through a proxy.
+    #[must_use]
+    pub fn follow_members(mut self, follow: bool) -> Self {
+        self.fixed_endpoints = !follow;
         self
     }
 
@@ -129,6 +178,8 @@ impl ClientBuilder {
     /// [`Error::Invalid`] if an endpoint is not a URL, or if there is none.
     pub fn build<S: AsRef<str>>(self, endpoints: impl IntoIterator<Item = S>) -> Result<Client, Error> {
         let client = self.settings.build(endpoints).map_err(|error| Error::from_http(error, false))?;
-        Ok(Client::over_http(client))
+        let sync = MemberSync { given: client.endpoints(), task: Mutex::default() };
+        let member_sync = (!self.fixed_endpoints).then(|| Arc::new(sync));
+        Ok(Client { connection: Connection::Http(client), member_sync })
     }
 }

@@ -11,6 +11,8 @@ use tokio::time::Instant;
 
 /// Time until the next attempt after an error.
 const RETRY: Duration = Duration::from_millis(100);
+/// Time between two attempts of a user who may write the key, but not read it.
+const POLL: Duration = Duration::from_secs(1);
 
 impl Client {
     /// Waits until this process is elected: until nobody else has the key. Drop the future to give up.
@@ -53,43 +55,58 @@ impl Client {
         name: impl Into<String>,
         ttl: Duration,
     ) -> Result<Leadership, Error> {
+        let retry = |error| match error {
+            Error::NoQuorum(_) | Error::MaybeApplied(_) => Ok(RETRY),
+            error => Err(error),
+        };
         let (key, name) = (key.into(), name.into());
+        self.elect(&key, &name, ttl, retry).await.map(Leadership::start)
+    }
+
+    /// Waits until this process owns the key. After an error, `retry` returns the time until the next
+    /// attempt, or ends the campaign.
+    pub(crate) async fn elect(
+        &self,
+        key: &str,
+        name: &str,
+        ttl: Duration,
+        retry: impl Fn(Error) -> Result<Duration, Error>,
+    ) -> Result<Lease, Error> {
         loop {
             let sent = Instant::now();
-            match self.create(&key, &name).ttl(ttl).await {
+            let outcome = match self.create(key, name).ttl(ttl).await {
                 Ok(node) => {
-                    let lease = Lease::new(self.clone(), node, ttl, sent);
-                    if Instant::now() < lease.valid_until() {
-                        return Ok(Leadership::start(lease));
+                    let mut lease = Lease::new(self.clone(), node, ttl, sent);
+                    if lease.confirm().await.is_ok() {
+                        return Ok(lease);
                     }
-                    // The response took so long that somebody else may be the leader already.
+                    // If this fails, the key expires.
                     let _ = lease.release().await;
+                    Ok(())
                 }
-                Err(Error::AlreadyExists(_)) => self.wait_for_removal(&key).await?,
+                Err(Error::AlreadyExists(_)) => self.wait_for_removal(key, ttl).await,
                 // If this process has created the key without knowing, it expires after `ttl`.
-                Err(Error::NoQuorum(_) | Error::MaybeApplied(_)) => tokio::time::sleep(RETRY).await,
-                Err(error) => return Err(error),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = outcome {
+                tokio::time::sleep(retry(error)?).await;
             }
         }
     }
 
-    /// Waits until the key is removed. May return earlier.
-    async fn wait_for_removal(&self, key: &str) -> Result<(), Error> {
-        let index = match self.read(key, false, Depth::Node).await {
-            Ok(read) => read.index,
-            Err(Error::NotFound(_) | Error::NoQuorum(_)) => return Ok(()),
-            Err(error) => return Err(error),
-        };
-        let mut events = self.watch(key).exact().after(index).await?;
-        while let Some(event) = events.next().await {
-            match event {
-                Ok(event) if event.is_removal() => break,
-                Ok(_) => {}
-                Err(error @ (Error::PermissionDenied(_) | Error::Invalid(_))) => return Err(error),
-                Err(_) => tokio::time::sleep(RETRY).await,
+    /// Waits until the key is removed, and reads it again after each `ttl`. May return earlier.
+    async fn wait_for_removal(&self, key: &str, ttl: Duration) -> Result<(), Error> {
+        loop {
+            match self.read(key, false, Depth::Node).await {
+                Ok(read) => drop(self.next_change(key, read.index, Instant::now() + ttl).await),
+                Err(Error::NotFound(_)) => return Ok(()),
+                Err(Error::PermissionDenied(_)) => {
+                    tokio::time::sleep(POLL).await;
+                    return Ok(());
+                }
+                Err(error) => return Err(error),
             }
         }
-        Ok(())
     }
 }
 
@@ -101,7 +118,7 @@ impl Client {
 #[must_use = "the leadership ends when this is dropped"]
 pub struct Leadership {
     token: u64,
-    /// The time until which this process is certainly the leader; `None` when the task has ended.
+    /// The time until which this process is certainly the leader; `None` when the leadership is lost.
     valid_until: watch::Receiver<Option<Instant>>,
     /// Dropping this ends the task.
     _stop: oneshot::Sender<()>,
@@ -133,8 +150,11 @@ impl Leadership {
         self.valid_until.borrow().is_some_and(|end| Instant::now() < end)
     }
 
-    /// Waits until this process is no longer the leader, because the key could not be renewed in time,
-    /// or was deleted.
+    /// Waits until this process must stop acting as the leader.
+    ///
+    /// If the key cannot be renewed, this returns a third of the TTL before it expires. Stop the work in
+    /// that time, and then drop the leadership. If somebody deletes or replaces the key, this returns at
+    /// once, and another process may be the leader already.
     pub async fn lost(&self) {
         // An error means that the task has ended.
         let _ = self.valid_until.clone().wait_for(Option::is_none).await;
@@ -151,29 +171,22 @@ impl Leadership {
     }
 }
 
-/// Renews the leadership until it is lost or `stopped`.
+/// Renews the leadership until it is lost. Deletes the key when `stopped`.
 async fn hold(
     mut lease: Lease,
     valid_until: watch::Sender<Option<Instant>>,
     mut stopped: oneshot::Receiver<()>,
 ) -> Result<(), Error> {
-    let mut next = lease.next_renewal();
-    loop {
-        let end = lease.valid_until();
-        tokio::select! {
-            () = tokio::time::sleep_until(next.min(end)) => {}
-            _ = &mut stopped => break,
+    let renew = async {
+        while lease.renew_when_due().await.is_ok() {
+            valid_until.send_replace(Some(lease.valid_until()));
         }
-        match tokio::time::timeout_at(end, lease.renew()).await {
-            Ok(Ok(())) => {
-                valid_until.send_replace(Some(lease.valid_until()));
-                next = lease.next_renewal();
-            }
-            Ok(Err(Error::NotFound(_))) => break,
-            Ok(Err(_)) if Instant::now() < end => next = Instant::now() + RETRY.min(lease.interval()),
-            Ok(Err(_)) | Err(_) => break,
-        }
+        valid_until.send_replace(None);
+    };
+    tokio::select! {
+        // The key must stay until the program has stopped its work.
+        () = renew => drop(stopped.await),
+        _ = &mut stopped => {}
     }
-    valid_until.send_replace(None);
     lease.release().await
 }

@@ -11,7 +11,7 @@ const MEMBER: &str = "the member";
 /// Why a request failed.
 ///
 /// After [`Error::MaybeApplied`], a write may or may not take effect. After every other error, it has
-/// changed nothing.
+/// changed nothing, unless it is a write that the [client repeats](crate::Client#when-members-fail-or-change).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

@@ -5,7 +5,21 @@ use super::error::Error;
 use super::operations::{Condition, Write};
 use super::types::Node;
 use std::time::Duration;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until, timeout_at};
+
+/// Time until a renewal is repeated after an error.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Why a lease has ended.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Lost {
+    /// Another process may own the key already.
+    #[error("it has expired or was deleted")]
+    Gone,
+    /// No other process gets the key before [`Lease::valid_until`]. Contains the last error.
+    #[error("it could not be refreshed in time: {0}")]
+    Unreachable(String),
+}
 
 /// A key with a time to live that belongs to this process.
 ///
@@ -53,6 +67,49 @@ impl Lease {
     /// The key exists at least until this time, unless somebody deletes it.
     pub(crate) fn valid_until(&self) -> Instant {
         self.renewed + self.ttl
+    }
+
+    /// Renews the key until it is lost.
+    pub(crate) async fn keep(&mut self) -> Lost {
+        loop {
+            if let Err(lost) = self.renew_when_due().await {
+                return lost;
+            }
+        }
+    }
+
+    /// Watches the key until the next renewal is due, and renews it.
+    pub(super) async fn renew_when_due(&mut self) -> Result<(), Lost> {
+        match self.client.next_change(&self.key, self.modified_index, self.next_renewal()).await {
+            Some(event) if event.is_removal() => Err(Lost::Gone),
+            // After any other change, the renewal finds out who owns the key.
+            _ => self.renew_in_time().await,
+        }
+    }
+
+    /// Renews the key if that is overdue. Call this before the work starts: after a late response,
+    /// another process may own the key.
+    pub(crate) async fn confirm(&mut self) -> Result<(), Lost> {
+        if Instant::now() < self.next_renewal() { Ok(()) } else { self.renew_in_time().await }
+    }
+
+    /// Repeats a renewal until a third of the TTL is left, in which the owner can stop its work.
+    async fn renew_in_time(&mut self) -> Result<(), Lost> {
+        let give_up = self.valid_until() - self.interval();
+        let mut reason = "no response".to_owned();
+        while Instant::now() < give_up {
+            match timeout_at(give_up, self.renew()).await {
+                // The process may have been suspended while the response arrived.
+                Ok(Ok(())) if Instant::now() < self.valid_until() - self.interval() => return Ok(()),
+                Ok(Err(Error::NotFound(_) | Error::IsDirectory(_) | Error::NotADirectory(_))) => {
+                    return Err(Lost::Gone);
+                }
+                Ok(Err(error)) => reason = error.to_string(),
+                Ok(Ok(())) | Err(_) => break,
+            }
+            sleep_until(give_up.min(Instant::now() + RETRY)).await;
+        }
+        Err(Lost::Unreachable(reason))
     }
 
     /// Renews the time to live. Watchers do not see this.

@@ -123,6 +123,12 @@ pub(super) async fn change_members(handle: &Handle, change: MemberChange) -> Res
     Ok(handle.change_members(change).await?)
 }
 
+pub(super) async fn finish_upgrade(handle: &Handle) -> Result<bool, Error> {
+    handle.finish_upgrade().await.map_err(|error| Error::from_member(&error, true))?;
+    let summary = handle.summary();
+    Ok(summary.enabled_version >= summary.newest_version)
+}
+
 fn event(event: &store::Event, clock: ClockReading) -> Event {
     Event {
         action: event.action,

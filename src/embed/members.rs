@@ -9,7 +9,7 @@ use crate::replica::MemberChange;
 impl Client {
     /// Returns the members of the cluster.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
-        match &self.connection {
+        match self.connection() {
             Connection::Member(handle) => Ok(local::members(handle)),
             Connection::Http(client) => remote::members(client).await,
         }
@@ -17,7 +17,7 @@ impl Client {
 
     /// Returns the leader. Fails with [`Error::NoQuorum`] if there is none.
     pub async fn leader(&self) -> Result<Member, Error> {
-        match &self.connection {
+        match self.connection() {
             Connection::Member(handle) => local::leader(handle),
             Connection::Http(client) => remote::leader(client).await,
         }
@@ -32,7 +32,7 @@ impl Client {
         peer_urls: impl IntoIterator<Item = S>,
     ) -> Result<Member, Error> {
         let peer_urls: Vec<String> = peer_urls.into_iter().map(Into::into).collect();
-        match &self.connection {
+        match self.connection() {
             Connection::Member(handle) => local::add_member(handle, peer_urls).await,
             Connection::Http(client) => remote::add_member(client, &peer_urls).await,
         }
@@ -40,7 +40,7 @@ impl Client {
 
     /// Removes a member for good. It cannot return with its old data.
     pub async fn remove_member(&self, id: u64) -> Result<(), Error> {
-        match &self.connection {
+        match self.connection() {
             Connection::Member(handle) => {
                 local::change_members(handle, MemberChange::Remove { id }).await.map(drop)
             }
@@ -55,11 +55,23 @@ impl Client {
         peer_urls: impl IntoIterator<Item = S>,
     ) -> Result<(), Error> {
         let peer_urls: Vec<String> = peer_urls.into_iter().map(Into::into).collect();
-        match &self.connection {
+        match self.connection() {
             Connection::Member(handle) => {
                 local::change_members(handle, MemberChange::Update { id, peer_urls }).await.map(drop)
             }
             Connection::Http(client) => remote::update_member(client, id, &peer_urls).await,
+        }
+    }
+
+    /// Lets the cluster use the features that all its members support, like `etcdctl upgrade finish`.
+    ///
+    /// Call this when all members run the new version of Quorate. Afterwards, no member can go back to
+    /// the old one. Returns `false` if the upgrade stays open, because some members are older than others.
+    /// A repeated call does no harm. An etcd responds with [`Error::Invalid`].
+    pub async fn finish_upgrade(&self) -> Result<bool, Error> {
+        match self.connection() {
+            Connection::Member(handle) => local::finish_upgrade(handle).await,
+            Connection::Http(client) => remote::finish_upgrade(client).await,
         }
     }
 }

@@ -21,7 +21,7 @@ pub use client::{Client, ClientBuilder};
 pub use election::Leadership;
 pub use error::Error;
 pub use keep_alive::KeepAlive;
-pub(crate) use lease::Lease;
+pub(crate) use lease::{Lease, Lost};
 pub(crate) use registration::Registration;
 pub use requests::{Delete, Get, List, Set};
 pub use types::{Event, Listing, Node};

@@ -113,6 +113,16 @@ pub(super) async fn update_member(client: &Client, id: u64, peer_urls: &[String]
     client.member_update(&format!("{id:x}"), peer_urls).await.map_err(|error| Error::from_http(error, true))
 }
 
+pub(super) async fn finish_upgrade(client: &Client) -> Result<bool, Error> {
+    match client.finish_upgrade().await {
+        Ok(versions) => Ok(versions.enabled >= versions.newest),
+        Err(client::Error::Refused { status: 404, .. }) => {
+            Err(Error::Invalid("this server has no upgrades to finish".into()))
+        }
+        Err(error) => Err(Error::from_http(error, true)),
+    }
+}
+
 fn member(member: client::Member) -> Result<Member, Error> {
     let client::Member { id, name, peer_urls, client_urls, is_learner } = member;
     let id =

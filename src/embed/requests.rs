@@ -196,7 +196,7 @@ impl Delete {
 
     async fn send(self) -> Result<Node, Error> {
         self.condition.check()?;
-        match &self.client.connection {
+        match self.client.connection() {
             Connection::Member(handle) => {
                 local::delete(handle, &self.key, self.recursive, self.condition).await
             }
@@ -225,7 +225,7 @@ send_when_awaited!(Get => Node, List => Listing, Set => Node, Delete => Node);
 
 impl Client {
     pub(super) async fn read(&self, key: &str, stale: bool, depth: Depth) -> Result<Read, Error> {
-        match &self.connection {
+        match self.connection() {
             Connection::Member(handle) => local::read(handle, key, stale, depth).await,
             Connection::Http(client) => remote::read(client, key, stale, depth).await,
         }
@@ -233,7 +233,7 @@ impl Client {
 
     pub(super) async fn write(&self, write: Write) -> Result<Node, Error> {
         write.condition.check()?;
-        match &self.connection {
+        match self.connection() {
             Connection::Member(handle) => local::write(handle, write).await,
             Connection::Http(client) => remote::write(client, write).await,
         }

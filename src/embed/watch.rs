@@ -9,12 +9,32 @@ use futures_util::stream::{BoxStream, Stream, StreamExt as _};
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// How long [`Client::next_change`] waits after an error, so that its caller does not spin.
+const PAUSE: Duration = Duration::from_millis(500);
 
 impl Client {
     /// Watches a key and everything below it. Returns a [`Watch`] when it is awaited. The watch receives
     /// all changes that happen after that, or after an index.
     pub fn watch(&self, key: impl Into<String>) -> WatchRequest {
         WatchRequest { client: self.clone(), key: key.into(), recursive: true, after: None }
+    }
+
+    /// Returns the first change of a key after an index; `None` after an error, or at the deadline.
+    /// There is always a deadline, because a frozen member sends no events.
+    pub(crate) async fn next_change(&self, key: &str, after: u64, deadline: Instant) -> Option<Event> {
+        let change = async {
+            if let Ok(mut events) = self.watch(key).exact().after(after).await
+                && let Some(Ok(event)) = events.next().await
+            {
+                return Some(event);
+            }
+            sleep(PAUSE).await;
+            None
+        };
+        timeout_at(deadline, change).await.ok().flatten()
     }
 }
 
@@ -44,7 +64,7 @@ impl WatchRequest {
     }
 
     async fn send(self) -> Result<Watch, Error> {
-        let events = match &self.client.connection {
+        let events = match self.client.connection() {
             Connection::Member(handle) => local::watch(handle, &self.key, self.recursive, self.after)?,
             Connection::Http(client) => remote::watch(client, &self.key, self.recursive, self.after).await?,
         };

@@ -105,6 +105,8 @@ def dns(ctx):
         {
             "_etcd-server._tcp.cluster.example": servers[:3], "_etcd-server-b._tcp.cluster.example": servers,
             "_etcd-client._tcp.cluster.example": [(name, 4001) for name in hosts],
+            "_etcd-server-ssl._tcp.cluster.example": [(name.upper(), 7002) for name, _ in servers[:3]],
+            "_etcd-client-b._tcp.cluster.example": [("n4.cluster.example", 4444)],
         },
     )  # fmt: skip
     ctx.cleanups.append(server.close)
@@ -114,7 +116,7 @@ def dns(ctx):
         settings = pathlib.Path("/etc/netns") / name
         ctx.cleanups.append(lambda settings=settings: shutil.rmtree(settings, ignore_errors=True))
         settings.mkdir(parents=True)
-        (settings / "resolv.conf").write_text(f"nameserver {machines.bridge_address}\n")
+        (settings / "resolv.conf").write_text(f"nameserver {machines.bridge_address}\nsearch example\n")
         member = ctx.old_style(f"m{number}", host=machines.address(number), ports=(4001, 7001), prefix=in_host(machines, number))
         member.env |= {"ETCD_DISCOVERY_SRV": "cluster.example"}
         members.append(member)
@@ -132,6 +134,10 @@ def dns(ctx):
         # The tool of etcd keeps the dot at the end of the name.
         warning = r'ignoring discovered insecure endpoint "http://n1\.cluster\.example\.?:4001"'
         expect(ignored.returncode != 0 and re.search(warning, ignored.stderr), f"{tool} without --insecure-discovery: {ignored.stderr}")
+        # The variables select the other cluster of the domain, which does not run.
+        env = {"ETCDCTL_API": "2", "ETCDCTL_DISCOVERY_SRV_NAME": "b", "ETCDCTL_INSECURE_DISCOVERY": "1"}
+        other = ctx.run(*command[:-1], "cluster", "get", "/formed/0", env=env)
+        expect(":4444: connect: connection refused" in other.stderr, f"{tool} with a short name and variables: {other.stderr}")
 
     # The records do not contain this member.
     fourth.start()

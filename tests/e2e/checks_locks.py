@@ -1,16 +1,20 @@
 """`etcdctl lock` and `elect`, with processes that are killed, suspended and disconnected, and `etcdctl top` and `tree`."""
 
+import contextlib
+import http.server
 import json
 import os
 import pty
 import shlex
 import signal
 import subprocess
+import threading
 import time
+import types
 
 from checking import BOTH, check, eventually, expect, expect_equal
 from checks_members import join, remove
-from cluster import is_running
+from cluster import is_running, request
 
 # In seconds.
 TTL = 5
@@ -131,6 +135,60 @@ def lock_lost(ctx):
     stop(fifth, 128 + signal.SIGTERM)
     tokens = [int(line.split()[0]) for line in lines(log)]
     expect(tokens == sorted(set(tokens)), f"the fencing tokens must increase: {tokens}")
+
+
+@check("lock-until-all-processes-end", targets=BOTH)
+def lock_until_all_end(ctx):
+    members = ctx.static_cluster(1)
+    tool = Tool(ctx, members)
+    for own in (["lock", "/lock"], ["elect", "/leader", "n1"]):
+        log, go = ctx.dir / f"{own[0]}.log", ctx.dir / f"{own[0]}.go"
+        # SIGTERM ends the wrapper at once, but its worker needs longer.
+        worker = f"trap '' TERM; echo begin >> {log}; until [ -e {go} ]; do sleep 0.1; done; echo end >> {log}"
+        first = tool.start(*own, "--", "sh", "-c", f"sh -c {shlex.quote(worker)}; true")
+        eventually(lambda log=log: lines(log), 10, "the worker runs")
+        second = tool.start(*own, "--", "sh", "-c", f"echo next >> {log}")
+        first.send_signal(signal.SIGTERM)
+        time.sleep(1)
+        go.touch()
+        expect_equal((first.wait(timeout=20), second.wait(timeout=20)), (128 + signal.SIGTERM, 0), "the exit codes")
+        expect_equal(lines(log), ["begin", "end", "next"], f"the order of the commands of {own[0]}")
+
+        # The owner notices a deleted key long before its next refresh.
+        owner = tool.start(*own, "--ttl", 600, "--", "sh", "-c", "echo $$; exec sleep 1000")
+        pid = owner.stdout.readline().strip()
+        ctx.http("DELETE", members[0].key(own[1], recursive="true"))
+        expect_equal((owner.wait(timeout=20), is_running(pid)), (4, False), f"{own[0]} after its key was deleted")
+
+
+@check("elect-after-a-late-response")
+def late_response(ctx):
+    """The response to the creation of the key arrives when the key has expired."""
+    (member,) = ctx.static_cluster(1)
+    expired = []
+
+    class Proxy(http.server.BaseHTTPRequestHandler):
+        def forward(self):
+            body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            form = {"Content-Type": "application/x-www-form-urlencoded"}
+            answer = request(self.command, member.url + self.path, headers=form, body=body)
+            if self.command == "PUT" and not expired:
+                expired.append(answer.node["createdIndex"])
+                eventually(lambda: ctx.get(member, "/leader").status == 404, 20, "the key expires")
+            with contextlib.suppress(OSError):
+                self.send_response_only(answer.status)
+                self.end_headers()
+                self.wfile.write(answer.text.encode())
+
+        do_GET = do_PUT = do_DELETE = forward
+
+    proxy = http.server.ThreadingHTTPServer(("127.0.0.1", 0), Proxy)
+    threading.Thread(target=proxy.serve_forever, daemon=True).start()
+    ctx.cleanups.append(proxy.shutdown)
+    tool = Tool(ctx, [types.SimpleNamespace(url=f"http://127.0.0.1:{proxy.server_port}")])
+    patient = ["--no-sync", "--timeout", "30s", "--total-timeout", "30s"]
+    code, token, errors = tool.run(*patient, "elect", "--ttl", 3, "/leader", "n1", "--", "printenv", "ETCD_LOCK_REV")
+    expect(code == 0 and int(token) > expired[0], f"the command must run with a new key: {code} {token} {errors}")
 
 
 @check("lock-on-a-terminal")

@@ -173,6 +173,19 @@ async fn elect_leaders(client: &Client) -> Result<(), Error> {
     client.delete("/leader").await?;
     tokio::time::timeout(SOON, second.lost()).await.unwrap();
     assert!(!second.is_held());
+
+    // The leader notices this long before its next renewal.
+    for replaces in [false, true] {
+        let leadership = client.campaign("/leader", "third", SOON * 30).await?;
+        if replaces {
+            client.set("/leader", "third").await?
+        } else {
+            client.delete("/leader").await?
+        };
+        tokio::time::timeout(SOON, leadership.lost()).await.unwrap();
+        leadership.resign().await?;
+        assert_eq!(client.get("/leader").await.is_ok(), replaces, "the key of another owner stays");
+    }
     Ok(())
 }
 
@@ -183,12 +196,28 @@ fn config(name: &str, dir: &Path) -> Config {
     config
 }
 
+async fn three_members(dir: &Path) -> Vec<Server> {
+    let cluster = ["m1", "m2", "m3"].map(|name| (name, ("127.0.0.1", free_port())));
+    let mut servers = Vec::new();
+    for (name, url) in cluster {
+        let config = config(name, dir).peer_url(url).initial_cluster(cluster);
+        servers.push(Server::start(config).await.unwrap());
+    }
+    for server in &servers {
+        server.ready().await.unwrap();
+    }
+    servers
+}
+
 #[tokio::test]
 async fn an_embedded_member() {
     let dir = tempfile::tempdir().unwrap();
     let server = Server::start(config("m1", dir.path())).await.unwrap();
     server.ready().await.unwrap();
     use_client(&server.client()).await.unwrap();
+    for client in [server.client(), Client::new(server.client_urls()).unwrap()] {
+        assert_eq!(client.finish_upgrade().await, Ok(true));
+    }
     server.shutdown().await.unwrap();
 }
 
@@ -277,17 +306,30 @@ async fn members_are_added_and_removed() {
 }
 
 #[tokio::test]
+async fn a_client_outlives_the_only_member_that_it_was_given() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut servers = three_members(dir.path()).await;
+    // Afterwards, this member has applied the announcements of the others.
+    servers[0].client().set("/k", "1").await.unwrap();
+    let following = Client::new(servers[0].client_urls()).unwrap();
+    let fixed = Client::builder().follow_members(false).build(servers[0].client_urls()).unwrap();
+    for client in [&fixed, &following] {
+        client.get("/k").await.unwrap();
+    }
+    let started = Instant::now();
+    while !format!("{following:?}").contains(servers[2].client_urls()[0].as_str()) {
+        assert!(started.elapsed() < SOON, "{following:?}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    servers.remove(0).shutdown().await.unwrap();
+    assert_eq!(following.get("/k").await.unwrap().value, "1");
+    assert!(matches!(fixed.get("/k").await, Err(Error::Unavailable(_))));
+}
+
+#[tokio::test]
 async fn no_quorum() {
     let dir = tempfile::tempdir().unwrap();
-    let cluster = ["m1", "m2", "m3"].map(|name| (name, ("127.0.0.1", free_port())));
-    let mut servers = Vec::new();
-    for (name, url) in cluster {
-        let config = config(name, dir.path()).peer_url(url).initial_cluster(cluster);
-        servers.push(Server::start(config).await.unwrap());
-    }
-    for server in &servers {
-        server.ready().await.unwrap();
-    }
+    let mut servers = three_members(dir.path()).await;
     let http = Client::new(servers[0].client_urls()).unwrap();
     let embedded = servers[0].client();
     embedded.set("/k", "1").await.unwrap();

@@ -1,26 +1,27 @@
 //! Looks up SRV records, which name the hosts and ports of a service ([RFC 2782]).
 //!
-//! The resolver of the system has no interface for them. So this module asks the name servers in
-//! `/etc/resolv.conf` itself, over UDP, and over TCP if an answer is too long.
+//! `hickory-resolver` asks one name server for one name. This module chooses the servers and the names,
+//! because hickory's own choice differs from that of etcd and the C library: it does not ask the next
+//! server after a refusal or an empty answer, and its search reports only the result for the last name.
 //!
 //! [RFC 2782]: https://www.rfc-editor.org/rfc/rfc2782
 
-mod message;
+mod name_server;
+#[cfg(test)]
+mod tests;
 
-use message::{Answer, MessageError, SrvRecord};
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use hickory_resolver::proto::rr::Name;
+use hickory_resolver::proto::rr::rdata::SRV;
+use name_server::{Answer, NameServer};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket};
-use tokio::time::timeout;
 
 const PORT: u16 = 53;
 
-/// The same limits as in glibc.
+/// The limits of resolv.conf(5).
 const SERVERS_MAX: usize = 3;
-const TIMEOUT: Duration = Duration::from_secs(5);
-const ATTEMPTS: usize = 2;
+const TIMEOUT_SECONDS_MAX: u32 = 30;
+const ATTEMPTS_MAX: u32 = 5;
 
 /// Why a service was not found.
 #[derive(Debug, thiserror::Error)]
@@ -46,96 +47,134 @@ pub(crate) enum DnsError {
     },
 }
 
-/// Returns the URLs of a service of etcd in a domain, sorted by priority: those of `<service>-ssl<suffix>` with
-/// https, and those of `<service><suffix>` with http.
+/// The servers of a service.
+#[derive(Debug)]
+pub(crate) struct Found {
+    /// The URLs in lower case, in the order in which a client should try them. Not empty.
+    pub(crate) urls: Vec<String>,
+    /// Why the records of one of the two schemes are unknown.
+    pub(crate) failure: Option<DnsError>,
+}
+
+/// Finds a service of etcd in a domain: `<service>-ssl<suffix>` with https, and `<service><suffix>` with http.
 ///
 /// # Errors
-/// No name server answers, or there are no records.
-pub(crate) async fn find_urls(service: &str, suffix: &str, domain: &str) -> Result<Vec<String>, DnsError> {
-    let encrypted = format!("_{service}-ssl{suffix}._tcp.{domain}");
-    let plain = format!("_{service}{suffix}._tcp.{domain}");
-    let (encrypted_records, plain_records) = tokio::try_join!(lookup_srv(&encrypted), lookup_srv(&plain))?;
-    let https = encrypted_records.into_iter().map(|record| record.url("https"));
-    let urls: Vec<String> = https.chain(plain_records.into_iter().map(|record| record.url("http"))).collect();
-    if urls.is_empty() {
-        return Err(DnsError::NoRecords { plain, encrypted });
-    }
-    Ok(urls)
+/// Neither name leads to a server.
+pub(crate) async fn find_urls(service: &str, suffix: &str, domain: &str) -> Result<Found, DnsError> {
+    let text = tokio::fs::read("/etc/resolv.conf").await.unwrap_or_default();
+    Resolver::configure(&text).await.find_urls(service, suffix, domain).await
 }
 
-/// Returns the SRV records of a name such as `_etcd-server._tcp.example.com`, sorted by priority. If
-/// the name does not exist, there are none.
-///
-/// # Errors
-/// No name server answers. This takes up to half a minute.
-async fn lookup_srv(name: &str) -> Result<Vec<SrvRecord>, DnsError> {
-    let config = tokio::fs::read_to_string("/etc/resolv.conf").await.unwrap_or_default();
-    ask_all(&name_servers(&config), name).await
+/// The settings of resolv.conf(5).
+struct Resolver {
+    servers: Vec<SocketAddr>,
+    search: Vec<String>,
+    ndots: usize,
+    timeout: Duration,
+    attempts: u32,
 }
 
-/// The name servers in the text of `/etc/resolv.conf`. Without any, it is one on this machine.
-fn name_servers(config: &str) -> Vec<SocketAddr> {
-    let address = |line: &str| {
-        let mut words = line.split_whitespace();
-        // An IPv6 address may have a zone, such as fe80::1%eth0.
-        let (keyword, address) = (words.next()?, words.next()?.split('%').next()?);
-        (keyword == "nameserver").then(|| address.parse::<IpAddr>().ok()).flatten()
-    };
-    let mut servers: Vec<IpAddr> = config.lines().filter_map(address).take(SERVERS_MAX).collect();
-    if servers.is_empty() {
-        servers.push(Ipv4Addr::LOCALHOST.into());
-    }
-    servers.into_iter().map(|ip| SocketAddr::new(ip, PORT)).collect()
-}
-
-async fn ask_all(servers: &[SocketAddr], name: &str) -> Result<Vec<SrvRecord>, DnsError> {
-    let id = rand::random();
-    let query = message::srv_query(id, name).ok_or_else(|| DnsError::Name(name.to_owned()))?;
-    let mut reason = String::new();
-    for server in std::iter::repeat_n(servers, ATTEMPTS).flatten() {
-        let answer = timeout(TIMEOUT, ask(*server, id, &query)).await;
-        reason = match answer {
-            Ok(Ok(mut records)) => {
-                records.sort_unstable();
-                return Ok(records);
-            }
-            Ok(Err(error)) => format!("{server}: {error}"),
-            Err(_) => format!("{server}: no response within {} s", TIMEOUT.as_secs()),
-        };
-    }
-    Err(DnsError::NoAnswer { name: name.to_owned(), reason })
-}
-
-async fn ask(server: SocketAddr, id: u16, query: &[u8]) -> io::Result<Vec<SrvRecord>> {
-    let local: IpAddr = if server.is_ipv4() { [0; 4].into() } else { [0; 16].into() };
-    let socket = UdpSocket::bind((local, 0)).await?;
-    // The kernel drops messages from other addresses.
-    socket.connect(server).await?;
-    socket.send(query).await?;
-    let mut buffer = vec![0; 4096];
-    loop {
-        let length = socket.recv(&mut buffer).await?;
-        match message::parse(&buffer[..length], id) {
-            // A late answer to an older query from the same port.
-            Err(MessageError::OtherId) => {}
-            Ok(Answer::Truncated) => return ask_over_tcp(server, id, query).await,
-            Ok(Answer::Records(records)) => return Ok(records),
-            Err(error) => return Err(io::Error::other(error)),
+impl Resolver {
+    async fn configure(text: &[u8]) -> Self {
+        // The C library also skips lines that it does not understand.
+        let (config, _) = resolv_conf::Config::parse_with_errors(text);
+        let mut servers = Vec::new();
+        for address in config.nameservers.iter().take(SERVERS_MAX) {
+            // This sends no query. It finds the interface of an address such as fe80::1%eth0.
+            servers.extend(tokio::net::lookup_host((address.to_string(), PORT)).await.into_iter().flatten());
+        }
+        if servers.is_empty() {
+            servers.push((Ipv4Addr::LOCALHOST, PORT).into());
+        }
+        let mut search: Vec<String> = config.get_last_search_or_domain().cloned().collect();
+        if search.is_empty() {
+            search.extend(config.get_system_domain());
+        }
+        Self {
+            servers,
+            search,
+            ndots: config.ndots as usize,
+            timeout: Duration::from_secs(config.timeout.clamp(1, TIMEOUT_SECONDS_MAX).into()),
+            attempts: config.attempts.clamp(1, ATTEMPTS_MAX),
         }
     }
-}
 
-async fn ask_over_tcp(server: SocketAddr, id: u16, query: &[u8]) -> io::Result<Vec<SrvRecord>> {
-    let mut stream = TcpStream::connect(server).await?;
-    let length = u16::try_from(query.len()).map_err(io::Error::other)?;
-    stream.write_all(&[&length.to_be_bytes(), query].concat()).await?;
-    let mut answer = vec![0; stream.read_u16().await?.into()];
-    stream.read_exact(&mut answer).await?;
-    match message::parse(&answer, id).map_err(io::Error::other)? {
-        Answer::Records(records) => Ok(records),
-        Answer::Truncated => Err(io::Error::other("an answer over TCP is truncated")),
+    async fn find_urls(&self, service: &str, suffix: &str, domain: &str) -> Result<Found, DnsError> {
+        let encrypted = format!("_{service}-ssl{suffix}._tcp.{domain}");
+        let plain = format!("_{service}{suffix}._tcp.{domain}");
+        let (https, http) = tokio::join!(self.lookup(&encrypted), self.lookup(&plain));
+        let mut found = Found { urls: Vec::new(), failure: None };
+        for (scheme, records) in [("https", https), ("http", http)] {
+            match records {
+                Ok(records) => found.urls.extend(urls(scheme, &records, rand::random)),
+                Err(error) => found.failure = Some(error),
+            }
+        }
+        if found.urls.is_empty() {
+            return Err(found.failure.unwrap_or(DnsError::NoRecords { plain, encrypted }));
+        }
+        Ok(found)
+    }
+
+    /// Returns the records of the first of the [candidates](Self::candidates) that has any.
+    async fn lookup(&self, name: &str) -> Result<Vec<SRV>, DnsError> {
+        let mut outcome = Ok(Vec::new());
+        for candidate in self.candidates(name)? {
+            match self.ask_all(&candidate).await {
+                Ok(records) if records.is_empty() => {}
+                Ok(records) => return Ok(records),
+                Err(reason) => {
+                    outcome = outcome.and(Err(DnsError::NoAnswer { name: host(&candidate), reason }))
+                }
+            }
+        }
+        outcome
+    }
+
+    /// Returns the absolute names that a name can stand for, in the order of the search.
+    fn candidates(&self, name: &str) -> Result<Vec<Name>, DnsError> {
+        let absolute = |text: &str| Name::from_ascii(text).and_then(|name| name.append_domain(&Name::root()));
+        let own = absolute(name).map_err(|_| DnsError::Name(name.to_owned()))?;
+        if name.ends_with('.') {
+            return Ok(vec![own]);
+        }
+        let mut names: Vec<Name> =
+            self.search.iter().filter_map(|domain| absolute(&format!("{name}.{domain}")).ok()).collect();
+        names.insert(if name.matches('.').count() >= self.ndots { 0 } else { names.len() }, own);
+        Ok(names)
+    }
+
+    /// Asks one server after the other. The error describes the last failure.
+    async fn ask_all(&self, name: &Name) -> Result<Vec<SRV>, String> {
+        let mut outcome = Ok(Vec::new());
+        for _ in 0..self.attempts {
+            for &address in &self.servers {
+                match Box::pin(NameServer::new(address).ask(name, self.timeout)).await {
+                    Ok(Answer::Records(records)) => return Ok(records),
+                    Ok(Answer::Unknown) => {}
+                    Err(error) => outcome = Err(format!("{address}: {error}")),
+                }
+            }
+            if outcome.is_ok() {
+                break;
+            }
+        }
+        outcome
     }
 }
 
-#[cfg(test)]
-mod tests;
+/// Returns the URLs of records, by priority. Within a priority, the chance to come first is proportional to
+/// the weight. `random` returns numbers between 0 and 1.
+fn urls(scheme: &str, records: &[SRV], mut random: impl FnMut() -> f64) -> Vec<String> {
+    // The target "." means that the domain does not offer the service.
+    let offered = records.iter().filter(|record| !record.target.is_root());
+    let mut drawn: Vec<_> =
+        offered.map(|record| (record, -random().ln() / f64::from(record.weight))).collect();
+    drawn.sort_by(|(a, a_lot), (b, b_lot)| a.priority.cmp(&b.priority).then(a_lot.total_cmp(b_lot)));
+    drawn.iter().map(|(record, _)| format!("{scheme}://{}:{}", host(&record.target), record.port)).collect()
+}
+
+/// Name servers may change the case of a name, and the members derive their IDs from the URLs.
+fn host(name: &Name) -> String {
+    name.to_ascii().trim_end_matches('.').to_ascii_lowercase()
+}

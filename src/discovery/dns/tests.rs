@@ -1,155 +1,166 @@
-use super::message::{Answer, MessageError, parse, srv_query};
+//! Lookups at name servers on the loopback interface.
+
 use super::*;
-use proptest::prelude::*;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-use tokio::net::TcpListener;
+use hickory_resolver::proto::op::{Message, ResponseCode};
+use hickory_resolver::proto::rr::rdata::CNAME;
+use hickory_resolver::proto::rr::{RData, Record};
+use rand::{RngExt as _, SeedableRng as _};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, UdpSocket};
 
-const NAME: &str = "_etcd-server._tcp.example.com";
+const PLAIN: &str = "_etcd-server._tcp.etcd.cluster.local.";
+const DOMAIN: &str = "etcd.cluster.local.";
+const N1: [&str; 1] = ["http://n1.example:7001"];
 
-/// The position of the question's name, for pointers to it.
-const NAME_POINTER: [u8; 2] = [0xc0, 12];
+/// Completes the response to a query for a name.
+type Zone = fn(&str, &mut Message);
 
-/// An answer with these records. Their hosts are below `example.com`, which is a pointer.
-fn answer(query: &[u8], flags: u16, records: &[(u16, &str, u16)]) -> Vec<u8> {
-    let mut message = query.to_vec();
-    message[2..4].copy_from_slice(&(0x8180 | flags).to_be_bytes());
-    message[6..8].copy_from_slice(&u16::try_from(records.len()).unwrap().to_be_bytes());
-    for (priority, host, port) in records {
-        let pointer = 12 + u8::try_from("_etcd-server._tcp.".len()).unwrap();
-        let host = [&[u8::try_from(host.len()).unwrap()], host.as_bytes(), &[0xc0, pointer]].concat();
-        message.extend(NAME_POINTER);
-        let length = u16::try_from(6 + host.len()).unwrap();
-        for field in [33, 1, 0, 60, length, *priority, 1, *port] {
-            message.extend(field.to_be_bytes());
-        }
-        message.extend(host);
+fn name(text: &str) -> Name {
+    Name::from_ascii(text).unwrap()
+}
+
+fn add(response: &mut Message, owner: &str, priority: u16, target: &str) {
+    let data = RData::SRV(SRV::new(priority, 0, 7001, name(target)));
+    response.add_answer(Record::from_rdata(name(owner), 60, data));
+}
+
+fn one_member(asked: &str, response: &mut Message) {
+    if asked == PLAIN {
+        add(response, asked, 0, "n1.example.");
+    } else {
+        response.metadata.response_code = ResponseCode::NXDomain;
     }
-    message
 }
 
-fn record(priority: u16, host: &str, port: u16) -> SrvRecord {
-    SrvRecord { priority, host: host.to_owned(), port }
+fn refuse(_: &str, response: &mut Message) {
+    response.metadata.response_code = ResponseCode::Refused;
 }
 
-/// A name server that answers each query over UDP with `udp`, and over TCP with `tcp`.
-async fn name_server(
-    udp: impl Fn(&[u8]) -> Option<Vec<u8>> + Send + 'static,
-    tcp: impl Fn(&[u8]) -> Vec<u8> + Send + 'static,
-) -> SocketAddr {
-    let stream = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let address = stream.local_addr().unwrap();
-    let socket = UdpSocket::bind(address).await.unwrap();
+fn respond(zone: Zone, query: &[u8]) -> Vec<u8> {
+    let mut response = Message::from_vec(query).unwrap().into_response();
+    let asked = response.queries[0].name().to_ascii();
+    zone(&asked, &mut response);
+    response.to_vec().unwrap()
+}
+
+/// Starts a server that answers with `zone` over UDP, and with [`one_member`] over TCP.
+async fn name_server(zone: Zone) -> SocketAddr {
+    let (listener, socket) = loop {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        if let Ok(socket) = UdpSocket::bind(listener.local_addr().unwrap()).await {
+            break (listener, socket);
+        }
+    };
+    let address = socket.local_addr().unwrap();
     tokio::spawn(async move {
-        let mut buffer = [0; 512];
-        loop {
-            let (length, client) = socket.recv_from(&mut buffer).await.unwrap();
-            if let Some(answer) = udp(&buffer[..length]) {
-                socket.send_to(&answer, client).await.unwrap();
-            }
+        let mut query = [0; 512];
+        while let Ok((length, client)) = socket.recv_from(&mut query).await {
+            socket.send_to(&respond(zone, &query[..length]), client).await.unwrap();
         }
     });
     tokio::spawn(async move {
-        let (mut client, _) = stream.accept().await.unwrap();
-        let mut query = vec![0; client.read_u16().await.unwrap().into()];
-        client.read_exact(&mut query).await.unwrap();
-        let answer = tcp(&query);
-        client.write_u16(answer.len().try_into().unwrap()).await.unwrap();
-        client.write_all(&answer).await.unwrap();
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut query = vec![0; client.read_u16().await.unwrap().into()];
+            client.read_exact(&mut query).await.unwrap();
+            let response = respond(one_member, &query);
+            client.write_u16(response.len().try_into().unwrap()).await.unwrap();
+            client.write_all(&response).await.unwrap();
+        }
     });
     address
 }
 
+async fn find(config: &str, zones: &[Zone], domain: &str) -> Result<Found, DnsError> {
+    let servers = futures_util::future::join_all(zones.iter().copied().map(name_server)).await;
+    let resolver = Resolver { servers, ..Resolver::configure(config.as_bytes()).await };
+    resolver.find_urls("etcd-server", "", domain).await
+}
+
 #[tokio::test]
-async fn records_are_sorted_by_priority() {
-    let server =
-        name_server(|query| Some(answer(query, 0, &[(20, "n2", 2380), (10, "n1", 7001)])), |_| Vec::new())
-            .await;
-    let records = ask_all(&[server], NAME).await.unwrap();
-    assert_eq!(records, [record(10, "n1.example.com", 7001), record(20, "n2.example.com", 2380)]);
+async fn a_short_name_is_searched_in_the_configured_domains() {
+    let found = find("search other.example cluster.local\noptions ndots:5\n", &[one_member], "etcd").await;
+    assert_eq!(found.unwrap().urls, N1);
+
+    let resolver = Resolver::configure(b"search x y.\noptions ndots:2\n").await;
+    for (text, names) in [("a.b", "a.b.x a.b.y a.b"), ("a.b.c", "a.b.c a.b.c.x a.b.c.y"), ("a.", "a")] {
+        let candidates: Vec<_> = resolver.candidates(text).unwrap().iter().map(host).collect();
+        assert_eq!(candidates.join(" "), names);
+    }
+    for text in ["a..b", &"a".repeat(64), &"a.".repeat(130)] {
+        assert!(matches!(resolver.candidates(text), Err(DnsError::Name(_))), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn one_of_the_two_names_is_sufficient() {
+    let zone: Zone =
+        |asked, response| if asked == PLAIN { one_member(asked, response) } else { refuse(asked, response) };
+    let found = find("", &[zone], DOMAIN).await.unwrap();
+    assert_eq!(found.urls, N1);
+    assert!(
+        found.failure.unwrap().to_string().contains("for _etcd-server-ssl._tcp.etcd.cluster.local: 127.")
+    );
+    assert!(matches!(find("", &[refuse], DOMAIN).await, Err(DnsError::NoAnswer { .. })));
+    assert!(matches!(find("", &[one_member], "other.example.").await, Err(DnsError::NoRecords { .. })));
+}
+
+#[tokio::test]
+async fn the_next_server_is_asked_after_a_useless_answer() {
+    let useless: [(&str, Zone); 6] = [
+        ("refused", refuse),
+        ("failed", |_, response| response.metadata.response_code = ResponseCode::ServFail),
+        ("empty", |_, _| {}),
+        ("another owner", |_, response| add(response, "other.example.", 0, "wrong.example.")),
+        ("another question", |asked, response| {
+            add(response, asked, 0, "wrong.example.");
+            response.queries[0].set_name(name("other.example."));
+        }),
+        ("another ID, so a timeout", |_, response| response.metadata.id ^= 1),
+    ];
+    for (what, zone) in useless {
+        let found = find("options timeout:1 attempts:5\n", &[zone, one_member], DOMAIN).await;
+        assert_eq!(found.expect(what).urls, N1, "{what}");
+    }
 }
 
 #[tokio::test]
 async fn a_long_answer_arrives_over_tcp() {
-    let server =
-        name_server(|query| Some(answer(query, 0x0200, &[])), |query| answer(query, 0, &[(0, "n1", 1)]))
-            .await;
-    assert_eq!(ask_all(&[server], NAME).await.unwrap(), [record(0, "n1.example.com", 1)]);
+    let found = find("", &[|_, response| response.metadata.truncation = true], DOMAIN).await;
+    assert_eq!(found.unwrap().urls, N1);
 }
 
 #[tokio::test]
-async fn the_next_server_answers_if_one_fails() {
-    let queries = Arc::new(AtomicUsize::new(0));
-    let counted = Arc::clone(&queries);
-    let broken = name_server(
-        move |query| {
-            counted.fetch_add(1, Ordering::Relaxed);
-            Some(answer(query, 2, &[]))
-        },
-        |_| Vec::new(),
-    )
-    .await;
-    let good = name_server(|query| Some(answer(query, 0, &[(0, "n1", 1)])), |_| Vec::new()).await;
-    assert_eq!(ask_all(&[broken, good], NAME).await.unwrap().len(), 1);
-    assert_eq!(queries.load(Ordering::Relaxed), 1);
-
-    let error = ask_all(&[broken], NAME).await.unwrap_err().to_string();
-    let expected = format!("no name server answers for {NAME}: {broken}: it returned the error code 2");
-    assert_eq!(error, expected);
-}
-
-#[test]
-fn a_name_that_does_not_exist_has_no_records() {
-    let query = srv_query(7, NAME).unwrap();
-    assert_eq!(parse(&answer(&query, 3, &[]), 7), Ok(Answer::Records(Vec::new())));
-    assert_eq!(parse(&answer(&query, 0, &[]), 8), Err(MessageError::OtherId));
-    assert_eq!(parse(&query, 7), Err(MessageError::OtherId), "it is no answer");
-}
-
-#[test]
-fn invalid_names_are_refused() {
-    for name in ["", ".", "a..b", &"a".repeat(64), &"a.".repeat(130)] {
-        assert_eq!(srv_query(1, name), None, "{name:?}");
-    }
-    assert_eq!(srv_query(1, "a.b."), srv_query(1, "a.b"));
-}
-
-#[test]
-fn pointers_cannot_form_a_loop() {
-    let query = srv_query(7, NAME).unwrap();
-    let message = answer(&query, 0, &[(0, "n1", 1)]);
-    assert!(parse(&message, 7).is_ok());
-    // The first name is at byte 12. It points to itself, or its second part points to the first.
-    for at in [12, 12 + 1 + "_etcd-server".len()] {
-        let mut message = message.clone();
-        message[at..at + 2].copy_from_slice(&NAME_POINTER);
-        assert_eq!(parse(&message, 7), Err(MessageError::Malformed), "{at}");
-    }
-}
-
-#[test]
-fn name_servers_come_from_resolv_conf() {
-    let config = "# nameserver 9.9.9.9\nsearch example.com\nnameserver 10.0.0.2\n nameserver fe80::1%eth0\nnameserver x\n\
-                  nameserver 10.0.0.3\nnameserver 10.0.0.4\n";
-    let expected: Vec<SocketAddr> =
-        ["10.0.0.2:53", "[fe80::1]:53", "10.0.0.3:53"].map(|text| text.parse().unwrap()).to_vec();
-    assert_eq!(name_servers(config), expected);
-    assert_eq!(name_servers(""), ["127.0.0.1:53".parse::<SocketAddr>().unwrap()]);
-}
-
-proptest! {
-    #[test]
-    fn damaged_answers_never_panic(
-        changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..8),
-        length in any::<prop::sample::Index>(),
-    ) {
-        let query = srv_query(7, NAME).unwrap();
-        let mut message = answer(&query, 0, &[(0, "n1", 1), (1, "n2", 2)]);
-        for (at, byte) in changes {
-            let at = at.index(message.len());
-            message[at] = byte;
+async fn only_servers_of_the_name_count_by_priority_and_in_lower_case() {
+    let zone: Zone = |asked, response| {
+        if asked != PLAIN {
+            return add(response, asked, 0, ".");
         }
-        message.truncate(length.index(message.len() + 1));
-        let _ = parse(&message, 7);
-    }
+        response.add_answer(Record::from_rdata(name(asked), 60, RData::CNAME(CNAME(name("alias.example.")))));
+        add(response, "alias.example.", 20, "N1.Example.");
+        add(response, "other.example.", 0, "wrong.example.");
+        add(response, "alias.example.", 10, "n2.example.");
+    };
+    assert_eq!(find("", &[zone], DOMAIN).await.unwrap().urls, ["http://n2.example:7001", N1[0]]);
+}
+
+#[test]
+fn weights_decide_how_often_a_server_is_the_first() {
+    let records = [(0, "never."), (1, "light."), (3, "heavy.")]
+        .map(|(weight, host)| SRV::new(0, weight, 1, name(host)));
+    let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(1);
+    let orders: Vec<_> = (0..1000).map(|_| urls("http", &records, || rng.random())).collect();
+    assert!(orders.iter().all(|order| order[2] == "http://never:1"));
+    let heavy = orders.iter().filter(|order| order[0] == "http://heavy:1").count();
+    assert!((700..800).contains(&heavy), "{heavy}");
+}
+
+#[tokio::test]
+async fn servers_and_options_come_from_resolv_conf() {
+    let text = "nameserver 192.0.2.1\nnameserver fe80::1%lo\nnameserver x\nnameserver 192.0.2.2\n\
+                nameserver 192.0.2.3\noptions timeout:99 attempts:3\n";
+    let resolver = Resolver::configure(text.as_bytes()).await;
+    let servers: Vec<_> = resolver.servers.iter().map(ToString::to_string).collect();
+    assert_eq!(servers, ["192.0.2.1:53", "[fe80::1%1]:53", "192.0.2.2:53"]);
+    assert_eq!((resolver.timeout.as_secs(), resolver.attempts), (30, 3));
+    assert_eq!(Resolver::configure(b"").await.servers, [SocketAddr::from(([127, 0, 0, 1], 53))]);
 }

@@ -23,21 +23,40 @@ pub(super) async fn find_members(
     suffix: &str,
     advertised: &[HttpUrl],
 ) -> Result<DnsMembers, StartError> {
-    let urls = crate::discovery::dns::find_urls("etcd-server", suffix, domain).await;
-    let urls: BTreeSet<String> =
-        urls.map_err(|error| StartError::Dns(error.to_string()))?.into_iter().collect();
-    let own_url = find_own(&urls, advertised).await.map_err(StartError::Dns)?;
-    tracing::info!(
-        members = urls.iter().cloned().collect::<Vec<_>>().join(","),
-        "found the members in the DNS"
-    );
-    Ok(DnsMembers { urls: urls.into_iter().collect(), own_url })
+    let found = crate::discovery::dns::find_urls("etcd-server", suffix, domain).await;
+    let found = found.map_err(|error| StartError::Dns(error.to_string()))?;
+    let members = select(&found.urls.into_iter().collect(), advertised).await.map_err(|reason| {
+        let cause = found.failure.as_ref().map(|failure| format!("{failure}, and "));
+        StartError::Dns(cause.unwrap_or_default() + &reason)
+    })?;
+    if let Some(failure) = found.failure {
+        tracing::warn!("{failure}; continuing with the records of the other scheme");
+    }
+    tracing::info!(members = members.urls.join(","), "found the members in the DNS");
+    Ok(members)
+}
+
+/// Chooses one URL for each member. A host with records for both schemes counts with the scheme of this
+/// member, which is https if it has both.
+async fn select(urls: &BTreeSet<String>, advertised: &[HttpUrl]) -> Result<DnsMembers, String> {
+    let encrypted: Vec<HttpUrl> = advertised.iter().filter(|url| url.is_https()).cloned().collect();
+    let own_url = match find_own(urls, &encrypted).await {
+        Ok(url) => url,
+        Err(_) => find_own(urls, advertised).await?,
+    };
+    let parse =
+        |url: &String| url.parse().map_err(|error| format!("the record for {url} is invalid: {error}"));
+    let all: Vec<HttpUrl> = urls.iter().map(parse).collect::<Result<_, _>>()?;
+    let has_own_scheme = |url: &HttpUrl| url.is_https() == own_url.starts_with("https:");
+    let covered: BTreeSet<&str> = all.iter().filter(|url| has_own_scheme(url)).map(HttpUrl::host).collect();
+    let chosen = all.iter().filter(|url| has_own_scheme(url) || !covered.contains(url.host()));
+    Ok(DnsMembers { urls: chosen.map(ToString::to_string).collect(), own_url })
 }
 
 /// Returns the URL of this member: one that it advertises, or one with the same addresses.
 async fn find_own(urls: &BTreeSet<String>, advertised: &[HttpUrl]) -> Result<String, String> {
-    if let Some(url) = advertised.iter().find(|url| urls.contains(url.as_str())) {
-        return Ok(url.to_string());
+    if let Some(url) = advertised.iter().find_map(|url| urls.get(&url.as_str().to_ascii_lowercase())) {
+        return Ok(url.clone());
     }
     let mut own = BTreeSet::new();
     for url in advertised {
@@ -72,6 +91,25 @@ async fn addresses(url: &HttpUrl) -> BTreeSet<SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_host_with_records_for_both_schemes_is_one_member() {
+        let (plain, encrypted) = ("http://a:1 http://b:1 http://c:1", "https://a:2 https://b:2 https://c:2");
+        let both = format!("{plain} {encrypted}");
+        let mixed = "http://a:1 http://a:2 https://b:1";
+        for (records, advertised, expected) in [
+            (both.as_str(), "http://A:1", plain),
+            (&both, "https://b:2", encrypted),
+            (&both, "http://c:1 https://c:2", encrypted),
+            (mixed, "http://a:2", mixed),
+            (mixed, "https://b:1", mixed),
+        ] {
+            let own: Vec<HttpUrl> = advertised.split(' ').map(|url| url.parse().unwrap()).collect();
+            let members = select(&records.split(' ').map(str::to_owned).collect(), &own).await.unwrap();
+            assert_eq!(members.urls.join(" "), expected, "{advertised}");
+            assert!(members.urls.contains(&members.own_url), "{advertised}");
+        }
+    }
 
     #[tokio::test]
     async fn a_member_finds_itself_by_its_url_or_address() {

@@ -16,8 +16,6 @@ const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:4001,http://127.0.0.1:2379";
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Default of `--total-timeout`.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a command that runs for a long time looks for new members.
-const SYNC_INTERVAL: Duration = Duration::from_secs(10);
 
 pub(super) const GLOBAL_FLAGS: &[Flag] = &[
     Flag::bool(&["debug"], "output cURL commands which can be used to reproduce the request"),
@@ -29,6 +27,7 @@ pub(super) const GLOBAL_FLAGS: &[Flag] = &[
         default: "simple",
     },
     Flag::text(&["discovery-srv", "D"], "domain name to query for SRV records describing cluster endpoints"),
+    Flag::text(&["discovery-srv-name"], "selects one of several clusters in the domain of --discovery-srv"),
     Flag::bool(&["insecure-discovery"], "accept insecure SRV records describing cluster endpoints"),
     Flag::text(&["peers", "C"], "DEPRECATED - \"--endpoints\" should be used instead"),
     Flag::text(&["endpoint"], "DEPRECATED - \"--endpoints\" should be used instead"),
@@ -79,9 +78,14 @@ async fn discover(globals: &Parsed, env: Environment<'_>) -> Result<Vec<String>,
     let Some(domain) = option(globals, "discovery-srv", "ETCDCTL_DISCOVERY_SRV", env) else {
         return Ok(Vec::new());
     };
-    let found = dns::find_urls("etcd-client", "", &domain).await;
-    let mut found = found.map_err(|error| Failure::plain(BAD_ARGS, error))?;
-    if !globals.bool("insecure-discovery") {
+    let name = option(globals, "discovery-srv-name", "ETCDCTL_DISCOVERY_SRV_NAME", env);
+    let suffix = name.map(|name| format!("-{name}")).unwrap_or_default();
+    let found = dns::find_urls("etcd-client", &suffix, &domain).await;
+    let dns::Found { urls: mut found, failure } = found.map_err(|error| Failure::plain(BAD_ARGS, error))?;
+    if let Some(failure) = failure.filter(|_| globals.bool("debug")) {
+        print_stderr(failure);
+    }
+    if !trusts_dns(globals, env) {
         found.retain(|url| {
             let is_secure = url.starts_with("https://");
             if !is_secure {
@@ -91,6 +95,12 @@ async fn discover(globals: &Parsed, env: Environment<'_>) -> Result<Vec<String>,
         });
     }
     Ok(found)
+}
+
+/// Whether `--insecure-discovery` is set. As in etcd's tool, any value of the variable sets it.
+fn trusts_dns(globals: &Parsed, env: Environment<'_>) -> bool {
+    globals.bool("insecure-discovery")
+        || env("ETCDCTL_INSECURE_DISCOVERY").is_some_and(|text| !text.is_empty())
 }
 
 /// Creates a client from the global options and the environment.
@@ -168,17 +178,11 @@ pub(super) async fn synced_client(globals: &Parsed, env: Environment<'_>) -> Res
 /// members have announced. The default endpoints may belong to two clusters, so it keeps only the one that
 /// responds.
 pub(super) fn follow_members(client: &Client) {
-    let (client, mut kept) = (client.clone(), client.endpoints());
+    let mut kept = client.endpoints();
     if kept.join(",") == DEFAULT_ENDPOINTS {
         kept.clear();
     }
-    tokio::spawn(async move {
-        loop {
-            // After an error, the client continues with the known endpoints.
-            _ = client.sync_and_keep(&kept).await;
-            tokio::time::sleep(SYNC_INTERVAL).await;
-        }
-    });
+    client.follow_members(kept);
 }
 
 /// Prints the endpoints that the command will use, for `--debug`.

@@ -1,5 +1,6 @@
 //! A failed command: its exit code and its message on stderr.
 
+use super::terminal;
 use crate::client::Error;
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -16,7 +17,7 @@ pub(super) const NOT_HEALTHY: u8 = 5;
 
 /// Prints a line to stderr. Unlike `eprintln`, it does not panic if stderr is closed.
 pub(super) fn print_stderr(text: impl std::fmt::Display) {
-    let _ = writeln!(std::io::stderr(), "{text}");
+    let _ = writeln!(std::io::stderr(), "{}", terminal::message(&text.to_string()));
 }
 
 /// The exit code and the text on stderr of a failed command.

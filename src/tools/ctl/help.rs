@@ -12,7 +12,7 @@ use std::io::Write as _;
 const COLUMNS: usize = 80;
 
 /// The commands that describe this tool.
-const MORE_COMMANDS: &[(&str, &str)] = &[
+pub(super) const MORE_COMMANDS: &[(&str, &str)] = &[
     ("completion", "print completions for a shell: bash, zsh or fish"),
     ("man", "print the manual page"),
     ("help, h", "Shows a list of commands or help for one command"),
@@ -88,7 +88,7 @@ fn push_flags(text: &mut String, flags: &[Flag]) {
     push_columns(text, &rows);
 }
 
-fn dashes(name: &str) -> &'static str {
+pub(super) fn dashes(name: &str) -> &'static str {
     if name.len() == 1 { "-" } else { "--" }
 }
 

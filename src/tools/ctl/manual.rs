@@ -11,7 +11,8 @@ use clap::{Arg, ArgAction};
 
 const NOTES: &str = "\
 Global options must be before the command. Each of these variables sets the option with its name: ETCDCTL_ENDPOINTS, \
-ETCDCTL_CA_FILE, ETCDCTL_CERT_FILE, ETCDCTL_KEY_FILE, ETCDCTL_USERNAME and ETCDCTL_DISCOVERY_SRV.
+ETCDCTL_CA_FILE, ETCDCTL_CERT_FILE, ETCDCTL_KEY_FILE, ETCDCTL_USERNAME, ETCDCTL_DISCOVERY_SRV, \
+ETCDCTL_DISCOVERY_SRV_NAME and ETCDCTL_INSECURE_DISCOVERY.
 
 Exit status: 0 success, 1 wrong arguments, or a failed member, user, role, auth, \
 upgrade or backup command, 2 no endpoint could be reached, 3 unknown command, 4 the cluster returned an \

@@ -1,16 +1,13 @@
-//! The three output formats. The output is identical to that of etcd's tool.
+//! The three output formats. In a pipe or a file, the output is identical to that of etcd's tool.
 
 use super::failure::print_stderr;
+use super::terminal;
 use crate::client::{Node, Response};
+use crate::text::is_unprintable;
 use serde::Serialize;
 use serde_json::ser::{CharEscape, CompactFormatter, Formatter};
+use std::borrow::Cow;
 use std::io::{self, Write};
-
-/// Escapes control characters, so that a key or value cannot change the terminal or begin a new line.
-pub(super) fn printable(text: &str) -> String {
-    let escape = |c: char| if c.is_control() { c.escape_default().collect() } else { String::from(c) };
-    text.chars().map(escape).collect()
-}
 
 /// Prints a response as `simple`, `extended` or `json`.
 ///
@@ -33,8 +30,8 @@ pub(super) fn print_unless_dir(out: &mut impl Write, response: &Response, format
     if response.node.dir && format == "simple" { Ok(()) } else { print(out, response, format) }
 }
 
-fn value(node: &Node) -> &str {
-    node.value.as_deref().unwrap_or("")
+fn value(node: &Node) -> Cow<'_, str> {
+    terminal::value(node.value.as_deref().unwrap_or(""))
 }
 
 fn simple(out: &mut impl Write, response: &Response) -> io::Result<()> {
@@ -46,7 +43,7 @@ fn simple(out: &mut impl Write, response: &Response) -> io::Result<()> {
 
 fn extended(out: &mut impl Write, response: &Response) -> io::Result<()> {
     let node = &response.node;
-    writeln!(out, "Key: {}", node.key)?;
+    writeln!(out, "Key: {}", terminal::key(&node.key))?;
     writeln!(out, "Created-Index: {}", node.created_index)?;
     writeln!(out, "Modified-Index: {}", node.modified_index)?;
     if let Some(prev) = &response.prev_node {
@@ -100,7 +97,7 @@ impl<'a> From<&'a Node> for JsonNode<'a> {
         Self {
             key: &node.key,
             dir: node.dir,
-            value: value(node),
+            value: node.value.as_deref().unwrap_or(""),
             nodes: (!node.nodes.is_empty()).then(|| node.nodes.iter().map(Self::from).collect()),
             created_index: node.created_index,
             modified_index: node.modified_index,
@@ -121,13 +118,17 @@ fn is_zero(value: &i64) -> bool {
 }
 
 /// Escapes the characters that Go's `encoding/json` escapes: `<`, `>`, `&`, the two Unicode line
-/// separators, and backspace and form feed in their long forms.
+/// separators, and backspace and form feed in their long forms. On a terminal, also all that are unprintable.
 struct GoEscapes;
 
 impl Formatter for GoEscapes {
     fn write_string_fragment<W: ?Sized + Write>(&mut self, out: &mut W, fragment: &str) -> io::Result<()> {
         let mut rest = fragment;
-        while let Some(at) = rest.find(['<', '>', '&', '\u{2028}', '\u{2029}']) {
+        let is_special = |c| {
+            matches!(c, '<' | '>' | '&' | '\u{2028}' | '\u{2029}')
+                || (is_unprintable(c) && terminal::is_stdout())
+        };
+        while let Some(at) = rest.find(is_special) {
             let (plain, special) = rest.split_at(at);
             let Some(c) = special.chars().next() else { break };
             write!(out, "{plain}\\u{:04x}", u32::from(c))?;

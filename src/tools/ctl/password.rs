@@ -1,11 +1,11 @@
 //! Asks for passwords.
 
 use super::failure::{BAD_ARGS, Failure};
-use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
-use std::io::{self, Read as _, Write as _};
+use std::fs::File;
+use std::io::{self, BufRead, IsTerminal as _, Write as _};
 
-/// Exit code after Ctrl-C, as in a shell.
-const INTERRUPTED: u8 = 130;
+/// Upper bound of a line with a password, in bytes. An input without line ends must not fill the memory.
+const LINE_BYTES_MAX: u64 = 1 << 20;
 
 /// Splits `USER:PASSWORD`. Asks for the password if it is missing.
 pub(super) fn split(text: &str, prompt: &str) -> Result<(String, String), Failure> {
@@ -20,48 +20,39 @@ pub(super) fn ask(prompt: &str) -> Result<String, Failure> {
     let mut out = io::stdout();
     write!(out, "{prompt}")?;
     out.flush()?;
-    let hidden = Hidden::begin();
-    let password = read_line(hidden.is_some());
-    drop(hidden);
+    let password = if io::stdin().is_terminal() { read_hidden() } else { read_line(io::stdin().lock()) };
     writeln!(out)?;
-    password
+    password.map_err(|error| Failure::plain(BAD_ARGS, format_args!("cannot read the password: {error}")))
 }
 
-/// A terminal that does not show its input. The drop restores it.
-struct Hidden(Termios);
+fn read_hidden() -> io::Result<String> {
+    // A process in a session of its own has no /dev/tty.
+    let path = if File::open("/dev/tty").is_ok() { "/dev/tty" } else { "/dev/stdin" };
+    rpassword::read_password_with_config(
+        rpassword::ConfigBuilder::new().input_file_path(path).output_discard().build(),
+    )
+}
 
-impl Hidden {
-    /// Returns `None` if stdin is not a terminal.
-    fn begin() -> Option<Self> {
-        let before = tcgetattr(io::stdin()).ok()?;
-        let mut hidden = before.clone();
-        // Without signals, because Ctrl-C would end the program before it restores the terminal.
-        hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG);
-        tcsetattr(io::stdin(), OptionalActions::Flush, &hidden).ok()?;
-        Some(Self(before))
+/// Reads a line without its LF or CRLF. `rpassword` would also drop the tabs in it.
+fn read_line(input: impl BufRead) -> io::Result<String> {
+    let mut line = String::new();
+    if input.take(LINE_BYTES_MAX + 1).read_line(&mut line)? as u64 > LINE_BYTES_MAX {
+        return Err(io::Error::other(format!("it has more than {LINE_BYTES_MAX} bytes")));
     }
+    let line = line.strip_suffix('\n').unwrap_or(&line);
+    Ok(line.strip_suffix('\r').unwrap_or(line).to_owned())
 }
 
-impl Drop for Hidden {
-    fn drop(&mut self) {
-        let _ = tcsetattr(io::stdin(), OptionalActions::Flush, &self.0);
-    }
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
 
-fn read_line(is_terminal: bool) -> Result<String, Failure> {
-    const CTRL_C: u8 = 3;
-    const CTRL_D: u8 = 4;
-    const BACKSPACE: u8 = 8;
-    const DELETE: u8 = 127;
-    let mut line = Vec::new();
-    for byte in io::stdin().lock().bytes() {
-        match byte? {
-            b'\n' => break,
-            b'\r' | CTRL_D if is_terminal => break,
-            CTRL_C if is_terminal => return Err(Failure::silent(INTERRUPTED)),
-            BACKSPACE | DELETE if is_terminal => drop(line.pop()),
-            byte => line.push(byte),
+    #[test]
+    fn a_password_is_the_first_line_without_its_end() {
+        for end in ["", "\n", "\r\n", "\r", "\r\nnext\r\n"] {
+            assert_eq!(read_line(format!(" p\tw {end}").as_bytes()).unwrap(), " p\tw ", "{end:?}");
         }
+        assert!(read_line(&b"\xff\xfep\0"[..]).is_err());
+        assert!(read_line(io::BufReader::new(io::repeat(0))).is_err());
     }
-    String::from_utf8(line).map_err(|_| Failure::plain(BAD_ARGS, "the password is not valid UTF-8"))
 }

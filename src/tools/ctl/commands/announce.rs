@@ -5,6 +5,7 @@
 //! new instance of the service can start before the old one has ended.
 
 use crate::embed::{Client, Registration};
+use crate::text::printable;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::{BAD_ARGS, Failure, SERVER_ERROR, print_stderr};
 use crate::tools::ctl::flags::{Flag, Kind};
@@ -121,7 +122,7 @@ impl Reports {
             Err(error) => format!("{key} cannot be refreshed, trying again: {error}"),
         };
         if self.last.as_ref() != Some(&text) {
-            print_stderr(&text);
+            print_stderr(printable(&text));
             self.last = Some(text);
         }
     }

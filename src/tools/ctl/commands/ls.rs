@@ -4,6 +4,7 @@ use crate::client::{GetOptions, Node};
 use crate::tools::ctl::command::{Command, Context, QUORUM};
 use crate::tools::ctl::failure::Failure;
 use crate::tools::ctl::flags::Flag;
+use crate::tools::ctl::terminal;
 use std::io::{self, BufWriter, Write};
 
 pub(super) const COMMAND: Command =
@@ -33,12 +34,12 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
 /// Prints the keys in a directory, or the key itself if it is not a directory.
 fn list(out: &mut impl Write, node: &Node, slash: bool) -> io::Result<()> {
     if !node.dir {
-        writeln!(out, "{}", node.key)?;
+        writeln!(out, "{}", terminal::key(&node.key))?;
     }
     // Not recursive, because a server could send a tree that is deep enough to overflow the stack.
     let mut pending: Vec<&Node> = node.nodes.iter().rev().collect();
     while let Some(node) = pending.pop() {
-        writeln!(out, "{}{}", node.key, if node.dir && slash { "/" } else { "" })?;
+        writeln!(out, "{}{}", terminal::key(&node.key), if node.dir && slash { "/" } else { "" })?;
         pending.extend(node.nodes.iter().rev());
     }
     Ok(())

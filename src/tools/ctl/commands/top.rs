@@ -1,10 +1,10 @@
 //! `top`: shows what the members are doing.
 
 use crate::client::{Client, Error, Member};
+use crate::text::printable;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::{BAD_ARGS, Failure};
 use crate::tools::ctl::flags::Flag;
-use crate::tools::ctl::output::printable;
 use futures_util::future::join_all;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -107,7 +107,7 @@ fn render(members: &[Member], activities: &[Result<Activity, String>]) -> String
     let mut running = Vec::new();
     let (mut clients, mut keys) = (BTreeMap::new(), BTreeMap::new());
     for (member, activity) in members.iter().zip(activities) {
-        let name = if member.name.is_empty() { &member.id } else { &member.name };
+        let name = printable(if member.name.is_empty() { &member.id } else { &member.name });
         let _ = match activity {
             Err(reason) => writeln!(out, "{:>44}  {name}: {}", "no answer", printable(reason)),
             Ok(Activity { seconds, requests, connections, watchers, .. }) => writeln!(
@@ -118,7 +118,7 @@ fn render(members: &[Member], activities: &[Result<Activity, String>]) -> String
             ),
         };
         let Ok(activity) = activity else { continue };
-        running.extend(activity.running.iter().map(|request| (request, name)));
+        running.extend(activity.running.iter().map(|request| (request, name.clone())));
         for (sums, busy) in [(&mut clients, &activity.clients), (&mut keys, &activity.keys)] {
             for Busy { name, requests } in busy {
                 *sums.entry(name.as_str()).or_insert(0.0) += *requests as f64 / activity.seconds.max(1.0);

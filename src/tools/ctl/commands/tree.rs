@@ -1,10 +1,10 @@
 //! `tree`: draws the keys below a directory.
 
 use crate::client::{GetOptions, Node};
+use crate::text::printable;
 use crate::tools::ctl::command::{Command, Context, QUORUM};
 use crate::tools::ctl::failure::Failure;
 use crate::tools::ctl::flags::Flag;
-use crate::tools::ctl::output::printable;
 use std::fmt::Write as _;
 use std::io::{self, BufWriter, Write};
 
@@ -41,7 +41,7 @@ struct Details {
 /// Draws a node and its descendants, and prints their number.
 fn draw(out: &mut impl Write, root: &Node, details: Details) -> io::Result<()> {
     let name = if root.key.is_empty() { "/" } else { &root.key };
-    writeln!(out, "{}{}", name, describe(root, details))?;
+    writeln!(out, "{}{}", printable(name), describe(root, details))?;
     let (mut dirs, mut keys) = (0_usize, usize::from(!root.dir));
     // Not recursive, because a server could send a tree that is deep enough to overflow the stack.
     let mut pending = vec![(String::new(), root.nodes.iter())];

@@ -5,6 +5,7 @@ use crate::client::Role;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::Failure;
 use crate::tools::ctl::flags::Flag;
+use crate::tools::ctl::terminal;
 use std::io::{self, Write as _};
 
 pub(in crate::tools::ctl::commands) const COMMAND: Command =
@@ -58,17 +59,18 @@ async fn add(context: &Context<'_>) -> Result<(), Failure> {
 async fn get(context: &Context<'_>) -> Result<(), Failure> {
     let name = name(context)?;
     let role = client(context).await?.role(name).await.map_err(failure)?;
-    let lines =
-        |patterns: &[String]| patterns.iter().map(|text| format!("\t{text}\n")).collect::<Vec<_>>().concat();
+    let lines = |patterns: &[String]| {
+        patterns.iter().map(|text| format!("\t{}\n", terminal::key(text))).collect::<Vec<_>>().concat()
+    };
     let (read, write) = (lines(&role.read), lines(&role.write));
-    Ok(write!(io::stdout(), "Role: {}\nKV Read:\n{read}KV Write:\n{write}", role.name)?)
+    Ok(write!(io::stdout(), "Role: {}\nKV Read:\n{read}KV Write:\n{write}", terminal::key(&role.name))?)
 }
 
 async fn list(context: &Context<'_>) -> Result<(), Failure> {
     no_arguments(context)?;
     let mut out = io::stdout();
     for role in client(context).await?.roles().await.map_err(failure)? {
-        writeln!(out, "{}", role.name)?;
+        writeln!(out, "{}", terminal::key(&role.name))?;
     }
     Ok(())
 }

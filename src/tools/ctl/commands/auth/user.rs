@@ -2,9 +2,10 @@
 
 use super::{client, failure, no_arguments, report};
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::Failure;
+use crate::tools::ctl::failure::{Failure, print_stderr};
 use crate::tools::ctl::flags::Flag;
 use crate::tools::ctl::password;
+use crate::tools::ctl::terminal;
 use std::io::{self, Write as _};
 
 pub(in crate::tools::ctl::commands) const COMMAND: Command =
@@ -37,6 +38,11 @@ async fn add(context: &Context<'_>) -> Result<(), Failure> {
     let name = name(context)?;
     let client = client(context).await?;
     let (name, password) = password::split(name, "New password: ")?;
+    if password.ends_with('\r') {
+        print_stderr(
+            "Warning: the password ends with a carriage return. If it is from a file, set it again with: etcdctl user passwd USER < FILE",
+        );
+    }
     report(client.user_add(&name, &password).await, format_args!("User {name} created"))
 }
 
@@ -45,14 +51,19 @@ async fn get(context: &Context<'_>) -> Result<(), Failure> {
     let user = client(context).await?.user(name).await.map_err(failure)?;
     // As in etcd's tool, there is an additional space for each role.
     let spaces = " ".repeat(user.roles.len());
-    Ok(writeln!(io::stdout(), "User: {}\nRoles: {spaces}{}", user.name, user.roles.join(" "))?)
+    Ok(writeln!(
+        io::stdout(),
+        "User: {}\nRoles: {spaces}{}",
+        terminal::key(&user.name),
+        terminal::key(&user.roles.join(" "))
+    )?)
 }
 
 async fn list(context: &Context<'_>) -> Result<(), Failure> {
     no_arguments(context)?;
     let mut out = io::stdout();
     for user in client(context).await?.users().await.map_err(failure)? {
-        writeln!(out, "{}", user.name)?;
+        writeln!(out, "{}", terminal::key(&user.name))?;
     }
     Ok(())
 }

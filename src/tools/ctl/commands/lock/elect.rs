@@ -1,14 +1,13 @@
 //! `elect`: keeps this process the leader of an election.
 
 use super::hold::hold;
-use super::lease;
-use super::retry::{KEY_EXISTS, TTL, connect, retry, ttl, wait_for_change};
+use super::retry::{RETRY, TTL, connect, report_retry, ttl};
 use super::signals::{Signals, interrupted};
-use crate::client::{Client, Error, Response};
-use crate::embed::Lease;
+use crate::client::{Node, Response};
+use crate::embed::{Client, Error, Lease};
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::{BAD_ARGS, Failure};
-use std::time::{Duration, Instant};
+use crate::tools::ctl::failure::{BAD_ARGS, Failure, SERVER_ERROR};
+use std::time::{Duration, SystemTime};
 
 pub(in crate::tools::ctl::commands) const COMMAND: Command = Command::new(
     "elect",
@@ -31,29 +30,38 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
         return Err(Failure::error(BAD_ARGS, "key and value required"));
     };
     let mut signals = Signals::new()?;
-    let ttl = ttl(context)?;
-    let client = connect(context).await?;
-    let (lease, response) = tokio::select! {
-        elected = campaign(&client, key, value, ttl) => elected?,
+    let ttl = Duration::from_secs(ttl(context)?);
+    let client = Client::over_http(connect(context).await?);
+    let retry = |error| match error {
+        Error::NoQuorum(_) | Error::MaybeApplied(_) | Error::Unavailable(_) | Error::NoSpace(_) => {
+            report_retry(key, &error);
+            Ok(RETRY)
+        }
+        error => Err(error),
+    };
+    let elected = tokio::select! {
+        elected = client.elect(key, value, ttl, retry) => elected,
         signal = signals.recv() => return Err(interrupted(signal)),
     };
+    let lease = elected.map_err(|error| Failure::error(SERVER_ERROR, error))?;
     if command.is_empty() {
-        context.print(&response)?;
+        context.print(&creation(&lease, value, ttl))?;
     }
     hold(lease, command, &mut signals).await
 }
 
-async fn campaign(client: &Client, key: &str, value: &str, ttl: u64) -> Result<(Lease, Response), Failure> {
-    loop {
-        let sent = Instant::now();
-        match client.create(key, value, Some(ttl)).await {
-            Ok(response) => return Ok((lease::new(client, &response.node, ttl, sent), response)),
-            Err(Error::Api(error)) if error.code == KEY_EXISTS => {
-                // The connection may be broken, so the state is checked again after some time.
-                let check_again = sent + Duration::from_secs(ttl);
-                wait_for_change(client, key, error.index, check_again).await;
-            }
-            Err(error) => retry(key, error).await?,
-        }
-    }
+/// Describes the new key as `mk` would.
+fn creation(lease: &Lease, value: &str, ttl: Duration) -> Response {
+    let index = lease.created_index();
+    let expiration = SystemTime::now().checked_add(ttl).map(prost_types::Timestamp::from);
+    let node = Node {
+        key: lease.key().to_owned(),
+        value: Some(value.to_owned()),
+        created_index: index,
+        modified_index: index,
+        expiration: expiration.map(|time| time.to_string()),
+        ttl: ttl.as_secs().try_into().ok(),
+        ..Node::default()
+    };
+    Response { action: "create".to_owned(), node, etcd_index: index, ..Response::default() }
 }

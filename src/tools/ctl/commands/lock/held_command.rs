@@ -8,11 +8,8 @@ use super::{descendants, supervisor};
 use crate::tools::ctl::failure::{BAD_ARGS, print_stderr};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::process::{Child, Command};
-
-/// Minimum time between SIGTERM and SIGKILL.
-const GRACE: Duration = Duration::from_secs(1);
 
 pub(super) struct HeldCommand {
     supervisor: Child,
@@ -33,7 +30,7 @@ impl HeldCommand {
         Ok(Self { supervisor })
     }
 
-    /// Waits until the command ends. Returns its exit code as a shell would.
+    /// Waits until all processes of the command have ended. Returns its exit code as a shell would.
     pub(super) async fn wait(&mut self) -> io::Result<u8> {
         let status = self.supervisor.wait().await?;
         if let Some(code) = status.code() {
@@ -55,9 +52,7 @@ impl HeldCommand {
     /// Sends SIGTERM, and at the deadline SIGKILL.
     pub(super) async fn stop(&mut self, deadline: Instant) {
         self.forward(Signal::TERM);
-        let deadline = deadline.max(Instant::now() + GRACE);
         let _ = tokio::time::timeout_at(deadline.into(), self.supervisor.wait()).await;
-        // The command may have left other processes.
         let left = descendants::kill_all().await;
         if left > 0 {
             print_stderr(format_args!("not permitted to stop {left} processes of the command"));

@@ -1,31 +1,36 @@
 //! Runs a command while this process owns a key.
 
 use super::held_command::HeldCommand;
-use super::lease::{self, Lost};
 use super::signals::Signals;
-use crate::embed::Lease;
+use crate::embed::{Lease, Lost};
+use crate::text::printable;
 use crate::tools::ctl::failure::{Failure, SERVER_ERROR, print_stderr};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// Time between SIGTERM and SIGKILL if the key is gone.
+const GRACE: Duration = Duration::from_secs(1);
+/// Time between SIGKILL and the earliest expiry of the key.
+const KILL_MARGIN: Duration = Duration::from_millis(200);
 
 /// Runs the command until it ends or the lease is lost. Without a command, waits for a signal. Then deletes
 /// the key.
 pub(super) async fn hold(mut lease: Lease, command: &[String], signals: &mut Signals) -> Result<(), Failure> {
     let outcome = if command.is_empty() {
         tokio::select! {
-            lost = lease::keep(&mut lease) => Err(Failure::error(SERVER_ERROR, lost)),
+            lost = lease.keep() => Err(Failure::error(SERVER_ERROR, describe(&lease, &lost))),
             _ = signals.recv() => Ok(()),
         }
     } else {
         run(&mut lease, command, signals).await
     };
-    lease::release(lease).await;
+    release(&lease).await;
     outcome
 }
 
 async fn run(lease: &mut Lease, command: &[String], signals: &mut Signals) -> Result<(), Failure> {
     let mut running = HeldCommand::spawn(command, lease.key(), lease.created_index())?;
     let lost = {
-        let keep = lease::keep(lease);
+        let keep = lease.keep();
         tokio::pin!(keep);
         loop {
             tokio::select! {
@@ -38,12 +43,22 @@ async fn run(lease: &mut Lease, command: &[String], signals: &mut Signals) -> Re
             }
         }
     };
-    print_stderr(format_args!("{lost}; stopping the command"));
+    print_stderr(format_args!("{}; stopping the command", describe(lease, &lost)));
     let deadline = match lost {
-        // Another process may own the key already.
-        Lost::Gone(_) => Instant::now(),
-        Lost::Unreachable(_) => lease.valid_until().into(),
+        Lost::Gone => Instant::now() + GRACE,
+        Lost::Unreachable(_) => (lease.valid_until() - KILL_MARGIN).into(),
     };
     running.stop(deadline).await;
     Err(Failure::silent(SERVER_ERROR))
+}
+
+fn describe(lease: &Lease, lost: &Lost) -> String {
+    printable(&format!("{} was lost: {lost}", lease.key())).into_owned()
+}
+
+/// Deletes the key, unless another process owns it.
+pub(super) async fn release(lease: &Lease) {
+    if let Err(error) = lease.release().await {
+        print_stderr(printable(&format!("{} cannot be deleted, and expires soon: {error}", lease.key())));
+    }
 }

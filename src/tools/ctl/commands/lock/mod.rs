@@ -1,15 +1,14 @@
 //! `lock` runs a command while it holds a lock, and `elect` keeps a process the leader of an election.
 //!
-//! Both own a key with a TTL (`lease`). A process that loses its key stops its command before the TTL ends, so
-//! two commands do not run at the same time. This fails only if the process is suspended for longer than the
-//! TTL. For this case, the command gets a fencing token: the `createdIndex` of the key, which increases with
-//! each owner.
+//! Both own a key with a TTL (`embed::Lease`) until all processes of the command have ended. A process that
+//! cannot renew its key stops its command before the TTL ends, so two commands do not run at the same time.
+//! This fails if the process is suspended for longer than the TTL, or if somebody deletes the key. For these
+//! cases, the command gets a fencing token: the `createdIndex` of the key, which increases with each owner.
 
 mod descendants;
 pub(super) mod elect;
 mod held_command;
 mod hold;
-mod lease;
 pub(super) mod mutex;
 mod retry;
 mod signals;

@@ -2,15 +2,16 @@
 //!
 //! The lock is a directory with in-order keys, one for each waiting process. The oldest key has the lock.
 
-use super::hold::hold;
-use super::lease;
-use super::retry::{KEY_NOT_FOUND, TTL, connect, retry, ttl, wait_for_change};
+use super::hold::{hold, release};
+use super::retry::{KEY_NOT_FOUND, TTL, connect, retry, ttl};
 use super::signals::{Signals, interrupted};
 use crate::client::{Client, DeleteOptions, Error, GetOptions, Response};
-use crate::embed::Lease;
+use crate::embed::{self, Lease};
+use crate::text::printable;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::{BAD_ARGS, Failure, print_stderr};
 use crate::tools::ctl::flags::{Flag, Kind};
+use crate::tools::ctl::terminal;
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 
@@ -20,9 +21,10 @@ pub(in crate::tools::ctl::commands) const COMMAND: Command =
     })
     .description(
         "Waiting processes get the lock in the order of their arrival. Each has a key\n   \
-         in the directory <key>. The exit code is that of the command. If the lock is\n   \
-         lost, the command and all processes that it has started get SIGTERM, and\n   \
-         SIGKILL before others get the lock.\n   \
+         in the directory <key>. The lock is held until the command and all processes\n   \
+         that it has started have ended. The exit code is that of the command. If the\n   \
+         lock cannot be refreshed, they get SIGTERM, and SIGKILL before others get the\n   \
+         lock. If its key is deleted, they get SIGTERM, and SIGKILL a second later.\n   \
          Without a command, the lock is held until CTRL+C.\n\n   \
          The command finds the name of its key in ETCD_LOCK_KEY, and a fencing token\n   \
          in ETCD_LOCK_REV: a number that is higher for each owner.\n\n   \
@@ -53,12 +55,12 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let outcome = match (acquired, own) {
         (Ok(()), Some(lease)) => {
             if command.is_empty() {
-                writeln!(std::io::stdout(), "{}", lease.key())?;
+                writeln!(std::io::stdout(), "{}", terminal::key(lease.key()))?;
             }
             hold(lease, command, &mut signals).await
         }
         (acquired, Some(lease)) => {
-            lease::release(lease).await;
+            release(&lease).await;
             acquired
         }
         (acquired, None) => acquired,
@@ -84,13 +86,16 @@ impl Queue<'_> {
             let created_index = lease.created_index();
             let has_lock = tokio::select! {
                 turn = self.wait_for_turn(created_index) => turn?,
-                _ = lease::keep(lease) => false,
+                _ = lease.keep() => false,
             };
-            if has_lock {
+            if has_lock && lease.confirm().await.is_ok() {
                 return Ok(());
             }
             *own = None;
-            print_stderr(format_args!("lost the place in the queue for {}, trying again", self.dir));
+            print_stderr(format_args!(
+                "lost the place in the queue for {}, trying again",
+                printable(self.dir)
+            ));
         }
     }
 
@@ -103,7 +108,8 @@ impl Queue<'_> {
             let sent = Instant::now();
             match self.client.create_in_order(self.dir, &owner, Some(self.ttl)).await {
                 Ok(Response { node, .. }) => {
-                    return Ok(lease::new(&self.client, &node, self.ttl, sent));
+                    let ttl = Duration::from_secs(self.ttl);
+                    return Ok(Lease::new(self.library(), node.into(), ttl, sent.into()));
                 }
                 Err(error) => self.retry(error).await?,
             }
@@ -130,13 +136,17 @@ impl Queue<'_> {
             let older = keys.iter().filter(|key| key.created_index < created_index);
             let Some(previous) = older.max_by_key(|key| key.created_index) else { return Ok(true) };
             if self.is_too_late() {
-                return Err(Failure::error(BAD_ARGS, format_args!("{} is locked", self.dir)));
+                return Err(Failure::error(BAD_ARGS, format_args!("{} is locked", printable(self.dir))));
             }
             // The connection may be broken, so the state is checked again after some time.
             let check_again = Instant::now() + Duration::from_secs(self.ttl);
             let until = self.deadline.map_or(check_again, |deadline| deadline.min(check_again));
-            wait_for_change(&self.client, &previous.key, listing.etcd_index, until).await;
+            self.library().next_change(&previous.key, listing.etcd_index, until.into()).await;
         }
+    }
+
+    fn library(&self) -> embed::Client {
+        embed::Client::over_http(self.client.clone())
     }
 
     fn is_too_late(&self) -> bool {

@@ -1,10 +1,11 @@
-//! The connection to the cluster, waits and repeated attempts.
+//! The connection to the cluster, and repeated attempts.
 
-use crate::client::{Client, Error, WatchOptions};
+use crate::client::{Client, Error};
+use crate::text::printable;
 use crate::tools::ctl::command::Context;
 use crate::tools::ctl::failure::{BAD_ARGS, BAD_CONNECTION, Failure, print_stderr};
 use crate::tools::ctl::flags::{Flag, Kind};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Default of `--ttl`, in seconds.
 const TTL_SECONDS: u64 = 10;
@@ -22,7 +23,6 @@ pub(super) const RETRY: Duration = Duration::from_secs(1);
 
 /// Error codes of the keys API.
 pub(super) const KEY_NOT_FOUND: u16 = 100;
-pub(super) const KEY_EXISTS: u16 = 105;
 /// Codes from here on are errors of the server, which may be temporary.
 const SERVER_ERRORS: u16 = 300;
 
@@ -45,24 +45,18 @@ pub(super) async fn connect(context: &Context<'_>) -> Result<Client, Failure> {
     }
 }
 
-/// Waits until a key changes, at most until the deadline. Also returns after an error.
-pub(super) async fn wait_for_change(client: &Client, key: &str, after_index: u64, deadline: Instant) {
-    let options = WatchOptions { after_index, recursive: false };
-    if let Ok(Err(_)) = tokio::time::timeout_at(deadline.into(), client.watch(key, &options)).await {
-        tokio::time::sleep(RETRY).await;
-    }
-}
-
 /// Waits before the next attempt. Fails if the server has refused the request.
 pub(super) async fn retry(key: &str, error: Error) -> Result<(), Failure> {
     if matches!(&error, Error::Api(error) if error.code < SERVER_ERRORS) {
         return Err(error.into());
     }
-    print_stderr(format_args!("waiting for {key}, trying again: {}", first_line(&error)));
+    report_retry(key, &error);
     tokio::time::sleep(RETRY).await;
     Ok(())
 }
 
-pub(super) fn first_line(error: &Error) -> String {
-    error.to_string().lines().next().unwrap_or_default().to_owned()
+pub(super) fn report_retry(key: &str, error: &dyn std::error::Error) {
+    let error = error.to_string();
+    let reason = error.lines().next().unwrap_or_default();
+    print_stderr(printable(&format!("waiting for {key}, trying again: {reason}")));
 }

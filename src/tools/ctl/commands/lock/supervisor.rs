@@ -1,20 +1,25 @@
 //! `etcdctl supervise`: the process between `lock` or `elect` and its command.
 //!
-//! It kills the command with all descendants if its parent is killed, because the key then expires soon.
+//! It ends when the command and all its descendants have ended. It kills them if its parent is killed, because
+//! the key then expires soon.
 
 use super::descendants;
 use super::signals::{SIGNALED, Signals};
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::{BAD_ARGS, Failure};
+use crate::tools::ctl::failure::{BAD_ARGS, Failure, print_stderr};
 use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
 use std::fs::File;
 use std::io;
 use std::os::unix::process::CommandExt as _;
+use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Exit codes of shells for commands that cannot be started.
 const NOT_FOUND: u8 = 127;
 const NOT_EXECUTABLE: u8 = 126;
+
+/// After this time without the command, the user learns why the key is still held.
+const NOTE_DELAY: Duration = Duration::from_secs(2);
 
 pub(super) const NAME: &str = "supervise";
 
@@ -50,15 +55,21 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
         let code = if error.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
         Failure::error(code, format_args!("cannot run {program}: {error}"))
     })?;
+    let (mut code, mut is_noted) = (None, false);
     loop {
         tokio::select! {
-            _ = child_ended.recv() => match reap(child.id()) {
-                Some(0) => return Ok(()),
-                Some(code) => return Err(Failure::silent(code)),
-                None => {}
+            _ = child_ended.recv() => match (reap(child.id(), &mut code), code) {
+                (Children::Ended, Some(0)) => return Ok(()),
+                (Children::Ended, code) => return Err(Failure::silent(code.unwrap_or(BAD_ARGS))),
+                (Children::Running, _) => {}
             },
+            () = tokio::time::sleep(NOTE_DELAY), if code.is_some() && !is_noted => {
+                is_noted = true;
+                print_stderr("the command has ended; waiting for the processes that it has started");
+            }
             signal = signals.recv() => {
-                if !(has_terminal && matches!(signal, Signal::INT | Signal::QUIT)) {
+                // The terminal has signaled the command, but the processes that remain may have left its job.
+                if code.is_some() || !(has_terminal && matches!(signal, Signal::INT | Signal::QUIT)) {
                     descendants::signal_all(signal);
                 }
             }
@@ -70,16 +81,26 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     }
 }
 
-/// Removes all children that have ended, also adopted ones. Returns the exit code of the command if it is one of
-/// them.
-fn reap(command: u32) -> Option<u8> {
-    let mut code = None;
-    while let Ok(Some((pid, status))) = process::wait(WaitOptions::NOHANG) {
-        if Some(pid) == Pid::from_raw(command.cast_signed()) {
-            code = Some(exit_code(status));
+/// The children of this process. It adopts orphans, so it has a child as long as it has any descendant.
+enum Children {
+    Running,
+    Ended,
+}
+
+/// Removes all children that have ended. Sets `code` if the command is one of them.
+fn reap(command: u32, code: &mut Option<u8>) -> Children {
+    loop {
+        match process::wait(WaitOptions::NOHANG) {
+            Ok(Some((pid, status))) if Some(pid) == Pid::from_raw(command.cast_signed()) => {
+                // A later process can have the same ID.
+                code.get_or_insert(exit_code(status));
+            }
+            Ok(Some(_)) => {}
+            Ok(None) => return Children::Running,
+            // A call that does not block only fails if there are no children.
+            Err(_) => return Children::Ended,
         }
     }
-    code
 }
 
 /// The exit code that a shell would return.

@@ -7,6 +7,7 @@ use crate::client::{WatchOptions, Watcher};
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::Failure;
 use crate::tools::ctl::flags::Flag;
+use crate::tools::ctl::terminal;
 use std::io::Write as _;
 
 const AFTER_INDEX: Flag = Flag::int(&["after-index"], "watch after the given index");
@@ -41,7 +42,7 @@ async fn follow(context: &Context<'_>, mut watcher: Watcher, recursive: bool) ->
             continue;
         }
         if recursive {
-            writeln!(std::io::stdout(), "[{}] {}", event.action, event.node.key)?;
+            writeln!(std::io::stdout(), "[{}] {}", event.action, terminal::key(&event.node.key))?;
         }
         context.print(&event)?;
         if !context.command.bool("forever") {
