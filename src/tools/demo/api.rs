@@ -1,9 +1,8 @@
 //! Sends requests to the members. Failed requests are retried at the next member.
 
 use super::error::Failure;
-use crate::client::{Response, plain_client};
+use crate::client::{Client, GetOptions, Response, SetOptions, plain_client};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -11,7 +10,7 @@ use std::time::{Duration, Instant};
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 /// Delay before the next member is tried.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// Upper bound of a response or event, in bytes.
+/// Upper bound of an event, in bytes.
 pub(super) const MAX_RESPONSE: usize = 1 << 20;
 
 /// The state of a member's consensus core, from `/debug/vars`.
@@ -32,10 +31,10 @@ struct Vars {
 
 #[derive(Clone, Debug)]
 pub(super) enum Request {
-    /// GET with this path.
-    Get(String),
-    /// PUT with this path and this form.
-    Put(String, String),
+    /// Reads a key or lists a directory.
+    Get(&'static str, GetOptions),
+    /// Sets a key to a value.
+    Set(String, String, SetOptions),
 }
 
 /// A response, and the member that sent it.
@@ -53,20 +52,22 @@ pub(super) struct Answered {
 /// A client of all members.
 #[derive(Clone, Debug)]
 pub(super) struct Api {
+    /// For streams of events, which [`Client`] does not offer.
     http: reqwest::Client,
-    /// The members' client URLs.
-    urls: Arc<[String]>,
+    /// One client for each member, because the demonstration shows which member responds.
+    clients: Arc<[Client]>,
 }
 
 impl Api {
     pub(super) fn new(urls: impl IntoIterator<Item = String>) -> Result<Self, Failure> {
         let http = plain_client().map_err(|error| Failure(format!("no HTTP client: {error}")))?;
-        Ok(Self { http, urls: urls.into_iter().collect() })
+        let clients = urls.into_iter().map(|url| client(&url)).collect::<Result<_, _>>().map_err(Failure)?;
+        Ok(Self { http, clients })
     }
 
     /// The number of members.
     pub(super) fn members(&self) -> usize {
-        self.urls.len()
+        self.clients.len()
     }
 
     /// Sends the request to one member after the other, beginning with `first`, until one responds
@@ -80,7 +81,7 @@ impl Api {
         let deadline = Instant::now() + timeout;
         let mut retries = 0;
         loop {
-            let member = (first + retries as usize) % self.urls.len();
+            let member = (first + retries as usize) % self.clients.len();
             let sent = Instant::now();
             match self.send_to(member, request).await {
                 Ok(response) => return Ok(Answered { response, member, retries, sent }),
@@ -92,27 +93,18 @@ impl Api {
     }
 
     async fn send_to(&self, member: usize, request: &Request) -> Result<Response, String> {
-        let url = &self.urls[member];
-        let builder = match request {
-            Request::Get(path) => self.http.get(format!("{url}{path}")),
-            Request::Put(path, form) => self
-                .http
-                .put(format!("{url}{path}"))
-                .header("Content-Type", "application/x-www-form-urlencoded")
-                .body(form.clone()),
+        let client = &self.clients[member];
+        let response = match request {
+            Request::Get(key, options) => client.get(key, options).await,
+            Request::Set(key, value, options) => client.set(key, value, options).await,
         };
-        parse(&read_text(builder).await?)
+        response.map_err(|error| error.to_string())
     }
 
     /// The state of a member's consensus core.
-    pub(super) async fn status(&self, member: usize) -> Result<RaftStatus, String> {
-        let builder = self.http.get(format!("{}/debug/vars", self.urls[member]));
-        Ok(parse::<Vars>(&read_text(builder).await?)?.raft)
-    }
-
-    /// A new discovery URL for a cluster of `size` members, from the discovery service at `url`.
-    pub(super) async fn new_discovery_url(&self, url: &str, size: usize) -> Result<String, String> {
-        read_text(self.http.get(format!("{url}/new?size={size}"))).await
+    pub(super) async fn status(&self, member: usize) -> Option<RaftStatus> {
+        let text = self.clients[member].page("/debug/vars", "").await.ok()?;
+        Some(serde_json::from_str::<Vars>(&text).ok()?.raft)
     }
 
     /// Watches everything below `dir` from `index` on. The body of the response is an endless
@@ -123,7 +115,7 @@ impl Api {
         dir: &str,
         index: u64,
     ) -> Result<reqwest::Response, String> {
-        let url = &self.urls[member];
+        let url = &self.clients[member].endpoints()[0];
         let url = format!("{url}/v2/keys{dir}?wait=true&stream=true&recursive=true&waitIndex={index}");
         let response = tokio::time::timeout(REQUEST_TIMEOUT, self.http.get(url).send())
             .await
@@ -137,20 +129,11 @@ impl Api {
     }
 }
 
-/// Sends a request and returns the body if the status is a success.
-async fn read_text(builder: reqwest::RequestBuilder) -> Result<String, String> {
-    let mut response = builder.timeout(REQUEST_TIMEOUT).send().await.map_err(|error| error.to_string())?;
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(|error| error.to_string())? {
-        body.extend_from_slice(&chunk);
-        if body.len() > MAX_RESPONSE {
-            return Err("the response is too large".to_owned());
-        }
-    }
-    let body = String::from_utf8(body).map_err(|error| error.to_string())?;
-    if response.status().is_success() { Ok(body) } else { Err(format!("{}: {body}", response.status())) }
+/// A new discovery URL for a cluster of `size` members, from the discovery service at `url`.
+pub(super) async fn new_discovery_url(url: &str, size: usize) -> Result<String, String> {
+    client(url)?.page("/new", &format!("size={size}")).await.map_err(|error| error.to_string())
 }
 
-fn parse<T: DeserializeOwned>(text: &str) -> Result<T, String> {
-    serde_json::from_str(text).map_err(|error| format!("invalid response: {error}: {text}"))
+fn client(url: &str) -> Result<Client, String> {
+    Client::builder().total_timeout(REQUEST_TIMEOUT).build([url]).map_err(|error| error.to_string())
 }

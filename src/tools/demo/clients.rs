@@ -5,7 +5,7 @@
 
 use super::api::{Api, MAX_RESPONSE, Request};
 use super::state::{RequestStats, ServiceState, SharedState, State};
-use crate::client::{Node, Response};
+use crate::client::{GetOptions, Node, Response, SetOptions};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
@@ -72,7 +72,8 @@ pub(super) async fn register(
     stop: Arc<Notify>,
 ) {
     let Some(address) = shared.lock().services.get(name).map(|service| service.address) else { return };
-    let request = Request::Put(format!("/v2/keys{SERVICES}/{name}"), format!("value={address}&ttl={TTL}"));
+    let options = SetOptions { ttl: Some(TTL), ..SetOptions::default() };
+    let request = Request::Set(format!("{SERVICES}/{name}"), address.to_owned(), options);
     let mut member = home;
     loop {
         match api.send(member, &request, TIMEOUT).await {
@@ -105,8 +106,8 @@ pub(super) async fn register(
 
 /// Reads the services repeatedly, from one member after the other.
 pub(super) async fn read(api: Api, shared: Arc<SharedState>, linearizable: bool) {
-    let query = if linearizable { "" } else { "&quorum=false" };
-    let request = Request::Get(format!("/v2/keys{SERVICES}?recursive=true{query}"));
+    let options = GetOptions { recursive: true, sorted: false, quorum: (!linearizable).then_some(false) };
+    let request = Request::Get(SERVICES, options);
     let update = move |state: &mut State, change: &dyn Fn(&mut RequestStats)| {
         change(if linearizable { &mut state.reads } else { &mut state.local_reads });
     };
@@ -154,7 +155,7 @@ fn compare_services(state: &mut State, expected: &[&'static str], found: &[Node]
 pub(super) async fn write(api: Api, shared: Arc<SharedState>) {
     let mut member = 0;
     for count in 0_u64.. {
-        let request = Request::Put(format!("/v2/keys{COUNTER}"), format!("value={count}"));
+        let request = Request::Set(COUNTER.to_owned(), count.to_string(), SetOptions::default());
         match api.send(member, &request, TIMEOUT).await {
             Ok(answered) => {
                 let mut state = shared.lock();
@@ -171,7 +172,7 @@ pub(super) async fn write(api: Api, shared: Arc<SharedState>) {
 /// Polls the status of a member.
 pub(super) async fn poll_status(api: Api, shared: Arc<SharedState>, member: usize) {
     loop {
-        let status = api.status(member).await.ok();
+        let status = api.status(member).await;
         if let Some(state) = shared.lock().members.get_mut(member) {
             state.status = status;
         }

@@ -27,16 +27,17 @@ mod state;
 mod view;
 mod watch_log;
 
+use crate::text::printable;
 use args::Args;
 use checks::Check;
 use cluster::Cluster;
 use error::Failure;
 use interrupts::Interrupts;
-use setup::TempDir;
 use state::SharedState;
 use std::io::{IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use std::sync::Arc;
+use tempfile::TempDir;
 use view::LiveView;
 
 /// Exit status for wrong arguments.
@@ -86,7 +87,7 @@ pub fn run(args: &[String]) -> ExitCode {
 
 async fn demonstrate(args: &Args) -> Result<ExitCode, Failure> {
     let ports = setup::member_ports(args)?;
-    let mut dir = TempDir::new()?;
+    let mut dir = setup::temp_dir()?;
     let live = !args.plain && std::io::stdout().is_terminal() && view::is_supported();
     let mut cluster = Cluster::new(&ports, dir.path(), !live)?;
     let mut interrupts = Interrupts::new()?;
@@ -137,14 +138,14 @@ async fn demonstrate(args: &Args) -> Result<ExitCode, Failure> {
 
 /// Prints the end of each member's log, and keeps the directory with data and logs.
 fn keep_files(cluster: &Cluster, dir: &mut TempDir) {
-    dir.keep();
+    dir.disable_cleanup(true);
     eprintln!("{}\nThe members' data and logs are kept in {}.", cluster.log_tails(), dir.path().display());
 }
 
 fn summary(state: &SharedState, checks: &[Check]) -> String {
     let line = |check: &Check| {
         let result = if check.passed { "ok    " } else { "FAILED" };
-        format!("  {result}  {}\n", check.text)
+        format!("  {result}  {}\n", printable(&check.text))
     };
     let lines: Vec<String> = checks.iter().map(line).collect();
     let result = if checks.iter().all(|check| check.passed) {

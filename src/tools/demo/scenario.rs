@@ -1,6 +1,7 @@
 //! The five steps of the demonstration. Each step waits for its result, and measures how long this
 //! takes.
 
+use super::api;
 use super::clients::{self, REFRESH_INTERVAL, SERVICES, TTL};
 use super::cluster::Cluster;
 use super::error::Failure;
@@ -105,7 +106,7 @@ async fn form_cluster(cluster: &mut Cluster) -> Result<Duration, Failure> {
 async fn new_discovery_url(cluster: &mut Cluster, service_url: &str) -> Result<String, Failure> {
     let started = Instant::now();
     loop {
-        match cluster.api.new_discovery_url(service_url, cluster.members.len()).await {
+        match api::new_discovery_url(service_url, cluster.members.len()).await {
             Ok(url) => return Ok(url),
             Err(error) if started.elapsed() > TIMEOUT => {
                 return Err(Failure(format!("the discovery service returns no token: {error}")));

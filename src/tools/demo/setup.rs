@@ -2,9 +2,10 @@
 
 use super::args::{Args, MEMBERS};
 use super::error::Failure;
+use std::fs::Permissions;
 use std::net::{Ipv4Addr, TcpListener};
-use std::os::unix::fs::DirBuilderExt as _;
-use std::path::{Path, PathBuf};
+use std::os::unix::fs::PermissionsExt as _;
+use tempfile::TempDir;
 
 /// The loopback ports of one member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,59 +62,11 @@ pub(super) fn free_ports() -> Result<Ports, Failure> {
     find().map_err(|error| Failure(format!("no free port on the loopback interface: {error}")))
 }
 
-/// A temporary directory. Dropping it deletes the directory, unless [`TempDir::keep`] was called.
-#[derive(Debug)]
-pub(super) struct TempDir {
-    path: PathBuf,
-    kept: bool,
-}
-
-impl TempDir {
-    pub(super) fn new() -> Result<Self, Failure> {
-        let name = format!("quorate-demo-{}-{:08x}", std::process::id(), rand::random::<u32>());
-        let path = std::env::temp_dir().join(name);
-        std::fs::DirBuilder::new().mode(0o700).create(&path).map_err(|error| {
-            Failure(format!(
-                "cannot create the directory {}: {error}; set TMPDIR to use another one",
-                path.display()
-            ))
-        })?;
-        Ok(Self { path, kept: false })
-    }
-
-    pub(super) fn path(&self) -> &Path {
-        &self.path
-    }
-
-    pub(super) fn keep(&mut self) {
-        self.kept = true;
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        if !self.kept
-            && let Err(error) = std::fs::remove_dir_all(&self.path)
-        {
-            eprintln!("quorate: cannot delete {}: {error}", self.path.display());
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_directory_is_deleted_unless_it_is_kept() {
-        let deleted = TempDir::new().unwrap();
-        std::fs::write(deleted.path().join("file"), "x").unwrap();
-        let mut kept = TempDir::new().unwrap();
-        kept.keep();
-        let (deleted_path, kept_path) = (deleted.path().to_owned(), kept.path().to_owned());
-        assert_ne!(deleted_path, kept_path);
-        drop((deleted, kept));
-        assert!(!deleted_path.exists() && kept_path.exists());
-        std::fs::remove_dir(kept_path).unwrap();
-    }
+/// Creates the directory for the data and logs of the members.
+pub(super) fn temp_dir() -> Result<TempDir, Failure> {
+    let created =
+        tempfile::Builder::new().prefix("quorate-demo-").permissions(Permissions::from_mode(0o700)).tempdir();
+    created.map_err(|error| {
+        Failure(format!("cannot create the directory: {error}; set TMPDIR to use another one"))
+    })
 }

@@ -3,6 +3,7 @@
 
 use super::api::RaftStatus;
 use super::watch_log::WatchLog;
+use crate::text::printable;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Write as _;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -148,7 +149,7 @@ impl SharedState {
     }
 
     pub(super) fn log(&self, text: impl Into<String>) {
-        let text = text.into();
+        let text = printable(&text.into()).into_owned();
         let time = {
             let mut state = self.lock();
             let time = state.started.elapsed();

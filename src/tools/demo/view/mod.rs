@@ -8,6 +8,7 @@ mod layout;
 use super::error::Failure;
 use super::interrupts::Interrupts;
 use super::state::SharedState;
+use crate::text::printable;
 use crossterm::cursor::{Hide, MoveTo, Show};
 use crossterm::event::{Event, KeyCode, KeyEventKind, KeyModifiers};
 use crossterm::style::{Attribute, Color, Print, ResetColor, SetAttribute, SetForegroundColor};
@@ -134,7 +135,7 @@ fn draw(state: &SharedState) -> std::io::Result<()> {
 /// Draws a line and cuts it at the edge of the terminal.
 fn draw_line(frame: &mut Vec<u8>, line: &Line, mut width: usize) -> std::io::Result<()> {
     for (style, text) in line {
-        let text: String = text.chars().take(width).collect();
+        let text: String = printable(text).chars().take(width).collect();
         width -= text.chars().count();
         match style {
             Style::Plain => {}
@@ -147,4 +148,16 @@ fn draw_line(frame: &mut Vec<u8>, line: &Line, mut width: usize) -> std::io::Res
         queue!(frame, Print(text), ResetColor, SetAttribute(Attribute::Reset))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_cannot_control_the_terminal() {
+        let mut frame = Vec::new();
+        draw_line(&mut frame, &vec![(Style::Plain, "/a\x1b[2J\n".to_owned())], 80).unwrap();
+        assert!(frame.starts_with(br"/a\u{1b}[2J\n"));
+    }
 }
