@@ -36,6 +36,8 @@
 //! | elect a leader | [`Client::campaign`] |
 //! | add and remove members | [`Client::add_member`] |
 //! | connect with TLS or a password | [`Client::builder`] |
+//! | use the features of a new version | [`Client::finish_upgrade`] |
+//! | build a program that calls `Node::start` | [`legacy`] |
 //!
 //! # Features
 //!
@@ -60,6 +62,9 @@ mod client;
 mod discovery;
 mod embed;
 mod frontend;
+#[deprecated(note = "use `quorate::Server` and `quorate::Client`")]
+#[allow(deprecated)]
+pub mod legacy;
 mod limits;
 mod proto;
 mod replica;
@@ -85,6 +90,12 @@ pub use embed::{Client, ClientBuilder, Error, Event, KeepAlive, Leadership, List
 pub use server::config::Config;
 pub use server::{Server, ServerError, StartError};
 pub use store::Action;
+
+#[doc(hidden)]
+#[allow(deprecated)]
+pub use legacy::{
+    Backend, BackendError, Command, Consistency, Handle, Key, NodeWatch, StoreError, WatchItem, WatchRequest,
+};
 
 /// The types of the fields of a [`Config`].
 pub mod config {

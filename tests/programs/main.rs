@@ -14,6 +14,7 @@ mod etcdctl_compare;
 mod health;
 mod import;
 mod migration;
+mod released_api;
 #[path = "../support/mod.rs"]
 mod support;
 mod tls;

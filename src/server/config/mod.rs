@@ -264,7 +264,7 @@ pub enum Bootstrap {
 /// use its messages.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct ConfigError(String);
+pub struct ConfigError(pub(crate) String);
 
 impl Config {
     /// The data directory, or its default.

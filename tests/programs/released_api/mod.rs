@@ -1,0 +1,7 @@
+//! Programs for released versions of the crate. If one no longer builds, change the crate, not the program.
+
+mod examples_2e5577c;
+#[allow(deprecated)]
+mod examples_bbf44a1;
+#[allow(deprecated)]
+mod legacy;
