@@ -55,7 +55,7 @@ pub struct Request {
     /// Ascending within the session. A request that is sent more than once is applied only once.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    #[prost(oneof = "request::Body", tags = "2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "request::Body", tags = "2, 3, 4, 5, 6, 10, 7, 8")]
     pub body: ::core::option::Option<request::Body>,
 }
 /// Nested message and enum types in `Request`.
@@ -76,6 +76,8 @@ pub mod request {
         /// The next state of users and roles. Ignored if its revision is not the next one.
         #[prost(message, tag = "6")]
         Auth(super::Auth),
+        #[prost(message, tag = "10")]
+        Tokens(super::TokenChange),
         #[prost(message, tag = "7")]
         Migration(super::MigrationStep),
         #[prost(message, tag = "8")]
@@ -138,7 +140,7 @@ pub struct User {
     #[prost(message, optional, tag = "3")]
     pub roles: ::core::option::Option<TextList>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Role {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -147,6 +149,37 @@ pub struct Role {
     pub read: ::core::option::Option<TextList>,
     #[prost(message, optional, tag = "3")]
     pub write: ::core::option::Option<TextList>,
+    /// Rights that no pattern can express. They need command version 2.
+    #[prost(message, repeated, tag = "4")]
+    pub ranges: ::prost::alloc::vec::Vec<RangeRight>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RangeRight {
+    /// In the notation of the v3 API.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub range_end: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "3")]
+    pub read: bool,
+    #[prost(bool, tag = "4")]
+    pub write: bool,
+}
+/// Adds or renews tokens of the v3 API. See `auth::Tokens`. Needs command version 2.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TokenChange {
+    /// The SHA-256 of each token.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub hashes: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// How long they are valid from the time of the entry on.
+    #[prost(uint64, tag = "2")]
+    pub ttl_ms: u64,
+    /// The user of new tokens. Empty for a renewal.
+    #[prost(string, tag = "3")]
+    pub user: ::prost::alloc::string::String,
+    /// New tokens are only added if this is still the revision of `Auth`.
+    #[prost(uint64, tag = "4")]
+    pub auth_revision: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TextList {

@@ -54,6 +54,9 @@ pub struct Head {
     /// Missing if there were never any users or roles.
     #[prost(message, optional, tag = "12")]
     pub auth: ::core::option::Option<super::command::Auth>,
+    /// Backups contain none.
+    #[prost(message, repeated, tag = "16")]
+    pub tokens: ::prost::alloc::vec::Vec<UserTokens>,
     /// Missing if this cluster never took over the keys of an etcd.
     #[prost(message, optional, tag = "13")]
     pub migration: ::core::option::Option<Migration>,
@@ -91,6 +94,23 @@ pub struct Migration {
     /// The header `Authorization` with which the members read the keys. Empty for none, and when the migration is finished.
     #[prost(string, tag = "9")]
     pub authorization: ::prost::alloc::string::String,
+}
+/// The tokens of one user of the v3 API.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct UserTokens {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub tokens: ::prost::alloc::vec::Vec<Token>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Token {
+    /// Its SHA-256.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub hash: ::prost::bytes::Bytes,
+    /// In cluster time.
+    #[prost(uint64, tag = "2")]
+    pub deadline_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Membership {

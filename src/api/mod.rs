@@ -16,7 +16,7 @@ pub use status::{Alarm, Appends, Latency, PeerTraffic, Status, Traffic};
 pub use view::{ClockReading, Consistency, Member, Summary, View, WatchRequest};
 pub use watch::{QUEUED_BYTES_MAX, Watch, WatchEvent, WatchItem};
 
-use crate::auth::Auth;
+use crate::auth::{Auth, TokenChange};
 use crate::replica::{MemberChange, MigrationStep};
 use crate::store::{Command, Event, Key, StoreError};
 use std::future::Future;
@@ -51,6 +51,14 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// `false` if others have changed them before.
     fn change_auth(&self, _auth: Auth) -> impl Future<Output = Result<bool, BackendError>> + Send {
         std::future::ready(Err(BackendError::UnsupportedByMembers))
+    }
+    /// Adds or renews tokens. Returns `false` if the users have changed since the login.
+    fn change_tokens(&self, _change: TokenChange) -> impl Future<Output = Result<bool, BackendError>> + Send {
+        std::future::ready(Err(BackendError::UnsupportedByMembers))
+    }
+    /// Begins to transfer the leadership to a voter, if this member leads. [`Self::status`] shows the result.
+    fn move_leader(&self, _to: u64) -> Result<(), BackendError> {
+        Err(BackendError::UnsupportedByMembers)
     }
     /// Returns the users and roles if this revision is not the current one. Does not wait.
     fn auth_if_changed(&self, revision: u64) -> Option<Arc<Auth>> {

@@ -1,6 +1,6 @@
 //! The parameters of reads and watches, and the state that they read.
 
-use crate::auth::Auth;
+use crate::auth::{Auth, Tokens};
 use crate::replica::Migration;
 use crate::store::{ClusterTime, Key, Store};
 use std::collections::BTreeMap;
@@ -57,6 +57,8 @@ pub struct Summary {
     pub members: Arc<BTreeMap<u64, Member>>,
     /// The users and roles.
     pub auth: Arc<Auth>,
+    /// The tokens of the users who have logged in; `None` while authentication is disabled.
+    pub tokens: Option<Arc<Tokens>>,
     /// The migration from an etcd, if there ever was one.
     pub migration: Option<Arc<Migration>>,
     /// The newest command version that the cluster may use.
@@ -83,6 +85,7 @@ impl Summary {
             raft_term,
             members,
             auth: Arc::default(),
+            tokens: None,
             migration: None,
             enabled_version: 1,
             supported_version: 1,

@@ -1,6 +1,7 @@
 //! Why a change of users or roles is refused.
 
-use super::users::{PASSWORD_BYTES_MAX, PASSWORD_BYTES_MIN};
+/// Maximum length of a new password, in bytes. It must fit into the headers of a request.
+pub(super) const PASSWORD_BYTES_MAX: usize = 32 << 10;
 
 /// Why a change of users or roles is refused. The texts are those of etcd 3.4, except for limits that
 /// etcd does not have.
@@ -43,7 +44,7 @@ pub enum AuthError {
     PermissionGranted { access: &'static str, pattern: String },
     #[error("auth: Role not updated. Use grant/revoke to update the role.")]
     RoleUnchanged,
-    #[error("auth: a password has {PASSWORD_BYTES_MIN} to {PASSWORD_BYTES_MAX} bytes")]
+    #[error("auth: a password has at most {PASSWORD_BYTES_MAX} bytes")]
     PasswordLength,
     #[error("auth: the users and roles together are too large")]
     TooLarge,

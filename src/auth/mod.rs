@@ -1,4 +1,4 @@
-//! Users, roles, and the rights to keys, as in etcd's v2 API.
+//! Users, roles, and the rights to keys. Both APIs share them.
 //!
 //! [`Auth`] is a part of the replicated state. This module has no I/O and no password hashing: it
 //! only decides which rights a user has, and what a change of users and roles results in. A member
@@ -6,19 +6,25 @@
 //! log contains results, and this logic may differ from version to version.
 //!
 //! A right is a pattern: a path, or the beginning of a path followed by `*`. `/a/*` covers `/a/`
-//! and everything below it, but not `/a`. `/a*` also covers `/ab`.
+//! and everything below it, but not `/a`. `/a*` also covers `/ab`. The v3 API can also grant any
+//! other range of keys.
 
 mod error;
+mod grants;
+mod key_range;
 mod rights;
 mod roles;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod users;
 
 pub use error::AuthError;
+pub use key_range::KeyRange;
 pub use rights::Access;
-pub use roles::{Permissions, Role};
-pub use users::{PASSWORD_BYTES_MAX, PASSWORD_BYTES_MIN, User, check_password};
+pub use roles::{Grant, Permissions, Role};
+pub use tokens::{TokenChange, TokenHash, Tokens};
+pub use users::{User, check_password};
 
 use std::collections::BTreeMap;
 
@@ -56,7 +62,7 @@ impl Auth {
         if !self.users.contains_key(ROOT) {
             return Err(AuthError::NoRootUser);
         }
-        self.roles.entry(GUEST.to_owned()).or_insert(Role { permissions: guest });
+        self.roles.entry(GUEST.to_owned()).or_insert(Role { permissions: guest, ranges: Vec::new() });
         self.enabled = true;
         Ok(())
     }
@@ -76,14 +82,14 @@ impl Auth {
     ///
     /// # Errors
     /// The error of `change`, or the state would be too large.
-    pub fn changed<T>(
+    pub fn changed<T, E: From<AuthError>>(
         &self,
-        change: impl FnOnce(&mut Self) -> Result<T, AuthError>,
-    ) -> Result<(Self, T), AuthError> {
+        change: impl FnOnce(&mut Self) -> Result<T, E>,
+    ) -> Result<(Self, T), E> {
         let mut next = self.clone();
         let result = change(&mut next)?;
         if next.bytes() > BYTES_MAX {
-            return Err(AuthError::TooLarge);
+            return Err(AuthError::TooLarge.into());
         }
         next.revision += 1;
         Ok((next, result))
@@ -95,10 +101,12 @@ impl Auth {
         let users = self.users.iter().map(|(name, user)| {
             name.len() + user.password.len() + texts(user.roles.as_deref().unwrap_or_default()) + 8
         });
-        let roles = self.roles.iter().map(|(name, Role { permissions })| {
+        let roles = self.roles.iter().map(|(name, Role { permissions, ranges })| {
             let patterns = [&permissions.read, &permissions.write];
             let patterns = patterns.map(|patterns| texts(patterns.as_deref().unwrap_or_default()));
-            name.len() + patterns.iter().sum::<usize>() + 8
+            let ranges =
+                ranges.iter().map(|grant| grant.keys.start.len() + grant.keys.range_end().len() + 12);
+            name.len() + patterns.into_iter().chain(ranges).sum::<usize>() + 8
         });
         users.sum::<usize>() + roles.sum::<usize>()
     }

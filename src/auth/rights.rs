@@ -1,5 +1,6 @@
 //! Decides which keys a user may read and write.
 
+use super::key_range::KeyRange;
 use super::{Auth, GUEST, ROOT, Role};
 
 /// What a request does with a key.
@@ -27,12 +28,38 @@ impl Auth {
             name == ROOT
                 || self.roles.get(name).is_some_and(|role| {
                     role.patterns(access).iter().any(|pattern| covers(pattern, path, recursive))
+                        || role.ranges(access).any(|keys| {
+                            keys.contains(path) && (!recursive || keys.covers(&KeyRange::prefix(path)))
+                        })
                 })
         })
     }
 
+    /// Whether the rights of a user together cover a range in the notation of the v3 API.
+    #[must_use]
+    pub fn allows_range(&self, user: Option<&str>, access: Access, key: &[u8], range_end: &[u8]) -> bool {
+        if range_end.is_empty() && !key.is_empty() {
+            return self.allows(user, access, key, false);
+        }
+        let wanted = KeyRange::new(key, range_end);
+        self.ranges(user, access).is_none_or(|ranges| ranges.iter().any(|keys| keys.covers(&wanted)))
+    }
+
+    /// The keys that a user may access, sorted and without overlaps. `None` for root.
+    #[must_use]
+    pub fn ranges(&self, user: Option<&str>, access: Access) -> Option<Vec<KeyRange>> {
+        if self.is_root(user) {
+            return None;
+        }
+        let ranges = self.role_names(user).filter_map(|name| self.roles.get(name)).flat_map(|role| {
+            let patterns = role.patterns(access).iter().filter_map(|pattern| KeyRange::of_pattern(pattern));
+            patterns.chain(role.ranges(access).cloned())
+        });
+        Some(KeyRange::merged(ranges.collect()))
+    }
+
     /// The roles of a user, also those that do not exist.
-    fn role_names(&self, user: Option<&str>) -> impl Iterator<Item = &str> {
+    pub fn role_names(&self, user: Option<&str>) -> impl Iterator<Item = &str> {
         let roles = user.and_then(|user| self.users.get(user)).and_then(|user| user.roles.as_deref());
         let implicit = match user {
             None => Some(GUEST),
@@ -44,6 +71,14 @@ impl Auth {
 }
 
 impl Role {
+    fn ranges(&self, access: Access) -> impl Iterator<Item = &KeyRange> {
+        let granted = self.ranges.iter().filter(move |grant| match access {
+            Access::Read => grant.read,
+            Access::Write => grant.write,
+        });
+        granted.map(|grant| &grant.keys)
+    }
+
     fn patterns(&self, access: Access) -> &[String] {
         let patterns = match access {
             Access::Read => &self.permissions.read,

@@ -1,5 +1,6 @@
 //! Changes of roles.
 
+use super::key_range::KeyRange;
 use super::{Auth, AuthError, GUEST, ROOT};
 use std::collections::BTreeSet;
 
@@ -8,6 +9,19 @@ use std::collections::BTreeSet;
 pub struct Role {
     /// The keys that its users may access.
     pub permissions: Permissions,
+    /// Further keys, which no pattern can express.
+    pub ranges: Vec<Grant>,
+}
+
+/// A right to a range of keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Grant {
+    /// The keys.
+    pub keys: KeyRange,
+    /// Whether they may be read and watched.
+    pub read: bool,
+    /// Whether they may be changed.
+    pub write: bool,
 }
 
 /// Patterns of keys. `None` is an empty list that has never been changed: the API shows it as
@@ -59,7 +73,7 @@ impl Auth {
         if self.roles.contains_key(name) {
             return Err(AuthError::RoleExists(name.to_owned()));
         }
-        self.roles.insert(name.to_owned(), Role { permissions });
+        self.roles.insert(name.to_owned(), Role { permissions, ranges: Vec::new() });
         Ok(())
     }
 
@@ -90,7 +104,7 @@ impl Auth {
         if new == old && !(name == GUEST && revoke.is_some_and(|revoke| !revoke.is_empty())) {
             return Err(AuthError::RoleUnchanged);
         }
-        self.roles.insert(name.to_owned(), Role { permissions: new.clone() });
+        self.roles.entry(name.to_owned()).or_default().permissions = new.clone();
         Ok(new)
     }
 

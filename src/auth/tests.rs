@@ -123,3 +123,60 @@ fn a_change_has_the_next_revision_and_a_limited_size() {
 fn hashes_are_not_printed() {
     assert!(!format!("{:?}", auth()).contains("hash"));
 }
+
+#[test]
+fn a_range_is_stored_as_a_pattern_if_there_is_one() {
+    for (key, range_end, pattern) in [
+        ("/a", "", Some("/a")),
+        ("/a/", "/a0", Some("/a/*")),
+        ("\0", "\0", Some("*")),
+        ("/a*", "/a+", Some("/a**")),
+        ("/a*", "", None),
+        ("/a", "/c", None),
+        ("/a", "\0", None),
+    ] {
+        let grant =
+            Grant { keys: KeyRange::new(key.as_bytes(), range_end.as_bytes()), read: true, write: false };
+        let mut role = Role::default();
+        role.grant(Grant { write: true, ..grant.clone() });
+        role.grant(grant.clone());
+        assert_eq!(role.permissions.read, pattern.map(|pattern| texts(&[pattern])), "{key:?}");
+        assert_eq!(role.grants(), std::slice::from_ref(&grant), "the second grant replaces the first");
+        assert_eq!(grant.keys.range_end(), range_end.as_bytes());
+        assert!(role.revoke(&grant.keys) && !role.revoke(&grant.keys) && role.grants().is_empty());
+    }
+}
+
+#[test]
+fn a_range_is_allowed_if_each_of_its_keys_is() {
+    const BOUNDS: [&[u8]; 6] = [b"\0", b"a", b"a\0", b"a\xff", b"b", b"\xff"];
+    let keys: Vec<Vec<u8>> =
+        BOUNDS.iter().flat_map(|key| [key.to_vec(), [key, &b"\0"[..]].concat()]).collect();
+    let ends = BOUNDS.into_iter().chain([&b""[..]]);
+    let ranges: Vec<KeyRange> = ends
+        .flat_map(|end| BOUNDS.map(|key| KeyRange::new(key, end)))
+        .filter(|keys| !keys.is_empty())
+        .collect();
+    for granted in ranges.iter().flat_map(|one| ranges.iter().map(move |other| [one, other])) {
+        let mut auth = Auth::default();
+        for keys in granted {
+            auth.roles.entry(GUEST.to_owned()).or_default().grant(Grant {
+                keys: keys.clone(),
+                read: true,
+                write: false,
+            });
+        }
+        for wanted in &ranges {
+            let expected = keys
+                .iter()
+                .filter(|key| wanted.contains(key))
+                .all(|key| granted.iter().any(|keys| keys.contains(key)));
+            let allows = |access| auth.allows_range(None, access, &wanted.start, wanted.range_end());
+            assert_eq!(
+                (allows(Access::Read), allows(Access::Write)),
+                (expected, false),
+                "{granted:?} {wanted:?}"
+            );
+        }
+    }
+}

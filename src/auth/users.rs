@@ -1,19 +1,15 @@
 //! Changes of users.
 
+use super::error::PASSWORD_BYTES_MAX;
 use super::{Auth, AuthError, ROOT};
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Minimum length of a new password, in bytes.
-pub const PASSWORD_BYTES_MIN: usize = 12;
-
-/// Maximum length of a new password, in bytes. Longer ones would only cost time.
-pub const PASSWORD_BYTES_MAX: usize = 256;
-
 /// A user.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct User {
-    /// The hash of the password: argon2id in the PHC format, or bcrypt for users of an etcd.
+    /// The hash of the password: argon2id in the PHC format, or bcrypt for users of an etcd. Empty
+    /// for a user who can only log in with a certificate.
     pub password: String,
     /// The names of the roles. `None` is an empty list that has never been changed: the API shows
     /// it as `null`, as etcd does.
@@ -30,15 +26,21 @@ impl fmt::Debug for User {
 /// Checks the length of a new password.
 ///
 /// # Errors
-/// It is too short or too long.
+/// It is too long.
 pub fn check_password(password: &str) -> Result<(), AuthError> {
-    if (PASSWORD_BYTES_MIN..=PASSWORD_BYTES_MAX).contains(&password.len()) {
+    if password.len() <= PASSWORD_BYTES_MAX {
         return Ok(());
     }
     Err(AuthError::PasswordLength)
 }
 
 impl Auth {
+    /// Returns the hash of a user's password. Tokens and watches end when it changes.
+    #[must_use]
+    pub fn password(&self, name: &str) -> Option<&str> {
+        self.users.get(name).map(|user| user.password.as_str())
+    }
+
     /// Returns a user. `root` always has the role `root`.
     ///
     /// # Errors

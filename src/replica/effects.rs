@@ -1,6 +1,6 @@
 //! The inputs and effects of the core. Plain data.
 
-use crate::auth::Auth;
+use crate::auth::{Auth, TokenChange};
 use crate::proto::command::Batch;
 use crate::proto::command::migration_step::Step as MigrationStep;
 use crate::proto::peer::{LeaderStatus, Report};
@@ -49,6 +49,13 @@ pub enum Input {
         token: Token,
         /// The next state. Its revision must be the next one when it is applied.
         auth: Box<Auth>,
+    },
+    /// Adds or renews tokens of the v3 API.
+    ChangeTokens {
+        /// Identifies the request in [`Reply::AuthChanged`].
+        token: Token,
+        /// The tokens.
+        change: TokenChange,
     },
     /// A local client reads. The read must see every write that was acknowledged before it.
     Read {
@@ -152,6 +159,11 @@ pub enum Input {
     },
     /// Transfers leadership to the best follower if this member leads, because it is about to stop.
     TransferLeadership,
+    /// The same, but only to one member.
+    MoveLeader {
+        /// The id of the next leader.
+        to: u64,
+    },
 }
 
 /// Messages for one peer.

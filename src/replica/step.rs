@@ -32,6 +32,9 @@ impl Replica {
             Input::ChangeAuth { token, auth } => {
                 self.add_request(now, token, Body::Auth(auth::encode(&auth)));
             }
+            Input::ChangeTokens { token, change } => {
+                self.add_request(now, token, Body::Tokens(auth::encode_token_change(change)));
+            }
             Input::Announce { token, name, client_urls } => {
                 let announce = Announce {
                     member: self.config.id,
@@ -76,6 +79,7 @@ impl Replica {
                 self.raw.report_snapshot(peer, status);
             }
             Input::DiskSpace { low } => self.set_disk_space(low),
+            Input::MoveLeader { to } => _ = self.transfer_leadership_to(|id| id == to),
             Input::TransferLeadership => self.transfer_leadership(),
         }
     }
@@ -128,6 +132,7 @@ impl Replica {
             Input::Write { token, .. }
             | Input::ClientWrite { token, .. }
             | Input::ChangeAuth { token, .. }
+            | Input::ChangeTokens { token, .. }
             | Input::Read { token }
             | Input::Announce { token, .. }
             | Input::Migrate { token, .. }
@@ -152,6 +157,7 @@ impl Replica {
             | Input::Snapshot { .. }
             | Input::DiskFull
             | Input::Compactable { .. }
+            | Input::MoveLeader { .. }
             | Input::TransferLeadership => {}
         }
     }

@@ -16,8 +16,8 @@ use crate::api::{
     Alarm, Backend, BackendError, ClockReading, Consistency, Member, MembersError, Metrics, Status, Summary,
     Traffic, View, WatchRequest, Written,
 };
-use crate::auth::Auth;
-use crate::replica::{MemberChange, MigrationStep};
+use crate::auth::{Auth, TokenChange};
+use crate::replica::{Input, MemberChange, MigrationStep};
 use crate::store::{Command, Event, Key, Node, StoreError};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
@@ -147,6 +147,16 @@ impl Backend for Handle {
         let (reply, answer) = oneshot::channel();
         self.send(DriverInput::ChangeAuth { auth: Box::new(auth), reply })?;
         answer.await.unwrap_or(Err(BackendError::Stopped))
+    }
+
+    async fn change_tokens(&self, change: TokenChange) -> Result<bool, BackendError> {
+        let (reply, answer) = oneshot::channel();
+        self.send(DriverInput::ChangeTokens { change, reply })?;
+        answer.await.unwrap_or(Err(BackendError::Stopped))
+    }
+
+    fn move_leader(&self, to: u64) -> Result<(), BackendError> {
+        self.send(DriverInput::Replica(Input::MoveLeader { to }))
     }
 
     fn auth_if_changed(&self, revision: u64) -> Option<Arc<Auth>> {

@@ -154,10 +154,14 @@ impl Server {
         // member registers at the discovery service.
         let tls = TlsPorts::open(&config)?;
         let (urls, fallback) = (&config.listen_client_urls, config.client_listen_fallback);
-        let client_listeners = listen(urls, fallback, tls.clients.as_ref(), "clients").await?;
+        let mut client_listeners = listen(urls, fallback, tls.clients.as_ref(), "clients").await?;
         let (urls, fallback) = (&config.listen_peer_urls, config.peer_listen_fallback);
         let peer_listeners = listen(urls, fallback, tls.members.as_ref(), "peers").await?;
         config.set_ports(&addresses_of(&client_listeners), &addresses_of(&peer_listeners));
+        let metrics_listeners =
+            listen(&config.listen_metrics_urls, false, tls.clients.as_ref(), "metrics").await?;
+        let metrics_addresses = addresses_of(&metrics_listeners);
+        client_listeners.extend(metrics_listeners);
         let client_urls = config.advertise_client_urls.clone();
         phase.send_replace("reading the data directory".to_owned());
         let data_dir = Arc::new(DataDir::open(&config.data_dir())?);
@@ -173,6 +177,11 @@ impl Server {
             web_editing: config.web_editing,
             strict_reads: config.strict_reads,
             auth_guest: config.auth_guest,
+            enable_v2: config.enable_v2,
+            report_v3: config.report_v3,
+            auth_token_ttl: config.auth_token_ttl,
+            max_streams: config.max_streams,
+            metrics_addresses,
             client_tls: config.client_tls.clone(),
             certified_users: config.client_cert_auth,
             max_connections_per_address: config.max_connections_per_address,

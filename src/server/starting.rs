@@ -13,7 +13,7 @@ use crate::api::{
     Backend, BackendError, ClockReading, Consistency, Member, MembersError, Metrics, Status, Summary,
     Traffic, View, WatchRequest, Written,
 };
-use crate::auth::Auth;
+use crate::auth::{Auth, TokenChange};
 use crate::replica::{MemberChange, MigrationStep};
 use crate::store::{ClusterTime, Command, ErrorCode, Key, StoreError};
 use std::sync::Arc;
@@ -60,6 +60,14 @@ impl Backend for Frontend {
 
     async fn change_auth(&self, auth: Auth) -> Result<bool, BackendError> {
         self.started()?.change_auth(auth).await
+    }
+
+    async fn change_tokens(&self, change: TokenChange) -> Result<bool, BackendError> {
+        self.started()?.change_tokens(change).await
+    }
+
+    fn move_leader(&self, to: u64) -> Result<(), BackendError> {
+        self.started()?.move_leader(to)
     }
 
     fn auth_if_changed(&self, revision: u64) -> Option<Arc<Auth>> {

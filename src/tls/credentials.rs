@@ -59,7 +59,8 @@ impl Credentials {
             .with_single_cert(identity.cert.certificates()?, identity.private_key()?)
             .map_err(|error| identity.invalid(&error))?;
         server.alpn_protocols = match settings.role {
-            Role::Clients => vec![b"http/1.1".to_vec()],
+            // The first match wins. So only gRPC clients get HTTP/2, because they offer nothing else.
+            Role::Clients => vec![b"http/1.1".to_vec(), b"h2".to_vec()],
             Role::Members => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
         };
         let client = authorities.as_ref().map(|authorities| {

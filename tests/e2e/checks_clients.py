@@ -153,7 +153,6 @@ def idle_clients_leave_descriptors(ctx):
     member = ctx.member("m1", "--name", "m1", "-addr", "{client}", "-peer-addr", "{peer}", prefix=limited).start()
     ctx.wait_healthy([member])
     host, port = member.address.split(":")
-    # One address gets at most half of the connections.
     addresses = [(f"127.0.0.{number % 4 + 1}", 0) for number in range(limit)]
     clients = [socket.create_connection((host, int(port)), timeout=5, source_address=own) for own in addresses]
     try:

@@ -16,16 +16,18 @@ const CORE_DELAY_MAX: Duration = Duration::from_secs(30);
 /// `/health`: whether this member accepts reads and writes, and the cluster can rely on it.
 ///
 /// It names all alarms. With `exclude=NOSPACE`, as in etcd, a member that only lacks space is healthy:
-/// it still serves reads.
+/// it still serves reads. With `serializable=true`, so is one without a leader.
 pub(crate) fn health<B: Backend>(app: &App<B>, query: Option<&str>) -> Response {
-    let mut ignores_space = false;
+    let (mut ignores_space, mut is_local) = (false, false);
     // Invalid pairs are ignored.
     _ = form::pairs(query.unwrap_or("").as_bytes(), |name, value| {
         ignores_space |= *name == *b"exclude" && *value == *b"NOSPACE";
+        is_local |= *name == *b"serializable" && *value == *b"true";
     });
     let status = app.backend.status();
     let mut checks = readiness(app, &status);
     checks.retain(|(name, _)| !ignores_space || *name != "writes");
+    checks.retain(|(name, _)| !is_local || !matches!(*name, "leader" | "caught-up"));
     let healthy = checks.iter().all(|(_, problem)| problem.is_none());
     let mut body = format!(r#"{{"health":"{healthy}""#);
     let alarms: Vec<_> = status.alarms.iter().map(|alarm| alarm.name()).collect();

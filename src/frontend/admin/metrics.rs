@@ -21,6 +21,7 @@ pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response {
     member(&mut metrics, app);
     operations(&mut metrics, &app.counters);
     requests(&mut metrics, &app.counters);
+    app.counters.calls.write_metrics(&mut metrics);
     peers(&mut metrics, &app.backend.traffic());
     process(&mut metrics, app);
     app.backend.metrics(&mut metrics);

@@ -6,21 +6,37 @@ use crate::discovery::redact;
 use crate::frontend::http::compat::json;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
+use crate::frontend::shared::config::V3_VERSION;
 use crate::frontend::shared::readiness::state;
 use bytes::BytesMut;
 use hyper::StatusCode;
-use hyper::header::{CONTENT_TYPE, HeaderValue};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT, VARY};
 use std::fmt::Write as _;
+
+/// Clients that refuse to use v3 with an older version, but never choose their API by it: Patroni and APISIX.
+const V3_AGENTS: [&str; 2] = ["Patroni/", "LuaSocket"];
 
 /// `/version`.
 ///
 /// Clients choose their protocol by the version of etcd, and use gRPC from 3.1 on. 2.3.8 is the
-/// last version that has only the v2 API.
+/// last version that has only the v2 API. It is the default, because a client that changes its API
+/// may look for its data under other keys.
 ///
 /// The version of Quorate must not be in this response: some clients search the whole text for a
 /// version. For example, registrator takes each server for etcd 0.4 whose response contains `0.4`.
-pub(crate) fn version() -> Response {
-    response::json(StatusCode::OK, r#"{"etcdserver":"2.3.8","etcdcluster":"2.3.0"}"#.into())
+pub(crate) fn version<B: Backend>(app: &App<B>, headers: &HeaderMap) -> Response {
+    let agent = headers.get(USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
+    let needs_v3 = V3_AGENTS.iter().any(|name| agent.starts_with(name.as_bytes()));
+    // The version is 0 while this member starts.
+    let is_for_agent = needs_v3 && cfg!(feature = "v3") && app.backend.summary().enabled_version != 1;
+    let says_v3 = is_for_agent || app.config.report_v3 || !app.config.enable_v2;
+    let (server, cluster) = if says_v3 { (V3_VERSION, "3.5.0") } else { ("2.3.8", "2.3.0") };
+    let body = format!(r#"{{"etcdserver":"{server}","etcdcluster":"{cluster}"}}"#);
+    let mut response = response::json(StatusCode::OK, body.into());
+    if is_for_agent {
+        response.headers_mut().insert(VARY, HeaderValue::from_static("User-Agent"));
+    }
+    response
 }
 
 /// `/debug/vars`. Everybody can read it, so URLs are shown without secrets. `memstats` is the memory

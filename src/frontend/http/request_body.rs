@@ -69,7 +69,7 @@ pub(crate) async fn read<B: Backend>(
 }
 
 /// The size of the request's head in memory. It is kept until the body has arrived.
-fn head_bytes<T>(request: &Request<T>) -> usize {
+pub(crate) fn head_bytes<T>(request: &Request<T>) -> usize {
     let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
     target + request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum::<usize>()
 }

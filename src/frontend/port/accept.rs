@@ -6,7 +6,7 @@ use crate::api::Backend;
 use crate::frontend::shared::affinity::CoreRuntime;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::config::ServeConfig;
-use crate::frontend::shared::state::ServerState;
+use crate::frontend::shared::state::{Client, ServerState};
 use crate::limits::LogLimit;
 use crate::tls::Listener;
 use rustix::process::{Resource, getrlimit};
@@ -22,6 +22,10 @@ use tokio::sync::watch;
 /// members.
 const RESERVED_DESCRIPTORS: u64 = 1024;
 
+/// Maximum number of connections to a port for metrics. It has its own places, so that health checks
+/// succeed when clients have taken all others.
+const MONITORS_MAX: u32 = 64;
+
 /// Serves clients on all listeners until `shutdown` is ready. Then it stops accepting connections,
 /// ends watches, waits for requests in flight for at most [`ServeConfig::shutdown_grace`], and
 /// returns. Needs a tokio runtime with timers and I/O.
@@ -33,7 +37,7 @@ pub fn serve<B: Backend>(
 ) -> impl Future<Output = ()> {
     let grace = config.shutdown_grace;
     let connections = connections_max(&config);
-    let per_address = config.max_connections_per_address.unwrap_or(connections.div_ceil(2));
+    let per_address = config.max_connections_per_address.unwrap_or(connections);
     let places = Arc::new(Places::new(connections, per_address, config.header_timeout));
     let core = config.core_runtime.clone().map(CoreRuntime::new);
     let app = Arc::new(App::new(backend, config));
@@ -79,6 +83,11 @@ async fn accept<B: Backend>(
     core: Option<&CoreRuntime>,
 ) {
     let log_limit = LogLimit::new(1);
+    let is_monitor =
+        listener.socket.local_addr().is_ok_and(|own| app.config.metrics_addresses.contains(&own));
+    let own_places =
+        is_monitor.then(|| Arc::new(Places::new(MONITORS_MAX, MONITORS_MAX, app.config.header_timeout)));
+    let places = own_places.as_ref().unwrap_or(places);
     loop {
         let (socket, address) = match listener.socket.accept().await {
             Ok(accepted) => accepted,
@@ -90,7 +99,8 @@ async fn accept<B: Backend>(
         match places.take(address.ip()) {
             Ok(place) => {
                 let (app, server) = (Arc::clone(app), server.clone());
-                let client = (socket, address.ip(), listener.tls.clone());
+                let client =
+                    (socket, Client { is_monitor, ..Client::plain(address.ip()) }, listener.tls.clone());
                 let connection = |affinity| connection::serve(client, app, place, server, affinity);
                 match core {
                     Some(core) => core.spawn(connection),

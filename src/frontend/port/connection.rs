@@ -12,6 +12,7 @@ use super::body::ResponseBody;
 use super::detached::{self, WatchSlot};
 use super::dispatch;
 use super::handshake;
+use super::http2;
 use super::large_head::HEAD_BYTES_MAX;
 use super::places::Place;
 use super::stream::{Limits, TimedStream};
@@ -28,7 +29,6 @@ use hyper_util::rt::TokioIo;
 use rustix::net::sockopt;
 use std::convert::Infallible;
 use std::io;
-use std::net::IpAddr;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::Poll;
@@ -37,18 +37,19 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-/// The socket and the address of a client, and TLS if the connection is encrypted.
-type Accepted = (TcpStream, IpAddr, Option<Arc<TlsPort>>);
+/// The socket, its client, and TLS if the connection is encrypted.
+type Accepted = (TcpStream, Client, Option<Arc<TlsPort>>);
 
 /// Serves a connection until the client disconnects, the server shuts down, or another client needs the
 /// place.
 pub(super) async fn serve<B: Backend>(
-    (socket, address, tls): Accepted,
+    (socket, client, tls): Accepted,
     app: Arc<App<B>>,
     mut place: Place,
     mut server: watch::Receiver<ServerState>,
     affinity: Arc<Affinity>,
 ) {
+    let address = client.address;
     let _count = ConnectionCount::new(&app.counters);
     if let Err(error) = configure(&socket) {
         tracing::debug!(%error, "cannot configure the socket of a client");
@@ -66,19 +67,18 @@ pub(super) async fn serve<B: Backend>(
     }
     tokio::select! {
         biased;
-        () = serve_requests((socket, address, tls), app, server, affinity) => {}
+        () = serve_requests((socket, client, tls), app, server, affinity) => {}
         () = place.lost() => tracing::debug!(%address, "closed a connection, because another client needed its place"),
     }
 }
 
 /// Serves a connection that the client has begun to use.
 async fn serve_requests<B: Backend>(
-    (socket, address, tls): Accepted,
+    (socket, mut client, tls): Accepted,
     app: Arc<App<B>>,
     mut server: watch::Receiver<ServerState>,
     affinity: Arc<Affinity>,
 ) {
-    let mut client = Client::plain(address);
     let socket = match &tls {
         None => Socket::Left(socket),
         // Boxed, because the future of each connection would have the size of a handshake.
@@ -100,6 +100,18 @@ async fn serve_requests<B: Backend>(
         write_stall: app.config.write_stall_timeout,
     };
     let mut stream = TimedStream::new(socket, state.clone(), limits);
+    if cfg!(feature = "v3") && !state.is_monitor() {
+        let is_http2 = tokio::select! {
+            biased;
+            result = std::future::poll_fn(|context| stream.poll_begins_with(http2::PREFACE, context)) => result.ok(),
+            _ = server.wait_for(|state| *state != ServerState::Running) => None,
+        };
+        match is_http2 {
+            Some(true) => return Box::pin(http2::serve(&mut stream, &app, &state, &mut server)).await,
+            Some(false) => {}
+            None => return,
+        }
+    }
     let _observed = app.activity.observe(state.clone());
     loop {
         match serve_with_hyper(&mut stream, &app, &state, &mut server).await {

@@ -10,22 +10,25 @@ use crate::frontend::http::compat::url::percent_decode;
 use crate::frontend::http::cross_site;
 use crate::frontend::http::request_body;
 use crate::frontend::http::response::{self, Response};
-use crate::frontend::http::route::{Route, begins_with_token, route};
+use crate::frontend::http::route::{Rejection, Route, begins_with_token, route};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::v2::keys;
 use crate::frontend::v2::keys::reply;
 use crate::frontend::v2::{auth, discovery, legacy, members, stats};
+use crate::limits::browser::is_browser;
 use crate::store::Key;
 use hyper::body::{Body as _, Incoming};
 use hyper::header::CONNECTION;
 use hyper::{Method, Request, StatusCode};
+use std::sync::Arc;
 use std::time::Instant;
+use tonic::Status;
 
 /// Responds to one request, and logs it if the level of the target `access` is `debug`.
 pub(crate) async fn respond<B: Backend>(
-    app: &App<B>,
+    app: &Arc<App<B>>,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
 ) -> Response {
@@ -61,7 +64,7 @@ fn logged_path(path: &str) -> String {
 /// Every request allocates this future, which is as large as the largest future that it awaits.
 /// Therefore, the futures of rare and long-running handlers are boxed.
 async fn respond_to<B: Backend>(
-    app: &App<B>,
+    app: &Arc<App<B>>,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
 ) -> Response {
@@ -70,7 +73,9 @@ async fn respond_to<B: Backend>(
     }
     let cors = cross_site::allow(app, request.headers());
     let uri = request.uri();
-    let route = route(request.method(), uri.path(), uri.query());
+    let route = route(request.method(), uri.path(), uri.query()).and_then(|route| {
+        if is_open(app, &route, connection) { Ok(route) } else { Err(Rejection::NotFound) }
+    });
     let only_reads = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
     let changes = !only_reads || matches!(route, Ok(Route::NewToken));
     if let Some(refusal) = cross_site::refuse(app, request, changes) {
@@ -106,7 +111,7 @@ async fn respond_to<B: Backend>(
         Ok(Route::StatsStore) => stats::store(app),
         Ok(Route::StatsSelf) => stats::member(app),
         Ok(Route::StatsLeader) => stats::leader(app),
-        Ok(Route::Version) => status::version(),
+        Ok(Route::Version) => status::version(app, request.headers()),
         Ok(Route::Health) => health::health(app, request.uri().query()),
         Ok(Route::Live) => health::live(app),
         Ok(Route::Ready) => health::ready(app),
@@ -122,6 +127,7 @@ async fn respond_to<B: Backend>(
         Ok(Route::Migration) => Box::pin(migration::handle(app, request, connection)).await,
         Ok(Route::NewToken) => Box::pin(discovery::new_token(app, request, connection)).await,
         Ok(Route::WebPage(path)) => web_page::handle(app, &path, request.method(), request.headers()),
+        Ok(Route::Gateway) => response::not_routed(Rejection::NotFound, request.method()),
         Err(rejection) => response::not_routed(rejection, request.method()),
     };
     if !is_for_keys {
@@ -137,6 +143,29 @@ async fn respond_to<B: Backend>(
         cors.add_to(response.headers_mut());
     }
     response
+}
+
+/// Responds to one stream of HTTP/2.
+pub(super) async fn respond_to_call<B: Backend>(
+    app: &Arc<App<B>>,
+    request: Request<Incoming>,
+    connection: &ConnectionState,
+) -> hyper::Response<tonic::body::Body> {
+    // Browsers get here only through a proxy. As in etcd, other clients may use any host name.
+    if is_browser(request.headers()) && cross_site::refuse(app, &request, true).is_some() {
+        return Status::permission_denied("this web page may not use the API; see -cors").into_http();
+    }
+    Status::unimplemented("this program has no v3 API").into_http()
+}
+
+/// Whether the configuration offers this route on the port of this connection.
+fn is_open<B>(app: &App<B>, route: &Route, connection: &ConnectionState) -> bool {
+    match route {
+        Route::Metrics | Route::Health | Route::Live | Route::Ready | Route::OkToStop => true,
+        _ if connection.is_monitor() => false,
+        Route::Keys(_) | Route::NewToken => app.config.enable_v2,
+        _ => true,
+    }
 }
 
 /// Whether a request gets a response even before this member is announced.
@@ -155,6 +184,7 @@ fn is_for_monitoring(route: &Route) -> bool {
         | Route::LogLevel
         | Route::DebugVars
         | Route::DebugRequests
+        | Route::Gateway // waits itself, and has its own form of errors
         | Route::WebPage(_) => true,
         Route::Keys(_)
         | Route::Members(_)

@@ -23,7 +23,7 @@ const SMALL_WATCH_BYTES: usize = 4 * 1024;
 /// since the last request, in bytes.
 pub(super) fn counted_bytes(phase: Phase, received: usize) -> Option<usize> {
     match phase {
-        Phase::Idle => None,
+        Phase::Idle | Phase::Multiplexed => None,
         Phase::ReadingHead => (received > SMALL_HEAD_BYTES).then_some(HEAD_BYTES_MAX),
         // The handler no longer needs the body of the request.
         Phase::Responding => (received > SMALL_HEAD_BYTES).then_some(received.min(HEAD_BYTES_MAX)),

@@ -6,8 +6,8 @@
 //! address with the most connections. It refuses new clients from an address that has the same number.
 //! So a host that has several addresses cannot lock out the others.
 //!
-//! One address can only take a part of the places. Beyond it, a new connection replaces an unused one
-//! of the same address.
+//! One address, such as that of a proxy, may use all places that nobody else needs. Beyond a configured
+//! limit, a new connection replaces an unused one of the same address.
 
 use crate::limits::network;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

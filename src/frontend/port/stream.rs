@@ -11,6 +11,7 @@
 //! - *Watching*: a watch may last forever, but it ends when the client closes its sending side, as
 //!   in etcd. The server cannot distinguish such a client from one that has closed the whole
 //!   connection, and the watcher of a closed connection must be removed.
+//! - *Multiplexed*: reads have no timeout. `http2` closes idle connections.
 //!
 //! A write that makes no progress for [`Limits::write_stall`] closes the connection in any phase. It
 //! is closed earlier if slow clients need too much memory (see `client_memory`).
@@ -173,7 +174,7 @@ impl<S> TimedStream<S> {
         if phase != Phase::Responding && self.poll_head_lost(phase, context).is_ready() {
             return Poll::Ready(());
         }
-        if matches!(phase, Phase::Responding | Phase::Watching) {
+        if matches!(phase, Phase::Responding | Phase::Watching | Phase::Multiplexed) {
             if let Some(timer) = &mut self.read_timer
                 && timer.as_mut().poll(context).is_ready()
             {
@@ -265,6 +266,22 @@ impl<S: AsyncRead + Migrate + Unpin> TimedStream<S> {
             self.read_ahead.extend_from_slice(buffer.filled());
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// Returns whether a new connection begins with these bytes. The next reader gets them again.
+    pub(super) fn poll_begins_with(
+        &mut self,
+        prefix: &[u8],
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<bool>> {
+        while self.read_ahead.len() < prefix.len() && prefix.starts_with(&self.read_ahead) {
+            let known = std::mem::take(&mut self.read_ahead);
+            let more = self.poll_readable(context);
+            self.unread(&known);
+            ready!(more)?;
+        }
+        self.head_bytes = 0; // they are counted when they are read again
+        Poll::Ready(Ok(self.read_ahead.starts_with(prefix)))
     }
 
     /// Waits until the client disconnects, and reads ahead the data that it sends.

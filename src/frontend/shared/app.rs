@@ -1,6 +1,7 @@
 //! The shared state of the server.
 
 use super::access::passwords::Passwords;
+use super::access::tokens::Logins;
 use super::activity::Activity;
 use super::client_memory::ClientMemory;
 use super::config::ServeConfig;
@@ -38,6 +39,7 @@ pub(crate) struct App<B> {
     /// Limits the number of backups at the same time.
     pub(crate) backups: Arc<Semaphore>,
     pub(crate) passwords: Passwords,
+    pub(crate) logins: Logins,
     /// The users and roles, for watches.
     pub(crate) auth_source: AuthSource,
     pub(crate) new_tokens: NewTokens,
@@ -65,6 +67,7 @@ impl<B: Backend> App<B> {
             client_memory: ClientMemory::new(config.client_memory_bytes),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             passwords: Passwords::new(),
+            logins: Logins::new(config.auth_token_ttl),
             auth_source: Arc::new(move |revision| auth_backend.auth_if_changed(revision)),
             new_tokens: NewTokens::default(),
             forwarder: Forwarder::new(config.client_tls.clone()),
@@ -96,11 +99,6 @@ impl<B: Backend> App<B> {
         }
         self.is_announced.store(true, Ordering::Relaxed);
         Ok(())
-    }
-
-    /// Whether the keys are an unfinished copy of an etcd, which must then answer requests for them.
-    pub(crate) fn is_migrating(&self) -> bool {
-        self.backend.summary().migration.as_ref().is_some_and(|migration| !migration.is_finished())
     }
 
     /// Returns the value of X-Etcd-Cluster-Id, or `None` if the cluster has no id yet.

@@ -4,13 +4,17 @@
 //! [`ClientMemory`] limits the sum for all connections. If it is exceeded, the connection that has
 //! made no progress for the longest time is closed. So slow clients cannot prevent others from
 //! sending requests.
+//!
+//! Streams and watches of the v3 API need memory although their clients are not slow. They reserve it
+//! from a second amount of the same size. If that is used up, new ones are refused.
 
 use crate::limits::LogLimit;
 use std::collections::BTreeMap;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 
 /// The memory of all connections that wait for their clients.
 #[derive(Debug)]
@@ -18,6 +22,8 @@ pub(crate) struct ClientMemory {
     /// In bytes.
     max: usize,
     waiting: Mutex<Waiting>,
+    /// Sum of all [`Reserved`], in bytes.
+    reserved: AtomicUsize,
     log_limit: LogLimit,
 }
 
@@ -33,39 +39,96 @@ struct Waiting {
 #[derive(Debug)]
 struct Entry {
     bytes: usize,
-    /// Dropped to close the connection.
-    _keep_open: oneshot::Sender<()>,
+    owner: Owner,
+}
+
+/// Who learns that an entry has lost its memory.
+#[derive(Debug)]
+enum Owner {
+    Request(oneshot::Sender<()>),
+    Connection(Arc<Notify>),
+}
+
+/// Memory for a stream or a watch, until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Reserved {
+    memory: Arc<ClientMemory>,
+    bytes: usize,
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        self.memory.reserved.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
 }
 
 /// Memory of a connection that waits for its client, until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Waits {
-    memory: Arc<ClientMemory>,
-    number: u64,
+    _charge: Charge,
     /// `None` after it was ready.
     lost: Option<oneshot::Receiver<()>>,
 }
 
+/// An entry, until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Charge {
+    memory: Arc<ClientMemory>,
+    number: u64,
+}
+
 impl ClientMemory {
     pub(crate) fn new(max: usize) -> Arc<Self> {
-        Arc::new(Self { max, waiting: Mutex::default(), log_limit: LogLimit::new(1) })
+        Arc::new(Self {
+            max,
+            waiting: Mutex::default(),
+            reserved: AtomicUsize::new(0),
+            log_limit: LogLimit::new(1),
+        })
     }
 
     /// Adds a connection that needs this much memory while it waits for its client. Closes others if
     /// the limit is exceeded.
     pub(crate) fn wait(self: &Arc<Self>, bytes: usize) -> Waits {
-        let (keep_open, lost) = oneshot::channel();
+        let (owner, lost) = oneshot::channel();
+        Waits { _charge: self.add(bytes, Owner::Request(owner)), lost: Some(lost) }
+    }
+
+    /// Like [`Self::wait`], for one of the many messages of a connection. Notifies `lost` instead.
+    pub(crate) fn charge(self: &Arc<Self>, bytes: usize, lost: &Arc<Notify>) -> Charge {
+        self.add(bytes, Owner::Connection(Arc::clone(lost)))
+    }
+
+    /// Reserves memory that nobody can take away. Returns `None` if too little is left.
+    pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reserved> {
+        let before = self.reserved.fetch_add(bytes, Ordering::Relaxed);
+        let reserved = Reserved { memory: Arc::clone(self), bytes };
+        let fits = before + bytes <= self.max;
+        if !fits && self.log_limit.allows() {
+            tracing::warn!(
+                bytes_max = self.max,
+                "refused a v3 stream or watch, because the others need too much memory"
+            );
+        }
+        fits.then_some(reserved)
+    }
+
+    fn add(self: &Arc<Self>, bytes: usize, owner: Owner) -> Charge {
         let mut waiting = self.waiting();
         let number = waiting.next_number;
         waiting.next_number += 1;
         waiting.bytes += bytes;
-        waiting.by_number.insert(number, Entry { bytes, _keep_open: keep_open });
+        waiting.by_number.insert(number, Entry { bytes, owner });
         let mut closed = 0;
         while waiting.bytes > self.max
             && let Some((_, oldest)) = waiting.by_number.pop_first()
         {
             waiting.bytes -= oldest.bytes;
             closed += 1;
+            match oldest.owner {
+                Owner::Request(lost) => _ = lost.send(()),
+                Owner::Connection(lost) => lost.notify_one(),
+            }
         }
         drop(waiting);
         if closed > 0 && self.log_limit.allows() {
@@ -76,7 +139,7 @@ impl ClientMemory {
                  much memory"
             );
         }
-        Waits { memory: Arc::clone(self), number, lost: Some(lost) }
+        Charge { memory: Arc::clone(self), number }
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
@@ -100,7 +163,7 @@ impl Waits {
     }
 }
 
-impl Drop for Waits {
+impl Drop for Charge {
     fn drop(&mut self) {
         let mut waiting = self.memory.waiting();
         if let Some(entry) = waiting.by_number.remove(&self.number) {

@@ -1,8 +1,12 @@
 //! Limits and timeouts of the server.
 
 use crate::tls::TlsFiles;
+use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::runtime::Handle;
+
+/// The version of etcd that the v3 API claims to be. kubeadm accepts no older one.
+pub(crate) const V3_VERSION: &str = "3.5.24";
 
 /// Settings of the HTTP server.
 #[derive(Clone, Debug)]
@@ -11,8 +15,8 @@ pub struct ServeConfig {
     /// limit of open files requires it. Further clients get status 503, unless the server can close
     /// a connection that has sent nothing for `header_timeout`.
     pub max_connections: u32,
-    /// Maximum number of connections from one IPv4 address or IPv6 /64 network. `None` for half of
-    /// all connections.
+    /// Maximum number of connections from one IPv4 address or IPv6 /64 network. `None` for all that
+    /// others do not need.
     pub max_connections_per_address: Option<u32>,
     /// Maximum size of a request body, in bytes.
     pub max_body_bytes: usize,
@@ -53,6 +57,16 @@ pub struct ServeConfig {
     pub strict_reads: bool,
     /// Whether the role `guest` gets all rights when authentication is enabled, as in etcd.
     pub auth_guest: bool,
+    /// Whether clients can use the keys of the v2 API and the discovery service.
+    pub enable_v2: bool,
+    /// Whether `/version` names an etcd 3 to all clients. Some choose their API by it.
+    pub report_v3: bool,
+    /// How long a token of the v3 API is valid after its last use.
+    pub auth_token_ttl: Duration,
+    /// Maximum number of calls at the same time on one gRPC connection.
+    pub max_streams: u32,
+    /// The addresses of the listeners that only serve metrics and health checks.
+    pub metrics_addresses: Vec<SocketAddr>,
     /// The certificates for connections to an etcd whose keys this cluster takes over.
     pub client_tls: TlsFiles,
     /// Whether a client needs no password if the common name of its certificate is the name of a user.
@@ -83,6 +97,11 @@ impl Default for ServeConfig {
             web_editing: false,
             strict_reads: false,
             auth_guest: false,
+            enable_v2: true,
+            report_v3: false,
+            auth_token_ttl: Duration::from_secs(300),
+            max_streams: 10_000,
+            metrics_addresses: Vec::new(),
             client_tls: TlsFiles::default(),
             certified_users: false,
             core_runtime: None,

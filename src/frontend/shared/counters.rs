@@ -2,6 +2,7 @@
 //!
 //! They count only the requests that this member has received since the process started.
 
+use super::call_counters::CallCounters;
 use crate::store::Command;
 use hyper::StatusCode;
 use std::collections::BTreeMap;
@@ -118,6 +119,7 @@ pub(crate) struct Counters {
     pub(crate) requests: [RequestCounters; RequestKind::NAMES.len()],
     /// Requests that are not for keys, by route and status.
     routes: Mutex<BTreeMap<(&'static str, u16), u64>>,
+    pub(crate) calls: CallCounters,
     stale_reads: AtomicU64,
     watches: AtomicU64,
     watchers: AtomicU64,

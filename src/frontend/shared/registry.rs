@@ -13,9 +13,11 @@
 //! | `<machine>` | registers a machine. The same value again renews the TTL of the registration |
 //! | `<machine>` with `prevExist=true` | replaces the peer URLs of a machine that has moved, but not its name. A permanent registration stays permanent |
 //! | `_state` | created once, by etcd 0.4 |
+//! | the token itself | is deleted, if its size is 0 and no machine has registered |
 //!
 //! A new token expires after a day, unless a machine has registered by then.
 
+use super::access::Refusal;
 use super::app::App;
 use crate::api::{Backend, BackendError, Consistency};
 use crate::discovery::parse_members;
@@ -28,20 +30,12 @@ const DAY_MS: u64 = 86_400_000;
 /// Maximum size of a new cluster. A cluster of Quorate cannot have more members.
 const SIZE_MAX: u32 = 64;
 
-/// Why a request is not served.
-pub(crate) enum Rejection {
-    /// The rules forbid it.
-    Forbidden(&'static str),
-    /// The size of a new cluster is invalid.
-    BadSize(String),
-    Backend(BackendError),
-}
+/// The program discovery.etcd.io checks the health of its store with a token of this size, which it
+/// creates and deletes. No cluster can form with it.
+const PROBE_SIZE: &str = "0";
 
-impl From<BackendError> for Rejection {
-    fn from(error: BackendError) -> Self {
-        Self::Backend(error)
-    }
-}
+const UNCHANGEABLE: Refusal =
+    Refusal::Forbidden("discovery tokens and registrations cannot be changed or deleted");
 
 /// Returns whether a request for this key must be checked: tokens, and the directories above them.
 pub(crate) fn contains(key: &Key) -> bool {
@@ -53,37 +47,54 @@ fn is_above_tokens(key: &[u8]) -> bool {
     matches!(key, b"/_etcd" | b"/_etcd/registry")
 }
 
-/// Whether a read of this key would list tokens.
-pub(crate) fn shows_tokens(key: &Key, recursive: bool) -> bool {
+/// Refuses a read or watch that would list tokens.
+pub(super) fn check_read(key: &Key, recursive: bool) -> Result<(), Refusal> {
     let key = key.as_bytes();
-    is_above_tokens(key) && (recursive || key != b"/_etcd")
+    if is_above_tokens(key) && (recursive || key != b"/_etcd") {
+        return Err(Refusal::Forbidden("discovery tokens are secret, and cannot be listed"));
+    }
+    Ok(())
 }
 
 /// Checks a write. Returns the command to execute instead.
-pub(crate) async fn check_write<B: Backend>(app: &App<B>, command: Command) -> Result<Command, Rejection> {
-    const REASON: &str = "discovery tokens and registrations cannot be changed or deleted";
+pub(super) async fn check_write<B: Backend>(app: &App<B>, command: Command) -> Result<Command, Refusal> {
     let (key, value, ttl, can_renew) = match command {
         Command::Update { key, value, ttl, refresh: false } if is_registration(&key) => {
             let view = app.backend.read(Consistency::Linearizable).await?;
             let found = view.store.get(&key).map_err(BackendError::Store)?;
             if !found.value.as_ref().is_some_and(|found| is_same_machine(found, &value)) {
-                return Err(Rejection::Forbidden(REASON));
+                return Err(UNCHANGEABLE);
             }
             return Ok(Command::Update { key, value, ttl: renewed_ttl(&found, ttl), refresh: false });
         }
+        Command::Delete { ref key, recursive: true, .. }
+            if segments(key).len() == 1 && !is_above_tokens(key.as_bytes()) =>
+        {
+            let view = app.backend.read(Consistency::Linearizable).await?;
+            let size = view.store.get(&key.child(b"_config").child(b"size"));
+            let is_probe = size.is_ok_and(|size| size.value.as_ref().is_some_and(|size| size == PROBE_SIZE));
+            let is_unused = view.store.children(key).count() == 1;
+            return if is_probe && is_unused { Ok(command) } else { Err(UNCHANGEABLE) };
+        }
         Command::Set { key, value, dir: false, ttl, refresh: false } => (key, value, ttl, true),
         Command::Create { key, value, dir: false, ttl, .. } => (key, value, ttl, false),
-        _ => return Err(Rejection::Forbidden(REASON)),
+        _ => return Err(UNCHANGEABLE),
     };
     match segments(&key)[..] {
         [token, b"_config", b"size"] => {
-            let size = parse_size(&String::from_utf8_lossy(&value)).map_err(Rejection::BadSize)?;
+            let invalid =
+                |cause: String| BackendError::Store(StoreError::new(ErrorCode::InvalidField, cause, 0));
+            let size = if value == PROBE_SIZE {
+                0
+            } else {
+                parse_size(&String::from_utf8_lossy(&value)).map_err(invalid)?
+            };
             Ok(create_token(app, token, size).await?)
         }
         [token, name] if name == b"_state" || !name.starts_with(b"_") => {
             Ok(register(app, &token_key(token), Registration { key, value, ttl, can_renew }).await?)
         }
-        _ => Err(Rejection::Forbidden(REASON)),
+        _ => Err(UNCHANGEABLE),
     }
 }
 

@@ -29,6 +29,8 @@ pub(crate) enum Phase {
     Responding,
     /// Responding to a watch, which may take for ever.
     Watching,
+    /// Serving HTTP/2, which has many requests at a time. This phase never ends.
+    Multiplexed,
 }
 
 /// The other side of a connection.
@@ -37,6 +39,8 @@ pub(crate) struct Client {
     pub(crate) address: IpAddr,
     /// Whether the connection uses TLS.
     pub(crate) is_encrypted: bool,
+    /// Whether the client uses a port that only has metrics and health checks.
+    pub(crate) is_monitor: bool,
     /// The user to whom the certificate of the client belongs, if such a user exists.
     pub(crate) certified_user: Option<Arc<str>>,
 }
@@ -44,7 +48,7 @@ pub(crate) struct Client {
 impl Client {
     /// A client without TLS.
     pub(crate) fn plain(address: IpAddr) -> Self {
-        Self { address, is_encrypted: false, certified_user: None }
+        Self { address, is_encrypted: false, is_monitor: false, certified_user: None }
     }
 }
 
@@ -97,6 +101,11 @@ impl ConnectionState {
         self.0.client.is_encrypted
     }
 
+    /// See [`Client::is_monitor`].
+    pub(crate) fn is_monitor(&self) -> bool {
+        self.0.client.is_monitor
+    }
+
     pub(crate) fn affinity(&self) -> &Affinity {
         &self.0.affinity
     }
@@ -124,6 +133,11 @@ impl ConnectionState {
 
     /// Returns the credentials in this header.
     pub(crate) fn credentials(&self, header: &[u8]) -> Arc<Credentials> {
+        /// An idle connection keeps no larger header in memory, in bytes.
+        const KEPT_BYTES_MAX: usize = 1024;
+        if header.len() > KEPT_BYTES_MAX {
+            return Arc::new(Credentials::parse(header));
+        }
         let mut last = self.0.credentials.lock().unwrap_or_else(PoisonError::into_inner);
         match &*last {
             Some(credentials) if credentials.are_from(header) => Arc::clone(credentials),
@@ -136,7 +150,8 @@ impl ConnectionState {
             0 => Phase::Idle,
             1 => Phase::ReadingHead,
             2 => Phase::Responding,
-            _ => Phase::Watching,
+            3 => Phase::Watching,
+            _ => Phase::Multiplexed,
         }
     }
 
@@ -152,7 +167,9 @@ impl ConnectionState {
 
     /// Marks the request in flight as a watch. It ends if the client closes its side.
     pub(crate) fn begin_watch(&self) {
-        self.set_phase(Phase::Watching);
+        if self.phase() != Phase::Multiplexed {
+            self.set_phase(Phase::Watching);
+        }
     }
 
     /// Records whether the socket accepted all bytes of a write.
@@ -206,7 +223,7 @@ pub(crate) struct RunningRequest {
 }
 
 impl RunningRequest {
-    fn new(kind: &'static str, name: &[u8], started: Instant) -> Self {
+    pub(super) fn new(kind: &'static str, name: &[u8], started: Instant) -> Self {
         let len = name.len().min(NAME_BYTES_MAX);
         let mut shortened = [0; NAME_BYTES_MAX];
         shortened[..len].copy_from_slice(&name[..len]);

@@ -4,14 +4,14 @@
 //! state, which then replaces it. If somebody else has changed the state in the meantime, the change
 //! is made again.
 
-use crate::api::{Backend, BackendError};
-use crate::auth::{Auth, AuthError, Permissions, ROOT, User, check_password};
+use crate::api::Backend;
+use crate::auth::{Auth, AuthError, Grant, Permissions, ROOT, User};
 use crate::frontend::http::compat::json;
 use crate::frontend::http::headers::CLUSTER_ID;
 use crate::frontend::http::request_body;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::http::route::AuthRoute;
-use crate::frontend::shared::access::{self, Refusal};
+use crate::frontend::shared::access::{self, Caller, Refusal};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use bytes::{BufMut, BytesMut};
@@ -73,9 +73,9 @@ impl From<AuthError> for Failure {
     }
 }
 
-impl From<BackendError> for Failure {
-    fn from(error: BackendError) -> Self {
-        Self::Refusal(error.into())
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refusal(refusal)
     }
 }
 
@@ -112,6 +112,7 @@ async fn serve<B: Backend>(
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
 ) -> Result<(StatusCode, BytesMut), Failure> {
+    let caller = &Caller::of(request, connection);
     let method = request.method().clone();
     let mut out = BytesMut::new();
     let mut status = StatusCode::OK;
@@ -123,13 +124,13 @@ async fn serve<B: Backend>(
         }
         (AuthRoute::Enable, _) => {
             let guest = if app.config.auth_guest { Permissions::all() } else { Permissions::default() };
-            change(app, |auth| auth.enable(guest.clone())).await?;
+            change(app, caller, |auth| auth.enable(guest.clone())).await?;
             tracing::warn!(
                 "authentication was enabled. Without TLS, everybody who can listen to the network can read the passwords"
             );
         }
         (AuthRoute::Disable, _) => {
-            change(app, Auth::disable).await?;
+            change(app, caller, Auth::disable).await?;
             tracing::warn!("authentication was disabled: everybody can read and change all keys");
         }
         (AuthRoute::Users, _) => write_users(&mut out, &app.backend.summary().auth),
@@ -145,7 +146,8 @@ async fn serve<B: Backend>(
             out.put_u8(b'\n');
         }
         (AuthRoute::User(name), Method::PUT) => {
-            let (created, user) = put_user(app, &name, read_json(app, request, connection).await?).await?;
+            let (created, user) =
+                put_user(app, caller, &name, read_json(app, request, connection).await?).await?;
             status = created;
             out.put_slice(b"{\"user\":");
             json::string(&mut out, name.as_bytes());
@@ -153,19 +155,24 @@ async fn serve<B: Backend>(
             write_texts(&mut out, user.roles.as_deref());
             out.put_slice(b"}\n");
         }
-        (AuthRoute::User(name), _) => change(app, |auth| auth.delete_user(&name)).await?,
+        (AuthRoute::User(name), _) => change(app, caller, |auth| auth.delete_user(&name)).await?,
         (AuthRoute::Role(name), Method::GET) => {
-            write_role(&mut out, &name, &app.backend.summary().auth.role(&name)?);
+            write_role(
+                &mut out,
+                &app.backend.summary().auth,
+                &name,
+                &app.backend.summary().auth.role(&name)?,
+            );
             out.put_u8(b'\n');
         }
         (AuthRoute::Role(name), Method::PUT) => {
             let (created, permissions) =
-                put_role(app, &name, read_json(app, request, connection).await?).await?;
+                put_role(app, caller, &name, read_json(app, request, connection).await?).await?;
             status = created;
-            write_role(&mut out, &name, &permissions);
+            write_role(&mut out, &app.backend.summary().auth, &name, &permissions);
             out.put_u8(b'\n');
         }
-        (AuthRoute::Role(name), _) => change(app, |auth| auth.delete_role(&name)).await?,
+        (AuthRoute::Role(name), _) => change(app, caller, |auth| auth.delete_role(&name)).await?,
     }
     Ok((status, out))
 }
@@ -173,14 +180,16 @@ async fn serve<B: Backend>(
 /// Changes the users and roles.
 async fn change<B: Backend, T>(
     app: &App<B>,
+    caller: &Caller,
     change: impl Fn(&mut Auth) -> Result<T, AuthError>,
 ) -> Result<T, Failure> {
-    Ok(access::change_users(app, change).await??)
+    access::change_users(app, caller, |auth| Ok(change(auth)?)).await
 }
 
 /// Creates or changes a user. As in etcd, the status of a creation is 200 if the request has roles.
 async fn put_user<B: Backend>(
     app: &App<B>,
+    caller: &Caller,
     name: &str,
     body: UserBody,
 ) -> Result<(StatusCode, User), Failure> {
@@ -196,13 +205,9 @@ async fn put_user<B: Backend>(
     }
     let password = match body.password.filter(|password| !password.is_empty()) {
         None => None,
-        Some(password) => {
-            check_password(&password)?;
-            let hash = app.passwords.hash(password).await;
-            Some(hash.ok_or(Failure::Refusal(Refusal::TooManyLogins))?)
-        }
+        Some(password) => Some(access::hash_password::<_, Failure>(app, password).await?),
     };
-    change(app, |auth| {
+    change(app, caller, |auth| {
         let creates = has_roles || (!updates && !auth.users.contains_key(name));
         if creates {
             let user = auth.create_user(name, password.clone(), body.roles.clone())?;
@@ -215,6 +220,7 @@ async fn put_user<B: Backend>(
 
 async fn put_role<B: Backend>(
     app: &App<B>,
+    caller: &Caller,
     name: &str,
     body: RoleBody,
 ) -> Result<(StatusCode, Permissions), Failure> {
@@ -230,13 +236,13 @@ async fn put_role<B: Backend>(
     let [grant, revoke] = [body.grant, body.revoke].map(|body| body.map(|body| permissions(Some(body))));
     let is_empty = |permissions: &Option<Permissions>| permissions.as_ref().is_none_or(Permissions::is_empty);
     if is_empty(&grant) && is_empty(&revoke) {
-        change(app, |auth| auth.create_role(name, given.clone())).await?;
+        change(app, caller, |auth| auth.create_role(name, given.clone())).await?;
         return Ok((StatusCode::CREATED, given));
     }
     if !given.is_empty() {
         return invalid("Role JSON contains both permissions and grant/revoke");
     }
-    let updated = change(app, |auth| auth.update_role(name, grant.as_ref(), revoke.as_ref())).await?;
+    let updated = change(app, caller, |auth| auth.update_role(name, grant.as_ref(), revoke.as_ref())).await?;
     Ok((StatusCode::OK, updated))
 }
 
@@ -290,7 +296,9 @@ fn write_roles(out: &mut BytesMut, auth: &Auth) {
     let mut names: Vec<&str> = auth.roles.keys().map(String::as_str).chain([ROOT]).collect();
     names.sort_unstable();
     out.put_slice(b"{\"roles\":");
-    write_list(out, Some(names), |out, name| write_role(out, name, &auth.role(name).unwrap_or_default()));
+    write_list(out, Some(names), |out, name| {
+        write_role(out, auth, name, &auth.role(name).unwrap_or_default())
+    });
     out.put_slice(b"}\n");
 }
 
@@ -302,19 +310,32 @@ fn write_user(out: &mut BytesMut, auth: &Auth, name: &str, user: &User) {
     let roles: Vec<_> = roles.collect();
     if !roles.is_empty() {
         out.put_slice(b",\"roles\":");
-        write_list(out, Some(roles), |out, (name, permissions)| write_role(out, name, &permissions));
+        write_list(out, Some(roles), |out, (name, permissions)| write_role(out, auth, name, &permissions));
     }
     out.put_u8(b'}');
 }
 
-fn write_role(out: &mut BytesMut, name: &str, permissions: &Permissions) {
+fn write_role(out: &mut BytesMut, auth: &Auth, name: &str, permissions: &Permissions) {
     out.put_slice(b"{\"role\":");
     json::string(out, name.as_bytes());
     out.put_slice(b",\"permissions\":{\"kv\":{\"read\":");
     write_texts(out, permissions.read.as_deref());
     out.put_slice(b",\"write\":");
     write_texts(out, permissions.write.as_deref());
-    out.put_slice(b"}}}");
+    out.put_u8(b'}');
+    if let Some(role) = auth.roles.get(name).filter(|role| !role.ranges.is_empty()) {
+        out.put_slice(b",\"ranges\":");
+        write_list(out, Some(&role.ranges), write_grant);
+    }
+    out.put_slice(b"}}");
+}
+
+fn write_grant(out: &mut BytesMut, Grant { keys, read, write }: &Grant) {
+    out.put_slice(b"{\"key\":");
+    json::string(out, &keys.start);
+    out.put_slice(b",\"rangeEnd\":");
+    json::string(out, keys.range_end());
+    out.put_slice(format!(",\"read\":{read},\"write\":{write}}}").as_bytes());
 }
 
 fn write_texts(out: &mut BytesMut, texts: Option<&[String]>) {

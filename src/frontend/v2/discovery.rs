@@ -91,7 +91,13 @@ fn base_url<B: Backend>(
         !host.is_empty() && host.bytes().all(is_host_byte)
     };
     if let Some(host) = host.filter(is_host) {
-        let scheme = if connection.is_encrypted() { "https" } else { "http" };
+        // A proxy may have ended TLS.
+        let is_forwarded = request.headers().get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
+        let is_advertised = [format!("https://{host}"), format!("https://{host}:443")]
+            .iter()
+            .any(|url| app.config.client_urls.contains(url));
+        let scheme =
+            if connection.is_encrypted() || is_forwarded || is_advertised { "https" } else { "http" };
         return Some(format!("{scheme}://{host}"));
     }
     let summary = app.backend.summary();

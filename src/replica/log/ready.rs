@@ -68,7 +68,7 @@ impl Replica {
         for (token, body) in self.pending.take_applied(|number| sessions.has_applied(session, number)) {
             self.effects.replies.push(match body {
                 Body::Announce(_) | Body::EnableVersion(_) | Body::Migration(_) => Reply::Announced { token },
-                Body::Write(_) | Body::Change(_) | Body::Refusal(_) | Body::Auth(_) => {
+                Body::Write(_) | Body::Change(_) | Body::Refusal(_) | Body::Auth(_) | Body::Tokens(_) => {
                     Reply::Failed { token, reason: Failure::Timeout }
                 }
             });

@@ -58,6 +58,7 @@ pub(crate) fn is_allowed(body: &Body, low_space: LowSpace, store: &Store) -> boo
         | Body::Change(_)
         | Body::Refusal(_)
         | Body::Auth(_)
+        | Body::Tokens(_)
         | Body::EnableVersion(_)
         | Body::Migration(_) => return true,
     };

@@ -96,6 +96,7 @@ impl State {
             Body::Write(_)
             | Body::Announce(_)
             | Body::Auth(_)
+            | Body::Tokens(_)
             | Body::EnableVersion(_)
             | Body::Migration(_) => None,
         }

@@ -13,7 +13,7 @@ pub(crate) mod records;
 pub(crate) mod sessions;
 pub(crate) mod version;
 
-use crate::auth::Auth;
+use crate::auth::{Auth, Tokens};
 use crate::proto::command::request::Body;
 use crate::proto::command::{Acknowledged, Announce, EnableVersion, Entry};
 use crate::proto::state::Migration;
@@ -57,6 +57,8 @@ pub struct State {
     pub acknowledged: BTreeMap<u64, u64>,
     /// Users and roles.
     pub auth: Arc<Auth>,
+    /// The tokens of the users who have logged in.
+    pub tokens: Arc<Tokens>,
     /// The migration from an etcd, also after it has finished.
     pub migration: Option<Arc<Migration>>,
     pub(crate) sessions: Sessions,
@@ -108,6 +110,7 @@ impl State {
             enabled_version: 0,
             acknowledged: BTreeMap::new(),
             auth: Arc::default(),
+            tokens: Arc::default(),
             migration: None,
             sessions: Sessions::default(),
         }
@@ -172,6 +175,10 @@ impl State {
                     }
                     Some(Body::Auth(auth)) => {
                         let applied = self.change_auth(auth);
+                        results.auth_changes.push((batch.session, request.number, applied));
+                    }
+                    Some(Body::Tokens(change)) => {
+                        let applied = self.change_tokens(&change);
                         results.auth_changes.push((batch.session, request.number, applied));
                     }
                     Some(Body::Migration(step)) => {

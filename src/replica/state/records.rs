@@ -130,6 +130,7 @@ impl State {
             command_version: head.command_version,
             enabled_version: head.enabled_version,
             acknowledged: head.acknowledged.iter().map(|a| (a.member, a.index)).collect(),
+            tokens: Arc::new(auth::decode_tokens(&head.tokens)?),
             auth: head.auth.clone().map(|auth| Arc::new(auth::decode(auth))).unwrap_or_default(),
             migration: head.migration.clone().map(Arc::new),
             sessions: Sessions::from_records(&head.sessions)?,
@@ -155,6 +156,7 @@ fn head(state: &State) -> Head {
             .map(|(member, index)| Acknowledged { member: *member, index: *index })
             .collect(),
         first_event: state.store.history().first_index(),
+        tokens: auth::encode_tokens(&state.tokens),
         auth: (state.auth.revision > 0).then(|| auth::encode(&state.auth)),
         migration: state.migration.as_deref().cloned(),
     }

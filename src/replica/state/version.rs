@@ -86,6 +86,8 @@ impl CommandVersions {
 /// Returns the version that a request of this program needs.
 fn needed_by(body: &Body) -> u32 {
     match body {
+        Body::Tokens(_) => 2,
+        Body::Auth(auth) if auth.roles.iter().any(|role| !role.ranges.is_empty()) => 2,
         Body::Write(_)
         | Body::Announce(_)
         | Body::Change(_)

@@ -19,6 +19,7 @@ mod validate_tls;
 pub use cli::{Invocation, ReadFile, UsageError, command, parse};
 pub use url::{HttpUrl, UrlError};
 
+use crate::frontend::ServeConfig;
 use crate::tls::{AllowedNames, TlsFiles, TlsProtocol};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -121,8 +122,8 @@ pub struct Config {
     pub disk_reserve_bytes: Option<u64>,
     /// Maximum size of the body of a client's request, in bytes.
     pub max_request_bytes: usize,
-    /// Maximum number of connections from one IPv4 address or IPv6 /64 network. `None` for half of all
-    /// connections.
+    /// Maximum number of connections from one IPv4 address or IPv6 /64 network. `None` for all that
+    /// others do not need.
     pub max_connections_per_address: Option<u32>,
     /// Run the threads that serve clients with the scheduling policy `SCHED_BATCH`. Only
     /// [`serve`](crate::server::serve) uses this, because an embedding program creates these threads.
@@ -144,6 +145,16 @@ pub struct Config {
     /// Whether clients without credentials get all rights when authentication is enabled, as in
     /// etcd. By default, they get none.
     pub auth_guest: bool,
+    /// Whether clients can use the keys of the v2 API and the discovery service.
+    pub enable_v2: bool,
+    /// Whether `/version` names an etcd 3 to all clients. Some choose their API by it.
+    pub report_v3: bool,
+    /// How long a token of the v3 API is valid after its last use.
+    pub auth_token_ttl: Duration,
+    /// Maximum number of calls at the same time on one gRPC connection.
+    pub max_streams: u32,
+    /// Where to serve only metrics and health checks. They need no user there.
+    pub listen_metrics_urls: Vec<HttpUrl>,
     /// A log level, or a list such as `warn,quorate=debug`.
     pub(crate) log_level: String,
     /// Whether the log consists of JSON documents.
@@ -153,6 +164,7 @@ pub struct Config {
 impl Default for Config {
     fn default() -> Self {
         let client = HttpUrl::new("127.0.0.1", 4001);
+        let serve = ServeConfig::default();
         let peer = HttpUrl::new("127.0.0.1", 7001);
         Self {
             name: "default".to_owned(),
@@ -189,14 +201,19 @@ impl Default for Config {
             history_bytes: 32 << 20,
             quota_backend_bytes: 0,
             disk_reserve_bytes: None,
-            max_request_bytes: 1_572_864,
-            max_connections_per_address: None,
+            max_request_bytes: serve.max_body_bytes,
+            max_connections_per_address: serve.max_connections_per_address,
             batch_scheduling: false,
             cors: Vec::new(),
             host_whitelist: Vec::new(),
-            strict_reads: false,
-            web_editing: false,
-            auth_guest: false,
+            strict_reads: serve.strict_reads,
+            web_editing: serve.web_editing,
+            auth_guest: serve.auth_guest,
+            enable_v2: serve.enable_v2,
+            report_v3: serve.report_v3,
+            auth_token_ttl: serve.auth_token_ttl,
+            max_streams: serve.max_streams,
+            listen_metrics_urls: Vec::new(),
             log_level: "info".to_owned(),
             log_json: false,
         }

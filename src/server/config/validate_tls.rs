@@ -46,6 +46,11 @@ impl Config {
             allowed_hostname: "peer-cert-allowed-hostname",
             listen_flag: "listen-peer-urls",
         };
+        if let Some(url) = self.listen_metrics_urls.iter().find(|url| url.is_https())
+            && self.client_tls.cert.is_none()
+        {
+            return Err(format!("-listen-metrics-urls has {url}, which needs -cert-file and -key-file"));
+        }
         clients.check()?;
         members.check()?;
         if self.peer_tls.cert.is_some() && self.peer_tls.trusted_ca.is_none() {

@@ -192,6 +192,10 @@ impl Driver {
                 let token = self.waiters.add(Waiter::ChangeAuth(reply));
                 self.replica.step(now, Input::ChangeAuth { token, auth });
             }
+            DriverInput::ChangeTokens { change, reply } => {
+                let token = self.waiters.add(Waiter::ChangeAuth(reply));
+                self.replica.step(now, Input::ChangeTokens { token, change });
+            }
             DriverInput::CheckpointDone { upto } => {
                 self.checkpoint_plan.on_done();
                 self.replica.step(now, Input::Compactable { upto });

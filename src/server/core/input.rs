@@ -2,7 +2,7 @@
 //! (`request_queue`).
 
 use super::waiters::{ChangeAuthReply, ChangeReply, MigrateReply, ReadReply};
-use crate::auth::Auth;
+use crate::auth::{Auth, TokenChange};
 use crate::proto::peer::Report;
 use crate::replica::{Input, LogPosition, MemberChange, MigrationStep};
 use tokio::sync::oneshot;
@@ -31,6 +31,8 @@ pub(crate) enum DriverInput {
     ChangeMembers { change: MemberChange, reply: ChangeReply },
     /// A client changes the users and roles.
     ChangeAuth { auth: Box<Auth>, reply: ChangeAuthReply },
+    /// Adds or renews tokens.
+    ChangeTokens { change: TokenChange, reply: ChangeAuthReply },
     /// A checkpoint is on disk. The log is not needed up to this position.
     CheckpointDone { upto: LogPosition },
     /// A checkpoint could not be written.

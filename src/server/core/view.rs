@@ -15,6 +15,7 @@ pub(crate) fn summary_of(state: &State, term: u64, members: Arc<BTreeMap<u64, Me
     let summary = Summary::of(&state.store, state.applied.index, term, members);
     Summary {
         auth: Arc::clone(&state.auth),
+        tokens: state.auth.enabled.then(|| Arc::clone(&state.tokens)),
         migration: state.migration.clone(),
         enabled_version: state.usable_version(),
         supported_version: state.supported_version(),

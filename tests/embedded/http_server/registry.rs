@@ -100,7 +100,7 @@ async fn tokens_and_registrations_cannot_be_changed() {
 async fn a_token_can_be_created_as_in_etcd() {
     let server = Server::start(ServeConfig::default()).await;
     let key = format!("{REGISTRY}/my-token");
-    for size in ["0", "65", "4000000000", "three", ""] {
+    for size in ["-1", "65", "4000000000", "three", ""] {
         let response = server.send("PUT", &format!("{key}/_config/size"), &format!("value={size}")).await;
         assert_eq!(status(&response), "400", "{size:?}: {response}");
     }
@@ -125,6 +125,24 @@ async fn a_token_expires_unless_a_machine_registers() {
     // etcd takes every event below the token for a registration.
     let event = server.get(&format!("/{token}?wait=true&recursive=true&waitIndex=3")).await;
     assert!(event.contains(&format!("\"key\":\"/_etcd/registry/{token}/a1\"")), "{event}");
+}
+
+/// These are the requests of `/health` of the program discovery.etcd.io.
+#[tokio::test]
+async fn only_a_token_for_no_machines_can_be_deleted() {
+    let server = Server::start(ServeConfig::default()).await;
+    for (size, deleted, found) in [(0, "200", "404"), (3, "403", "200")] {
+        let key = format!("{REGISTRY}/token{size}");
+        let created = server
+            .send("PUT", &format!("{key}/_config/size?prevExist=false"), &format!("value={size}"))
+            .await;
+        assert_eq!(status(&created), "201", "{created}");
+        assert_eq!(
+            status(&server.send("DELETE", &format!("{key}?dir=false&recursive=true"), "").await),
+            deleted
+        );
+        assert_eq!(status(&server.get(&key).await), found);
+    }
 }
 
 /// etcd 0.4 repeats its registration with a TTL of a week.

@@ -57,7 +57,7 @@ impl Cors {
     pub(crate) fn add_to(self, headers: &mut HeaderMap) {
         if self.origin.as_ref().is_none_or(|origin| origin != "*") {
             // Also for other origins. Otherwise, a cache could return their response to an allowed one.
-            headers.insert(VARY, HeaderValue::from_static("Origin"));
+            headers.append(VARY, HeaderValue::from_static("Origin"));
         }
         let Some(origin) = self.origin else { return };
         headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);

@@ -56,6 +56,8 @@ pub(crate) enum Route {
     Migration,
     /// `/v2/upgrade`.
     Upgrade,
+    /// `/v3`, `/v3beta` and `/v3alpha`: the JSON gateway.
+    Gateway,
     /// `/new`: a new discovery token.
     NewToken,
     /// `/` and `/web/`: the file of the web page with this path.
@@ -83,6 +85,7 @@ impl Route {
             Self::Auth(_) => "/v2/auth",
             Self::Migration => "/v2/migration",
             Self::Upgrade => "/v2/upgrade",
+            Self::Gateway => activity::GATEWAY,
             Self::NewToken => "/new",
             Self::WebPage(_) => "/",
         }
@@ -212,6 +215,9 @@ pub(crate) fn route(method: &Method, path: &str, query: Option<&str>) -> Result<
 
 /// Routes the web page, and the paths that contain an id, a name or a token.
 fn subtree(method: &Method, path: &[u8]) -> Result<Route, Rejection> {
+    if ["/v3/", "/v3beta/", "/v3alpha/"].iter().any(|prefix| path.starts_with(prefix.as_bytes())) {
+        return Ok(Route::Gateway);
+    }
     if let Some(rest) = path.strip_prefix(b"/v2/members")
         && rest.first().is_none_or(|&byte| byte == b'/')
     {

@@ -1,25 +1,29 @@
 //! Who sends a request, and what this user may do.
 
 use super::credentials::Credentials;
+use super::tokens::Token;
 use crate::api::{Backend, BackendError, Consistency};
-use crate::auth::{Access, Auth};
+use crate::auth::{Access, Auth, KeyRange};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::store::Key;
 use hyper::header::AUTHORIZATION;
-use hyper::{Request, StatusCode};
+use hyper::{HeaderMap, Request, StatusCode};
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// etcd's text for every refusal.
-pub(crate) const DENIED: &str = "Insufficient credentials";
-pub(crate) const TOO_MANY_LOGINS: &str =
-    "too many clients log in, or too many passwords were wrong; try again later";
+const DENIED: &str = "Insufficient credentials";
+const MIGRATING: &str = "this cluster copies the keys of an etcd; the v3 API starts after the cut-over";
+const TOO_MANY_LOGINS: &str = "too many clients log in, or too many passwords were wrong; try again later";
 
 /// The credentials of a request, the address of the client, and the end of the path.
+#[derive(Clone)]
 pub(crate) struct Caller {
+    /// Replaces the credentials in the v3 API.
+    token: Option<Arc<Token>>,
     /// `None` if the request has none.
     credentials: Option<Arc<Credentials>>,
     /// The common name of the client's certificate. As in etcd, it only counts without credentials.
@@ -34,6 +38,14 @@ pub(crate) struct Caller {
 pub(crate) enum Refusal {
     /// The credentials are wrong, or the user lacks a right.
     Denied,
+    /// A client without credentials lacks a right.
+    Anonymous,
+    /// The token is unknown or has ended.
+    InvalidToken,
+    /// The rules of the discovery service forbid the request, for this reason.
+    Forbidden(&'static str),
+    /// The keys are an unfinished copy of an etcd.
+    Migrating,
     /// Too many passwords are waiting, or too many of this address were wrong.
     TooManyLogins,
     /// The member cannot read the current users and roles.
@@ -50,7 +62,11 @@ impl Refusal {
     /// The status and message of the routes that are not about keys.
     pub(crate) fn describe(&self) -> (StatusCode, String) {
         match self {
-            Self::Denied => (StatusCode::UNAUTHORIZED, DENIED.to_owned()),
+            Self::Forbidden(reason) => (StatusCode::FORBIDDEN, (*reason).to_owned()),
+            Self::Migrating => (StatusCode::SERVICE_UNAVAILABLE, MIGRATING.to_owned()),
+            Self::Denied | Self::Anonymous | Self::InvalidToken => {
+                (StatusCode::UNAUTHORIZED, DENIED.to_owned())
+            }
             Self::TooManyLogins => (StatusCode::TOO_MANY_REQUESTS, TOO_MANY_LOGINS.to_owned()),
             Self::Backend(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
         }
@@ -61,6 +77,7 @@ impl Caller {
     pub(crate) fn of<T>(request: &Request<T>, connection: &ConnectionState) -> Self {
         let header = request.headers().get(AUTHORIZATION).filter(|header| !header.is_empty());
         Self {
+            token: None,
             credentials: header.map(|header| connection.credentials(header.as_bytes())),
             certified_user: connection.certified_user().cloned(),
             address: connection.client_address(),
@@ -68,15 +85,42 @@ impl Caller {
         }
     }
 
+    /// The client of a call of the v3 API.
+    pub(crate) fn of_v3(headers: &HeaderMap, connection: &ConnectionState) -> Self {
+        let header =
+            headers.get("token").or_else(|| headers.get(AUTHORIZATION)).filter(|header| !header.is_empty());
+        let token = |text: &[u8]| Token::new(text.strip_prefix(b"Bearer ").unwrap_or(text));
+        Self {
+            token: header.map(|header| Arc::new(token(header.as_bytes()))),
+            credentials: None,
+            certified_user: connection.certified_user().cloned(),
+            address: connection.client_address(),
+            slash: false,
+        }
+    }
+
+    pub(crate) fn address(&self) -> IpAddr {
+        self.address
+    }
+
     /// The user of a request without credentials. `None` is a guest.
-    fn user_without_password(&self, auth: &Auth) -> Option<Arc<str>> {
-        self.certified_user.clone().filter(|name| auth.users.contains_key(&**name))
+    fn user_without_password<B: Backend>(
+        &self,
+        app: &App<B>,
+        auth: &Auth,
+    ) -> Result<Option<Arc<str>>, Refusal> {
+        match &self.token {
+            Some(token) if auth.enabled => {
+                app.logins.user(&app.backend, token, auth).map(Some).ok_or(Refusal::InvalidToken)
+            }
+            _ => Ok(self.certified_user.clone().filter(|name| auth.users.contains_key(&**name))),
+        }
     }
 
     /// Returns the rights of the client if no password has to be verified.
-    pub(super) fn known_permit<B: Backend>(&self, app: &App<B>, auth: &Arc<Auth>) -> Option<Permit> {
+    pub(crate) fn known_permit<B: Backend>(&self, app: &App<B>, auth: &Arc<Auth>) -> Option<Permit> {
         let user = match &self.credentials {
-            None => self.user_without_password(auth),
+            None => self.user_without_password(app, auth).ok()?,
             Some(credentials) => {
                 if credentials.verified.load(Ordering::Relaxed) != auth.revision {
                     if !app.passwords.is_known(credentials.login(auth)?) {
@@ -90,7 +134,7 @@ impl Caller {
         Some(Permit { auth: Arc::clone(auth), user })
     }
 
-    /// Checks a request with the users and roles of `auth`, in which authentication is enabled. If it
+    /// Checks a request with the users and roles of `auth`. If it
     /// is not allowed, or if this member does not know the password yet, the newest ones decide.
     pub(crate) async fn check<B: Backend>(
         &self,
@@ -111,9 +155,10 @@ impl Caller {
                 }
                 Some(Arc::clone(&credentials.user))
             }
-            _ => self.user_without_password(&auth),
+            _ => self.user_without_password(app, &auth)?,
         };
-        Some(Permit { auth, user }).filter(is_allowed).ok_or(Refusal::Denied)
+        let refusal = if user.is_some() { Refusal::Denied } else { Refusal::Anonymous };
+        Some(Permit { auth, user }).filter(is_allowed).ok_or(refusal)
     }
 }
 
@@ -131,9 +176,9 @@ async fn newest<B: Backend>(app: &App<B>, known: Arc<Auth>) -> Arc<Auth> {
 /// A guest or a user with verified credentials, and the users and roles that say what they may do.
 #[derive(Clone, Debug)]
 pub(crate) struct Permit {
-    pub(super) auth: Arc<Auth>,
+    pub(crate) auth: Arc<Auth>,
     /// `None` is a guest.
-    pub(super) user: Option<Arc<str>>,
+    pub(crate) user: Option<Arc<str>>,
 }
 
 impl Permit {
@@ -145,6 +190,33 @@ impl Permit {
         !self.auth.enabled || self.auth.is_root(self.user.as_deref())
     }
 
+    /// Whether the user may access a range in the notation of the v3 API.
+    pub(crate) fn allows_range(&self, access: Access, key: &[u8], range_end: &[u8]) -> bool {
+        !self.auth.enabled || self.auth.allows_range(self.user.as_deref(), access, key, range_end)
+    }
+
+    /// The keys that the user may change; `None` for all.
+    pub(crate) fn write_ranges(&self) -> Option<Vec<KeyRange>> {
+        if self.auth.enabled { self.auth.ranges(self.user.as_deref(), Access::Write) } else { None }
+    }
+
+    /// The revision that a write with this permit carries.
+    pub(crate) fn auth_revision(&self) -> u64 {
+        if self.auth.enabled { self.auth.revision } else { 0 }
+    }
+
+    /// Whether something that was allowed still is. A permit ends with the user and the password.
+    pub(crate) fn still(&mut self, backend: &impl Backend, is_allowed: impl Fn(&Self) -> bool) -> bool {
+        let Some(auth) = backend.auth_if_changed(self.auth.revision) else { return true };
+        let is_same = self.user.as_deref().is_none_or(|user| auth.password(user) == self.auth.password(user));
+        let next = Self { user: self.user.clone().filter(|_| is_same), auth };
+        let holds = (is_same || !next.auth.enabled) && is_allowed(&next);
+        if holds {
+            *self = next;
+        }
+        holds
+    }
+
     pub(crate) fn allows(&self, access: Access, path: &[u8], recursive: bool) -> bool {
         !self.auth.enabled || self.auth.allows(self.user.as_deref(), access, path, recursive)
     }
@@ -152,7 +224,7 @@ impl Permit {
 
 /// The path of a key, as patterns see it: `/a/*` covers the directory `/a` only if the request ends
 /// with a slash.
-pub(super) fn path(key: &Key, slash: bool) -> Cow<'_, [u8]> {
+pub(crate) fn path(key: &Key, slash: bool) -> Cow<'_, [u8]> {
     if !slash || key.is_root() {
         return Cow::Borrowed(key.as_bytes());
     }

@@ -8,10 +8,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-/// Maximum size of the header, in bytes. Credentials in a larger one are invalid. Every connection may keep
-/// a header in memory, also while authentication is disabled.
-const HEADER_BYTES_MAX: usize = 1024;
-
 /// The credentials of a client. A connection keeps those of its last request, because it would take
 /// several percent of the time of a read to parse and verify them again.
 pub(crate) struct Credentials {
@@ -25,7 +21,6 @@ pub(crate) struct Credentials {
 
 impl Credentials {
     pub(crate) fn parse(header: &[u8]) -> Self {
-        let header = if header.len() > HEADER_BYTES_MAX { b"" } else { header };
         let (user, password) = parse(header).unzip();
         let user = Arc::from(user.unwrap_or_default());
         Self { header: header.into(), user, password, verified: AtomicU64::new(0) }
@@ -37,7 +32,7 @@ impl Credentials {
 
     /// Returns the login to verify, or `None` if the credentials are invalid.
     pub(super) fn login<'a>(&'a self, auth: &'a Auth) -> Option<Login<'a>> {
-        let hash = auth.users.get(&*self.user).map(|user| user.password.as_str());
+        let hash = auth.password(&self.user).filter(|hash| !hash.is_empty());
         Some(Login { user: &self.user, password: self.password.as_deref()?, hash })
     }
 }
@@ -77,6 +72,4 @@ fn credentials_are_parsed_as_in_go() {
     }
     let credentials = Credentials::parse(b"Basic YW5uOnNlY3JldA==");
     assert!(!format!("{credentials:?}").contains("secret"));
-    let large = Credentials::parse(&[b"Basic YW5uOnNlY3Jl", &[b'a'; HEADER_BYTES_MAX][..]].concat());
-    assert!(large.header.is_empty() && large.user.is_empty() && large.password.is_none());
 }

@@ -34,13 +34,12 @@
 
 mod caller;
 pub(crate) mod credentials;
-mod keys;
 pub(crate) mod passwords;
 mod root;
+pub(crate) mod tokens;
 mod tries;
 mod watch_guard;
 
-pub(crate) use caller::{Caller, DENIED, Permit, Refusal, TOO_MANY_LOGINS};
-pub(crate) use keys::{Write, check_command, check_key, check_known_key, write};
-pub(crate) use root::{change_users, check_root_again};
+pub(crate) use caller::{Caller, Permit, Refusal, path};
+pub(crate) use root::{change_users, check_root, check_root_again, hash_password};
 pub(crate) use watch_guard::WatchGuard;

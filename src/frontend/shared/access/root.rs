@@ -1,8 +1,8 @@
 //! What only root may do.
 
 use super::caller::{Caller, Permit, Refusal};
-use crate::api::{Backend, BackendError, Consistency};
-use crate::auth::{Auth, AuthError};
+use crate::api::{Backend, Consistency};
+use crate::auth::{Auth, AuthError, check_password};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use hyper::Request;
@@ -16,26 +16,43 @@ pub(crate) async fn check_root_again<B: Backend>(
     request: &Request<Incoming>,
     connection: &ConnectionState,
 ) -> Result<(), Refusal> {
+    check_root(app, &Caller::of(request, connection)).await.map(drop)
+}
+
+/// Checks with the newest users and roles whether the caller is root.
+pub(crate) async fn check_root<B: Backend>(app: &App<B>, caller: &Caller) -> Result<Permit, Refusal> {
     let auth = Arc::clone(&app.backend.read(Consistency::Linearizable).await?.summary.auth);
-    if auth.enabled {
-        Caller::of(request, connection).check(app, auth, Permit::is_root).await?;
+    if !auth.enabled {
+        return Ok(Permit { auth, user: None });
     }
-    Ok(())
+    caller.check(app, auth, Permit::is_root).await
 }
 
 /// Changes the users and roles. If somebody else changes them meanwhile, the change is made again.
-pub(crate) async fn change_users<B: Backend, T>(
+///
+/// The users and roles that are changed decide whether the caller is root.
+pub(crate) async fn change_users<B: Backend, T, E: From<AuthError> + From<Refusal>>(
     app: &App<B>,
-    change: impl Fn(&mut Auth) -> Result<T, AuthError>,
-) -> Result<Result<T, AuthError>, BackendError> {
+    caller: &Caller,
+    change: impl Fn(&mut Auth) -> Result<T, E>,
+) -> Result<T, E> {
     loop {
-        let view = app.backend.read(Consistency::Linearizable).await?;
-        let (next, result) = match view.summary.auth.changed(&change) {
-            Ok(changed) => changed,
-            Err(error) => return Ok(Err(error)),
-        };
-        if app.backend.change_auth(next).await? {
-            return Ok(Ok(result));
+        let (next, result) = check_root(app, caller).await?.auth.changed(&change)?;
+        if app.backend.change_auth(next).await.map_err(Refusal::from)? {
+            return Ok(result);
         }
     }
+}
+
+/// Returns the hash of a new password.
+pub(crate) async fn hash_password<B, E: From<AuthError> + From<Refusal>>(
+    app: &App<B>,
+    password: String,
+) -> Result<String, E> {
+    const SAFE_BYTES: usize = 12;
+    check_password(&password)?;
+    if password.len() < SAFE_BYTES {
+        tracing::warn!("a user got a password that is easy to guess: use at least {SAFE_BYTES} characters");
+    }
+    Ok(app.passwords.hash(password).await.ok_or(Refusal::TooManyLogins)?)
 }

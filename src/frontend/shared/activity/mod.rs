@@ -7,8 +7,7 @@
 mod frequent;
 pub(crate) mod page;
 
-use super::state::ConnectionState;
-use crate::store::Key;
+use super::state::{ConnectionState, RunningRequest};
 use frequent::Frequent;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -64,7 +63,9 @@ pub(crate) struct Activity {
     seen: AtomicU64,
     windows: Mutex<Windows>,
     connections: Mutex<HashMap<u64, ConnectionState>>,
-    next_connection: AtomicU64,
+    /// The running calls of the v3 API. A connection may have many.
+    calls: Mutex<HashMap<u64, (RunningRequest, IpAddr)>>,
+    next_number: AtomicU64,
 }
 
 impl Default for Activity {
@@ -74,14 +75,15 @@ impl Default for Activity {
             seen: AtomicU64::new(0),
             windows: Mutex::new(windows),
             connections: Mutex::default(),
-            next_connection: AtomicU64::new(0),
+            calls: Mutex::default(),
+            next_number: AtomicU64::new(0),
         }
     }
 }
 
 impl Activity {
     /// Counts a request for a key.
-    pub(crate) fn count(&self, client: IpAddr, key: &Key, now: Instant) {
+    pub(crate) fn count(&self, client: IpAddr, key: &[u8], now: Instant) {
         let number = self.seen.fetch_add(1, Ordering::Relaxed);
         let weight = match number {
             0..ALL_COUNTED => 1,
@@ -97,12 +99,29 @@ impl Activity {
             IpAddr::V4(address) => windows.current.clients.add(&address.octets(), weight),
             IpAddr::V6(address) => windows.current.clients.add(&address.octets(), weight),
         }
-        windows.current.keys.add(key.as_bytes(), weight);
+        windows.current.keys.add(key, weight);
+    }
+
+    /// Lists a call, and returns its number.
+    pub(super) fn begin_call(&self, request: RunningRequest, client: IpAddr) -> u64 {
+        let number = self.next_number.fetch_add(1, Ordering::Relaxed);
+        lock(&self.calls).insert(number, (request, client));
+        number
+    }
+
+    pub(super) fn name_call(&self, number: u64, key: &[u8]) {
+        if let Some((request, _)) = lock(&self.calls).get_mut(&number) {
+            *request = RunningRequest::new(request.kind, key, request.started);
+        }
+    }
+
+    pub(super) fn end_call(&self, number: u64) -> Option<RunningRequest> {
+        lock(&self.calls).remove(&number).map(|(request, _)| request)
     }
 
     /// Lists the requests of a connection until the returned value is dropped.
     pub(crate) fn observe(self: &Arc<Self>, connection: ConnectionState) -> Observed {
-        let id = self.next_connection.fetch_add(1, Ordering::Relaxed);
+        let id = self.next_number.fetch_add(1, Ordering::Relaxed);
         lock(&self.connections).insert(id, connection);
         Observed { activity: Arc::clone(self), id }
     }
@@ -139,7 +158,7 @@ mod tests {
     #[test]
     fn at_high_rates_a_fair_sample_is_counted() {
         let activity = Activity::default();
-        let keys: Vec<Key> = (0..16).map(|at| Key::parse(format!("/k{at}").as_bytes())).collect();
+        let keys: Vec<_> = (0..16).map(|at| format!("/k{at}").into_bytes()).collect();
         let (requests, now) = (160_000, Instant::now());
         for turn in 0..requests {
             activity.count([10, 0, 0, 1].into(), &keys[turn % keys.len()], now);

@@ -11,6 +11,9 @@ use std::time::Instant;
 /// The path of this page. The list of running requests does not contain the request for it.
 pub(in crate::frontend) const PATH: &str = "/debug/requests";
 
+/// The name of the requests to the JSON gateway. The list contains their calls instead.
+pub(in crate::frontend) const GATEWAY: &str = "/v3";
+
 /// Maximum number of requests, clients and keys in a response.
 const ROWS: usize = 20;
 
@@ -52,7 +55,7 @@ impl Activity {
         let shown = || windows.previous.iter().chain([&windows.current]);
         let requests = shown().map(|window| window.requests).sum();
         let clients = busiest(shown().flat_map(|window: &Window| window.clients.iter()), address);
-        let keys = busiest(shown().flat_map(|window: &Window| window.keys.iter()), key);
+        let keys = busiest(shown().flat_map(|window: &Window| window.keys.iter()), shown_key);
         drop(windows);
         let seconds = now.saturating_duration_since(started).as_secs_f64();
         Page {
@@ -74,12 +77,13 @@ impl Activity {
             .filter_map(|state| Some((state.running()?, state.client_address())))
             .collect();
         drop(connections);
-        running.retain(|(request, _)| request.kind != PATH);
+        running.retain(|(request, _)| request.kind != PATH && request.kind != GATEWAY);
+        running.extend(lock(&self.calls).values().cloned());
         running.sort_unstable_by_key(|(request, _)| request.started);
         running.truncate(ROWS);
         let describe = |(request, client): (RunningRequest, IpAddr)| Running {
             client,
-            request: format!("{} {}", request.kind, key(request.name())).trim_end().to_owned(),
+            request: format!("{} {}", request.kind, shown_key(request.name())).trim_end().to_owned(),
             milliseconds: request.started.elapsed().as_millis() as u64,
         };
         running.into_iter().map(describe).collect()
@@ -105,7 +109,7 @@ fn address(octets: &[u8]) -> String {
 }
 
 /// Hides discovery tokens, which are secret.
-fn key(name: &[u8]) -> String {
+pub(crate) fn shown_key(name: &[u8]) -> String {
     if name.starts_with(REGISTRY.as_bytes()) {
         return "a discovery token".to_owned();
     }
@@ -115,7 +119,6 @@ fn key(name: &[u8]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::Key;
 
     #[test]
     fn the_page_lists_the_busiest_first_and_hides_tokens() {
@@ -124,7 +127,7 @@ mod tests {
         for (client, key, times) in
             [([10, 0, 0, 1], "/a", 3), ([10, 0, 0, 2], &token, 5), ([10, 0, 0, 1], "/b", 4)]
         {
-            (0..times).for_each(|_| activity.count(client.into(), &Key::parse(key.as_bytes()), now));
+            (0..times).for_each(|_| activity.count(client.into(), key.as_bytes(), now));
         }
         let page = activity.page("m1".to_owned());
         assert_eq!(page.requests, 12);

@@ -3,7 +3,7 @@
 //! Both clusters check the rights of the client, each with its own users. Watches read the copy
 //! without asking the etcd. See `Etcd::check`, which prevents that they show more than the etcd.
 
-use super::check::{check_registry, check_request};
+use super::check::check_request;
 use super::params::{self, KeysMethod, KeysRequest};
 use super::reply;
 use super::serve::{read_form, release_head, serve};
@@ -16,7 +16,6 @@ use crate::frontend::http::response::{Content, Response};
 use crate::frontend::http::route::{Route, route};
 use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::app::App;
-use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
 use crate::replica::{Migration, MigrationPhase};
 use crate::store::{ErrorCode, Key, StoreError};
@@ -44,7 +43,6 @@ pub(super) async fn handle<B: Backend>(
     connection.affinity().pin_to_workers().await;
     let caller = Caller::of(request, connection);
     let path_and_query = path_and_query(&key, request.uri());
-    let is_in_registry = registry::contains(&key);
     let form = match read_form(app, request, connection.affinity()).await {
         Ok(form) => form,
         Err(error) => return *error,
@@ -72,10 +70,6 @@ pub(super) async fn handle<B: Backend>(
     };
     match forward(app, &outgoing).await {
         Ok(Some(response)) => response,
-        Ok(None) if is_in_registry => match check_registry(app, &caller, parsed).await {
-            Ok(parsed) => serve(app, parsed, request, &caller, connection).await,
-            Err(error) => *error,
-        },
         Ok(None) => serve(app, parsed, request, &caller, connection).await,
         Err(error) => reply::backend_error(&error),
     }

@@ -19,7 +19,6 @@ mod watch;
 pub(crate) mod watch_body;
 mod write;
 
-use self::check::check_registry;
 use self::params::{KeysMethod, KeysRequest};
 use self::serve::{read_form, release_head, serve};
 use crate::api::{Backend, Consistency};
@@ -28,6 +27,7 @@ use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::affinity::Affinity;
 use crate::frontend::shared::app::App;
+use crate::frontend::shared::gate;
 use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
 use crate::store::{Key, StoreError};
@@ -42,9 +42,8 @@ pub(crate) async fn handle<B: Backend>(
     connection: &ConnectionState,
 ) -> Response {
     let is_in_registry = registry::contains(&key);
-    // The discovery URLs of this cluster are unknown to the etcd.
     let is_discovery_url = is_in_registry && !request.uri().path().starts_with("/v2/keys");
-    if !is_discovery_url && app.is_migrating() {
+    if gate::is_forwarded(app, is_discovery_url) {
         let mut response = Box::pin(forward::handle(app, key, request, connection)).await;
         if let Some(id) = app.cluster_id() {
             response.headers_mut().insert(CLUSTER_ID, id);
@@ -55,9 +54,6 @@ pub(crate) async fn handle<B: Backend>(
     affinity.prefer_core().await;
     let caller = Caller::of(request, connection);
     let mut parsed = parse(app, key, request, affinity).await;
-    if is_in_registry && let Ok(request) = parsed {
-        parsed = Box::pin(check_registry(app, &caller, request)).await;
-    }
     if let Ok(KeysRequest::Read(read)) = &mut parsed
         && read.consistency == Consistency::FailFast
         && (is_in_registry || app.config.strict_reads)

@@ -8,13 +8,13 @@ use super::params::ReadRequest;
 use super::render::{self, NodeRenderer, value_len};
 use super::reply::{self, Indexes};
 use crate::api::{Backend, BackendError, Consistency, View};
-use crate::auth::Access;
 use crate::frontend::http::compat::url::percent_encode;
 use crate::frontend::http::response::{Content, Response};
-use crate::frontend::shared::access::{self, Caller, Permit, Refusal};
+use crate::frontend::shared::access::{Caller, Permit, Refusal};
 use crate::frontend::shared::affinity::{Affinity, LARGE_BYTES};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::Operation;
+use crate::frontend::shared::gate::{self, Depth};
 use crate::frontend::shared::snapshots::ReadView;
 use crate::store::{Key, Node};
 use hyper::header::{HeaderValue, LINK};
@@ -40,18 +40,12 @@ pub(super) async fn handle<B: Backend>(
     if request.consistency == Consistency::Local {
         affinity.pin_to_workers().await;
     }
-    let view = app.backend.read_for_client(request.consistency, &request.key).await?;
-    let mut permit = None;
-    if view.summary.auth.enabled {
-        let right = (Access::Read, &request.key, request.recursive);
-        permit = access::check_known_key(app, caller, &view.summary.auth, right);
-        if permit.is_none() {
-            permit = match Box::pin(access::check_key(app, caller, &view.summary.auth, right)).await {
-                Ok(permit) => permit,
-                Err(refusal) => return Ok(refusal.respond_for_key()),
-            };
-        }
-    }
+    let (view, permit) =
+        match gate::read_path(app, caller, request.consistency, &request.key, depth(request)).await {
+            Ok(admitted) => admitted,
+            Err(Refusal::Backend(error)) => return Err(error),
+            Err(refusal) => return Ok(refusal.respond_for_key()),
+        };
     let found = view.store.get(&request.key);
     app.counters.count(Operation::Get, found.is_ok());
     Ok(match found {
@@ -67,6 +61,14 @@ pub(super) async fn handle<B: Backend>(
         }
         Err(error) => reply::error(&error),
     })
+}
+
+fn depth(request: &ReadRequest) -> Depth {
+    match request.contents {
+        _ if request.recursive => Depth::All,
+        Contents::Expiring => Depth::Visible,
+        Contents::Normal | Contents::WithHidden | Contents::Raw => Depth::Children,
+    }
 }
 
 /// Returns the response with a key or a whole directory. A directory that exceeds one chunk is
@@ -113,13 +115,13 @@ async fn read_page<B: Backend>(
     page: &PageRequest,
     uri: &Uri,
 ) -> Result<Response, BackendError> {
-    let view = app.backend.read(request.consistency).await?;
     // The rights at the time of the snapshot do not matter.
-    let right = (Access::Read, &request.key, request.recursive);
-    let permit = match access::check_key(app, caller, &view.summary.auth, right).await {
-        Ok(permit) => permit,
-        Err(refusal) => return Ok(refusal.respond_for_key()),
-    };
+    let (view, permit) =
+        match gate::read_path(app, caller, request.consistency, &request.key, depth(request)).await {
+            Ok(admitted) => admitted,
+            Err(Refusal::Backend(error)) => return Err(error),
+            Err(refusal) => return Ok(refusal.respond_for_key()),
+        };
     let snapshot = pages::open(&app.snapshots, view, &app.backend, request, page).await?;
     let found = snapshot.view.store.get(&request.key);
     app.counters.count(Operation::Get, found.is_ok());

@@ -4,8 +4,7 @@ use super::render;
 use crate::api::{BackendError, Summary};
 use crate::frontend::http::headers::{ETCD_INDEX, RAFT_INDEX, RAFT_TERM};
 use crate::frontend::http::response::{Content, JSON, Response, with_type};
-use crate::frontend::shared::access::{DENIED, Refusal, TOO_MANY_LOGINS};
-use crate::frontend::shared::registry::Rejection;
+use crate::frontend::shared::access::Refusal;
 use crate::store::{ErrorCode, StoreError};
 use bytes::Bytes;
 use hyper::StatusCode;
@@ -101,24 +100,10 @@ pub(crate) fn backend_error(failure: &BackendError) -> Response {
 impl Refusal {
     /// The response to a request for a key.
     pub(crate) fn respond_for_key(self) -> Response {
-        let denied = |cause: &'static str| StoreError::new(ErrorCode::Unauthorized, cause, 0);
-        match self {
-            Self::Denied => error(&denied(DENIED)),
-            Self::TooManyLogins => error_with(StatusCode::TOO_MANY_REQUESTS, &denied(TOO_MANY_LOGINS)),
-            Self::Backend(error) => backend_error(&error),
+        if let Self::Backend(error) = &self {
+            return backend_error(error);
         }
-    }
-}
-
-impl Rejection {
-    pub(crate) fn respond(self) -> Response {
-        let refused = |code, cause: String| StoreError::new(code, cause, 0);
-        match self {
-            Self::Forbidden(cause) => {
-                error_with(StatusCode::FORBIDDEN, &refused(ErrorCode::Unauthorized, cause.to_owned()))
-            }
-            Self::BadSize(cause) => error(&refused(ErrorCode::InvalidField, cause)),
-            Self::Backend(error) => backend_error(&error),
-        }
+        let (status, cause) = self.describe();
+        error_with(status, &StoreError::new(ErrorCode::Unauthorized, cause, 0))
     }
 }

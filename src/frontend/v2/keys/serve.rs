@@ -65,7 +65,7 @@ pub(super) async fn serve<B: Backend>(
     app.counters.count_request(kind);
     let key = parsed.key();
     connection.describe_request(RequestKind::NAMES[kind as usize], key.as_bytes(), started);
-    app.activity.count(connection.client_address(), key, started);
+    app.activity.count(connection.client_address(), key.as_bytes(), started);
     let response = match parsed {
         KeysRequest::Read(read) => match read::handle(app, caller, &read, request.uri(), affinity).await {
             Ok(response) => response,

@@ -7,11 +7,11 @@ use super::render;
 use super::reply::{self, Indexes};
 use super::watch_body::{self, Extras, Format, Step, WatchBody};
 use crate::api::{Backend, Watch as _, WatchItem, WatchRequest};
-use crate::auth::Access;
 use crate::frontend::http::response::{Content, Response};
-use crate::frontend::shared::access::{self, Caller, Refusal, WatchGuard};
+use crate::frontend::shared::access::{Caller, Refusal, WatchGuard};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::WatcherCount;
+use crate::frontend::shared::gate;
 use crate::store::{ErrorCode, StoreError};
 use hyper::header::{HeaderValue, TE, TRAILER};
 use hyper::{HeaderMap, StatusCode};
@@ -67,7 +67,7 @@ pub(crate) async fn handle<B: Backend>(
         (false, true) => Format::Lines,
         (false, false) => Format::Single,
     };
-    let guard = match guard(app, caller, &request).await {
+    let guard = match gate::watch_path(app, caller, &request).await {
         Ok(guard) => guard,
         Err(refusal) => return refusal.respond_for_key(),
     };
@@ -88,20 +88,6 @@ pub(crate) async fn handle<B: Backend>(
     }
     let trailer = format == Format::Single && headers.accepts_trailers;
     stream_events(app, watch, (guard, count), format, StreamOptions { since, deadline, trailer })
-}
-
-/// Checks the right to a watch.
-async fn guard<B: Backend>(
-    app: &App<B>,
-    caller: &Caller,
-    request: &WatchRequest,
-) -> Result<WatchGuard, Refusal> {
-    let right = (Access::Read, &request.key, request.recursive);
-    let permit = match app.backend.auth_if_changed(0) {
-        Some(auth) => access::check_key(app, caller, &auth, right).await?,
-        None => None,
-    };
-    Ok(WatchGuard::new(&app.auth_source, caller, permit.as_ref(), &request.key, request.recursive))
 }
 
 /// Waits for an event or the deadline before it responds, so that the headers contain the index at

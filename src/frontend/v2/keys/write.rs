@@ -4,10 +4,11 @@ use super::render::{self, value_len};
 use super::reply::{self, Indexes};
 use crate::api::{Backend, BackendError, Written};
 use crate::frontend::http::response::Response;
-use crate::frontend::shared::access::{self, Caller, Refusal, Write};
+use crate::frontend::shared::access::{Caller, Refusal};
 use crate::frontend::shared::affinity::{Affinity, LARGE_BYTES};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::Operation;
+use crate::frontend::shared::gate::{self, Write};
 use crate::store::{Action, Command, Event};
 use hyper::StatusCode;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ pub(super) async fn handle<B: Backend>(
     affinity: &Affinity,
 ) -> Response {
     let operation = Operation::of(&command);
-    let result = access::write(app, caller, command).await;
+    let result = gate::write(app, caller, command).await;
     app.counters.count(operation, result.is_ok());
     let response_bytes = match &result {
         Ok(Write { written: Written { event, .. }, .. }) => {

@@ -2,7 +2,8 @@
 //! the rights of clients without credentials, reads without a leader, and the connections of one address.
 
 use super::flag::{Flag, Group::Clients, switch, text};
-use crate::server::config::cli::draft::number;
+use crate::server::config::cli::draft::{Draft, number, urls};
+use std::time::Duration;
 
 pub(super) static CLIENT_FLAGS: &[Flag] = &[
     text(
@@ -71,15 +72,87 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         Clients,
         "max-connections-per-address",
         "NUMBER",
-        "half of all",
+        "all that others do not need",
         "quorate",
-        "Maximum number of client connections from one address, for example from a proxy",
+        "Maximum number of client connections from one address",
         |d, v| {
             d.config.max_connections_per_address = Some(number(v)?);
             Ok(())
         },
     ),
+    text(
+        Clients,
+        "listen-metrics-urls",
+        "URLS",
+        "none",
+        "3.4",
+        "Further URLs that serve only metrics and health checks, also to clients without a user",
+        |d, v| {
+            d.config.listen_metrics_urls = if v.is_empty() { Vec::new() } else { urls(v)? };
+            Ok(())
+        },
+    ),
+    switch(
+        Clients,
+        "enable-v2",
+        "true",
+        "3.4",
+        "Serve the keys of the v2 API and the discovery service",
+        |d, on| {
+            d.config.enable_v2 = on;
+            Ok(())
+        },
+    ),
+    text(
+        Clients,
+        "etcd-version",
+        "NUMBER",
+        "2",
+        "quorate",
+        "What /version says: 2, or 3 for kubeadm. With 3, set etcd_api in Vault, or it may change its API and find no data",
+        |d, v| {
+            d.config.report_v3 = match v {
+                "2" => false,
+                "3" => true,
+                _ => return Err("it must be 2 or 3".to_owned()),
+            };
+            Ok(())
+        },
+    ),
+    text(
+        Clients,
+        "auth-token-ttl",
+        "SECONDS",
+        "300",
+        "3.4",
+        "How long a token of the v3 API is valid after its last use",
+        |d, v| {
+            if let Some(seconds) = positive(d, "auth-token-ttl", v) {
+                d.config.auth_token_ttl = Duration::from_secs(seconds.into());
+            }
+            Ok(())
+        },
+    ),
+    text(
+        Clients,
+        "max-concurrent-streams",
+        "NUMBER",
+        "10000",
+        "3.4",
+        "Maximum number of calls at the same time on one gRPC connection",
+        |d, v| {
+            d.config.max_streams = positive(d, "max-concurrent-streams", v).unwrap_or(d.config.max_streams);
+            Ok(())
+        },
+    ),
 ];
+
+/// Parses a number, of which 0 means the default. Released versions accept any value for these flags,
+/// so an invalid one is no error.
+fn positive(draft: &mut Draft, flag: &str, text: &str) -> Option<u32> {
+    let parsed = number(text).map_err(|error| draft.warnings.push(format!("-{flag} is ignored: {error}")));
+    parsed.ok().filter(|number| *number > 0)
+}
 
 fn list(text: &str) -> Vec<String> {
     text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()

@@ -35,7 +35,7 @@ const HISTORY: &str = "-history-events limits the history";
 const COMPARED: &str = "members always compare their states";
 const NO_TRACES: &str = "quorate sends no traces";
 const NO_LOG_FILES: &str = "quorate writes no log files";
-const TOKENS: &str = "clients of the v2 API do not use tokens";
+const TOKENS: &str = "every member accepts the tokens of quorate";
 const SLOW: &str = "quorate reports slow requests itself";
 const TIMEOUTS: &str = "quorate chooses its timeouts itself";
 
@@ -44,7 +44,6 @@ const NO_PEERS: &str = "use -initial-cluster or -discovery";
 
 pub(super) static ETCD_FLAGS: &[Flag] = &[
     // Accepted only with a value that describes what Quorate does.
-    hidden("enable-v2", "", "3.4", Effect::Switch(|_, on| must(on, "quorate has only the v2 API"))),
     hidden("pre-vote", "", "3.4", Effect::Switch(|_, on| must(on, "quorate always uses pre-votes"))),
     hidden("log-outputs", "TARGETS", "3.4", Effect::Text(log_outputs)),
     hidden("log-output", "TARGETS", "3.4", Effect::Text(log_outputs)),
@@ -88,7 +87,6 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
     ignored("auto-compaction-retention", "TIME", "3.4", HISTORY),
     ignored("auto-compaction-mode", "MODE", "3.4", HISTORY),
     ignored("auth-token", "KIND", "3.4", TOKENS),
-    ignored("auth-token-ttl", "S", "3.4", TOKENS),
     ignored("bcrypt-cost", "N", "3.4", "quorate hashes passwords with argon2id"),
     ignored("logger", "NAME", "3.4", "-log-format selects the format"),
     ignored("metrics", "KIND", "3.4", "/metrics always has all measurements"),
@@ -99,7 +97,6 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
         "quorate chooses the time of the first election itself",
     ),
     ignored("max-txn-ops", "N", "3.4", V3),
-    ignored("max-concurrent-streams", "N", "3.4", V3),
     ignored("enable-grpc-gateway", "", "3.4", V3),
     ignored("grpc-keepalive-min-time", "TIME", "3.4", V3),
     ignored("grpc-keepalive-interval", "TIME", "3.4", V3),
@@ -170,7 +167,6 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
     rejected("peer-auto-tls", "", "3.4", CERTIFICATES),
     rejected("discovery-proxy", "URL", "2.3", "the discovery service must be reached directly"),
     rejected("wal-dir", "DIR", "2.3", "the log is always in -data-dir"),
-    rejected("listen-metrics-urls", "URLS", "3.4", "the client URLs serve the metrics, too"),
     rejected("listen-client-http-urls", "URLS", "3.5", "use -listen-client-urls"),
     rejected("experimental-v3demo", "", "2.3", "quorate has only the v2 API"),
     rejected("experimental-gRPC-addr", "ADDRESS", "2.3", "quorate has only the v2 API"),

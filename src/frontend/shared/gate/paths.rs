@@ -1,24 +1,67 @@
-//! Checks requests for keys.
+//! Checks requests of the v2 API.
 
-use super::caller::{Caller, Permit, Refusal, path};
-use crate::api::{Backend, BackendError, Consistency, Written};
+use crate::api::{Backend, BackendError, Consistency, View, WatchRequest, Written};
 use crate::auth::{Access, Auth};
+use crate::frontend::shared::access::{Caller, Permit, Refusal, WatchGuard, path};
 use crate::frontend::shared::app::App;
+use crate::frontend::shared::registry;
 use crate::store::{Command, ErrorCode, Key, Node, StoreError};
 use std::sync::Arc;
 
 /// What a client may do with a key. `None` if authentication is disabled.
 pub(crate) type Granted = Option<Permit>;
 
-/// Like [`check_key`], but returns `None` if the check would have to wait, for example for a hash.
-pub(crate) fn check_known_key<B: Backend>(
+/// How much of a directory a read returns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Depth {
+    Children,
+    /// Those nodes at any depth that the user may read.
+    Visible,
+    /// Everything below it. The user needs the right to all of it.
+    All,
+}
+
+/// Whether an etcd must answer a request, because the keys are an unfinished copy of it. The
+/// discovery URLs of this cluster are unknown to the etcd.
+pub(crate) fn is_forwarded<B: Backend>(app: &App<B>, is_discovery_url: bool) -> bool {
+    !is_discovery_url
+        && app.backend.summary().migration.as_ref().is_some_and(|migration| !migration.is_finished())
+}
+
+/// Returns a state from which the client may read this key.
+pub(crate) async fn read_path<B: Backend>(
     app: &App<B>,
     caller: &Caller,
-    auth: &Arc<Auth>,
-    (access, key, recursive): (Access, &Key, bool),
-) -> Option<Permit> {
-    let permit = caller.known_permit(app, auth)?;
-    permit.allows(access, &path(key, caller.slash), recursive).then_some(permit)
+    consistency: Consistency,
+    key: &Key,
+    depth: Depth,
+) -> Result<(Arc<View>, Granted), Refusal> {
+    registry::check_read(key, depth != Depth::Children)?;
+    let view = app.backend.read_for_client(consistency, key).await?;
+    let (auth, recursive) = (&view.summary.auth, depth == Depth::All);
+    if !auth.enabled {
+        return Ok((view, None));
+    }
+    let permit = match caller.known_permit(app, auth) {
+        Some(permit) if permit.allows(Access::Read, &path(key, caller.slash), recursive) => Some(permit),
+        _ => Box::pin(check_key(app, caller, auth, (Access::Read, key, recursive))).await?,
+    };
+    Ok((view, permit))
+}
+
+/// Admits a watch. The guard must allow each of its events.
+pub(crate) async fn watch_path<B: Backend>(
+    app: &App<B>,
+    caller: &Caller,
+    request: &WatchRequest,
+) -> Result<WatchGuard, Refusal> {
+    registry::check_read(&request.key, request.recursive)?;
+    let right = (Access::Read, &request.key, request.recursive);
+    let permit = match app.backend.auth_if_changed(0) {
+        Some(auth) => check_key(app, caller, &auth, right).await?,
+        None => None,
+    };
+    Ok(WatchGuard::new(&app.auth_source, caller, permit.as_ref(), &request.key, request.recursive))
 }
 
 /// Checks the right to a key with these users and roles.
@@ -89,6 +132,20 @@ pub(crate) async fn check_command<B: Backend>(
     Ok(permit)
 }
 
+/// Checks a write below `/_etcd`, and returns the command to execute instead. The rights come first,
+/// because the rules of the registry may already write something.
+async fn check_registration<B: Backend>(
+    app: &App<B>,
+    caller: &Caller,
+    command: Command,
+) -> Result<Command, Refusal> {
+    let auth = Arc::clone(&app.backend.read(Consistency::Linearizable).await?.summary.auth);
+    if auth.enabled {
+        check_command(app, caller, auth, &command).await?;
+    }
+    registry::check_write(app, command).await
+}
+
 /// The result of a write.
 pub(crate) struct Write {
     pub(crate) written: Written,
@@ -100,8 +157,11 @@ pub(crate) struct Write {
 pub(crate) async fn write<B: Backend>(
     app: &App<B>,
     caller: &Caller,
-    command: Command,
+    mut command: Command,
 ) -> Result<Write, Refusal> {
+    if registry::contains(command.key()) {
+        command = Box::pin(check_registration(app, caller, command)).await?;
+    }
     let mut auth = app.backend.auth_if_changed(0).filter(|auth| auth.enabled);
     loop {
         let (revision, shows_previous) = match auth {

@@ -1,0 +1,163 @@
+//! Connections that begin with the preface of HTTP/2. They serve only gRPC.
+//!
+//! Each stream is a task on the workers. The limits are those of HTTP/1.1, by stream:
+//! - Streams reserve memory, and unread responses count as those of a slow client (`unsent`).
+//! - A socket that takes no bytes is closed (`stream`).
+//! - A connection without streams gets GOAWAY after the idle timeout. Clients may ping at any rate.
+
+use super::dispatch;
+use super::stream::TimedStream;
+use super::unsent::{Message, Unsent};
+use crate::api::{Backend, BackendError};
+use crate::frontend::http::request_body::head_bytes;
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::client_memory::Reserved;
+use crate::frontend::shared::state::{ConnectionState, Phase, ServerState};
+use crate::tls::Socket;
+use hyper::body::{Body, Frame, Incoming};
+use hyper::server::conn::http2;
+use hyper::service::service_fn;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use std::convert::Infallible;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::sync::watch;
+use tonic::Status;
+
+/// The beginning of the preface (RFC 9113, section 3.4).
+pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n";
+
+/// How much a client may send before the server has read it, in bytes. A stream gets only a part,
+/// so that a stalled one does not block the others.
+const CONNECTION_WINDOW: u32 = 1 << 20;
+const STREAM_WINDOW: u32 = CONNECTION_WINDOW / 4;
+
+/// A stream produces no further message while this much of it is unsent, in bytes.
+const SEND_BUFFER_BYTES: usize = 64 << 10;
+
+/// Maximum size of the metadata of a call, in bytes.
+const HEAD_BYTES_MAX: u32 = 16 << 10;
+
+/// What an open stream needs besides its metadata, in bytes: its task and buffers.
+const STREAM_BYTES: usize = 16 << 10;
+
+/// This many streams of a connection need no reservation. So a client can still read, write and
+/// renew its leases when others have reserved all memory.
+const FREE_STREAMS: usize = 4;
+
+/// What the streams of a connection share.
+struct Streams {
+    open: AtomicUsize,
+    /// Whether a stream has ended since [`Self::idle`] last looked.
+    has_ended: AtomicBool,
+    unsent: Unsent,
+}
+
+impl Streams {
+    /// Waits until there was no stream for at least this time.
+    async fn idle(&self, timeout: Duration) {
+        loop {
+            tokio::time::sleep(timeout).await;
+            if !self.has_ended.swap(false, Ordering::Relaxed) && self.open.load(Ordering::Relaxed) == 0 {
+                return;
+            }
+        }
+    }
+}
+
+/// Serves a connection until the client disconnects, exceeds a limit, or the server shuts down.
+pub(super) async fn serve<B: Backend>(
+    socket: &mut TimedStream<Socket>,
+    app: &Arc<App<B>>,
+    state: &ConnectionState,
+    server: &mut watch::Receiver<ServerState>,
+) {
+    state.affinity().pin_to_workers().await;
+    state.set_phase(Phase::Multiplexed);
+    let unsent = Unsent::new(Arc::clone(&app.client_memory));
+    let streams = Arc::new(Streams { open: AtomicUsize::new(0), has_ended: AtomicBool::new(false), unsent });
+    let service =
+        service_fn(|request| respond(Arc::clone(app), request, state.clone(), Arc::clone(&streams)));
+    let connection = http2::Builder::new(TokioExecutor::new())
+        .max_concurrent_streams(app.config.max_streams)
+        // A client may cancel all its calls at once, before the server has seen them.
+        .max_pending_accept_reset_streams(1024)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .max_send_buf_size(SEND_BUFFER_BYTES)
+        .max_header_list_size(HEAD_BYTES_MAX)
+        .auto_date_header(false)
+        .serve_connection(TokioIo::new(socket), service);
+    let mut connection = pin!(connection);
+    let mut lost = pin!(streams.unsent.lost(CONNECTION_WINDOW as usize));
+    tokio::select! {
+        result = connection.as_mut() => return tracing::debug!(?result, "an HTTP/2 connection ended"),
+        () = lost.as_mut() => return,
+        () = streams.idle(app.config.idle_timeout) => {}
+        _ = server.wait_for(|state| *state != ServerState::Running) => {}
+    }
+    connection.as_mut().graceful_shutdown();
+    tokio::select! {
+        _ = connection => {}
+        () = lost => {}
+        () = streams.idle(app.config.header_timeout) => {} // the client ignores GOAWAY
+        _ = server.wait_for(|state| *state == ServerState::Aborting) => {}
+    }
+}
+
+async fn respond<B: Backend>(
+    app: Arc<App<B>>,
+    request: Request<Incoming>,
+    state: ConnectionState,
+    streams: Arc<Streams>,
+) -> Result<Response<StreamBody>, Infallible> {
+    let is_free = streams.open.fetch_add(1, Ordering::Relaxed) < FREE_STREAMS;
+    let reserved =
+        if is_free { None } else { app.client_memory.reserve(STREAM_BYTES + head_bytes(&request)) };
+    let stream = OpenStream { streams, reserved };
+    let response = if is_free || stream.reserved.is_some() {
+        dispatch::respond_to_call(&app, request, &state).await
+    } else {
+        Status::from(BackendError::Overloaded).into_http()
+    };
+    Ok(response.map(|body| StreamBody { body, stream }))
+}
+
+/// Counts a stream until it is dropped.
+struct OpenStream {
+    streams: Arc<Streams>,
+    reserved: Option<Reserved>,
+}
+
+impl Drop for OpenStream {
+    fn drop(&mut self) {
+        self.streams.has_ended.store(true, Ordering::Relaxed);
+        self.streams.open.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+struct StreamBody {
+    body: tonic::body::Body,
+    stream: OpenStream,
+}
+
+impl Body for StreamBody {
+    type Data = Message;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Message>, Status>>> {
+        let frame = Pin::new(&mut self.body).poll_frame(context);
+        frame.map_ok(|frame| frame.map_data(|bytes| self.stream.streams.unsent.add(bytes)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}

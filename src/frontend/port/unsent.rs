@@ -1,0 +1,83 @@
+//! Counts the responses of an HTTP/2 connection towards the memory for slow clients.
+//!
+//! A client can stop one stream and still read the socket, so the socket does not show what waits.
+//! Therefore, each message counts until the library has written and dropped it.
+
+use crate::frontend::shared::client_memory::{Charge, ClientMemory};
+use arc_swap::ArcSwap;
+use bytes::{Buf, Bytes};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// What a waiting message needs besides its bytes.
+const OVERHEAD_BYTES: usize = 512;
+
+/// A stream counts as stalled if one of its messages has waited for this long.
+const STALL: Duration = Duration::from_secs(1);
+
+/// The unsent messages of one connection.
+pub(super) struct Unsent {
+    memory: Arc<ClientMemory>,
+    lost: Arc<Notify>,
+    added: Notify,
+    /// Each message has a clone of the value of its time. So its count tells whether any is left.
+    period: ArcSwap<()>,
+}
+
+/// A message on its way to the client.
+pub(super) struct Message {
+    bytes: Bytes,
+    _charge: Charge,
+    _period: Arc<()>,
+}
+
+impl Unsent {
+    pub(super) fn new(memory: Arc<ClientMemory>) -> Self {
+        Self { memory, lost: Arc::default(), added: Notify::new(), period: ArcSwap::default() }
+    }
+
+    pub(super) fn add(&self, bytes: Bytes) -> Message {
+        let charge = self.memory.charge(bytes.len() + OVERHEAD_BYTES, &self.lost);
+        let message = Message { bytes, _charge: charge, _period: self.period.load_full() };
+        self.added.notify_one();
+        message
+    }
+
+    /// Waits until the connection must be closed, because others need its memory.
+    ///
+    /// A stalled stream reads no more requests. While there is one, the `window_bytes` that the
+    /// client may send in advance count too.
+    pub(super) async fn lost(&self, window_bytes: usize) {
+        let count_stalls = async {
+            loop {
+                self.added.notified().await;
+                let period = self.period.swap(Arc::default());
+                tokio::time::sleep(STALL).await;
+                let is_stalled = || Arc::strong_count(&period) > 1;
+                let _window = is_stalled().then(|| self.memory.charge(window_bytes, &self.lost));
+                while is_stalled() {
+                    tokio::time::sleep(STALL).await;
+                }
+            }
+        };
+        tokio::select! {
+            () = self.lost.notified() => {}
+            () = count_stalls => {}
+        }
+    }
+}
+
+impl Buf for Message {
+    fn remaining(&self) -> usize {
+        self.bytes.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    fn advance(&mut self, count: usize) {
+        self.bytes.advance(count);
+    }
+}

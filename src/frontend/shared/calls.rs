@@ -1,0 +1,80 @@
+//! Reports a call of the v3 API to the metrics, the access log and `etcdctl top`.
+
+pub(crate) use super::call_counters::CallType;
+
+use super::activity::Activity;
+use super::activity::page::shown_key;
+use super::app::App;
+use super::call_counters::{CODES, MethodCounters};
+use super::state::RunningRequest;
+use std::net::IpAddr;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+use tonic::Code;
+
+/// A call in progress. It ends when this is dropped.
+#[derive(Debug)]
+pub(crate) struct ObservedCall {
+    counters: Arc<MethodCounters>,
+    activity: Arc<Activity>,
+    /// Its number among the running requests. Streams are not listed there, like watches of v2.
+    number: Option<u64>,
+    client: IpAddr,
+    started: Instant,
+    code: OnceLock<Code>,
+}
+
+impl ObservedCall {
+    /// `path` is that of gRPC, also for a call through the gateway.
+    pub(crate) fn begin<B>(app: &App<B>, path: &'static str, kind: CallType, client: IpAddr) -> Self {
+        let (counters, started) = (app.counters.calls.of(path, kind), Instant::now());
+        counters.started.fetch_add(1, Ordering::Relaxed);
+        let request = RunningRequest::new(counters.names().1, b"", started);
+        let number = (kind == CallType::Unary).then(|| app.activity.begin_call(request, client));
+        Self { counters, activity: Arc::clone(&app.activity), number, client, started, code: OnceLock::new() }
+    }
+
+    /// Counts a request for a key, or for a range that begins with it.
+    pub(crate) fn key(&self, key: &[u8]) {
+        self.activity.count(self.client, key, Instant::now());
+        if let Some(number) = self.number {
+            self.activity.name_call(number, key);
+        }
+    }
+
+    /// Counts a message of the client.
+    pub(crate) fn received(&self, bytes: usize) {
+        self.counters.received.fetch_add(1, Ordering::Relaxed);
+        self.counters.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Counts a message to the client.
+    pub(crate) fn sent(&self, bytes: usize) {
+        self.counters.sent.fetch_add(1, Ordering::Relaxed);
+        self.counters.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// Sets the result. Without one, the call counts as canceled by the client.
+    pub(crate) fn finish(&self, code: Code) {
+        _ = self.code.set(code);
+    }
+}
+
+impl Drop for ObservedCall {
+    fn drop(&mut self) {
+        let (code, took) = (*self.code.get().unwrap_or(&Code::Cancelled) as usize, self.started.elapsed());
+        self.counters.handled[code].fetch_add(1, Ordering::Relaxed);
+        self.counters.durations.record(took);
+        let request = self.number.and_then(|number| self.activity.end_call(number));
+        tracing::debug!(
+            target: "access",
+            client = %self.client,
+            method = self.counters.path,
+            key = request.map(|request| shown_key(request.name())),
+            status = CODES[code],
+            took_ms = took.as_millis() as u64,
+            "call"
+        );
+    }
+}
