@@ -10,7 +10,8 @@
 //! the log is reset, recovery uses this checkpoint as the new base of the log.
 
 use super::member::RecoveredMember;
-use crate::replica::{LogPosition, Recovered};
+use super::restore::INDEX_MARGIN;
+use crate::replica::{LogPosition, Recovered, State};
 use crate::server::StartError;
 use raft::eraftpb::{ConfState, HardState};
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ pub(crate) fn force_new_cluster(member: RecoveredMember) -> Result<RecoveredMemb
     let RecoveredMember { identity, storage, recovered } = member;
     let own = identity.member_id;
     let Recovered { mut state, entries, hard_state, clock, base, lost_entries } = recovered;
-    let others = |state: &crate::replica::State| state.members.keys().any(|id| *id != own);
+    let others = |state: &State| state.members.keys().any(|id| *id != own);
     let info_before = state.members.get(&own).cloned().unwrap_or_default();
     state.replay(&entries).map_err(StartError::Damaged)?;
     if !others(&state) && state.membership.voters == [own] {
@@ -38,6 +39,7 @@ pub(crate) fn force_new_cluster(member: RecoveredMember) -> Result<RecoveredMemb
     state.removed.extend(&removed);
     state.removed.remove(&own);
     state.membership = ConfState::from((vec![own], vec![]));
+    skip_indexes(&mut state);
     let term = hard_state.term.max(state.applied.term).saturating_add(1);
     state.applied = LogPosition { index: state.applied.index.saturating_add(1), term };
     let hard_state = HardState { term, commit: state.applied.index, ..HardState::default() };
@@ -53,4 +55,13 @@ pub(crate) fn force_new_cluster(member: RecoveredMember) -> Result<RecoveredMemb
     let base = state.applied;
     let recovered = Recovered { base, state, entries: Vec::new(), hard_state, clock, lost_entries };
     Ok(RecoveredMember { identity, storage, recovered })
+}
+
+/// Continues after all indexes that clients may have seen at the lost members, so that fencing tokens
+/// do not fall. Watchers get an error instead of a gap.
+fn skip_indexes(state: &mut State) {
+    // During a migration, the etcd assigns the indexes, and still has all writes.
+    if !state.is_migrating() {
+        state.store.restart_history(state.store.index().saturating_add(INDEX_MARGIN + 1));
+    }
 }

@@ -20,7 +20,7 @@ use std::path::Path;
 /// Clients may have seen indexes of writes after the backup. Indexes must not go back for them, so
 /// the margin is larger than any realistic number of lost writes. A watcher that continues from an
 /// old index gets error 401 and reads its keys again.
-const INDEX_MARGIN: u64 = 1_000_000_000;
+pub(super) const INDEX_MARGIN: u64 = 1_000_000_000;
 
 /// A data directory that was created from a backup.
 #[derive(Debug)]
