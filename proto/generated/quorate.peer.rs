@@ -10,6 +10,14 @@ pub struct IdentifyRequest {
     /// Whether the caller wants `Identity.report`.
     #[prost(bool, tag = "3")]
     pub report: bool,
+    /// The member that the caller looks for, and the incarnation that it knows for it; 0 if none. From
+    /// these, a member that has lost its data learns that its old cluster still runs.
+    #[prost(fixed64, tag = "4")]
+    pub cluster: u64,
+    #[prost(fixed64, tag = "5")]
+    pub member: u64,
+    #[prost(fixed64, tag = "6")]
+    pub incarnation: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IdentifyResponse {
@@ -64,6 +72,19 @@ pub struct Report {
     pub last_index: u64,
     #[prost(uint64, tag = "5")]
     pub last_term: u64,
+    /// The first and the last known committed entry of the recent terms.
+    #[prost(message, repeated, tag = "6")]
+    pub committed: ::prost::alloc::vec::Vec<Position>,
+    /// The members that this one has found to have another history.
+    #[prost(fixed64, repeated, tag = "7")]
+    pub conflicts: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Position {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StateDigest {
@@ -333,7 +354,7 @@ pub mod peer_client {
             req.extensions_mut().insert(GrpcMethod::new("quorate.peer.Peer", "Install"));
             self.inner.client_streaming(req, path, codec).await
         }
-        /// Returns the identity of the member at this address. Changes nothing, and needs no handshake.
+        /// Returns the identity of the member at this address. Needs no handshake.
         pub async fn identify(
             &mut self,
             request: impl tonic::IntoRequest<super::IdentifyRequest>,
@@ -401,7 +422,7 @@ pub mod peer_server {
             tonic::Response<super::SnapshotInstalled>,
             tonic::Status,
         >;
-        /// Returns the identity of the member at this address. Changes nothing, and needs no handshake.
+        /// Returns the identity of the member at this address. Needs no handshake.
         async fn identify(
             &self,
             request: tonic::Request<super::IdentifyRequest>,

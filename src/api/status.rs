@@ -65,6 +65,8 @@ pub enum Alarm {
     /// This member's version does not support an entry of the leader's log, so it cannot apply new
     /// entries.
     Outdated,
+    /// There seem to be two clusters with the id of this one. This alarm alone stops nothing.
+    Split,
 }
 
 impl Alarm {
@@ -80,6 +82,7 @@ impl Alarm {
             Self::Removed => "REMOVED",
             Self::Suspended => "SUSPENDED",
             Self::Outdated => "OUTDATED",
+            Self::Split => "SPLIT",
         }
     }
 }

@@ -7,9 +7,12 @@ use crate::replica::leadership::clock::Clock;
 use crate::replica::leadership::commit_broadcast::CommitBroadcast;
 use crate::replica::leadership::contact::LeaderContact;
 use crate::replica::log::memory::MemLog;
+use crate::replica::log::position::LogPosition;
 use crate::replica::log::writes::Writes;
 use crate::replica::membership::changes::Changes;
 use crate::replica::membership::removals::Removals;
+use crate::replica::participation::conflicts::Conflicts;
+use crate::replica::participation::history::History;
 use crate::replica::participation::rollback::Rollback;
 use crate::replica::participation::verdict::{MemberSurvey, Participation};
 use crate::replica::requests::capacity::Capacity;
@@ -58,6 +61,8 @@ pub struct Replica {
     pub(super) participation: Participation,
     pub(super) survey: MemberSurvey,
     pub(super) rollback: Rollback,
+    pub(super) history: History,
+    pub(super) conflicts: Conflicts,
     pub(super) writes: Writes,
     /// Committed entries that are not applied yet. A membership change waits for the disk, see
     /// `Writes::may_apply`.
@@ -127,6 +132,8 @@ impl Replica {
             pre_vote: true,
             ..raft::Config::default()
         };
+        let applied = entries.iter().map(LogPosition::of).take_while(|at| at.index <= state.applied.index);
+        let history = std::iter::once(base).chain(applied).collect();
         let writes = Writes::new(&hard_state);
         let log = MemLog::new(base, entries, hard_state, state.applied, state.membership.clone());
         let logger = slog::Logger::root(slog::Discard, slog::o!());
@@ -156,6 +163,8 @@ impl Replica {
             participation: Participation::Full,
             survey: MemberSurvey::default(),
             rollback: Rollback::new(lost_entries && !single),
+            history,
+            conflicts: Conflicts::default(),
             writes,
             unapplied: VecDeque::new(),
             expiry_proposed: false,
@@ -234,7 +243,7 @@ impl Replica {
         self.raw.raft.prs().iter().map(|(id, progress)| (*id, progress.matched)).collect()
     }
 
-    fn is_single_voter(&self) -> bool {
+    pub(super) fn is_single_voter(&self) -> bool {
         let membership = &self.state.membership;
         membership.voters == [self.config.id] && membership.voters_outgoing.is_empty()
     }

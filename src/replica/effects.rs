@@ -98,6 +98,22 @@ pub enum Input {
     Reports {
         /// By member id. Members that did not answer are missing.
         reports: Vec<(u64, Report)>,
+        /// Whether the survey has ended. If not, more members may answer.
+        complete: bool,
+    },
+    /// A host looks for this member, and claims to be a member of the same cluster.
+    Called {
+        /// The id that it claims to have.
+        from: u64,
+        /// The data directory that it knows for this member; 0 if none.
+        incarnation: u64,
+        /// Whether it has a certificate from the authority of the members.
+        verified: bool,
+    },
+    /// A peer takes part in a cluster with another data directory than the one that this member knows.
+    SecondCluster {
+        /// The peer.
+        peer: u64,
     },
     /// A peer sent messages.
     Frame {
@@ -311,6 +327,7 @@ pub struct Effects {
     pub(super) publish: bool,
     pub(super) participation: Option<ParticipationChange>,
     pub(super) lost_entries: Option<bool>,
+    pub(super) split: bool,
     pub(super) unreadable: Option<Unreadable>,
     pub(super) ask_members: bool,
     pub(super) events: Vec<Outcome>,
@@ -342,6 +359,8 @@ pub enum Effect {
     Participation(ParticipationChange),
     /// Whether this member lacks entries that it acknowledged has changed. Save it for a restart.
     LostEntries(bool),
+    /// [`Replica::split`](super::Replica::split) has changed.
+    Split,
     /// This member rejected an entry of the leader because it cannot apply it.
     Unreadable(Unreadable),
     /// Ask all members that this one lists for a report, at the addresses in this member's state.
@@ -383,6 +402,9 @@ impl Effects {
         self.writes.into_iter().map(Effect::Write).for_each(&mut execute);
         if self.publish {
             execute(Effect::Publish);
+        }
+        if self.split {
+            execute(Effect::Split);
         }
         self.participation.map(Effect::Participation).into_iter().for_each(&mut execute);
         self.lost_entries.map(Effect::LostEntries).into_iter().for_each(&mut execute);

@@ -5,7 +5,7 @@ use crate::proto::command::{Announce, EnableVersion, MigrationStep, Write};
 use crate::replica::core::Replica;
 use crate::replica::effects::{Effects, Input, RaftStatus, Reply, Token, WakeThresholds};
 use crate::replica::failure::Failure;
-use crate::replica::participation::verdict::Participation;
+use crate::replica::participation::verdict::{Participation, SplitSign};
 use crate::replica::requests::pending;
 use crate::replica::state::auth;
 use crate::replica::state::codec;
@@ -56,7 +56,9 @@ impl Replica {
                 self.add_request(now, token, Body::Change(conf_change::encode(change)));
             }
             Input::UnverifiedClaim => self.on_unverified_claim(),
-            Input::Reports { reports } => self.on_reports(now, &reports),
+            Input::Reports { reports, complete } => self.on_reports(now, &reports, complete),
+            Input::Called { from, incarnation, verified } => self.on_called(now, from, incarnation, verified),
+            Input::SecondCluster { peer } => self.suspect_split(now, peer, SplitSign::DataDirectory),
             Input::Read { token } => {
                 if self.reads.len() >= pending::PENDING_MAX {
                     self.fail(token, Failure::Overloaded);
@@ -89,6 +91,7 @@ impl Replica {
     /// # Errors
     /// An invariant is broken, and the member must stop.
     pub fn flush(&mut self, now: Duration) -> Result<Effects, String> {
+        self.update_split(now);
         if self.participation != Participation::Full {
             return Ok(self.idle_effects());
         }
@@ -120,6 +123,7 @@ impl Replica {
         let effects = &mut self.effects;
         self.reads.take_ready(self.state.applied.index, |token| effects.replies.push(Reply::Read { token }));
         let mut effects = std::mem::take(&mut self.effects);
+        effects.send.retain(|(to, _)| !self.conflicts.contains(*to));
         effects.wake_at = self.wake_at();
         effects.wake_thresholds = self.wake_thresholds();
         Ok(effects)
@@ -140,18 +144,18 @@ impl Replica {
             | Input::Change { token, .. } => self.fail(token, self.participation_failure()),
             Input::Tick => self.tick_survey(),
             Input::UnverifiedClaim => self.on_unverified_claim(),
-            Input::Reports { reports } => {
+            Input::Called { from, incarnation, verified } => self.on_called(now, from, incarnation, verified),
+            Input::SecondCluster { peer } => self.suspect_split(now, peer, SplitSign::DataDirectory),
+            Input::Reports { reports, complete } => {
                 if matches!(self.participation, Participation::Suspended(_)) {
-                    self.on_reports(now, &reports);
+                    self.on_reports(now, &reports, complete);
                 }
             }
             Input::Persisted { number } => self.on_persisted(number),
             Input::SnapshotSent { peer, .. } => self.raw.report_snapshot(peer, SnapshotStatus::Failure),
             Input::Unreachable { peer } => self.on_unreachable(peer),
             Input::MessagesLost { peer } => self.raw.report_unreachable(peer),
-            Input::Connected { peer } => {
-                self.connected.insert(peer);
-            }
+            Input::Connected { peer } => self.on_connected(peer),
             Input::DiskSpace { low } => self.set_disk_space(low),
             Input::Frame { .. }
             | Input::Snapshot { .. }

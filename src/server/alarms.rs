@@ -23,6 +23,8 @@ pub(super) struct Alarms {
     pub suspended: AtomicBool,
     /// This member cannot read an entry of its leader's log.
     pub outdated: AtomicBool,
+    /// There seem to be two clusters with the id of this one.
+    pub split: AtomicBool,
 }
 
 impl Alarms {
@@ -35,6 +37,7 @@ impl Alarms {
             (Alarm::Removed, &self.removed),
             (Alarm::Suspended, &self.suspended),
             (Alarm::Outdated, &self.outdated),
+            (Alarm::Split, &self.split),
         ]
         .into_iter()
         .map(|(alarm, active)| (alarm, active.load(Ordering::Relaxed)))

@@ -73,7 +73,8 @@ pub enum StartError {
         "the other members know member {id:x} with another data directory. Log entries that the member acknowledged are \
          missing in this one, so it must not vote. Put the old data directory back; or remove the member with \
          `etcdctl member remove {id:x}`, add it again with `etcdctl member add`, and start it with an empty data \
-         directory and -initial-cluster-state existing"
+         directory and -initial-cluster-state existing. If the others have no leader, first start one that has its \
+         data with -force-new-cluster"
     )]
     Replaced {
         /// The id of this member.

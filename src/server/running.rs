@@ -18,6 +18,7 @@ use super::tls::TlsPorts;
 use super::wiring::StartedMember;
 use crate::api::{Backend as _, Status};
 use crate::frontend;
+use crate::limits::LogLimit;
 use crate::replica::{COMMAND_VERSION, Input};
 use crate::storage::DataDir;
 use crate::tls::Listener;
@@ -216,6 +217,7 @@ impl Server {
             roster: Arc::clone(&started.roster),
             received: started.peers.received(),
             clocks: ClockComparison::default(),
+            replaced_log: LogLimit::new(1),
         };
         let handle = started.handle;
         let routes = routes::routes(handle.clone());

@@ -58,11 +58,17 @@ pub(super) async fn connect(
     let attempt = async {
         let channel = dial(url, &shared.config).await?;
         let challenge: Challenge = rand::random();
-        let asker = shared.identity.member_id;
-        let question = IdentifyRequest { asker, challenge: challenge.to_vec().into(), report };
+        let question = IdentifyRequest {
+            asker: shared.identity.member_id,
+            challenge: challenge.to_vec().into(),
+            report,
+            cluster: shared.identity.cluster_id,
+            member: to,
+            incarnation: shared.inbox.known_incarnation(to),
+        };
         let mut client = PeerClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
         let answer = client.identify(question).await.map_err(|status| status_text(&status))?.into_inner();
-        let (identity, incarnation) = verify(shared, to, &challenge, &answer)?;
+        let (identity, incarnation) = verify(shared, to, report, &challenge, &answer)?;
         let handshake = handshake::write(&shared.identity, to, &identity.connection);
         Ok(MemberConnection { channel, url: url.to_owned(), incarnation, identity, handshake })
     };
@@ -76,6 +82,7 @@ pub(super) async fn connect(
 fn verify(
     shared: &Shared,
     to: u64,
+    for_report: bool,
     challenge: &Challenge,
     answer: &IdentifyResponse,
 ) -> Result<(Identity, u64), String> {
@@ -87,7 +94,14 @@ fn verify(
     if identity.asker != own.member_id || identity.challenge != challenge[..] {
         return Err("the answer is for another question".to_owned());
     }
-    if (identity.cluster, identity.member) != (own.cluster_id, to) {
+    let known = shared.inbox.known_incarnation(to);
+    let membership = identity.report.as_ref().and_then(|report| report.membership.as_ref());
+    // A wiped member lists the founders. If one of them was replaced at the same address, its successor
+    // reports in its place.
+    let is_successor = for_report
+        && (known, shared.inbox.known_incarnation(identity.member)) == (0, 0)
+        && membership.is_some_and(|membership| membership.removed.contains(&to));
+    if identity.cluster != own.cluster_id || (identity.member != to && !is_successor) {
         let hint = if identity.cluster == own.cluster_id {
             ""
         } else {
@@ -98,8 +112,9 @@ fn verify(
             identity.member, identity.cluster, own.cluster_id
         ));
     }
-    let known = shared.inbox.known_incarnation(to);
     if known != 0 && known != incarnation {
+        let mut members = membership.iter().flat_map(|membership| &membership.members);
+        shared.inbox.replaced(to, members.any(|member| (member.id, member.incarnation) == (to, incarnation)));
         return Err(format!("member {to:x} has another data directory than the one that the cluster knows"));
     }
     Ok((identity, incarnation))

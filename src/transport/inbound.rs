@@ -221,8 +221,13 @@ impl peer_server::Peer for Service {
     ) -> Result<Response<IdentifyResponse>, Status> {
         let connection = request.extensions().get::<ConnectionState>().cloned();
         let connection = connection.ok_or_else(|| Status::internal("the connection has no state"))?;
-        let IdentifyRequest { asker, challenge, report } = request.into_inner();
+        let IdentifyRequest { asker, challenge, report, cluster, member, incarnation } = request.into_inner();
         let Shared { identity, inbox, .. } = &*self.0.shared;
+        let is_expected =
+            [0, identity.key.fingerprint()].contains(&incarnation) && inbox.known_incarnation(asker) != 0;
+        if (cluster, member) == (identity.cluster_id, identity.member_id) && !is_expected {
+            inbox.called(asker, incarnation, connection.certificate.is_some());
+        }
         let report = if report { inbox.report().await.ok() } else { None };
         Ok(Response::new(identity.key.sign_identity(&Identity {
             cluster: identity.cluster_id,

@@ -105,6 +105,13 @@ pub trait Inbox: Send + Sync + 'static {
     /// An unverified caller or peer contradicted this member's data, for example because this
     /// member was removed.
     fn unverified_claim(&self);
+    /// A caller looks for this member with another data directory, or has no recorded key. `incarnation` is
+    /// the one that it expects, or 0. `verified` means that it has a certificate from the authority of the
+    /// members; nothing else about it is verified.
+    fn called(&self, from: u64, incarnation: u64, verified: bool);
+    /// A peer answers with another data directory than the recorded one. `in_cluster` means that it reports
+    /// a cluster which has recorded the new one.
+    fn replaced(&self, peer: u64, in_cluster: bool);
     /// Requests this member's view of the cluster. The sender may be dropped without an answer.
     fn report(&self) -> oneshot::Receiver<Report>;
 }

@@ -2,6 +2,8 @@
 
 use std::error::Error;
 
+use crate::text::{error_chain, is_unprintable};
+
 /// The longest error text, in characters.
 const TEXT_CHARS_MAX: usize = 300;
 
@@ -10,21 +12,10 @@ pub(super) const LINES_PER_MINUTE: u32 = 30;
 
 /// Formats an error and its causes as one line.
 pub(super) fn error_text(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let cause_text = cause.to_string();
-        // Many errors repeat the text of their cause.
-        if !text.contains(&cause_text) {
-            text.push_str(": ");
-            text.push_str(&cause_text);
-        }
-        source = cause.source();
-    }
-    one_line(&text)
+    one_line(&error_chain(error))
 }
 
 /// Removes control characters, and truncates the text to [`TEXT_CHARS_MAX`].
 pub(super) fn one_line(text: &str) -> String {
-    text.chars().filter(|c| !c.is_control()).take(TEXT_CHARS_MAX).collect()
+    text.chars().filter(|c| !is_unprintable(*c)).take(TEXT_CHARS_MAX).collect()
 }

@@ -70,8 +70,9 @@
 //!
 //! | another host | can |
 //! | --- | --- |
-//! | reaches the port and knows everything public | call `Identify` |
-//! | is at the URL of a hint, or at a former address of a member that is no longer listed | do the same, and gets no messages for that member |
+//! | reaches the port and knows everything public | call `Identify`, and raise the alarm `SPLIT` with it, which stops nothing |
+//! | also has a certificate from the authority of the members | suspend a single voter, or the members of a cluster in which a voter has never run |
+//! | is at the URL of a hint, or at a former address of a member that is no longer listed | call `Identify`, and gets no messages for that member |
 //! | is at the listed address of a member that has moved | forward the connections to this member, and do everything |
 //! | reads the traffic between members | read all data, but not pose as a member |
 //! | changes this traffic | do everything |
@@ -271,8 +272,9 @@ impl Transport {
     /// Asks every peer, at its listed addresses, for its view of the cluster.
     ///
     /// Calls `on_reports` when all peers have answered or failed. If that takes longer than 250 ms,
-    /// also calls it at that time, with the reports that have arrived.
-    pub fn request_reports(&self, on_reports: impl Fn(Vec<(u64, Report)>) + Send + 'static) {
+    /// also calls it at that time, with the reports that have arrived. Its second argument is true in
+    /// the last call.
+    pub fn request_reports(&self, on_reports: impl Fn(Vec<(u64, Report)>, bool) + Send + 'static) {
         let peers = self.0.peers.current().clone();
         self.0.runtime.spawn(async move {
             let answers = peers.values().map(|peer| async {
@@ -287,12 +289,12 @@ impl Transport {
                 }
             };
             if timeout(FIRST_REPORTS_TIMEOUT, all).await.is_err() {
-                on_reports(reports.clone());
+                on_reports(reports.clone(), false);
                 while let Some(answer) = answers.next().await {
                     reports.extend(answer);
                 }
             }
-            on_reports(reports);
+            on_reports(reports, true);
         });
     }
 

@@ -106,6 +106,7 @@ impl Options {
             }
             _ => self,
         };
-        Self { bug: Some(bug), ..options }
+        // Accidents would switch off the invariants that must find the bug.
+        Self { bug: Some(bug), accident_every_ms: 0, ..options }
     }
 }

@@ -208,7 +208,7 @@ impl Clients {
             (Operation::Write { .. }, Outcome::Failed(Failure::Removed)) => {
                 coverage.note("failed: member removed");
             }
-            (Operation::Write { .. }, Outcome::Failed(Failure::Suspended)) => {
+            (Operation::Write { .. }, Outcome::Failed(Failure::Suspended | Failure::Diverged)) => {
                 coverage.note("failed: member suspended");
             }
             (Operation::Write { value, .. }, Outcome::Failed(reason)) => {
@@ -229,6 +229,13 @@ impl Clients {
             }
             (Operation::Read, Outcome::Failed(_)) => {}
             (operation, _) => panic!("wrong type of answer to {operation:?}"),
+        }
+    }
+
+    /// Ends a request without a check of its answer.
+    pub fn forget(&mut self, token: Token) {
+        for client in &mut self.all {
+            client.request.take_if(|request| request.token == token);
         }
     }
 

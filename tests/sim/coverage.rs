@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 
 /// Events that must occur within a thousand seeds.
 const REQUIRED: &[&str] = &[
+    "alarms: a caller of an older cluster",
+    "alarms: conflicting entries",
+    "alarms: a peer with a new history",
+    "careless restores",
     "cas refused",
     "changes refused: no quorum",
     "checkpoint failed",
@@ -34,6 +38,7 @@ const REQUIRED: &[&str] = &[
     "members downgraded",
     "members joined",
     "members suspended",
+    "members stopped by a false report",
     "members that know of their removal",
     "members upgraded",
     "membership changes",
@@ -50,8 +55,10 @@ const REQUIRED: &[&str] = &[
     "refused by the leader: no space",
     "refused: no space",
     "refused: not supported by all members",
+    "removals right after a death",
     "requests lost in a crash",
     "requests twice in the log",
+    "runs without a quorum",
     "slow reads",
     "snapshots sent",
     "suspensions",

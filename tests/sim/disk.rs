@@ -14,7 +14,7 @@ use quorate::internals::store::{ClusterTime, HistoryLimits};
 use raft::eraftpb::{Entry, HardState};
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 /// Number of checkpoints that are kept.
 const CHECKPOINTS_KEPT: usize = 2;
@@ -65,6 +65,8 @@ pub struct Disk {
     pub clock: Option<(u64, ClusterTime, u64)>,
     /// The saved value of `Effects::lost_entries`.
     pub lost_entries: bool,
+    /// The saved value of `ParticipationChange::objectors`.
+    pub objectors: BTreeSet<u64>,
     /// The disk is slow until this time.
     pub slow_until: u64,
     pub next_sync_fails: bool,
@@ -99,6 +101,7 @@ impl Disk {
             checkpointing: None,
             clock: None,
             lost_entries: false,
+            objectors: BTreeSet::new(),
             slow_until: 0,
             next_sync_fails: false,
             full_until: 0,
@@ -117,6 +120,7 @@ impl Disk {
     pub fn restore(&mut self, copy: Copy) {
         (self.log, self.checkpoints) = (copy.log, copy.checkpoints);
         (self.clock, self.lost_entries) = (None, false);
+        self.objectors.clear();
     }
 
     /// The checkpoints from which a restart may recover.

@@ -13,6 +13,7 @@
 //!
 //! `SIM_SEEDS=n` sets the number of seeds, and `SIM_FROM=n` the first one. `SIM_BUG=Name` adds a
 //! known bug to `one_seed`, and `SIM_RESTORE=1` uses the options of the test with restored machines.
+//! With `SIM_ACCIDENTS=1`, every seed has accidents.
 #![allow(unreachable_pub, clippy::struct_field_names)] // modules of one test
 
 mod bugs;
@@ -44,6 +45,11 @@ const SEEDS: u64 = if cfg!(debug_assertions) { 60 } else { 1_000 };
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|n| n.parse().ok())
+}
+
+fn options_of(seed: u64) -> Options {
+    let options = Options::from_seed(seed);
+    if number("SIM_ACCIDENTS").is_some() { options.with_accidents() } else { options }
 }
 
 fn run(seed: u64, options: Options) -> (u64, Coverage) {
@@ -103,7 +109,7 @@ fn run_seeds(replay: &str, options: impl Fn(u64) -> Options + Sync) -> (u64, Cov
 
 #[test]
 fn faults_lose_nothing_and_a_healed_cluster_converges() {
-    let (seeds, coverage) = run_seeds("", Options::from_seed);
+    let (seeds, coverage) = run_seeds("", options_of);
     if seeds >= 1_000 {
         assert_eq!(coverage.missing(), Vec::<&str>::new(), "these events never occurred");
     }
@@ -174,7 +180,7 @@ fn the_same_seed_gives_the_same_trace_in_another_process() {
 #[test]
 fn one_seed() {
     let seed = number("SIM_SEED").unwrap_or(0);
-    let options = Options::from_seed(seed);
+    let options = options_of(seed);
     let options = match number("SIM_RESTORE") {
         Some(_) => options.with_restored_machines(seed),
         None => options,

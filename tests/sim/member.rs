@@ -40,6 +40,8 @@ pub struct Member {
     pub survey: Option<(u64, Vec<(u64, Report)>)>,
     /// The member was removed from the cluster, and knows it.
     pub removed: bool,
+    /// The last survey contained a false report that no other member can outvote.
+    pub deceived: bool,
     /// The member runs the newer of two program versions.
     pub upgraded: bool,
     /// An older copy of the disk.
@@ -81,6 +83,7 @@ impl Member {
             authenticated: BTreeSet::new(),
             survey: None,
             removed: false,
+            deceived: false,
             upgraded: true,
             copy: None,
             restored: false,
@@ -101,6 +104,26 @@ impl Member {
             _ => 1,
         };
         CommandVersions { newest: if self.upgraded { 2 } else { 1 }, needed_by }
+    }
+
+    pub fn is_wiped(&self) -> bool {
+        self.incarnation != self.id
+    }
+
+    /// The data directory that this member knows for a member, or 0.
+    pub fn incarnation_of(&self, id: u64) -> u64 {
+        let info = self.replica.as_ref().and_then(|replica| replica.state().members.get(&id));
+        info.map_or(0, |info| info.incarnation)
+    }
+
+    /// Whether this member accepts the data directory of another one.
+    pub fn recognizes(&self, other: &Self) -> bool {
+        [0, other.incarnation].contains(&self.incarnation_of(other.id))
+    }
+
+    /// Whether the state of this member contains its present data directory.
+    pub fn is_recorded(&self) -> bool {
+        self.incarnation_of(self.id) == self.incarnation
     }
 
     pub fn leads(&self) -> bool {

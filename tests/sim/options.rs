@@ -59,6 +59,12 @@ pub struct Options {
     /// Members start with an older program that does not support in-order creation. A restart can
     /// upgrade them, or go back until the operator finishes the upgrade.
     pub upgrades: bool,
+    /// Average time between two accidents, see `world::accidents`; 0 means never.
+    pub accident_every_ms: u64,
+    /// The accidents include restores that may go unnoticed, after which few checks remain.
+    pub careless_restores: bool,
+    /// The members have certificates from an authority.
+    pub certificates: bool,
     pub bug: Option<Bug>,
     /// Check only the answers to clients, not the internal state of the members. Shows which bugs
     /// only the other checks find.
@@ -98,6 +104,9 @@ impl Options {
             faulty_follower: pick(&[0, 0, 1]) == 1,
             restore_every_ms: pick(&[0, 0, 1_000]),
             upgrades: pick(&[0, 0, 0, 1]) == 1,
+            accident_every_ms: pick(&[0, 0, 0, 0, 6_000, 15_000]),
+            careless_restores: pick(&[0, 0, 1]) == 1,
+            certificates: pick(&[0, 1]) == 1,
             bug: None,
             black_box: false,
         }
@@ -108,5 +117,10 @@ impl Options {
     pub fn with_restored_machines(self, seed: u64) -> Self {
         let members = [2, 3, 5][(seed % 3) as usize];
         Self { members, checkpoint_every: 5, membership_every_ms: 0, restore_every_ms: 300, ..self }
+    }
+
+    /// Lets accidents happen in each run.
+    pub fn with_accidents(self) -> Self {
+        Self { accident_every_ms: self.accident_every_ms.max(6_000), ..self }
     }
 }

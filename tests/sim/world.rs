@@ -1,5 +1,6 @@
 //! The simulated cluster with its network and clients. Time advances from one event to the next.
 
+mod accidents;
 mod byzantine;
 mod disks;
 mod effects;
@@ -57,6 +58,8 @@ pub struct World {
     reachable: Vec<bool>,
     /// The fault phase has ended.
     healing: bool,
+    /// An accident allows a second history, see `accidents`.
+    may_have_forked: bool,
 }
 
 impl World {
@@ -89,6 +92,7 @@ impl World {
             operator: Operator::default(),
             founding: state,
             healing: false,
+            may_have_forked: false,
             options,
         }
     }
@@ -178,6 +182,9 @@ impl World {
             }
             let Packet { from, to, wire } = packet;
             let arrives = member.replica.is_some() && !self.network.is_cut(from, to);
+            if arrives && matches!(wire, Wire::Hello | Wire::ReportRequest) {
+                self.identify(at, from);
+            }
             match wire {
                 Wire::ReportRequest => {
                     if arrives {
@@ -186,8 +193,8 @@ impl World {
                     continue;
                 }
                 Wire::Report(report) => {
-                    if let Some((_, reports)) = self.members[at].survey.as_mut().filter(|_| arrives) {
-                        reports.push((from, *report));
+                    if arrives {
+                        self.receive_report(at, from, *report);
                     }
                     continue;
                 }

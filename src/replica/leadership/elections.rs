@@ -32,7 +32,7 @@ impl Replica {
         } else {
             self.tick_without_campaign();
         }
-        self.changes.tick(now);
+        self.changes.tick(now, self.config.election_ticks as u64);
         self.tick_survey();
         self.tick_capacity();
         let leads = self.status.leads;
@@ -89,7 +89,7 @@ impl Replica {
         let voters = &self.state.membership.voters;
         let reachable =
             voters.iter().filter(|id| **id == self.config.id || self.connected.contains(id)).count();
-        if reachable * 2 <= voters.len() || !voters.contains(&self.config.id) {
+        if reachable * 2 <= voters.len() || !voters.contains(&self.config.id) || !self.may_vote() {
             return;
         }
         if ticks > 1 {
@@ -138,7 +138,6 @@ impl Replica {
             self.clock.on_elected(status.term, self.state.time, now);
             // Not only with the next tick: reads would return old data until then.
             self.on_leader_contact(now, false);
-            self.changes.on_elected();
             self.reads.restart();
         }
     }

@@ -3,6 +3,7 @@
 use crate::proto::peer::LeaderStatus;
 use crate::replica::core::Replica;
 use crate::replica::leadership::commit_broadcast::CommitBroadcast;
+use crate::replica::log::position::LogPosition;
 use crate::store::ClusterTime;
 use std::time::Duration;
 
@@ -59,6 +60,11 @@ impl Replica {
         let is_from_leader = leader_status.term == self.raw.raft.term && from == self.raw.raft.leader_id;
         if !is_from_leader || self.status.leads {
             return;
+        }
+        // A leader sends its commit index only after it has committed an entry of its term.
+        let committed = LogPosition { index: leader_status.commit, term: leader_status.term };
+        if committed.index > 0 && self.history.excludes(committed) {
+            return self.on_conflict(from);
         }
         self.clock.observe_leader_status(leader_status.term, ClusterTime(leader_status.time_ms), now);
         self.check_matched(leader_status);

@@ -56,6 +56,10 @@ impl MemLog {
         self.entries.back().map_or(self.base, LogPosition::of)
     }
 
+    pub(crate) fn get(&self, index: u64) -> Option<&Entry> {
+        self.entries.get(self.offset(index)?)
+    }
+
     pub(crate) fn base(&self) -> LogPosition {
         self.base
     }
@@ -191,10 +195,7 @@ impl raft::Storage for MemLog {
         if index < self.base.index {
             return Err(raft::Error::Store(StorageError::Compacted));
         }
-        self.offset(index)
-            .and_then(|offset| self.entries.get(offset))
-            .map(|entry| entry.term)
-            .ok_or(raft::Error::Store(StorageError::Unavailable))
+        self.get(index).map(|entry| entry.term).ok_or(raft::Error::Store(StorageError::Unavailable))
     }
 
     fn first_index(&self) -> raft::Result<u64> {

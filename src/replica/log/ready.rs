@@ -52,6 +52,7 @@ impl Replica {
         self.state = *state.clone();
         self.unapplied.clear();
         self.removal_pending = false;
+        self.history.push(state.applied);
         self.clock.observe(state.applied.term, state.time, now);
         self.raw.mut_store().reset(state.applied, state.membership.clone());
         // The watchers continue from the history of the snapshot.

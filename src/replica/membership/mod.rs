@@ -12,10 +12,11 @@
 //! - The state and raft's configuration list the same members.
 //! - The id of a removed member is never used again.
 //! - The last voter cannot be removed. Unless configured otherwise, a change that would leave no
-//!   reachable quorum is refused.
+//!   reachable quorum is refused (`roll_call`).
 //! - A leader transfers leadership before it is removed.
 
 pub(crate) mod apply;
 pub(crate) mod changes;
 pub(crate) mod propose;
 pub(crate) mod removals;
+pub(crate) mod roll_call;

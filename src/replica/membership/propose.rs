@@ -8,7 +8,7 @@ use crate::proto::command::{
     Batch, Change, ChangeKind, Entry as CommandEntry, Refusal, RefusalReason, Request,
 };
 use crate::replica::core::Replica;
-use crate::replica::membership::changes::Changes;
+use crate::replica::membership::changes::{Changes, Subject};
 use crate::replica::state::codec;
 use crate::replica::state::conf_change::configuration;
 use prost::Message as _;
@@ -27,8 +27,7 @@ enum Decision {
     Entry,
     /// Propose a refusal.
     Refuse(Refusal),
-    /// Wait until this leader has led for an election timeout. Before that, it does not know which
-    /// members are reachable.
+    /// Wait for more answers to the roll call.
     Wait,
     /// Transfer leadership first, because the change removes this leader.
     TransferLeadership,
@@ -39,11 +38,11 @@ impl Replica {
     /// `propose`, which sends the resulting entries.
     pub(crate) fn propose_changes(&mut self, now: Duration) {
         while self.may_propose_change() {
-            let Some(change) = self.changes.front() else {
+            let Some(change) = self.changes.front().cloned() else {
                 self.promote_learner();
                 return;
             };
-            match self.decide(change) {
+            match self.decide(&change) {
                 Decision::Wait => return,
                 Decision::TransferLeadership => {
                     self.transfer_leadership();
@@ -80,7 +79,7 @@ impl Replica {
         let _ = self.raw.propose_conf_change(vec![], configuration);
     }
 
-    fn decide(&self, change: &Change) -> Decision {
+    fn decide(&mut self, change: &Change) -> Decision {
         let Some(configuration) = configuration(change) else { return Decision::Entry };
         if self.state.check(change).is_err() {
             // Propose it anyway: the state refuses it when the entry is applied, and the client
@@ -90,11 +89,11 @@ impl Replica {
         if change.kind() != ChangeKind::Remove || !self.state.membership.voters.contains(&change.member) {
             return Decision::Configure(Box::new(configuration));
         }
+        self.call_roll(Subject::Removal);
         let remaining = self.state.membership.voters.iter().copied().filter(|id| *id != change.member);
         if let Err(refusal) = self.check_quorum_of(remaining) {
-            let is_new_leader =
-                self.changes.ticks - self.changes.elected_at <= self.config.election_ticks as u64;
-            let may_change = is_new_leader && refusal.reason() == RefusalReason::NoQuorum;
+            let may_change = !self.changes.is_roll_call_over(self.config.election_ticks as u64)
+                && refusal.reason() == RefusalReason::NoQuorum;
             return if may_change { Decision::Wait } else { Decision::Refuse(refusal) };
         }
         if change.member == self.config.id {
@@ -103,12 +102,12 @@ impl Replica {
         Decision::Configure(Box::new(configuration))
     }
 
-    /// Checks that a quorum of these voters is reachable and can vote.
+    /// Checks that a quorum of these voters has answered the roll call and can vote.
     fn check_quorum_of(&self, voters: impl Iterator<Item = u64>) -> Result<(), Refusal> {
         let (mut count, mut reachable) = (0, 0);
         for id in voters {
             count += 1;
-            reachable += u32::from(self.is_recently_active(id) && !self.lacks_acknowledged_entries(id));
+            reachable += u32::from(self.changes.is_present(id) && !self.lacks_acknowledged_entries(id));
         }
         if count == 0 {
             return Err(Refusal { reason: RefusalReason::LastVoter.into(), ..Refusal::default() });
@@ -151,10 +150,14 @@ impl Replica {
             // write.
             let progress = self.raw.raft.prs().get(*id);
             let caught_up = progress.is_some_and(|progress| progress.matched + CAUGHT_UP_ENTRIES >= log_end);
-            let voters = membership.voters.iter().copied().chain([*id]);
-            gets_vote && caught_up && self.is_recently_active(*id) && self.check_quorum_of(voters).is_ok()
+            gets_vote && caught_up && self.is_recently_active(*id)
         });
         let Some(member) = ready else { return };
+        self.call_roll(Subject::Vote(member));
+        let voters = self.state.membership.voters.iter().copied().chain([member]);
+        if !self.changes.is_present(member) || self.check_quorum_of(voters).is_err() {
+            return;
+        }
         let change = Change { kind: ChangeKind::Vote.into(), member, ..Change::default() };
         let Some(configuration) = configuration(&change) else { return };
         // No client waits for an answer, and the state refuses a duplicate.

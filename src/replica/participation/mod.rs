@@ -11,11 +11,14 @@
 //! | a majority confirms the problem (for a different state: a majority of all voters) | stops permanently |
 //! | one confirms a removal that is committed in this member's own log | stops permanently |
 //! | some confirm a problem, and none contradicts | is suspended: it keeps its data, does not vote or serve, and asks again |
+//! | one objects, and no member that shares a history with both refutes it (`objections`) | is suspended, or stops if its log is empty |
+//! | half of the voters have another history (`split`) | is suspended |
 //! | anything else | takes part |
 //!
 //! For the other members, a suspended member behaves as if it was partitioned: its core neither
-//! receives nor sends messages. It continues when another member contradicts the claim. So a single
-//! faulty member can at worst suspend another one, and only while no other member answers.
+//! receives nor sends messages. It continues when another member contradicts the claim. So in a
+//! cluster of three or more that have announced their data directories, a single faulty member can
+//! at worst suspend another one, and only while no other member answers.
 //!
 //! The answers also contain members that were added while this one was away. One of them may be the
 //! leader, so this member accepts their messages before its own state lists them
@@ -31,7 +34,11 @@
 //!
 //! `rollback` describes a member whose disk was restored from an old copy.
 
+pub(crate) mod conflicts;
+pub(crate) mod history;
 pub(crate) mod lost_entries;
+pub(crate) mod objections;
 pub(crate) mod rollback;
+pub(crate) mod split;
 pub(crate) mod survey;
 pub(crate) mod verdict;

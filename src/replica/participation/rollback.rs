@@ -38,6 +38,8 @@
 //! - The lost entries may also be missing on other members, which were partitioned before the copy
 //!   was made, or removed after it. If only such members answer, they elect a leader without these
 //!   entries. So restore a machine only while the other members are running.
+//!
+//! In both cases there are two histories, which `split` detects when their members meet.
 
 use crate::replica::log::position::LogPosition;
 use std::time::Duration;

@@ -1,15 +1,16 @@
 //! Asks the other members for reports, and creates this member's report.
 
-use crate::proto::peer::{Report, StateDigest};
+use crate::proto::peer::{Position, Report, StateDigest};
 use crate::replica::core::Replica;
 use crate::replica::effects::Effects;
 use crate::replica::failure::Failure;
 use crate::replica::participation::verdict::{
-    Participation, ParticipationChange, Problem, decide_participation, opinion,
+    Participation, ParticipationChange, Problem, SplitSign, decide_participation, opinion,
 };
 use crate::replica::state::members::{MEMBERS_MAX, MemberInfo, Roster};
 use crate::replica::state::records;
-use std::collections::BTreeMap;
+use raft::StateRole;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -46,6 +47,12 @@ impl Replica {
             participates: !matches!(self.participation, Participation::Ended(_)) && !self.removal_pending,
             last_index: log_end.index,
             last_term: log_end.term,
+            committed: self
+                .history
+                .positions()
+                .map(|at| Position { index: at.index, term: at.term })
+                .collect(),
+            conflicts: self.conflicts.found(),
         }
     }
 
@@ -68,13 +75,15 @@ impl Replica {
         // If this member knows no leader, the leader may be a new member that it does not list yet.
         // If the removal of this member is committed, another member must confirm it.
         self.survey.urgent |= suspended || self.removal_pending || self.status.leader == 0;
+        self.survey.urgent |= self.conflicts.alarm.is_some();
         if self.survey.tick() && self.state.members.len() > 1 {
             self.effects.ask_members = true;
         }
     }
 
-    /// Stores the digest of the state if its index is a multiple of [`DIGEST_EVERY`].
+    /// Stores the applied position, and its digest if the index is a multiple of [`DIGEST_EVERY`].
     pub(crate) fn note_digest(&mut self) {
+        self.history.push(self.state.applied);
         let index = self.state.applied.index;
         if index.is_multiple_of(DIGEST_EVERY) {
             let digests = &mut self.survey.digests;
@@ -86,40 +95,70 @@ impl Replica {
     }
 
     /// Processes the answers of a survey.
-    pub(crate) fn on_reports(&mut self, now: Duration, reports: &[(u64, Report)]) {
+    pub(crate) fn on_reports(&mut self, now: Duration, reports: &[(u64, Report)], complete: bool) {
+        // The slowest member may be the only one that knows that this one has lost its data.
+        self.survey.may_vote |= complete || !self.has_empty_log();
         let own = self.config.id;
-        let listed = |id: u64| id != own && self.state.members.contains_key(&id);
-        self.survey.may_vote = true;
         // One answer per member.
-        let reports: BTreeMap<u64, &Report> =
-            reports.iter().filter(|(from, _)| listed(*from)).map(|(from, report)| (*from, report)).collect();
+        let mut reports: BTreeMap<u64, &Report> =
+            reports.iter().filter(|(from, _)| *from != own).map(|(from, report)| (*from, report)).collect();
+        for (from, report) in &reports {
+            self.compare_history(*from, report);
+        }
+        reports.retain(|from, _| self.state.members.contains_key(from));
         self.introduce(&reports);
-        self.survey.digests.make_contiguous();
-        let digests = self.survey.digests.as_slices().0;
-        let voters = self.state.membership.voters.clone();
-        let answers: Vec<_> = reports
-            .iter()
-            .filter_map(|(from, report)| {
-                let problem = opinion(report, &self.state, own, self.config.incarnation, digests)?.err();
-                // A learner whose state differs must not stop a voter.
-                let counts = problem != Some(Problem::Diverged) || voters.contains(from);
-                counts.then_some((*from, problem))
-            })
-            .collect();
         let others = self.state.members.keys().filter(|id| **id != own).count();
         self.update_longest_log(others, &reports);
+        let answers = self.opinions(&reports);
         let problems: Vec<_> = answers.iter().map(|(_, problem)| *problem).collect();
-        // If the removal is committed in this member's own log, one confirmation is enough.
-        let participation = if self.removal_pending && problems.contains(&Some(Problem::Removed)) {
-            Participation::Ended(Problem::Removed)
-        } else {
-            decide_participation(self.participation, others, voters.len(), &problems)
-        };
-        if participation != self.participation {
-            self.change_participation(now, ParticipationChange { now: participation, answers });
+        let objectors = self.objectors_after(&reports);
+        let participation = self.verdict(others, &problems, !objectors.is_empty());
+        if participation == Participation::Full {
+            // If the answers contradict each other, some members may lag behind. Ask again.
+            self.survey.urgent |= problems.iter().any(Option::is_some);
+            if answers.contains(&(self.status.leader, Some(Problem::Diverged))) {
+                self.suspect_split(now, self.status.leader, SplitSign::State);
+            }
         }
-        // If the answers contradict each other, some members may lag behind. Ask again.
-        self.survey.urgent |= participation == Participation::Full && problems.iter().any(Option::is_some);
+        self.set_participation(now, participation, objectors, answers);
+    }
+
+    /// Returns the problem that each member with an opinion sees.
+    fn opinions(&self, reports: &BTreeMap<u64, &Report>) -> Vec<(u64, Option<Problem>)> {
+        let (own, incarnation) = (self.config.id, self.config.incarnation);
+        let opinions = reports.iter().filter_map(|(from, report)| {
+            match opinion(report, &self.state, own, incarnation, &self.survey.digests)?.err() {
+                // The state of another history says nothing about this one.
+                None | Some(Problem::Diverged) if self.conflicts.contains(*from) => {
+                    Some((*from, Some(Problem::Conflict)))
+                }
+                // A learner whose state differs must not stop a voter.
+                Some(Problem::Diverged) if !self.state.membership.voters.contains(from) => None,
+                problem => Some((*from, problem)),
+            }
+        });
+        opinions.collect()
+    }
+
+    /// Applies the table in the documentation of `participation`.
+    fn verdict(&self, others: usize, problems: &[Option<Problem>], has_objection: bool) -> Participation {
+        use Participation::{Ended, Full, Suspended};
+        let is_reported = |problem| problems.contains(&Some(problem));
+        if self.removal_pending && is_reported(Problem::Removed) {
+            return Ended(Problem::Removed);
+        }
+        if has_objection && is_reported(Problem::Replaced) && self.has_empty_log() {
+            return Ended(Problem::Replaced);
+        }
+        match decide_participation(self.participation, others, self.state.membership.voters.len(), problems) {
+            Full | Suspended(_) if has_objection && is_reported(Problem::Removed) => {
+                Suspended(Problem::Removed)
+            }
+            Full | Suspended(Problem::Conflict) if has_objection => Suspended(Problem::Replaced),
+            Full | Suspended(Problem::Conflict) if self.is_outvoted() => Suspended(Problem::Conflict),
+            Suspended(Problem::Conflict) => Full,
+            decided => decided,
+        }
     }
 
     /// Stores the members that others reported and that this one does not list.
@@ -156,18 +195,27 @@ impl Replica {
         }
     }
 
-    fn change_participation(&mut self, now: Duration, change: ParticipationChange) {
-        self.participation = change.now;
-        self.effects.participation = Some(change);
+    pub(crate) fn set_participation(
+        &mut self,
+        now: Duration,
+        participation: Participation,
+        objectors: BTreeSet<u64>,
+        answers: Vec<(u64, Option<Problem>)>,
+    ) {
+        if participation == self.participation && objectors == self.survey.objectors {
+            return;
+        }
+        self.participation = participation;
+        self.survey.objectors.clone_from(&objectors);
+        self.effects.participation = Some(ParticipationChange { now: participation, answers, objectors });
         if self.participation == Participation::Full {
             return;
         }
         // A leader that stops serving must also stop advancing cluster time.
-        let (term, leads) = (self.raw.raft.term, self.status.leads);
-        if leads {
-            self.raw.raft.become_follower(term, raft::INVALID_ID);
-            self.update_status(now);
+        if self.raw.raft.state == StateRole::Leader {
+            self.raw.raft.become_follower(self.raw.raft.term, raft::INVALID_ID);
         }
+        self.update_status(now);
         let mut tokens = Vec::new();
         self.pending.drain(|token| tokens.push(token));
         self.reads.drain(|token| tokens.push(token));
@@ -187,7 +235,8 @@ impl Replica {
 
     /// The effects of a member that does not take part: no messages and no log writes.
     pub(crate) fn idle_effects(&mut self) -> Effects {
-        let Effects { publish, participation, ask_members, replies, .. } = std::mem::take(&mut self.effects);
-        Effects { publish, participation, ask_members, replies, ..Effects::default() }
+        let Effects { publish, participation, lost_entries, split, ask_members, replies, .. } =
+            std::mem::take(&mut self.effects);
+        Effects { publish, participation, lost_entries, split, ask_members, replies, ..Effects::default() }
     }
 }

@@ -1,9 +1,10 @@
 //! Decides from the answers of the other members whether this one takes part in the cluster.
 
 use crate::proto::peer::{Report, StateDigest};
+use crate::proto::state::Membership;
 use crate::replica::state::State;
 use crate::replica::state::members::MemberInfo;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// Ticks between two surveys if none is urgent.
@@ -25,6 +26,30 @@ pub enum Problem {
     Replaced,
     /// Its state differs from the others' at the same log index.
     Diverged,
+    /// It has committed other entries than they have.
+    Conflict,
+}
+
+/// Why there seem to be two clusters with one id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Split {
+    /// A member of the other cluster.
+    pub member: u64,
+    /// What this member has noticed.
+    pub sign: SplitSign,
+}
+
+/// A sign of a second cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SplitSign {
+    /// The other member has committed other entries.
+    Entries,
+    /// The other member is the leader, and its state differs.
+    State,
+    /// The other member runs with a new data directory.
+    DataDirectory,
+    /// The other member calls, and knows of data that this one lacks.
+    Call,
 }
 
 /// Whether a member takes part in its cluster.
@@ -47,6 +72,9 @@ pub struct ParticipationChange {
     pub now: Participation,
     /// The answers by member id; `None` if the member sees no problem.
     pub answers: Vec<(u64, Option<Problem>)>,
+    /// The members whose objection stands. Save them for a restart, see
+    /// [`Replica::suspend_for`](crate::replica::Replica::suspend_for).
+    pub objectors: BTreeSet<u64>,
 }
 
 /// Results of asking the other members, and when to ask again.
@@ -58,6 +86,8 @@ pub(crate) struct MemberSurvey {
     pub(crate) reported_by: BTreeMap<u64, BTreeMap<u64, MemberInfo>>,
     /// Digests of this member's state at recent log indexes.
     pub(crate) digests: VecDeque<StateDigest>,
+    /// See `objections`.
+    pub(crate) objectors: BTreeSet<u64>,
     /// The next survey must start soon, for example because of an unverified claim.
     pub(crate) urgent: bool,
     /// Whether this member has received answers since it started, or has waited long enough.
@@ -93,22 +123,35 @@ pub(crate) fn opinion(
     own: &State,
     id: u64,
     incarnation: u64,
-    digests: &[StateDigest],
+    digests: &VecDeque<StateDigest>,
 ) -> Option<Result<(), Problem>> {
     let membership = report.membership.as_ref().filter(|_| report.participates)?;
-    if membership.removed.contains(&id) {
-        return Some(Err(Problem::Removed));
+    if let Some(problem) = claim(membership, id, incarnation) {
+        return Some(Err(problem));
     }
     // A member that does not list this one lags behind, and has no opinion.
-    let listed = membership.members.iter().find(|member| member.id == id)?;
-    if listed.incarnation != 0 && listed.incarnation != incarnation {
-        return Some(Err(Problem::Replaced));
+    membership.members.iter().find(|member| member.id == id)?;
+    Some(if digests_differ(report, own, digests) { Err(Problem::Diverged) } else { Ok(()) })
+}
+
+/// Returns why the member with this data directory does not belong to a membership.
+pub(crate) fn claim(membership: &Membership, id: u64, incarnation: u64) -> Option<Problem> {
+    if membership.removed.contains(&id) {
+        return Some(Problem::Removed);
     }
+    (![0, incarnation].contains(&incarnation_in(membership, id))).then_some(Problem::Replaced)
+}
+
+/// The data directory that a member has announced, or 0.
+pub(crate) fn incarnation_in(membership: &Membership, id: u64) -> u64 {
+    membership.members.iter().find(|member| member.id == id).map_or(0, |member| member.incarnation)
+}
+
+/// Whether a report has another digest than this member at some log index.
+pub(crate) fn digests_differ(report: &Report, own: &State, digests: &VecDeque<StateDigest>) -> bool {
     let own_latest = StateDigest { index: own.applied.index, digest: own.store.digest() };
     let own_at = |index| digests.iter().chain([&own_latest]).find(|digest| digest.index == index);
-    let differs =
-        |theirs: &StateDigest| own_at(theirs.index).is_some_and(|ours| ours.digest != theirs.digest);
-    Some(if report.digests.iter().any(differs) { Err(Problem::Diverged) } else { Ok(()) })
+    report.digests.iter().any(|theirs| own_at(theirs.index).is_some_and(|ours| ours.digest != theirs.digest))
 }
 
 /// Returns the new participation. `others` is the number of other listed members, of which some

@@ -18,6 +18,9 @@ impl Replica {
         forwarded: Vec<Batch>,
         leader_status: Option<LeaderStatus>,
     ) {
+        if self.conflicts.contains(from) {
+            return;
+        }
         let is_member = self.state.members.contains_key(&from);
         if is_member {
             self.changes.on_heard(from);
@@ -48,14 +51,17 @@ impl Replica {
         // without limit. The leader sends them again.
         let exceeds_limit =
             kind == MessageType::MsgAppend && !message.entries.is_empty() && self.writes.is_full();
-        if foreign || exceeds_limit {
+        if foreign || exceeds_limit || self.conflicts.contains(from) {
             return;
         }
         if kind == MessageType::MsgHeartbeat {
             self.reject_heartbeat_after_loss(&message, is_member);
         }
-        if !self.is_valid_message(&message) {
+        if !self.is_valid_message(&message) || !self.fits_history(now, &message) {
             return;
+        }
+        if kind == MessageType::MsgHeartbeatResponse {
+            self.changes.on_heartbeat_answered(from, &message.context);
         }
         if kind == MessageType::MsgAppend && !message.entries.is_empty() {
             self.truncate_unreadable(&mut message);
@@ -118,13 +124,17 @@ impl Replica {
         }
         let is_valid = readable
             && self.roster().get(message.from).is_some()
-            && self.is_valid_snapshot(&message)
+            && !self.conflicts.contains(message.from)
+            && message.from != self.config.id
             && message.to == self.config.id
             && metadata.index == state.applied.index
             && metadata.term == state.applied.term
             && *metadata.get_conf_state() == state.membership
             && state.cluster_id == self.state.cluster_id;
-        if !is_valid {
+        if is_valid && self.is_foreign_snapshot(&message, &state) {
+            return self.on_conflict(message.from);
+        }
+        if !is_valid || !self.is_valid_snapshot(&message) {
             return;
         }
         let index = state.applied.index;

@@ -45,6 +45,7 @@ impl Replica {
         metadata.index = self.state.applied.index;
         metadata.term = self.state.applied.term;
         metadata.set_conf_state(self.state.membership.clone());
+        self.add_history(&mut message);
         let to = message.to;
         let state = Box::new(self.state.clone());
         self.effects.snapshots.push(SnapshotToSend { to, message: Box::new(message), state });
@@ -62,6 +63,9 @@ impl Replica {
     pub(crate) fn on_connected(&mut self, peer: u64) {
         // This member's state may not list the peer yet.
         self.connected.insert(peer);
+        // Members compare their histories as soon as they meet.
+        self.conflicts.on_connected(peer);
+        self.survey.urgent = true;
         if peer == self.status.leader {
             self.pending.resend_all();
             self.reads.restart();

@@ -249,11 +249,11 @@ fn with_a_full_disk_a_follower_applies_a_membership_change_and_a_leader_does_not
         let full = if leads { leader } else { other };
         // The leader's disk becomes full after it has the change, and before the change is
         // committed.
-        net.cut.insert(leader);
+        net.slow.extend([removed, other, third]);
         net.step(leader, Input::Change { token: Token(99), change: MemberChange::Remove { id: removed } });
         let change = net.members[&leader].log_entries().last().unwrap().index;
         net.full.insert(full, vec![]);
-        net.cut.clear();
+        net.slow.clear();
         net.run(3);
         let has_applied = |net: &Net, id: u64| net.members[&id].state().applied.index >= change;
         assert!(net.members[&leader].status().leads && net.members[&leader].status().commit >= change);

@@ -350,17 +350,15 @@ fn a_leader_whose_removal_is_in_its_log_transfers_leadership() {
 }
 
 #[test]
-fn a_new_leader_waits_for_all_members_before_it_refuses_a_removal_without_quorum() {
+fn a_leader_waits_for_all_members_before_it_refuses_a_removal_without_quorum() {
     for they_return in [true, false] {
         let mut net = Net::founded(1..=5);
         let old = net.leader();
         let others: Vec<u64> = (1..=5).filter(|id| *id != old).collect();
         net.replies.clear();
-        // These members are not reachable during the transfer, and do not vote for the new leader.
         net.cut.extend(&others[2..]);
         net.step(others[0], Input::Change { token: Token(99), change: MemberChange::Remove { id: old } });
         net.run(2);
-        assert_ne!(net.leader(), old, "it transfers leadership");
         assert!(net.replies.is_empty(), "{:?}", net.replies);
         if they_return {
             net.cut.clear();

@@ -385,6 +385,11 @@ fn a_learner_gets_its_vote_without_another_write() {
     replica.flush(MS).unwrap();
     acknowledge_all(&mut replica);
     replica.raw.raft.mut_prs().get_mut(2).unwrap().become_probe();
+    let sent = replica.flush(MS).unwrap().send.into_iter().flat_map(|(_, outgoing)| outgoing.messages);
+    for question in sent.filter(|message| message.msg_type == MessageType::MsgHeartbeat) {
+        let answer = message(MessageType::MsgHeartbeatResponse, 2, question.term);
+        frame(&mut replica, Message { context: question.context, ..answer });
+    }
     for _ in 0..3 {
         persist(&mut replica);
         acknowledge_all(&mut replica);

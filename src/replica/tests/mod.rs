@@ -1,5 +1,6 @@
 //! Tests of the core with several members, or with hand-written messages of peers.
 
+mod accidents;
 mod auth;
 mod capacity;
 mod hostile;

@@ -32,6 +32,8 @@ pub(super) struct Net {
     newest: BTreeMap<u64, u32>,
     /// Members that rejected an entry.
     pub(super) unreadable: BTreeSet<u64>,
+    /// Members that have a new data directory.
+    wiped: BTreeSet<u64>,
     /// Number of starts of all members.
     runs: u64,
     /// Up to where each log was compacted.
@@ -61,6 +63,7 @@ impl Net {
             slow: BTreeSet::new(),
             queued: vec![],
             runs: 0,
+            wiped: BTreeSet::new(),
             newest: BTreeMap::new(),
             unreadable: BTreeSet::new(),
             compacted: vec![],
@@ -100,7 +103,7 @@ impl Net {
             seed: id,
             election_ticks: 10,
             request_timeout: Duration::from_secs(7),
-            incarnation: id,
+            incarnation: self.incarnation(id),
             strict_reconfig: self.strict,
             quota_bytes: self.quota,
             log_held_bytes: LOG_HELD_BYTES,
@@ -126,6 +129,29 @@ impl Net {
         let entries = member.log_entries().into_iter().filter(|entry| entry.index > state.applied.index);
         let (base, entries) = (state.applied, entries.collect());
         self.restart(id, Recovered { state, base, entries, hard_state, clock: None, lost_entries: false });
+    }
+
+    fn incarnation(&self, id: u64) -> u64 {
+        if self.wiped.contains(&id) { id + 100 } else { id }
+    }
+
+    /// Starts one of the founders `1..=founders` with an empty data directory.
+    pub(super) fn wipe(&mut self, id: u64, founders: u64) {
+        self.wiped.insert(id);
+        let state = State::founding(7, (1..=founders).map(|id| (id, info(id))).collect(), LIMITS);
+        self.start(
+            id,
+            state,
+            LogPosition::FOUNDING,
+            HardState { term: 1, commit: 1, ..HardState::default() },
+        );
+    }
+
+    /// Whether the transport of a member accepts the data directory of a peer.
+    fn recognizes(&self, at: u64, peer: u64) -> bool {
+        self.members
+            .get(&at)
+            .is_none_or(|member| [0, self.incarnation(peer)].contains(&member.incarnation_of(peer)))
     }
 
     /// Starts a new member without any state.
@@ -182,6 +208,7 @@ impl Net {
     /// Executes an effect of the member `at`, and adds the inputs that result from it.
     fn execute(&mut self, at: u64, effect: Effect, inputs: &mut Vec<(u64, Input)>) {
         match effect {
+            Effect::Send { to, .. } if !self.recognizes(at, to) || !self.recognizes(to, at) => {}
             Effect::Send { to, outgoing } if self.reaches(at, to) => inputs.push((to, frame(at, outgoing))),
             Effect::Write(write) => self.write_log(at, write, inputs),
             Effect::Unreadable(_) => {
@@ -206,6 +233,7 @@ impl Net {
             | Effect::Publish
             | Effect::Participation(_)
             | Effect::LostEntries(_)
+            | Effect::Split
             | Effect::Notify { .. } => {}
         }
     }
@@ -227,8 +255,9 @@ impl Net {
         let listed = self.members[&asker].state().members.keys();
         let reached =
             listed.filter(|id| **id != asker && self.reaches(asker, **id) && self.reaches(**id, asker));
+        let reached = reached.filter(|id| self.recognizes(asker, **id));
         let reports = reached.filter_map(|id| Some((*id, self.members.get(id)?.report())));
-        Input::Reports { reports: reports.collect() }
+        Input::Reports { reports: reports.collect(), complete: true }
     }
 
     pub(super) fn leader(&self) -> u64 {

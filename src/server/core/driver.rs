@@ -80,6 +80,7 @@ impl Driver {
 
     async fn run_batches(&mut self) -> Result<(), String> {
         let mut next_tick = self.context.clock.now() + self.settings.tick;
+        participation::restore_objections(&mut self.replica, &self.context)?;
         let mut wake_at = self.flush()?;
         loop {
             let now = self.context.clock.now();
@@ -160,7 +161,7 @@ impl Driver {
     fn take_input(&mut self, now: Duration, input: DriverInput) -> Result<bool, String> {
         match input {
             DriverInput::Replica(input) => {
-                if let Input::Reports { reports } = &input {
+                if let Input::Reports { reports, .. } = &input {
                     self.unanswered_surveys.note(!reports.is_empty(), &self.replica);
                 }
                 if let Input::DiskSpace { low: short } = input {
@@ -248,6 +249,7 @@ impl Driver {
             Effect::Participation(change) => {
                 participation::on_change(&change, self.replica.state().applied, &self.context)?;
             }
+            Effect::Split => participation::on_split(self.replica.split(), &self.context),
             Effect::LostEntries(lost) => participation::on_missing_entries(lost, &self.context),
             Effect::Unreadable(entry) => participation::on_unreadable_entry(&entry, &self.context),
             Effect::AskMembers => self.context.peers.request_reports(self.context.driver_sender.clone()),

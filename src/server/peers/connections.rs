@@ -97,8 +97,8 @@ impl Peers {
     /// driver.
     pub(crate) fn request_reports(&self, driver: mpsc::Sender<DriverInput>) {
         if let Some(transport) = &*self.transport.load() {
-            transport.request_reports(move |reports| {
-                drop(driver.try_send(DriverInput::Replica(Input::Reports { reports })));
+            transport.request_reports(move |reports, complete| {
+                drop(driver.try_send(DriverInput::Replica(Input::Reports { reports, complete })));
             });
         }
     }

@@ -2,8 +2,10 @@
 
 use super::clocks::ClockComparison;
 use super::codec::decode;
+use super::participation::RECOVERY;
 use super::snapshots::SnapshotReceiver;
 use super::traffic::AppendCounter;
+use crate::limits::LogLimit;
 use crate::proto::peer;
 use crate::replica::{Input, MemberChange, Refused, Roster};
 use crate::server::core::input::DriverInput;
@@ -21,12 +23,24 @@ pub(crate) struct MemberInbox {
     /// Counts messages with log entries.
     pub received: Arc<AppendCounter>,
     pub clocks: ClockComparison,
+    /// For warnings about members that have lost their data.
+    pub replaced_log: LogLimit,
 }
 
 impl MemberInbox {
     /// Drops the input if the driver's queue is full. Peers send lost messages again.
     fn push(&self, input: Input) {
         let _ = self.driver.try_send(DriverInput::Replica(input));
+    }
+
+    fn log_replaced(&self, member: u64) {
+        if self.replaced_log.allows() {
+            tracing::warn!(
+                member = format_args!("{member:x}"),
+                "a process uses the ID of a member, but lacks its data, and is ignored. If the cluster has a \
+                 leader, replace that member. {RECOVERY}"
+            );
+        }
     }
 }
 
@@ -88,7 +102,10 @@ impl Inbox for MemberInbox {
         let reason = match roster.admits(caller.member, caller.incarnation, caller.command_version) {
             Ok(()) => return Ok(()),
             Err(Refused::Removed) => "it was removed from this cluster",
-            Err(Refused::Replaced) => "it was a member with another data directory before",
+            Err(Refused::Replaced) => {
+                self.log_replaced(caller.member);
+                "it was a member with another data directory before"
+            }
             Err(Refused::Outdated) => "its version is too old to read the log of this cluster: upgrade it",
             Err(Refused::Unknown) => {
                 self.unverified_claim();
@@ -110,6 +127,16 @@ impl Inbox for MemberInbox {
 
     fn unverified_claim(&self) {
         self.push(Input::UnverifiedClaim);
+    }
+
+    fn called(&self, from: u64, incarnation: u64, verified: bool) {
+        self.push(Input::Called { from, incarnation, verified });
+    }
+
+    fn replaced(&self, peer: u64, in_cluster: bool) {
+        self.log_replaced(peer);
+        // The claim starts a survey, which shows whether the peer is in a cluster.
+        self.push(if in_cluster { Input::SecondCluster { peer } } else { Input::UnverifiedClaim });
     }
 
     fn report(&self) -> oneshot::Receiver<peer::Report> {

@@ -4,7 +4,9 @@
 //! `replica::participation` decides this. This module also logs the answers of the other members,
 //! and what an operator can do.
 
-use crate::replica::{LogPosition, Participation, ParticipationChange, Problem, Replica, Unreadable};
+use crate::replica::{
+    LogPosition, Participation, ParticipationChange, Problem, Replica, Split, SplitSign, Unreadable,
+};
 use crate::server::StartError;
 use crate::server::core::context::DriverContext;
 use crate::server::start::notes;
@@ -15,11 +17,16 @@ use std::sync::atomic::Ordering;
 /// A round takes about two seconds with the default heartbeat interval.
 const ROUNDS_PER_WARNING: u32 = 5;
 
+/// Advice for a member that may have the only copy of the data.
+pub(super) const RECOVERY: &str = "If a majority of the members have lost their data, keep this data directory: \
+    stop all members, start this one once with -force-new-cluster, and add the others again (deploy/repair.md)";
+
 fn describe(problem: Problem) -> &'static str {
     match problem {
         Problem::Removed => "it was removed from the cluster",
         Problem::Replaced => "its data directory is not the one that they know",
         Problem::Diverged => "its state differs from theirs",
+        Problem::Conflict => "it has committed other log entries than they have",
     }
 }
 
@@ -44,10 +51,28 @@ pub(crate) fn on_change(
     let suspended = matches!(change.now, Participation::Suspended(_));
     alarms.suspended.store(suspended, Ordering::SeqCst);
     let answers = describe_answers(change);
+    if let Some(dir) = context.data_dir.upgrade() {
+        notes::save_objectors(&dir, applied.index, &change.objectors);
+    }
     match change.now {
         Participation::Full => {
             tracing::warn!(answers, "this member takes part in its cluster again");
         }
+        Participation::Suspended(problem) if !change.objectors.is_empty() => tracing::error!(
+            objectors = change.objectors.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(","),
+            "this member is suspended, because members with older data report that {}. It does not vote or \
+             serve clients, also after a restart. Put its old data directory back, or add it to their cluster \
+             as a new member (deploy/repair.md). If their data is obsolete, stop them, and start this member \
+             once with -accept-state-at {}",
+            describe(problem),
+            applied.index
+        ),
+        Participation::Suspended(Problem::Conflict) => tracing::error!(
+            answers,
+            "this member is suspended, because too many voters have another history. It may have the only \
+             copy of acknowledged writes: stop it, and save them with `quorate backup --data-dir`. Then replace \
+             this member, or stop all others and start it with -force-new-cluster (deploy/repair.md)"
+        ),
         Participation::Suspended(problem) => tracing::error!(
             answers,
             "this member is suspended, because other members report that {}. It keeps its data, but does \
@@ -69,13 +94,48 @@ pub(crate) fn on_change(
             let id = context.status.load().status.id;
             return Err(StartError::Replaced { id }.to_string());
         }
-        Participation::Ended(Problem::Diverged) => stop_serving_diverged_state(&answers, applied, context),
+        Participation::Ended(Problem::Diverged | Problem::Conflict) => {
+            stop_serving_diverged_state(&answers, applied, context);
+        }
     }
     let open = Some(change.now == Participation::Full);
     let batch = AppliedBatch { outcomes: Vec::new(), clock: context.clock.read(), gap: false, open };
     // Blocks if the queue is full, but not for long: the watch thread never waits for a watcher.
     let _ = context.watch_batches.send(batch);
     Ok(())
+}
+
+/// Suspends a starting member if others objected to it before it stopped.
+///
+/// # Errors
+/// The note with the objections cannot be read.
+pub(crate) fn restore_objections(replica: &mut Replica, context: &DriverContext) -> Result<(), String> {
+    if let Some(dir) = context.data_dir.upgrade() {
+        replica.suspend_for(context.clock.now(), notes::objectors(&dir).map_err(|error| error.to_string())?);
+    }
+    Ok(())
+}
+
+/// Raises or ends the alarm about a second cluster.
+pub(crate) fn on_split(split: Option<Split>, context: &DriverContext) {
+    context.alarms.split.store(split.is_some(), Ordering::SeqCst);
+    let Some(Split { member, sign }) = split else {
+        return tracing::info!("there are no more signs of a second cluster");
+    };
+    let sign = match sign {
+        SplitSign::Entries => "The log of another member conflicts with committed entries of this one",
+        SplitSign::State => "The state of the leader differs from the state of this member",
+        SplitSign::DataDirectory => "Another member has lost its data, and has begun a new history",
+        SplitSign::Call => {
+            "A caller reports an older cluster of this member, whose data directory may have been emptied or \
+             restored from a copy"
+        }
+    };
+    tracing::warn!(
+        member = format_args!("{member:x}"),
+        "ALARM: there seem to be two clusters with the same ID. {sign}. Delete no data directory before you \
+         have compared them: see SPLIT in deploy/repair.md"
+    );
 }
 
 fn stop_serving_diverged_state(answers: &str, applied: LogPosition, context: &DriverContext) {
@@ -113,8 +173,8 @@ impl UnansweredSurveys {
                 members = urls.join(","),
                 "no other member that this one lists answers, and there is no leader. This member keeps its \
                  data and waits for one of them. If all their addresses have changed, set -initial-cluster to \
-                 the new ones. If all of them were replaced while this member was stopped, add it again with \
-                 `etcdctl member add`, and start it with another -data-dir and -initial-cluster-state existing"
+                 the new ones. {RECOVERY}. Only if the cluster runs with new members and has all data, add this \
+                 member to it again with `etcdctl member add`"
             );
         }
     }

@@ -62,6 +62,8 @@ impl Inbox for IgnoringInbox {
         0
     }
     fn moved(&self, _: u64, _: Vec<String>) {}
+    fn called(&self, _: u64, _: u64, _: bool) {}
+    fn replaced(&self, _: u64, _: bool) {}
     fn unverified_claim(&self) {}
     fn report(&self) -> oneshot::Receiver<Report> {
         oneshot::channel().1
@@ -114,6 +116,8 @@ impl Inbox for Recorder {
     fn moved(&self, peer: u64, urls: Vec<String>) {
         self.record(Event::Moved(peer, urls));
     }
+    fn called(&self, _: u64, _: u64, _: bool) {}
+    fn replaced(&self, _: u64, _: bool) {}
     fn unverified_claim(&self) {
         self.record(Event::UnverifiedClaim);
     }

@@ -2,7 +2,7 @@
 //!
 //! - A non-member, which no member lists, sends well-formed messages directly to a core, as if the
 //!   transport had accepted them.
-//! - A faulty follower sends false digests, removals, data directories and cluster times in its
+//! - A faulty follower sends false digests, histories, removals, data directories and times in its
 //!   reports and in its status. Its log and votes are correct, and so is everything that it sends
 //!   as a leader, because Raft does not tolerate other faults.
 
@@ -10,7 +10,7 @@ use super::World;
 use quorate::internals::proto::command::{
     Batch, Entry as CommandEntry, Operation, Request, Write, request::Body,
 };
-use quorate::internals::proto::peer::{LeaderStatus, Report};
+use quorate::internals::proto::peer::{LeaderStatus, Position, Report};
 use quorate::internals::replica::{Input, LogPosition};
 use quorate::internals::store::{ClusterTime, Command, Key};
 use raft::eraftpb::{Entry, Message, MessageType};
@@ -92,28 +92,27 @@ impl World {
         self.options.faulty_follower && !self.healing && at == 0 && !self.members[at].leads()
     }
 
-    /// Changes a report of the faulty follower.
-    pub(super) fn falsify(&mut self, report: &mut Report, asker: u64) {
-        // With only two members, no other report could contradict the false one. A third member may
-        // be removed before its report arrives.
-        let members_min = if self.options.membership_every_ms == 0 { 3 } else { 4 };
-        let Some(replica) = &self.members[(asker - 1) as usize].replica else { return };
-        let state = replica.state();
-        if state.members.len() < members_min {
-            return;
-        }
-        // With fewer than three voters, there may be no other voter to contradict a false digest.
-        let has_other_voters = state.membership.voters.len() > 2;
+    /// Changes a report of the faulty follower for the member `at`.
+    pub(super) fn falsify(&mut self, report: &mut Report, at: usize) {
+        let member = &mut self.members[at];
+        let Some(replica) = &member.replica else { return };
+        let (asker, state) = (member.id, replica.state());
+        // One report is enough to stop a member that has no data, or nobody else to ask.
+        member.deceived = state.members.len() < 3
+            || state.membership.voters.len() < 2
+            || replica.report().last_index <= LogPosition::FOUNDING.index;
         self.coverage.note("false reports of a follower");
         let Some(membership) = &mut report.membership else { return };
-        match self.rng.random_range(0..4) {
+        match self.rng.random_range(0..6) {
             0 => membership.removed.push(asker),
             1 => {
                 for member in membership.members.iter_mut().filter(|member| member.id == asker) {
                     member.incarnation ^= 1 << 40;
                 }
             }
-            2 if has_other_voters => report.digests.iter_mut().for_each(|digest| digest.digest ^= 1),
+            2 => report.digests.iter_mut().for_each(|digest| digest.digest ^= 1),
+            3 => report.conflicts.push(asker),
+            4 => report.committed.push(Position { index: 1, term: u64::MAX }),
             _ => {}
         }
     }

@@ -69,7 +69,7 @@ impl World {
     /// Reports a write as persisted. Returns `None` if the member crashed before.
     fn synced(&mut self, at: usize, write: &LogWrite) -> Option<()> {
         let disk = &self.members[at].disk;
-        if let Some(first) = write.entries.first() {
+        if let Some(first) = write.entries.first().filter(|_| self.is_checked(at)) {
             let before = first.index.checked_sub(1).and_then(|index| disk.term_at(index));
             if !self.options.black_box {
                 self.invariants.log_matching.logged(&write.entries, before);

@@ -49,6 +49,9 @@ impl World {
     /// Checks the invariants that hold after every step of a core, even if the member crashes
     /// before it executes the effects.
     fn observe(&mut self, at: usize, events: &[store::Outcome]) {
+        if !self.is_checked(at) {
+            return;
+        }
         let member = &self.members[at];
         let Some(replica) = &member.replica else { return };
         let status = replica.status();
@@ -74,13 +77,16 @@ impl World {
         }
         invariants.monotonic.step(member.id, member.run, status, state);
         let members = &self.members;
-        let last_on_disk = |id: u64| members[(id - 1) as usize].disk.last_index();
-        invariants.membership.check(state, last_on_disk);
+        let lost = &self.operator.lost;
+        let last_on_disk =
+            |id: u64| if lost.contains(&id) { applied } else { members[(id - 1) as usize].disk.last_index() };
+        if invariants.membership.check(state, last_on_disk) {
+            self.operator.check_removal(&member.membership, state);
+        }
         // An entry needs a quorum of the membership at the time of its commit. That is the current
         // one, the one before this step, or the one of another member that was the leader.
         let others = members.iter().filter_map(|m| m.replica.as_ref()).map(|r| &r.state().membership);
         let memberships: Vec<_> = [&state.membership, &member.membership].into_iter().chain(others).collect();
-        let lost = &self.operator.lost;
         let on_quorum = |index: u64| {
             let terms: BTreeSet<u64> = members.iter().filter_map(|m| m.disk.term_at(index)).collect();
             terms.into_iter().any(|term| {
@@ -148,13 +154,17 @@ impl World {
                 let member = &mut self.members[at];
                 member.view = member.replica.as_ref().map(|replica| replica.state().store.clone());
             }
-            Effect::Participation(change) => self.note_participation(at, change.now),
+            Effect::Participation(change) => {
+                self.members[at].disk.objectors = change.objectors;
+                self.note_participation(at, change.now);
+            }
+            Effect::Split => self.note_split(at),
             Effect::LostEntries(lost) => {
                 let member = &mut self.members[at];
-                let emptied = self.operator.lost.contains(&member.id);
+                let emptied = self.operator.lost.contains(&member.id) || self.may_have_forked;
                 assert!(!lost || member.restored || emptied, "member {} has lost no entries", member.id);
                 (member.disk.lost_entries, member.restored) = (lost, lost);
-                if !lost {
+                if !lost && self.is_checked(at) {
                     self.check_caught_up(at);
                 }
             }
@@ -190,6 +200,9 @@ impl World {
     }
 
     fn notify_watchers(&mut self, at: usize, events: &[store::Outcome], cleared: bool) {
+        if !self.is_checked(at) {
+            return;
+        }
         let member = &mut self.members[at];
         let Some(view) = &member.view else { return };
         if cleared {
@@ -223,6 +236,9 @@ impl World {
             Reply::Changed { token, result } => return self.answer_operator(token, &result),
             Reply::Failed { token, reason } => (token, Outcome::Failed(reason)),
         };
+        if !self.is_checked(at) {
+            return self.clients.forget(token);
+        }
         let Self { now, network, invariants, coverage, .. } = self;
         self.clients.answer(token, outcome, *now, network, invariants, coverage);
     }
@@ -234,6 +250,7 @@ impl World {
         let member = &self.members[at];
         if let Wire::Frame(messages, ..) = &wire
             && !self.options.black_box
+            && self.is_checked(at)
         {
             for message in messages {
                 self.invariants.promises.sent(message, member.incarnation, &member.disk);

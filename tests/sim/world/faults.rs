@@ -25,6 +25,8 @@ pub(super) struct Faults {
     membership: u64,
     non_member: u64,
     restore: u64,
+    accident: u64,
+    copy: u64,
 }
 
 impl Faults {
@@ -39,6 +41,8 @@ impl Faults {
             self.membership,
             self.non_member,
             self.restore,
+            self.accident,
+            self.copy,
         ];
         all.into_iter().min().unwrap_or(u64::MAX)
     }
@@ -106,6 +110,16 @@ impl World {
         self.faults.restore = next.min(end);
         if is_due {
             self.copy_or_restore(target);
+        }
+        let (is_due, next) = self.due(self.faults.copy, options.accident_every_ms / 3);
+        self.faults.copy = next.min(end);
+        if is_due {
+            self.copy_disks();
+        }
+        let (is_due, next) = self.due(self.faults.accident, options.accident_every_ms);
+        self.faults.accident = next.min(end);
+        if is_due {
+            self.cause_accident();
         }
     }
 

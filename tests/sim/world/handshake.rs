@@ -5,7 +5,8 @@
 use super::World;
 use crate::bugs::Bug;
 use crate::network::{Packet, Wire};
-use quorate::internals::replica::{Input, Participation, Problem, Refused, Replica, Reply, Token};
+use quorate::internals::proto::peer::Report;
+use quorate::internals::replica::{Input, Participation, Problem, Refused, Replica, Reply, SplitSign, Token};
 use raft::eraftpb::{EntryType, Message, MessageType};
 use rand::RngExt as _;
 
@@ -25,11 +26,9 @@ impl World {
         let at = (to - 1) as usize;
         let (sender, receiver) = (&self.members[(from - 1) as usize], &self.members[at]);
         let Some(replica) = &receiver.replica else { return false };
-        let known =
-            sender.replica.as_ref().and_then(|replica| replica.roster().get(to).map(|info| info.incarnation));
-        let expects_other_data = known.is_some_and(|known| known != 0 && known != receiver.incarnation);
-        if expects_other_data && !self.has_bug(Bug::WipedMemberContinues) {
+        if !sender.recognizes(receiver) && !self.has_bug(Bug::WipedMemberContinues) {
             // The sender verifies who answers before it sends anything.
+            self.network.deliver_at(Packet { from: to, to: from, wire: Wire::Refused }, self.now + 1);
             return false;
         }
         let admitted = replica.roster().admits(from, sender.incarnation, sender.versions().newest);
@@ -56,7 +55,14 @@ impl World {
             }
             self.members[at].authenticated.insert(proof);
         }
+        self.note_contact(at, (from - 1) as usize);
         true
+    }
+
+    /// Tells a member which data directory a caller expects.
+    pub(super) fn identify(&mut self, at: usize, from: u64) {
+        let incarnation = self.members[(from - 1) as usize].incarnation_of(at as u64 + 1);
+        self.input(at, Input::Called { from, incarnation, verified: self.options.certificates });
     }
 
     /// Requests reports from all members that this one lists or that others reported to it.
@@ -74,44 +80,103 @@ impl World {
 
     pub(super) fn send_report(&mut self, at: usize, asker: u64) {
         let Some(replica) = &self.members[at].replica else { return };
-        let mut report = replica.report();
-        if self.is_faulty(at) {
-            self.falsify(&mut report, asker);
-        }
+        let report = replica.report();
         let answer = Packet { from: self.members[at].id, to: asker, wire: Wire::Report(Box::new(report)) };
         self.network.send(self.now, answer, &mut self.rng);
+    }
+
+    /// Adds a report to the running survey, unless it comes from an unexpected data directory.
+    pub(super) fn receive_report(&mut self, at: usize, from: u64, report: Report) {
+        let (member, sender) = (&self.members[at], &self.members[(from - 1) as usize]);
+        if member.is_wiped() && self.has_bug(Bug::WipedMemberContinues) {
+            return;
+        }
+        if !member.recognizes(sender) {
+            if sender.is_recorded() {
+                self.input(at, Input::SecondCluster { peer: from });
+            }
+            return;
+        }
+        if sender.is_wiped()
+            && member.replica.as_ref().is_some_and(|replica| replica.roster().get(from).is_some())
+        {
+            self.note_contact(at, (from - 1) as usize);
+        }
+        if let Some((_, reports)) = &mut self.members[at].survey {
+            reports.push((from, report));
+        }
     }
 
     /// Passes the received reports to the core when the survey ends.
     pub(super) fn finish_survey(&mut self, at: usize) {
         let now = self.now;
-        if let Some((_, reports)) = self.members[at].survey.take_if(|(until, _)| *until <= now) {
-            self.input(at, Input::Reports { reports });
+        if let Some((_, mut reports)) = self.members[at].survey.take_if(|(until, _)| *until <= now) {
+            self.members[at].deceived = false;
+            for (from, report) in &mut reports {
+                if self.is_faulty((*from - 1) as usize) {
+                    self.falsify(report, at);
+                }
+            }
+            self.input(at, Input::Reports { reports, complete: true });
         }
+    }
+
+    /// Checks that an alarm about a second cluster has a reason.
+    pub(super) fn note_split(&mut self, at: usize) {
+        let Some(split) = self.members[at].replica.as_ref().and_then(Replica::split) else { return };
+        self.trace.note_debug(self.now, at, &split);
+        let is_wiped = self.members[at].is_wiped() || self.members[(split.member - 1) as usize].is_wiped();
+        if is_wiped || self.may_have_forked {
+            return self.coverage.note(match split.sign {
+                SplitSign::Entries => "alarms: conflicting entries",
+                SplitSign::State => "alarms: a leader with another state",
+                SplitSign::DataDirectory => "alarms: a peer with a new history",
+                SplitSign::Call => "alarms: a caller of an older cluster",
+            });
+        }
+        let was_lied_to = self.options.faulty_follower && (at == 0 || split.member == 1);
+        assert!(was_lied_to || self.options.black_box, "member {} has a false alarm: {split:?}", at + 1);
     }
 
     /// Checks and records that the participation of a member has changed.
     pub(super) fn note_participation(&mut self, at: usize, now: Participation) {
+        self.trace.note_debug(self.now, at, &now);
         match now {
             Participation::Full => self.coverage.note("suspended members resumed"),
             Participation::Suspended(_) => {
                 self.coverage.note("members suspended");
                 self.end_watches(at);
             }
+            Participation::Ended(_) if self.members[at].deceived => {
+                // The operator starts it again.
+                self.coverage.note("members stopped by a false report");
+                self.stop(at, self.now + 1_000, false);
+            }
             Participation::Ended(Problem::Removed) => {
                 let removed = self.invariants.membership.is_removed(at as u64 + 1);
-                let known = removed || self.has_committed_change(at) || self.options.black_box;
+                let known = removed
+                    || self.has_committed_change(at)
+                    || self.options.black_box
+                    || !self.is_checked(at);
                 assert!(known, "member {} stopped as if it was removed", at + 1);
                 self.note_removed(at);
             }
             Participation::Ended(Problem::Replaced) => {
                 let lost = self.operator.lost.contains(&(at as u64 + 1));
-                assert!(lost, "member {} stopped as if its data directory was replaced", at + 1);
+                assert!(
+                    lost || self.may_have_forked,
+                    "member {} stopped as if its data directory was replaced",
+                    at + 1
+                );
                 self.coverage.note("wiped members rejected");
-                self.members[at].stopped = true;
-                self.stop(at, u64::MAX, false);
+                // A service manager may start it again.
+                self.members[at].stopped = self.healing || self.rng.random_range(0..2) == 0;
+                self.stop(at, self.now + 1_000, false);
             }
-            Participation::Ended(Problem::Diverged) => panic!("member {} diverged", at + 1),
+            Participation::Ended(Problem::Diverged | Problem::Conflict) => {
+                assert!(self.may_have_forked, "member {} diverged", at + 1);
+                self.coverage.note("alarms: corrupt");
+            }
         }
     }
 
@@ -173,7 +238,8 @@ impl World {
     pub(super) fn try_to_connect(&mut self, at: usize) {
         let member = &self.members[at];
         let Some(replica) = &member.replica else { return };
-        if self.options.membership_every_ms == 0 || self.rng.random_range(0..CONNECT_EVERY_TICKS) != 0 {
+        let is_static = self.options.membership_every_ms == 0 && !self.has_accidents();
+        if is_static || self.rng.random_range(0..CONNECT_EVERY_TICKS) != 0 {
             return;
         }
         let peers: Vec<u64> = replica.state().members.keys().copied().filter(|id| *id != member.id).collect();

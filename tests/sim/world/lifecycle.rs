@@ -45,8 +45,9 @@ impl World {
             quota_bytes: 0,
             versions: member.versions(),
         };
-        let replica = Replica::new(config, recovered, Duration::ZERO)
+        let mut replica = Replica::new(config, recovered, Duration::ZERO)
             .expect("a member must be able to start from its disk");
+        replica.suspend_for(Duration::ZERO, member.disk.objectors.clone());
         member.checkpointed = replica.state().applied.index;
         member.notified = replica.state().store.index();
         member.view = Some(replica.state().store.clone());
@@ -153,7 +154,11 @@ impl World {
             let at = self.rng.random_range(0..self.members.len());
             watcher.back_at = self.now + self.rng.random_range(1..200);
             let member = &self.members[at];
-            let accepts_clients = member.runs(self.now) && !member.removed && self.reachable[at];
+            let accepts_clients = member.runs(self.now)
+                && !member.removed
+                && !member.is_wiped()
+                && !self.may_have_forked
+                && self.reachable[at];
             let Some(replica) = member.replica.as_ref().filter(|_| accepts_clients) else { continue };
             if replica.participation() != Participation::Full {
                 continue;
@@ -169,6 +174,7 @@ impl World {
 
     /// Starts a checkpoint if enough entries were applied since the last one.
     pub(super) fn maybe_checkpoint(&mut self, at: usize) {
+        let is_checked = self.is_checked(at) && !self.options.black_box;
         let duration = match self.options.checkpoint_ms {
             0 => 0,
             ms => self.rng.random_range(0..ms),
@@ -181,7 +187,7 @@ impl World {
         {
             member.checkpointed = state.applied.index;
             member.disk.checkpointing = Some((self.now + duration, state.clone()));
-            if !self.options.black_box {
+            if is_checked {
                 self.invariants.same_state.head(state);
             }
         }

@@ -1,11 +1,13 @@
 //! The simulated operator. It adds, removes and promotes members, changes their addresses, and
 //! replaces lost or wiped machines. It sends its requests to any member, and they can time out.
+//! It follows the handbook; `accidents` does not.
 
 use super::{World, history_limits};
-use crate::disk::Disk;
+use crate::disk::{Copy, Disk};
+use crate::invariants::durability::quorum;
 use crate::member::Member;
 use quorate::internals::replica::{ChangeError, Input, MemberChange, MemberInfo, Replica, State, Token};
-use raft::eraftpb::{Entry, EntryType};
+use raft::eraftpb::{ConfState, Entry, EntryType};
 use rand::{Rng as _, RngExt as _};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +18,7 @@ const MEMBERS_MAX: usize = 7;
 const IDS_MAX: usize = 14;
 /// How long a machine is down before it starts from an older copy. Longer than the delay of any
 /// message.
-const RESTORE_MS: u64 = 3_000;
+pub(super) const RESTORE_MS: u64 = 3_000;
 /// This bit marks the tokens of the operator.
 const OPERATOR: u64 = 1 << 63;
 
@@ -29,18 +31,42 @@ pub(super) struct Operator {
     joining: Vec<u64>,
     /// Members whose machine is permanently lost or was wiped.
     pub(super) lost: BTreeSet<u64>,
+    /// For each member, those that were lost when its removal was first requested.
+    lost_before_removal: BTreeMap<u64, BTreeSet<u64>>,
+}
+
+impl Operator {
+    /// Checks that the removal of a voter has left a quorum, unless machines died after the request.
+    pub(super) fn check_removal(&self, before: &ConfState, state: &State) {
+        let gone: Vec<_> = before.voters.iter().filter(|id| state.removed.contains(id)).collect();
+        if let [id] = gone[..]
+            && state.membership.voters.iter().eq(before.voters.iter().filter(|voter| *voter != id))
+            && let Some(lost) = self.lost_before_removal.get(id)
+        {
+            let has_quorum = quorum(&state.membership, |voter| !lost.contains(voter));
+            assert!(has_quorum, "member {id} was removed although {lost:?} were dead");
+        }
+    }
 }
 
 impl World {
     pub(super) fn newest_state(&self) -> Option<&State> {
-        let states = self.members.iter().filter_map(|m| m.replica.as_ref()).map(Replica::state);
+        let states = self
+            .members
+            .iter()
+            .filter(|m| !m.is_wiped())
+            .filter_map(|m| m.replica.as_ref())
+            .map(Replica::state);
         states.max_by_key(|state| state.applied)
     }
 
     pub(super) fn operate(&mut self) {
         let at = self.rng.random_range(0..self.members.len());
         let member = &self.members[at];
-        let Some(replica) = member.replica.as_ref().filter(|_| member.runs(self.now)) else { return };
+        let Some(replica) = member.replica.as_ref().filter(|_| member.runs(self.now) && !member.is_wiped())
+        else {
+            return;
+        };
         let state = replica.state().clone();
         let members: Vec<u64> = state.members.keys().copied().collect();
         if members.is_empty() {
@@ -59,7 +85,10 @@ impl World {
         }
     }
 
-    fn change(&mut self, at: usize, change: MemberChange) {
+    pub(super) fn change(&mut self, at: usize, change: MemberChange) {
+        if let MemberChange::Remove { id } = change {
+            self.operator.lost_before_removal.entry(id).or_insert_with(|| self.operator.lost.clone());
+        }
         self.operator.requests += 1;
         let token = Token(OPERATOR | self.operator.requests);
         self.operator.pending.insert(token, self.now + PENDING_MS);
@@ -83,11 +112,10 @@ impl World {
         self.change(at, MemberChange::Add { id, peer_urls: vec![format!("http://m{id}")], standby });
     }
 
-    /// Removes a lost member if there is one, and otherwise `target`. While a voter is lost, or was
-    /// restored from a copy and does not vote, removing another member could leave no quorum, and the
-    /// leader may not have noticed it yet.
+    /// Removes a lost member if there is one, and otherwise `target`. In a run without accidents,
+    /// waits until restored members have caught up.
     fn remove(&mut self, at: usize, state: &State, target: u64) {
-        if self.members.iter().any(|member| member.restored) {
+        if self.members.iter().any(|member| member.restored) && !self.has_accidents() {
             return;
         }
         let lost = state.members.keys().copied().find(|id| self.operator.lost.contains(id));
@@ -133,30 +161,42 @@ impl World {
         if !safe || self.members[at].replica.is_none() {
             return;
         }
-        self.operator.lost.insert(target);
-        self.crash(at);
-        if self.rng.random_range(0..2) == 0 {
-            self.coverage.note("machines lost");
-            self.members[at].stopped = true;
-            return;
+        // A single founder would create a second cluster, which is one of the `accidents`.
+        let founds_alone = self.options.members == 1 && target == 1 && !self.has_accidents();
+        if founds_alone || self.rng.random_range(0..2) == 0 {
+            self.lose(at);
+        } else {
+            self.wipe(at);
         }
+    }
+
+    pub(super) fn lose(&mut self, at: usize) {
+        self.coverage.note("machines lost");
+        self.operator.lost.insert(at as u64 + 1);
+        self.stop(at, u64::MAX, false);
+        self.members[at].stopped = true;
+    }
+
+    /// Starts a member with an empty data directory: as a founder, or with the list of the members.
+    pub(super) fn wipe(&mut self, at: usize) {
         self.coverage.note("machines wiped");
-        let infos = newest
-            .members
-            .iter()
-            .map(|(id, info)| (*id, MemberInfo { incarnation: 0, client_urls: vec![], ..info.clone() }));
-        let (infos, limits) = (infos.collect(), history_limits(&self.options));
+        let id = at as u64 + 1;
+        let disk = if id <= self.options.members && self.rng.random_range(0..4) != 0 {
+            Disk::founding(&self.founding, self.options.bug)
+        } else {
+            let Some(newest) = self.newest_state() else { return };
+            let infos =
+                newest.members.iter().map(|(id, info)| (*id, MemberInfo { incarnation: 0, ..info.clone() }));
+            let state = State::joining(newest.cluster_id, infos.collect(), history_limits(&self.options));
+            Disk::joining(&state, self.options.bug)
+        };
+        self.operator.lost.insert(id);
+        let down_until = self.now + self.rng.random_range(1..RESTORE_MS);
+        self.stop(at, down_until, true);
+        self.trace.note(self.now, at, "wiped", &[]);
         let member = &mut self.members[at];
         member.incarnation += 1 << 32;
-        // If the cluster had a single founding member, it must not start as a founding member
-        // again, because it would create a new cluster.
-        member.disk =
-            if self.options.members > 1 && target <= self.options.members && self.rng.random_range(0..2) == 0
-            {
-                Disk::founding(&self.founding, self.options.bug)
-            } else {
-                Disk::joining(&State::joining(newest.cluster_id, infos, limits), self.options.bug)
-            };
+        (member.disk, member.copy, member.restored) = (disk, None, false);
     }
 
     /// Copies a machine's disk or, if there is a copy, restores the machine from it. Restores it
@@ -192,6 +232,13 @@ impl World {
             return;
         }
         self.coverage.note("machines restored from a copy");
+        self.restore(at, copy);
+        if self.has_accidents() {
+            self.disturb_restore();
+        }
+    }
+
+    pub(super) fn restore(&mut self, at: usize, copy: Copy) {
         self.stop(at, self.now + RESTORE_MS, true);
         let member = &mut self.members[at];
         (member.restored, member.copy) = (true, None);

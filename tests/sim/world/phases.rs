@@ -58,7 +58,7 @@ impl World {
                 self.members[at].down_until = u64::MAX;
             }
         }
-        let took = self.wait_for_write("a healed majority accepted no write", self.majority_ms_max());
+        let took = self.wait_for_write().unwrap_or_else(|problem| panic!("a healed majority {problem}"));
         self.coverage.note_max("max ms until a healed majority accepted a write", took);
     }
 
@@ -70,25 +70,38 @@ impl World {
             self.heal_member(at);
             self.reachable[at] = true;
         }
+        if self.has_accidents() {
+            self.meet_after_accidents();
+        }
         self.clients.stop();
-        let took = self.wait_until_converged();
-        self.coverage.note_max("max ms until a healed cluster converged", took);
-        self.wait_for_write("a healed cluster accepted no write", self.majority_ms_max());
-        self.step_for(1_000);
-        // Late requests may have changed the state since then.
-        self.wait_until_converged();
-        self.check_end();
+        match self.converge() {
+            _ if self.may_have_forked => {}
+            Ok(()) => self.check_end(),
+            Err(_) if self.has_lost_quorum() => self.coverage.note("runs without a quorum"),
+            Err(problem) => panic!("a healed cluster {problem}"),
+        }
     }
 
-    fn wait_until_converged(&mut self) -> u64 {
+    fn converge(&mut self) -> Result<(), String> {
+        let took = self.wait_until_converged()?;
+        self.coverage.note_max("max ms until a healed cluster converged", took);
+        self.wait_for_write()?;
+        self.step_for(1_000);
+        // Late requests may have changed the state since then.
+        self.wait_until_converged().map(drop)
+    }
+
+    fn wait_until_converged(&mut self) -> Result<u64, String> {
         let (healed, ms) = (self.now, self.converge_ms_max());
         loop {
             self.step(self.now + TICK_MS);
             let unfinished = self.unfinished();
-            if unfinished.is_empty() {
-                return self.now - healed;
+            if self.now >= healed + ms || self.may_have_forked {
+                return Err(format!("did not converge in {ms} ms: {unfinished}"));
             }
-            assert!(self.now < healed + ms, "a healed cluster did not converge in {ms} ms: {unfinished}");
+            if unfinished.is_empty() {
+                return Ok(self.now - healed);
+            }
         }
     }
 
@@ -96,10 +109,12 @@ impl World {
     /// Otherwise it is unclear which members are a quorum.
     fn agreed_voters(&self) -> Option<Vec<u64>> {
         // A member that was restored from a copy does not vote until it has caught up.
-        if self.members.iter().any(|member| member.restored) {
+        // One with an objection waits for the member that objects.
+        let waits = |member: &crate::member::Member| member.restored || !member.disk.objectors.is_empty();
+        if self.members.iter().any(waits) || !self.operator.lost.is_empty() || self.may_have_forked {
             return None;
         }
-        if self.options.membership_every_ms == 0 {
+        if self.options.membership_every_ms == 0 && !self.has_accidents() {
             return Some(self.ids());
         }
         let newest = self.newest_state()?;
@@ -113,20 +128,27 @@ impl World {
             });
             state.membership == newest.membership && state.membership.learners.is_empty() && !is_changing
         };
-        let is_stable = !voters.is_empty() && voters.iter().all(agrees) && self.operator.lost.is_empty();
+        let is_stable = !voters.is_empty() && voters.iter().all(agrees);
         is_stable.then_some(voters)
     }
 
     /// Returns the members that must reach the same state: those of the newest membership, without
     /// lost machines.
-    fn expected_members(&self) -> Vec<usize> {
+    pub(super) fn expected_members(&self) -> Vec<usize> {
         let newest = self.newest_state().map(|state| state.members.keys().copied().collect::<Vec<u64>>());
         let newest = newest.unwrap_or_default();
-        // A member that knows none of the current members cannot return without an operator.
+        // A member that knows none of the current members cannot return without an operator. Nor can
+        // a suspended one, if no listed member is left to end the suspension.
         let knows_some = |id: u64| {
-            let Some(replica) = &self.members[(id - 1) as usize].replica else { return true };
-            let roster = replica.roster();
-            newest.len() == 1 || newest.iter().any(|other| *other != id && roster.get(*other).is_some())
+            let (member, lost) = (&self.members[(id - 1) as usize], &self.operator.lost);
+            let Some(replica) = &member.replica else { return true };
+            let (roster, takes_part) = (replica.roster(), replica.participation() == Participation::Full);
+            let knows = |other: &u64| {
+                roster.members.contains_key(other) || (takes_part && roster.get(*other).is_some())
+            };
+            let mut others = newest.iter().filter(|other| **other != id && !lost.contains(other));
+            let is_alone = takes_part && replica.state().membership.voters == [id];
+            member.disk.objectors.is_disjoint(lost) && (newest.len() == 1 || is_alone || others.any(knows))
         };
         let expected =
             newest.iter().copied().filter(|id| !self.operator.lost.contains(id) && knows_some(*id));
@@ -218,8 +240,8 @@ impl World {
     }
 
     /// Sends writes until one succeeds. Returns how long it took, in milliseconds.
-    fn wait_for_write(&mut self, error: &str, within: u64) -> u64 {
-        let begun = self.now;
+    fn wait_for_write(&mut self) -> Result<u64, String> {
+        let (begun, within) = (self.now, self.majority_ms_max());
         let before = self.clients.written;
         self.clients.stop();
         let mut retry_at = 0;
@@ -229,12 +251,14 @@ impl World {
                 self.clients.force_write(self.now);
             }
             self.step(self.now + TICK_MS);
-            assert!(self.now < begun + within, "{error} within {within} ms");
+            if self.now >= begun + within {
+                return Err(format!("accepted no write within {within} ms"));
+            }
         }
-        self.now - begun
+        Ok(self.now - begun)
     }
 
-    fn step_for(&mut self, ms: u64) {
+    pub(super) fn step_for(&mut self, ms: u64) {
         let end = self.now + ms;
         while self.now < end {
             self.step(end);

@@ -1,0 +1,136 @@
+//! Wiped members, second histories, and changes of the voters right after a death.
+
+use super::Participation::{Ended, Full, Suspended};
+use super::net::{Net, add};
+use super::recovery::{copy, followers};
+use super::*;
+
+fn announce(net: &mut Net, ids: &[u64]) {
+    for id in ids {
+        net.step(*id, Input::Announce { token: Token(1), name: format!("m{id}"), client_urls: vec![] });
+    }
+    net.run(40);
+}
+
+fn cluster_with_data() -> Net {
+    let mut net = Net::founded(1..=3);
+    announce(&mut net, &[1, 2, 3]);
+    assert!(net.write(1, "data"));
+    net
+}
+
+fn participations(net: &Net) -> Vec<Participation> {
+    net.members.values().map(Replica::participation).collect()
+}
+
+#[test]
+fn two_wiped_members_stop_on_the_word_of_the_survivor() {
+    let mut net = cluster_with_data();
+    net.wipe(2, 3);
+    net.wipe(3, 3);
+    net.run(40);
+    assert_eq!(participations(&net), [Full, Ended(Problem::Replaced), Ended(Problem::Replaced)]);
+}
+
+#[test]
+fn an_empty_cluster_is_suspended_until_the_survivor_withdraws_its_objection() {
+    let mut net = cluster_with_data();
+    let digest = net.members[&1].state().store.digest();
+    net.cut.insert(1);
+    net.wipe(2, 3);
+    net.wipe(3, 3);
+    announce(&mut net, &[2, 3]);
+    assert!(net.write(2, "in the empty cluster"));
+    for cut in [BTreeSet::new(), BTreeSet::from([1])] {
+        net.cut = cut;
+        net.run(320);
+        assert_eq!(participations(&net), [Full, Suspended(Problem::Replaced), Suspended(Problem::Replaced)]);
+        assert_eq!(net.members[&1].state().store.digest(), digest);
+    }
+    net.cut.clear();
+    net.wipe(1, 3);
+    net.step_all(vec![(2, Input::Connected { peer: 1 }), (3, Input::Connected { peer: 1 })]);
+    net.run(80);
+    assert!(net.write(1, "the operator wants a new cluster"));
+}
+
+#[test]
+fn only_a_verified_caller_stops_a_member_and_only_one_that_may_be_wiped() {
+    // Voters, the data directory that the caller expects, whether it is verified; alarm, suspension.
+    let table = [
+        (1, 9, true, true, true),
+        (1, 9, false, true, false),
+        (1, 1, true, true, false),
+        (3, 9, true, true, false),
+        (3, 1, true, false, false),
+    ];
+    for row @ (voters, incarnation, verified, alarm, suspended) in table {
+        let mut net = Net::founded(1..=voters);
+        announce(&mut net, &[1, 2, 3]);
+        net.step(1, Input::Called { from: 8, incarnation, verified });
+        assert_eq!(net.members[&1].split().is_some(), alarm, "{row:?}");
+        net.run(110);
+        assert_eq!(net.members[&1].split(), None, "{row:?}");
+        assert_eq!(net.write(1, "v"), !suspended, "{row:?}");
+    }
+}
+
+/// The new history is shorter, longer, or only in a snapshot. It may also repeat a term of the old one.
+#[test]
+fn a_member_with_writes_that_the_others_lost_raises_the_alarm_and_keeps_them() {
+    for row @ (writes, compacted, same_term) in
+        [(1, false, false), (9, false, false), (9, true, false), (2, false, true)]
+    {
+        let mut net = cluster_with_data();
+        let (keeper, [restored, lags]) = (net.leader(), followers(&net));
+        net.cut.insert(lags);
+        let old = copy(&net, restored);
+        if same_term {
+            assert!(net.write(keeper, "lost"));
+            net.step(keeper, Input::TransferLeadership);
+        }
+        assert!((0..4).all(|_| net.write(keeper, "lost")));
+        let digest = net.members[&keeper].state().store.digest();
+        net.cut = BTreeSet::from([keeper]);
+        net.restart(restored, old);
+        net.run(60);
+        assert!((0..writes).all(|_| net.write(lags, "new")));
+        if compacted {
+            let leader = net.leader();
+            net.step(leader, Input::Compactable { upto: net.members[&leader].state().applied });
+        }
+        net.cut.clear();
+        net.step(net.members[&lags].status().leader, Input::Tick);
+        assert!(net.members[&keeper].split().is_some(), "after the first heartbeat: {row:?}");
+        assert!(!net.members[&keeper].status().healthy, "{row:?}");
+        net.run(320);
+        assert_eq!(net.members[&keeper].participation(), Suspended(Problem::Conflict), "{row:?}");
+        assert_eq!(net.members[&keeper].state().store.digest(), digest, "{row:?}");
+        assert_eq!(net.members[&lags].split().map(|split| split.member), Some(keeper), "{row:?}");
+        net.change(lags, MemberChange::Remove { id: keeper }).unwrap();
+        assert_eq!(net.members[&lags].split(), None, "{row:?}");
+    }
+}
+
+#[test]
+fn a_removal_right_after_a_death_is_refused() {
+    let mut net = Net::founded(1..=3);
+    let (leader, [dead, live]) = (net.leader(), followers(&net));
+    net.step(leader, Input::Connected { peer: dead });
+    net.cut.insert(dead);
+    let refused = net.change(leader, MemberChange::Remove { id: live });
+    assert_eq!(refused, Err(ChangeError::NoQuorum { voters: 2, reachable: 1 }));
+    assert!(net.write(leader, "after"));
+}
+
+#[test]
+fn a_standby_gets_no_vote_right_after_its_death() {
+    let mut net = Net::founded(1..=1);
+    let MemberChange::Add { id, peer_urls, .. } = add(2) else { unreachable!() };
+    net.change(1, MemberChange::Add { id, peer_urls, standby: true }).unwrap();
+    net.join(2);
+    net.run(20);
+    net.cut.insert(2);
+    net.change(1, MemberChange::Promote { id: 2 }).unwrap();
+    assert_eq!(net.voters(), [1]);
+}
