@@ -143,6 +143,13 @@ impl Client {
         }
     }
 
+    /// Returns the JSON of a response of this endpoint, with any status.
+    pub(crate) async fn json_at<T: DeserializeOwned>(&self, endpoint: &str, path: &'static str) -> Option<T> {
+        let endpoint = parse_endpoint(endpoint).ok()?;
+        let response = self.transport.send_to(&endpoint, &Request::get(path)).await.ok()?.ok()?;
+        serde_json::from_slice(&response.body).ok()
+    }
+
     /// Returns what the member at this endpoint is doing: the response to `/debug/requests`.
     ///
     /// # Errors
