@@ -167,7 +167,10 @@ export class Monitor extends Store {
 
   /** Takes the list of members from the one that knows the newest state. */
   #updateList() {
-    const statuses = this.members.filter((member) => member.responds).map((member) => member.status);
+    let statuses = this.members.filter((member) => member.responds).map((member) => member.status);
+    // While the own member is healthy, a list without it may belong to a second cluster.
+    const own = this.members.find((member) => member.url === this.origin && member.responds)?.status;
+    if (own?.healthy) statuses = statuses.filter((status) => status === own || status.members.some(({ id }) => id === own.id));
     const newest = statuses.reduce((best, status) => (status.applied > best.applied ? status : best));
     for (const listed of newest.members) {
       let member = this.member(listed.id);

@@ -5,6 +5,12 @@ import { bytes, count, duration, list, plural } from "../lib/format.js";
 /** A member is behind if it lacks more log entries than this. */
 const LAG_MAX = 1000;
 
+/** Members may disagree about the leader for this many seconds after an election. */
+const ELECTION = 3;
+
+const RECOVERY = "If a majority is lost for good, save the keys of a running member with “quorate backup --local”, " +
+  "and follow “Recover after a lost quorum” in deploy/repair.md (-force-new-cluster).";
+
 /** What each alarm of a member means, and what to do. `/health` names the alarms. */
 const ALARMS = {
   NOSPACE: ["is nearly out of disk space", "Free some space on the disk of its data directory."],
@@ -14,6 +20,7 @@ const ALARMS = {
   CORRUPT: ["has a different state than the other members, and serves no keys", "Remove it from the cluster, delete its data directory, and add it again."],
   REMOVED: ["was removed from the cluster, and serves no keys", "Stop it. To use the machine again, delete its data directory and add it as a new member."],
   SUSPENDED: ["is checking whether it still belongs to the cluster", "Wait. If this takes longer than a minute, read its log."],
+  SPLIT: ["has noticed a second cluster with the same ID", "Its log names a member of that cluster."],
   OUTDATED: ["runs a version that is too old for the cluster", "Install the version of the other members on it."],
 };
 
@@ -40,6 +47,13 @@ export function leaderOf(members) {
   return members.find((member) => member.id === id && isRunning(member, members));
 }
 
+/** Whether healthy members follow different leaders, or one of them has noticed a second cluster. */
+export function isSplit(members) {
+  const statuses = statusesOf(members);
+  const settled = statuses.filter((status) => status.healthy && status.leaderUptime > ELECTION);
+  return new Set(settled.map((status) => status.leader)).size > 1 || statuses.some((status) => status.alarms.includes("SPLIT"));
+}
+
 /** The condition of a member: its level (`good`, `warning` or `bad`), and a few words. */
 export function conditionOf(member, members) {
   if (!member.url) return { level: "warning", text: "not started yet" };
@@ -60,6 +74,7 @@ export function conditionOf(member, members) {
 /** The condition of the whole cluster, and who leads since when. */
 export function headline(members) {
   if (statusesOf(members).length === 0) return { level: "bad", text: "No member responds.", leader: "" };
+  if (isSplit(members)) return { level: "bad", text: "There seem to be two clusters.", leader: "" };
   const leader = leaderOf(members);
   if (!leader) return { level: "bad", text: "No leader. The cluster accepts no writes.", leader: "" };
   const healthy = members.filter((member) => conditionOf(member, members).level === "good").length;
@@ -80,6 +95,13 @@ export function problems(members, now) {
     return [{ level: "bad", text: "This browser reaches no member of the cluster.", remedy }];
   }
   const found = [...quorumProblems(members)];
+  if (isSplit(members)) {
+    found.unshift({
+      level: "bad",
+      text: "The members do not share one history, so clients may get different keys from them.",
+      remedy: "Delete no data directory. Run “etcdctl cluster-health”, and follow “SPLIT” in deploy/repair.md.",
+    });
+  }
   for (const member of members) found.push(...memberProblems(member, members, now));
   const versions = [...new Set(statusesOf(members).map((status) => status.version))];
   if (versions.length > 1) {
@@ -100,13 +122,13 @@ function* quorumProblems(members) {
     yield {
       level: "bad",
       text: `Only ${running} of ${voters.length} members run, so the cluster accepts no writes.`,
-      remedy: `Start at least ${plural(quorum - running, "more member")}.`,
+      remedy: `Start at least ${plural(quorum - running, "more member")}. ${RECOVERY}`,
     };
   } else if (!leaderOf(members)) {
     yield {
       level: "bad",
       text: "The cluster has no leader, so it accepts no writes.",
-      remedy: "An election takes about a second. If it takes longer, check the network between the members.",
+      remedy: `An election takes about a second. If it takes longer, check the network between the members. ${RECOVERY}`,
     };
   } else if (running === quorum && running < voters.length) {
     yield {
