@@ -33,6 +33,7 @@ import checks_faults  # noqa: F401
 import checks_disk  # noqa: F401
 import checks_lost_data  # noqa: F401
 import checks_members  # noqa: F401
+import checks_accidents  # noqa: F401
 import checks_refusals  # noqa: F401
 import checks_attacks  # noqa: F401
 import checks_users  # noqa: F401
