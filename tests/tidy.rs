@@ -22,8 +22,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("discovery", &["client", "tls"]),
     ("legacy", &["api", "client", "replica", "server", "store"]),
     ("embed", &["api", "client", "replica", "server", "store"]),
-    ("client", &[]),
-    ("tools", &["client", "discovery", "embed", "transfer"]),
+    ("client", &["tls"]),
+    ("tools", &["client", "discovery", "embed", "tls", "transfer"]),
     ("crash", &[]),
     ("server", &SERVER),
 ];

@@ -1,7 +1,7 @@
 //! The server.
 
-use quorate::internals::server::config::{Config, Invocation, parse};
-use quorate::internals::server::{Restored, print_problem};
+use quorate::internals::server::config::{Config, Invocation, parse, read_text};
+use quorate::internals::server::{Restored, dry_run, print_problem};
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
@@ -24,17 +24,14 @@ fn main() -> ExitCode {
     // Variables that are not UTF-8 are ignored: they cannot be valid settings.
     let env = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
-    match parse(args, env, &|path| std::fs::read_to_string(path)) {
+    match parse(args, env, &read_text) {
         Err(error) => usage(&error.to_string()),
         Ok(Invocation::Help(text)) => print(&text),
         Ok(Invocation::Version) => {
             let (version, commit) = (env!("CARGO_PKG_VERSION"), quorate::internals::COMMIT);
             print(&format!("quorate {version}\ncommit {commit}\netcd v2 API\n"))
         }
-        Ok(Invocation::Serve(config, warnings)) => {
-            warn(&warnings);
-            quorate::internals::server::serve(*config)
-        }
+        Ok(Invocation::Serve(config, warnings)) => quorate::internals::server::serve(*config, warnings),
         Ok(Invocation::ManPage) => print(&quorate::internals::tools::manual::man_page(&command())),
         Ok(Invocation::Completion(shell)) => {
             match quorate::internals::tools::manual::completion(command(), &shell) {
@@ -42,9 +39,11 @@ fn main() -> ExitCode {
                 Err(error) => usage(error),
             }
         }
-        Ok(Invocation::ShowConfig(text, warnings)) => {
+        Ok(Invocation::ShowConfig(text, config, mut warnings)) => {
+            let checked = dry_run(*config, &mut warnings);
             warn(&warnings);
-            print(&text)
+            let printed = print(&text);
+            checked.map_or_else(|error| usage(&error.to_string()), |()| printed)
         }
         Ok(Invocation::Demo(args)) => quorate::internals::tools::demo::run(&args),
         Ok(Invocation::Backup(args)) => quorate::internals::transfer::backup::run(&args),

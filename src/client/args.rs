@@ -2,6 +2,7 @@
 
 use super::builder::Client;
 use super::error::Error;
+use crate::tls;
 use clap::Args;
 use clap::builder::OsStringValueParser;
 use std::ffi::OsString;
@@ -57,12 +58,16 @@ impl SecurityArgs {
     /// Creates a client of the cluster with these endpoints.
     pub(crate) fn client<S: AsRef<str>>(&self, endpoints: &[S]) -> Result<Client, Error> {
         let mut builder = Client::builder();
-        if let Some(pem) = read(self.ca_file.as_ref())? {
-            builder = builder.ca_pem(pem);
+        let invalid = |error: tls::TlsError| Error::InvalidConfig(error.to_string());
+        if let Some(path) = path(self.ca_file.as_ref()) {
+            builder = builder.ca_pem(tls::read_authorities(path).map_err(invalid)?);
         }
-        builder = match (read(self.cert_file.as_ref())?, read(self.key_file.as_ref())?) {
+        builder = match (path(self.cert_file.as_ref()), path(self.key_file.as_ref())) {
             (None, None) => builder,
-            (Some(certificate), Some(key)) => builder.identity_pem(certificate, key),
+            (Some(certificate), Some(key)) => {
+                let (certificate, key) = tls::read_identity(certificate, key).map_err(invalid)?;
+                builder.identity_pem(certificate, key)
+            }
             _ => return Err(Error::InvalidConfig("--cert-file and --key-file need each other".to_owned())),
         };
         if let Some(user) = self.username.as_deref().filter(|user| !user.is_empty()) {
@@ -73,11 +78,9 @@ impl SecurityArgs {
     }
 }
 
-/// Reads a file, unless its name is empty.
-fn read(name: Option<&OsString>) -> Result<Option<Vec<u8>>, Error> {
-    let Some(path) = name.filter(|name| !name.is_empty()).map(Path::new) else { return Ok(None) };
-    let content = std::fs::read(path);
-    content.map(Some).map_err(|error| Error::InvalidConfig(format!("{}: {error}", path.display())))
+/// An empty name counts as missing.
+fn path(name: Option<&OsString>) -> Option<&Path> {
+    name.filter(|name| !name.is_empty()).map(Path::new)
 }
 
 #[cfg(test)]
@@ -109,6 +112,6 @@ mod tests {
     #[test]
     fn certificate_files_are_checked() {
         assert!(client(&["--cert-file=/dev/null"]).unwrap_err().to_string().contains("need each other"));
-        assert!(client(&["--ca-file=/none"]).unwrap_err().to_string().starts_with("/none: No such file"));
+        assert!(client(&["--ca-file=/none"]).unwrap_err().to_string().contains("/none: No such file"));
     }
 }

@@ -79,6 +79,13 @@ impl ClientBuilder {
         self
     }
 
+    /// Requires that the certificates of servers are for this name, instead of the hosts in their URLs.
+    #[must_use]
+    pub fn server_name(mut self, name: impl Into<String>) -> Self {
+        self.settings.tls.server_name = Some(name.into());
+        self
+    }
+
     /// Sends these credentials with HTTP basic authentication.
     #[must_use]
     pub fn credentials(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {

@@ -104,7 +104,7 @@ impl EndpointError {
             root = source;
             io = root.downcast_ref::<std::io::Error>().or(io);
         }
-        if let Some(text) = tls_error(error).and_then(tls_text) {
+        if let Some(text) = crate::tls::explain(error) {
             return Self { endpoint: endpoint.to_owned(), kind: FailureKind::Tls, text, cause: None };
         }
         let host = url.host_str().unwrap_or("");
@@ -225,45 +225,8 @@ pub(crate) fn list_failures(failures: &[impl fmt::Display]) -> String {
         .fold(String::new(), |line, (i, failure)| line + &format!("; error #{i}: {failure}\n"))
 }
 
-/// Finds the TLS error in an error and its causes. An I/O error can contain it without naming it as its
-/// cause.
-fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rustls::Error> {
-    if let Some(found) = error.downcast_ref() {
-        return Some(found);
-    }
-    let inner = error.downcast_ref().and_then(std::io::Error::get_ref);
-    inner.and_then(|inner| tls_error(inner)).or_else(|| tls_error(error.source()?))
-}
-
 fn is_not_http(error: &(dyn std::error::Error + 'static)) -> bool {
     error.downcast_ref().is_some_and(hyper::Error::is_parse)
-}
-
-/// Formats a problem with a certificate like Go. Returns `None` for other errors.
-fn tls_text(error: &rustls::Error) -> Option<String> {
-    use rustls::{AlertDescription as Alert, CertificateError};
-    Some(match error {
-        rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            "x509: certificate signed by unknown authority".to_owned()
-        }
-        rustls::Error::InvalidCertificate(problem) => format!("x509: {problem}"),
-        rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType) => {
-            "tls: first record does not look like a TLS handshake; try a URL that begins with http://"
-                .to_owned()
-        }
-        rustls::Error::AlertReceived(alert) => {
-            let reason = match alert {
-                Alert::BadCertificate => "bad certificate",
-                Alert::CertificateRequired => "certificate required",
-                Alert::CertificateRevoked => "revoked certificate",
-                Alert::CertificateExpired => "expired certificate",
-                Alert::UnknownCA => "unknown certificate authority",
-                _ => return None,
-            };
-            format!("remote error: tls: {reason}")
-        }
-        _ => return None,
-    })
 }
 
 /// Formats an error like Go: `connection refused` instead of `Connection refused (os error 111)`.

@@ -17,6 +17,8 @@ pub(super) struct TlsFiles {
     pub(super) ca: Option<Vec<u8>>,
     /// The client's certificate, followed by its key.
     pub(super) identity: Option<Vec<u8>>,
+    /// The name that the certificate of a server must have, instead of its host.
+    pub(super) server_name: Option<String>,
 }
 
 /// Settings for all connections to a cluster.
@@ -49,31 +51,10 @@ pub(crate) fn plain_client() -> Result<reqwest::Client, String> {
 
 /// Returns a client for https.
 pub(super) fn tls_client(files: &TlsFiles) -> Result<reqwest::Client, String> {
-    // The only possible error is that the process has already installed a provider, which can be
-    // used.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut builder = configure(reqwest::Client::builder());
-    if let Some(pem) = &files.ca {
-        let authorities = reqwest::Certificate::from_pem_bundle(pem);
-        let authorities =
-            authorities.map_err(|error| format!("the certificate authority: {}", root(&error)))?;
-        if authorities.is_empty() {
-            return Err(
-                "the certificate authority: the file contains no certificate in the PEM format".to_owned()
-            );
-        }
-        builder = builder.tls_certs_only(authorities);
-    }
-    if let Some(pem) = &files.identity {
-        let identity = reqwest::Identity::from_pem(pem);
-        let identity =
-            identity.map_err(|error| format!("the client's certificate and key: {}", root(&error)))?;
-        builder = builder.identity(identity);
-    }
-    builder.build().map_err(|error| format!("cannot use the certificates: {}", root(&error)))
-}
-
-/// The message of the first cause of an error.
-fn root(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), root)
+    let TlsFiles { ca, identity, server_name } = files;
+    let tls = crate::tls::client_config(ca.as_deref(), identity.as_deref(), server_name.as_deref())?;
+    configure(reqwest::Client::builder())
+        .tls_backend_preconfigured(tls)
+        .build()
+        .map_err(|error| error.to_string())
 }

@@ -6,7 +6,7 @@ use super::registry::{Registry, parse_size};
 use super::response::{Failure, HttpResponse, Reply};
 use crate::client;
 use crate::text::error_chain;
-use crate::tls::{TlsFiles, http_client};
+use crate::tls::{TlsFiles, discovery_client};
 use reqwest::{Client, Method, RequestBuilder, Url};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -74,7 +74,8 @@ impl Service {
         if parsed.path() == "/" {
             return Err(bad("it contains no token".to_owned()));
         }
-        let client = http_client(tls, |builder| {
+        let tls = if parsed.scheme() == "https" { tls } else { &TlsFiles::default() };
+        let client = discovery_client(tls, |builder| {
             builder
                 .connect_timeout(Duration::from_secs(5))
                 .tcp_keepalive(Duration::from_secs(30))

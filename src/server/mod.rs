@@ -28,6 +28,7 @@ mod handle;
 mod log;
 mod memory;
 mod peers;
+mod preflight;
 #[cfg(feature = "server")]
 mod process;
 mod running;
@@ -42,6 +43,8 @@ pub use error::{ServerError, StartError};
 pub use handle::Handle;
 #[cfg(feature = "server")]
 pub use log::print_problem;
+#[cfg(feature = "server")]
+pub use preflight::dry_run;
 #[cfg(feature = "server")]
 pub use process::serve;
 pub use running::Server;

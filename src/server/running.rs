@@ -141,16 +141,22 @@ impl Server {
     /// # Panics
     /// Outside of a tokio runtime.
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        Self::start_with(config, watch::Sender::new(String::new())).await
+        let warnings = config.warnings();
+        Self::start_with(config, warnings, watch::Sender::new(String::new())).await
     }
 
     /// Like [`Server::start`]. `phase` gets a description of what the member does or waits for. It is
     /// empty until the member listens for clients.
     pub(super) async fn start_with(
         mut config: Config,
+        mut warnings: Vec<String>,
         phase: watch::Sender<String>,
     ) -> Result<Self, StartError> {
-        config.validate()?;
+        let checked = super::preflight::check(&mut config, &mut warnings);
+        for warning in warnings {
+            tracing::warn!("{warning}");
+        }
+        checked?;
         // Listen first: a port in use is the most common mistake, and must be noticed before the
         // member registers at the discovery service.
         let tls = TlsPorts::open(&config)?;

@@ -1,32 +1,49 @@
 //! TLS on both ports of a member.
 
-use super::config::Config;
+use super::config::{Config, Port};
 use crate::api::Metrics;
-use crate::tls::{Role, TlsError, TlsPort};
+use crate::tls::{AllowedNames, Credentials, TlsError, TlsPort, self_signed};
 use std::future::pending;
 use std::sync::Arc;
 
-/// TLS on the client port and on the peer port. `None` if the port has no certificate.
+/// TLS on the client port and on the peer port. `None` if the port does not use TLS.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TlsPorts {
     pub clients: Option<Arc<TlsPort>>,
     pub members: Option<Arc<TlsPort>>,
 }
 
+/// Checks the files of both ports, and returns warnings.
+pub(super) fn inspect(config: &Config) -> Result<Vec<String>, TlsError> {
+    let read = |port: Port<'_>| port.settings().as_ref().map(Credentials::read);
+    let ports: Vec<Credentials> = config.ports().into_iter().filter_map(read).collect::<Result<_, _>>()?;
+    let mut warnings: Vec<String> = ports.iter().flat_map(Credentials::warnings).collect();
+    if let [clients, members] = &ports[..]
+        && clients.shares_authority_with(members)
+        && config.peer_allowed == AllowedNames::default()
+    {
+        let text = "clients and members have the same certificate authority, so every client can connect to the \
+                    peer port: use another one in -peer-trusted-ca-file, or set -peer-cert-allowed-cn";
+        warnings.push(text.to_owned());
+    }
+    Ok(warnings)
+}
+
+fn open_port(config: &Config, port: &Port<'_>) -> Result<Option<Arc<TlsPort>>, TlsError> {
+    let Some(mut settings) = port.settings() else { return Ok(None) };
+    if port.is_self_signed() {
+        // Scripts for etcd look for the certificate there.
+        let dir = config.data_dir().join("fixtures").join(port.name);
+        let (cert, key) = self_signed(&dir, &port.hosts(), config.self_signed_cert_validity)?;
+        (settings.files.cert, settings.files.key) = (Some(cert), Some(key));
+    }
+    TlsPort::new(settings).map(Some)
+}
+
 impl TlsPorts {
     pub(super) fn open(config: &Config) -> Result<Self, TlsError> {
-        let protocol = &config.tls_protocol;
-        let clients = TlsPort::open(Role::Clients, &config.client_tls, protocol, &config.client_allowed)?;
-        let members = TlsPort::open(Role::Members, &config.peer_tls, protocol, &config.peer_allowed)?;
-        if let (Some(clients), Some(members)) = (&clients, &members)
-            && clients.shares_authority_with(members)
-        {
-            tracing::warn!(
-                "clients and members have the same certificate authority, so every client can connect to the peer port: use \
-                 another one in -peer-trusted-ca-file"
-            );
-        }
-        Ok(Self { clients, members })
+        let [clients, members] = config.ports();
+        Ok(Self { clients: open_port(config, &clients)?, members: open_port(config, &members)? })
     }
 
     fn all(&self) -> impl Iterator<Item = (&'static str, &Arc<TlsPort>)> {

@@ -1,53 +1,76 @@
 //! The certificate of the other side of a connection.
 
-use super::config::AllowedNames;
-use super::credentials::{Credentials, Side};
-use super::expiry::{now, validity};
-use rustls::client::verify_server_name;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::server::ParsedCertificate;
+use super::authorities::Side;
+use super::config::{AllowedNames, Settings};
+use super::credentials::Credentials;
+use super::expiry::{now, since_epoch};
+use super::names::{Hosts, common_name};
+use openssl::x509::X509;
+use rustls::pki_types::CertificateDer;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use x509_cert::Certificate;
-use x509_cert::der::Decode as _;
-use x509_cert::der::oid::db::rfc4519;
 
 /// The longest time between two looks at the clock, which may be adjusted at any time.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(600);
 
+/// When OpenSSL surely refuses a certificate. It counts whole seconds, with a coarse clock.
+const AFTER_EXPIRY: Duration = Duration::from_secs(2);
+
 const LAST_HOUR: Duration = Duration::from_secs(3600);
 
-/// The certificate of the other side of a connection. It was valid during the handshake.
+/// The certificate of the other side of a connection. It was verified during the handshake.
 #[derive(Clone)]
 pub struct RemoteCertificate {
-    /// The certificate, followed by those of intermediate authorities. Never empty.
-    chain: Arc<[CertificateDer<'static>]>,
+    content: Arc<Content>,
     side: Side,
     credentials: watch::Receiver<Arc<Credentials>>,
+}
+
+/// What a connection keeps of a chain. The parsed certificates would need much more memory.
+struct Content {
+    /// The certificate, followed by those of intermediate authorities. Never empty.
+    chain: Vec<CertificateDer<'static>>,
+    /// The last valid second of each of them.
+    expiries: Vec<Duration>,
+    common_name: Option<String>,
+    hosts: Hosts,
+    /// See [`Settings::skips_caller_hosts`].
+    skips_caller_hosts: bool,
 }
 
 impl RemoteCertificate {
     /// Returns `None` if the other side has no certificate. The last value that `credentials` has
     /// returned must be that of the handshake.
     pub(super) fn new(
-        chain: Option<&[CertificateDer<'static>]>,
+        chain: &[CertificateDer<'static>],
         side: Side,
+        settings: &Settings,
         credentials: watch::Receiver<Arc<Credentials>>,
     ) -> Option<Self> {
-        let chain = chain.filter(|chain| !chain.is_empty())?;
-        Some(Self { chain: chain.into(), side, credentials })
+        let parsed: Vec<X509> = chain.iter().map(|der| X509::from_der(der).ok()).collect::<Option<_>>()?;
+        let certificate = parsed.first()?;
+        let content = Content {
+            chain: chain.to_vec(),
+            expiries: parsed.iter().map(|link| since_epoch(link.not_after())).collect(),
+            common_name: common_name(certificate),
+            hosts: Hosts::of(certificate),
+            skips_caller_hosts: settings.skips_caller_hosts,
+        };
+        Some(Self { content: Arc::new(content), side, credentials })
     }
 
     /// Returns whether the certificate is for one of these hosts: DNS names, or IP addresses without
     /// brackets.
     pub fn covers<'a>(&self, hosts: impl IntoIterator<Item = &'a str>) -> bool {
-        let Ok(certificate) = ParsedCertificate::try_from(&self.chain[0]) else { return false };
-        let is_covered = |host| {
-            ServerName::try_from(host).is_ok_and(|name| verify_server_name(&certificate, &name).is_ok())
-        };
-        hosts.into_iter().any(is_covered)
+        hosts.into_iter().any(|host| self.content.hosts.contains(host))
+    }
+
+    /// Returns whether a member at one of these hosts may call with this certificate. As in etcd, a
+    /// certificate without hosts fits every member.
+    pub fn fits_caller<'a>(&self, hosts: impl IntoIterator<Item = &'a str>) -> bool {
+        self.content.skips_caller_hosts || self.content.hosts.is_empty() || self.covers(hosts)
     }
 
     pub(super) fn is_allowed(&self, allowed: &AllowedNames) -> bool {
@@ -59,21 +82,15 @@ impl RemoteCertificate {
     /// The common name. `None` if the certificate has several, because programs differ in which one they
     /// use.
     pub fn common_name(&self) -> Option<String> {
-        let certificate = Certificate::from_der(&self.chain[0]).ok()?;
-        let subject = certificate.tbs_certificate().subject();
-        if subject.iter().filter(|attribute| attribute.oid == rfc4519::COMMON_NAME).count() > 1 {
-            return None;
-        }
-        subject.common_name().ok()?.map(|name| name.value().into_owned())
+        self.content.common_name.clone()
     }
 
     /// Waits until the certificate is no longer valid: it has expired, was revoked, or its authority
     /// is not trusted any more. Returns the reason. See [`end_of_use`] for the exact time.
     pub(super) async fn invalid(mut self) -> String {
-        let mut expiries =
-            self.chain.iter().map(|certificate| validity(certificate).map_or(Duration::MAX, |(_, end)| end));
-        let end = end_of_use(expiries.next().unwrap_or(Duration::MAX), now(), rand::random());
-        let mut intermediates: Vec<Duration> = expiries.collect();
+        let end = end_of_use(self.content.expiries[0], now(), rand::random());
+        let mut intermediates: Vec<Duration> =
+            self.content.expiries[1..].iter().map(|last| *last + AFTER_EXPIRY).collect();
         loop {
             let now = now();
             if now >= end {
@@ -83,8 +100,8 @@ impl RemoteCertificate {
                 intermediates.retain(|expiry| *expiry > now);
                 // The chain may contain certificates that nobody needs, such as an old authority.
                 let credentials = Arc::clone(&self.credentials.borrow());
-                if let Err(error) = credentials.verify(&self.chain, &self.side) {
-                    return error.to_string();
+                if let Err(error) = credentials.verify(&self.content.chain, &self.side) {
+                    return error;
                 }
             }
             let next = intermediates.iter().copied().fold(end, Duration::min);
@@ -95,8 +112,8 @@ impl RemoteCertificate {
                         return std::future::pending().await; // the member is shutting down
                     }
                     let credentials = Arc::clone(&self.credentials.borrow_and_update());
-                    if let Err(error) = credentials.verify(&self.chain, &self.side) {
-                        return error.to_string();
+                    if let Err(error) = credentials.verify(&self.content.chain, &self.side) {
+                        return error;
                     }
                 }
             }

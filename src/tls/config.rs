@@ -50,18 +50,42 @@ impl Role {
     }
 }
 
+/// Whose certificates a port verifies: with `trusted_ca`, or else with the authorities of the system.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verified {
+    /// Callers, and the servers that this member calls.
+    Everybody,
+    /// Callers need no certificate.
+    Servers,
+    /// Connections are only encrypted.
+    Nobody,
+}
+
 /// All settings of one port.
 #[derive(Debug)]
-pub(super) struct Settings {
-    pub(super) role: Role,
-    pub(super) cert: PathBuf,
-    pub(super) key: PathBuf,
-    /// See [`TlsFiles::client_cert`].
-    pub(super) client: Option<(PathBuf, PathBuf)>,
-    pub(super) trusted_ca: Option<PathBuf>,
-    pub(super) crl: Option<PathBuf>,
-    pub(super) protocol: TlsProtocol,
-    pub(super) allowed: AllowedNames,
+pub(crate) struct Settings {
+    pub(crate) role: Role,
+    pub(crate) files: TlsFiles,
+    pub(crate) protocol: TlsProtocol,
+    /// Restricts the certificates that are verified.
+    pub(crate) allowed: AllowedNames,
+    pub(crate) verified: Verified,
+    /// Whether a member may call with a certificate for other hosts than its own.
+    pub(crate) skips_caller_hosts: bool,
+}
+
+impl Settings {
+    /// Callers need a certificate if the files include an authority.
+    pub(crate) fn new(role: Role, files: &TlsFiles, protocol: &TlsProtocol, allowed: &AllowedNames) -> Self {
+        Self {
+            role,
+            files: files.clone(),
+            protocol: protocol.clone(),
+            allowed: allowed.clone(),
+            verified: if files.trusted_ca.is_some() { Verified::Everybody } else { Verified::Servers },
+            skips_caller_hosts: false,
+        }
+    }
 }
 
 /// A version of TLS.

@@ -8,15 +8,15 @@ use std::path::PathBuf;
 #[non_exhaustive]
 pub enum TlsError {
     /// A file cannot be read.
-    #[error("cannot read {}: {source}", .path.display())]
+    #[error("cannot read {}: {source}; check the path, and that this user may read the file", .path.display())]
     Read {
         /// The file.
         path: PathBuf,
         /// The error of the system.
         source: io::Error,
     },
-    /// Every user of the machine can read the private key.
-    #[error("all users of this machine can read the private key {0}: run `chmod o= {0}`", .path.display())]
+    /// Every user of the machine can read the private key. This is only a warning.
+    #[error("all users of this machine can read the private key {0}: run `chmod o= {0}`, or mount it with mode 0440", .path.display())]
     ReadableKey {
         /// The file.
         path: PathBuf,

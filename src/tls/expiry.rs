@@ -1,10 +1,8 @@
 //! The dates at which certificates and revocation lists expire.
 
-use rustls::pki_types::CertificateDer;
+use openssl::asn1::{Asn1Time, Asn1TimeRef};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use x509_cert::Certificate;
-use x509_cert::der::Decode as _;
 
 /// When a certificate or a revocation list expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,9 +28,9 @@ pub(super) fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// Returns the begin and the end of a certificate's validity, since 1970.
-pub(super) fn validity(certificate: &CertificateDer<'_>) -> Option<(Duration, Duration)> {
-    let certificate = Certificate::from_der(certificate).ok()?;
-    let validity = certificate.tbs_certificate().validity();
-    Some((validity.not_before.to_unix_duration(), validity.not_after.to_unix_duration()))
+/// Converts a date to the time since 1970. Zero for earlier and invalid dates.
+pub(super) fn since_epoch(date: &Asn1TimeRef) -> Duration {
+    let since = Asn1Time::from_unix(0).and_then(|epoch| epoch.diff(date));
+    let seconds = since.map_or(0, |since| i64::from(since.days) * 24 * 3600 + i64::from(since.secs));
+    Duration::from_secs(seconds.try_into().unwrap_or(0))
 }

@@ -1,46 +1,56 @@
 //! The TLS files of one port.
 
-use super::config::Settings;
+use super::config::TlsFiles;
 use super::error::TlsError;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use super::expiry::{now, since_epoch};
+use super::{pem, signatures};
+use openssl::pkey::Id;
+use openssl::x509::{X509, X509Crl};
+use rustls::sign::CertifiedKey;
 use std::fs;
+use std::io::Read as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-/// The bits of a file's mode for users that are neither its owner nor in its group.
-const OTHERS: u32 = 0o007;
+/// The bit of a file's mode that lets all users read it.
+const OTHERS_READ: u32 = 0o004;
+
+/// Maximum size of a file, in MiB. It is enough for a list of a million revoked certificates.
+const FILE_MIB_MAX: u64 = 64;
 
 /// A file and its content.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct File {
     pub(super) path: PathBuf,
     pub(super) content: Vec<u8>,
+    is_public: bool,
 }
 
 impl File {
     pub(super) fn read(path: &Path) -> Result<Self, TlsError> {
-        let content = fs::read(path).map_err(|source| TlsError::Read { path: path.to_owned(), source })?;
-        Ok(Self { path: path.to_owned(), content })
-    }
-
-    pub(super) fn invalid(&self, reason: &impl ToString) -> TlsError {
-        TlsError::Invalid { path: self.path.clone(), reason: reason.to_string() }
-    }
-
-    /// Returns all certificates, or all revocation lists. The file may also contain other things.
-    pub(super) fn items<T: PemObject>(&self, what: &str) -> Result<Vec<T>, TlsError> {
-        let items = T::pem_slice_iter(&self.content).collect::<Result<Vec<T>, _>>();
-        let items = items.map_err(|error| self.invalid(&error))?;
-        if items.is_empty() {
-            Err(self.invalid(&format!("it contains no {what} in the PEM format")))
-        } else {
-            Ok(items)
+        let unreadable = |source| TlsError::Read { path: path.to_owned(), source };
+        let opened = fs::File::open(path).map_err(unreadable)?;
+        let is_public = opened.metadata().map_err(unreadable)?.permissions().mode() & OTHERS_READ != 0;
+        let mut file = Self { path: path.to_owned(), content: Vec::new(), is_public };
+        let mut limited = opened.take((FILE_MIB_MAX << 20) + 1);
+        limited.read_to_end(&mut file.content).map_err(unreadable)?;
+        if limited.limit() == 0 {
+            return Err(file.invalid(format!("it is larger than {FILE_MIB_MAX} MiB: check the path")));
         }
+        Ok(file)
     }
 
-    pub(super) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-        self.items("certificate")
+    fn invalid(&self, reason: String) -> TlsError {
+        TlsError::Invalid { path: self.path.clone(), reason }
+    }
+
+    /// Returns at least one certificate.
+    pub(super) fn certificates(&self) -> Result<Vec<X509>, TlsError> {
+        pem::certificates(&self.content).map_err(|reason| self.invalid(reason))
+    }
+
+    pub(super) fn revocation_lists(&self) -> Result<Vec<X509Crl>, TlsError> {
+        pem::revocation_lists(&self.content).map_err(|reason| self.invalid(reason))
     }
 }
 
@@ -53,34 +63,42 @@ pub(super) struct Identity {
 
 impl Identity {
     pub(super) fn read(cert: &Path, key: &Path) -> Result<Self, TlsError> {
-        let mode = fs::metadata(key).map_err(|source| TlsError::Read { path: key.to_owned(), source })?;
-        if mode.permissions().mode() & OTHERS != 0 {
-            return Err(TlsError::ReadableKey { path: key.to_owned() });
-        }
         Ok(Self { cert: File::read(cert)?, key: File::read(key)? })
     }
 
-    pub(super) fn private_key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
-        PrivateKeyDer::from_pem_slice(&self.key.content).map_err(|_| {
-            self.key.invalid(&"it contains no private key in the PEM format, or an encrypted one")
-        })
+    pub(super) fn certified_key(&self) -> Result<CertifiedKey, TlsError> {
+        let (chain, name) = (self.cert.certificates()?, self.cert.path.display().to_string());
+        let key = pem::private_key(&self.key.content);
+        key.and_then(|key| signatures::certified_key(&chain, &key, &name))
+            .map_err(|reason| self.key.invalid(reason))
     }
 
-    /// Names the file because of which rustls does not accept this certificate and key.
-    pub(super) fn invalid(&self, error: &rustls::Error) -> TlsError {
-        match error {
-            rustls::Error::InconsistentKeys(_) => {
-                self.key.invalid(&format!("it is not the key of {}", self.cert.path.display()))
-            }
-            other => self.cert.invalid(other),
+    pub(super) fn has_expired(&self) -> bool {
+        self.cert.certificates().is_ok_and(|chain| since_epoch(chain[0].not_after()) < now())
+    }
+
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let cert = self.cert.path.display();
+        if self.key.is_public {
+            warnings.push(TlsError::ReadableKey { path: self.key.path.clone() }.to_string());
         }
+        if self.has_expired() {
+            warnings.push(format!("the certificate {cert} has expired: renew it"));
+        }
+        let key = self.cert.certificates().ok().and_then(|chain| chain[0].public_key().ok());
+        if key.is_some_and(|key| key.id() == Id::RSA && key.bits() < 2048) {
+            warnings.push(format!("the certificate {cert} has a weak key: use RSA with at least 2048 bits"));
+        }
+        warnings
     }
 }
 
 /// The files of one port at one time.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Files {
-    pub(super) identity: Identity,
+    /// `None` if the member only opens connections, because a proxy ends those of its callers.
+    pub(super) identity: Option<Identity>,
     /// The identity for connections that this member opens, if it is another one.
     pub(super) client: Option<Identity>,
     pub(super) trusted_ca: Option<File>,
@@ -88,14 +106,29 @@ pub(super) struct Files {
 }
 
 impl Files {
-    pub(super) fn read(settings: &Settings) -> Result<Self, TlsError> {
+    pub(super) fn read(paths: &TlsFiles) -> Result<Self, TlsError> {
         let read = |path: &Option<PathBuf>| path.as_deref().map(File::read).transpose();
-        let Settings { cert, key, client, trusted_ca, crl, .. } = settings;
+        let identity = |cert: &Option<PathBuf>, key: &Option<PathBuf>| {
+            cert.as_ref().zip(key.as_ref()).map(|(cert, key)| Identity::read(cert, key)).transpose()
+        };
         Ok(Self {
-            identity: Identity::read(cert, key)?,
-            client: client.as_ref().map(|(cert, key)| Identity::read(cert, key)).transpose()?,
-            trusted_ca: read(trusted_ca)?,
-            crl: read(crl)?,
+            identity: identity(&paths.cert, &paths.key)?,
+            client: identity(&paths.client_cert, &paths.client_key)?,
+            trusted_ca: read(&paths.trusted_ca)?,
+            crl: read(&paths.crl)?,
         })
+    }
+
+    pub(super) fn identities(&self) -> impl Iterator<Item = &Identity> {
+        self.identity.iter().chain(&self.client)
+    }
+
+    /// The certificate and key for connections that this member opens.
+    pub(super) fn caller(&self) -> Result<Option<CertifiedKey>, TlsError> {
+        self.client.as_ref().or(self.identity.as_ref()).map(Identity::certified_key).transpose()
+    }
+
+    pub(super) fn authorities(&self) -> Result<Option<Vec<X509>>, TlsError> {
+        self.trusted_ca.as_ref().map(File::certificates).transpose()
     }
 }

@@ -1,37 +1,80 @@
-//! HTTP clients for client ports: those of other members, and that of a discovery service.
+//! TLS for HTTP clients: those of a member, of the tools, and of Rust programs.
 
-use super::config::TlsFiles;
+use super::authorities::Authorities;
+use super::config::{TlsFiles, TlsProtocol};
 use super::error::TlsError;
-use super::files::{File, Identity};
-use reqwest::{Certificate, Client, ClientBuilder};
+use super::files::{File, Files, Identity};
+use super::verifier::{self, Servers};
+use super::{pem, signatures};
+use reqwest::{Client, ClientBuilder};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use std::path::Path;
+use std::sync::Arc;
 
-/// Creates an HTTP client. For `https://` URLs, it trusts the authorities of the system and `trusted_ca`. It
-/// has the certificate of this member, because the other side may require one.
-///
-/// # Errors
-/// A file cannot be read or is invalid.
+/// Creates an HTTP client for the client port of another member or an etcd. It trusts `trusted_ca`,
+/// or else the system. It has the certificate of this member, because the other side may require one.
 pub(crate) fn http_client(
     files: &TlsFiles,
     configure: impl Fn(ClientBuilder) -> ClientBuilder,
 ) -> Result<Client, TlsError> {
-    // The only possible error is that the process has already installed a provider, which can be used.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut authorities = Vec::new();
-    if let Some(path) = &files.trusted_ca {
-        let file = File::read(path)?;
-        authorities = Certificate::from_pem_bundle(&file.content).map_err(|error| file.invalid(&error))?;
-    }
-    let own = files.client_cert.as_ref().zip(files.client_key.as_ref());
-    let own = own.or(files.cert.as_ref().zip(files.key.as_ref()));
-    let own = own.map(|(cert, key)| Identity::read(cert, key)).transpose()?;
-    let mut builder = configure(Client::builder()).tls_certs_merge(authorities);
-    if let Some(Identity { cert, key }) = &own {
-        let both = [&cert.content[..], &key.content].join(&b'\n');
-        builder = builder.identity(reqwest::Identity::from_pem(&both).map_err(|error| cert.invalid(&error))?);
-    }
-    // The only possible error is that the system has no authorities. http:// URLs need none.
-    builder
-        .build()
-        .or_else(|_| configure(Client::builder()).tls_certs_only([]).build())
-        .map_err(TlsError::Client)
+    build(files, |authorities| authorities, configure(Client::builder()))
+}
+
+/// Like [`http_client`], for a discovery service. No setting names its authority, so the client
+/// trusts the system, as in etcd, and also `trusted_ca`, because the service may be a member.
+pub(crate) fn discovery_client(
+    files: &TlsFiles,
+    configure: impl Fn(ClientBuilder) -> ClientBuilder,
+) -> Result<Client, TlsError> {
+    build(files, Authorities::and_system, configure(Client::builder()))
+}
+
+fn build(
+    paths: &TlsFiles,
+    extend: fn(Authorities) -> Authorities,
+    builder: ClientBuilder,
+) -> Result<Client, TlsError> {
+    let files = Files::read(&TlsFiles { crl: None, ..paths.clone() })?;
+    let servers = Servers::Certified(Arc::new(extend(Authorities::new(files.authorities()?, Vec::new()))));
+    let config = verifier::client_config(&TlsProtocol::default(), files.caller()?, servers);
+    builder.tls_backend_preconfigured(config).build().map_err(TlsError::Client)
+}
+
+/// The configuration of a client that trusts `ca`, or else the system. `identity` has its certificate
+/// and key. With `server_name`, servers need a certificate for this name instead of their host.
+pub(crate) fn client_config(
+    ca: Option<&[u8]>,
+    identity: Option<&[u8]>,
+    server_name: Option<&str>,
+) -> Result<ClientConfig, String> {
+    let ca = ca.map(pem::certificates).transpose();
+    let ca = ca.map_err(|reason| format!("the certificate authority: {reason}"))?;
+    let authorities = Arc::new(Authorities::new(ca, Vec::new()));
+    let own = identity.map(|both| {
+        signatures::certified_key(&pem::certificates(both)?, &pem::private_key(both)?, "the certificate")
+    });
+    let own = own.transpose().map_err(|reason| format!("the client's certificate and key: {reason}"))?;
+    let servers = match server_name {
+        Some(name) => {
+            let parsed = ServerName::try_from(name.to_owned());
+            Servers::Named(authorities, parsed.map_err(|_| format!("{name:?} is not a host name"))?)
+        }
+        None => Servers::Certified(authorities),
+    };
+    Ok(verifier::client_config(&TlsProtocol::default(), own, servers))
+}
+
+/// Reads and checks a file of authorities for [`client_config`].
+pub(crate) fn read_authorities(path: &Path) -> Result<Vec<u8>, TlsError> {
+    let file = File::read(path)?;
+    file.certificates()?;
+    Ok(file.content)
+}
+
+/// Reads and checks a certificate and its key for [`client_config`].
+pub(crate) fn read_identity(cert: &Path, key: &Path) -> Result<(Vec<u8>, Vec<u8>), TlsError> {
+    let identity = Identity::read(cert, key)?;
+    identity.certified_key()?;
+    Ok((identity.cert.content, identity.key.content))
 }

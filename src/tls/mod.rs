@@ -4,6 +4,9 @@
 //! peer port, opens connections to other members. One function builds the rustls configurations for
 //! all of them (`Credentials::new`), so both ports and both directions apply the same checks.
 //!
+//! rustls speaks the protocol. OpenSSL checks chains and signatures, because the verifier of rustls
+//! refuses certificates that work with etcd: version 1, an authority as end entity, and P-521.
+//!
 //! - The files are read again every few seconds. They are replaced as a whole: if one of them is
 //!   invalid, the member keeps the old set, logs the problem, and sets a metric.
 //! - A connection ends when the certificate of the other side is revoked, and at some time in the last
@@ -12,23 +15,35 @@
 //!   Otherwise, a forgotten update would stop a cluster.
 //! - Handshakes do not run on the core thread, because a signature with RSA takes a millisecond.
 
+mod authorities;
 mod certificate;
 mod config;
 mod credentials;
 mod error;
 mod expiry;
+mod explain;
 mod files;
 mod http_client;
+mod names;
+mod pem;
 mod port;
 mod reload;
+mod revocation;
+mod self_signed;
+mod signatures;
 mod stream;
 #[cfg(test)]
 pub(crate) mod tests;
+mod verifier;
 
 pub use certificate::RemoteCertificate;
 pub use config::{AllowedNames, Role, TlsFiles, TlsProtocol, TlsVersion};
+pub(crate) use config::{Settings, Verified};
+pub(crate) use credentials::Credentials;
 pub use error::TlsError;
 pub use expiry::Expiry;
-pub(crate) use http_client::http_client;
+pub(crate) use explain::explain;
+pub(crate) use http_client::{client_config, discovery_client, http_client, read_authorities, read_identity};
 pub use port::{Listener, TlsPort};
+pub(crate) use self_signed::self_signed;
 pub use stream::{SecureStream, Socket, reregister};

@@ -1,15 +1,16 @@
 //! The handshakes of one port.
 
+use super::authorities::Side;
 use super::certificate::RemoteCertificate;
-use super::config::{AllowedNames, Role, Settings, TlsFiles, TlsProtocol};
-use super::credentials::{Credentials, Side};
+use super::config::{AllowedNames, Role, Settings, TlsFiles, TlsProtocol, Verified};
+use super::credentials::Credentials;
 use super::error::TlsError;
 use super::expiry::Expiry;
-use super::files::Files;
+use super::explain::{explain, find_error};
 use super::stream::SecureStream;
 use crate::limits::LogLimit;
-use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use rustls::{CertificateError, ClientConfig};
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -25,10 +26,6 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 /// Timeout of a handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Maximum size of a certificate and those of its intermediate authorities, in bytes. They stay in memory as long
-/// as the connection.
-const CHAIN_BYTES_MAX: usize = 16 * 1024;
 
 /// Upper bound of log lines about failed handshakes.
 const LINES_PER_MINUTE: u32 = 10;
@@ -77,19 +74,21 @@ impl TlsPort {
         protocol: &TlsProtocol,
         allowed: &AllowedNames,
     ) -> Result<Option<Arc<Self>>, TlsError> {
-        let TlsFiles { cert, key, client_cert, client_key, trusted_ca, crl } = files.clone();
-        let Some((cert, key)) = cert.zip(key) else { return Ok(None) };
-        let (client, protocol, allowed) = (client_cert.zip(client_key), protocol.clone(), allowed.clone());
-        let settings = Settings { role, cert, key, client, trusted_ca, crl, protocol, allowed };
-        let credentials = Credentials::new(Files::read(&settings)?, &settings)?;
-        Ok(Some(Arc::new(Self {
+        let has_certificate = files.cert.is_some() && files.key.is_some();
+        has_certificate.then(|| Self::new(Settings::new(role, files, protocol, allowed))).transpose()
+    }
+
+    /// Like [`Self::open`]. A port without a certificate can only open connections.
+    pub(crate) fn new(settings: Settings) -> Result<Arc<Self>, TlsError> {
+        let credentials = Credentials::read(&settings)?;
+        Ok(Arc::new(Self {
             settings,
             credentials: watch::Sender::new(Arc::new(credentials)),
             must_reload: Notify::new(),
             has_invalid_files: AtomicBool::new(false),
             log_limit: LogLimit::new(LINES_PER_MINUTE),
             runtime: Handle::current(),
-        })))
+        }))
     }
 
     /// Waits for the handshake of a caller. Logs failures, but not more than a few per minute.
@@ -99,9 +98,11 @@ impl TlsPort {
     pub async fn accept(&self, socket: TcpStream) -> io::Result<SecureStream> {
         let address = socket.peer_addr()?;
         let mut credentials = self.credentials.subscribe();
-        let acceptor = TlsAcceptor::from(Arc::clone(&credentials.borrow_and_update().server));
+        let config = credentials.borrow_and_update().server.clone();
+        let acceptor =
+            TlsAcceptor::from(config.ok_or_else(|| io::Error::other("this port has no certificate"))?);
         let accept = move |socket| async move { acceptor.accept(refuse_plain_http(socket).await?).await };
-        let stream = self.handshake(socket, accept).await;
+        let stream = self.handshake(socket, accept).await.map_err(|error| self.explained(error));
         let stream = stream.and_then(|stream| self.finish(stream.into(), Side::Client, credentials));
         match &stream {
             // For example, a load balancer that checks whether the port is open.
@@ -123,16 +124,14 @@ impl TlsPort {
         let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let mut credentials = self.credentials.subscribe();
         let config = credentials.borrow_and_update().client.clone();
-        let config = config.ok_or_else(|| io::Error::other("no certificate authority is configured"))?;
         let (connector, server) = (TlsConnector::from(config), host.clone());
         let connect = move |socket| connector.with_alpn(vec![b"h2".to_vec()]).connect(server, socket);
-        let stream = self.handshake(socket, connect).await?;
+        let stream = self.handshake(socket, connect).await.map_err(|error| self.explained(error))?;
         self.finish(stream.into(), Side::Server(host), credentials)
     }
 
-    /// The current configuration for HTTP requests to other members. `None` if this port trusts no
-    /// authority.
-    pub fn client_config(&self) -> Option<Arc<ClientConfig>> {
+    /// The current configuration for HTTP requests to other members.
+    pub fn client_config(&self) -> Arc<ClientConfig> {
         self.credentials.borrow().client.clone()
     }
 
@@ -152,10 +151,17 @@ impl TlsPort {
         self.has_invalid_files.load(Ordering::Relaxed)
     }
 
-    /// Returns whether both ports accept certificates of the same authority.
-    pub fn shares_authority_with(&self, other: &Self) -> bool {
-        let other = Arc::clone(&other.credentials.borrow());
-        self.credentials.borrow().shares_authority_with(&other)
+    /// Describes a failed handshake, with the file that has decided it.
+    fn explained(&self, error: io::Error) -> io::Error {
+        let Some(text) = explain(&error) else { return error };
+        let TlsFiles { trusted_ca, crl, .. } = &self.settings.files;
+        let file = match find_error(&error) {
+            Some(rustls::Error::InvalidCertificate(CertificateError::Revoked)) => crl.as_ref(),
+            Some(rustls::Error::InvalidCertificate(_)) => trusted_ca.as_ref(),
+            _ => None,
+        };
+        let file = file.map(|path| format!(" (checked with {})", path.display())).unwrap_or_default();
+        io::Error::new(error.kind(), text + &file)
     }
 
     /// Runs a handshake on the runtime of this port, and registers the socket with the current one.
@@ -188,18 +194,16 @@ impl TlsPort {
         side: Side,
         credentials: watch::Receiver<Arc<Credentials>>,
     ) -> io::Result<SecureStream> {
-        let chain = stream.get_ref().1.peer_certificates();
-        if chain.into_iter().flatten().map(|certificate| certificate.len()).sum::<usize>() > CHAIN_BYTES_MAX {
-            let reason = format!("the certificates of the other side have more than {CHAIN_BYTES_MAX} bytes");
-            return Err(io::Error::other(reason));
-        }
-        let certificate = RemoteCertificate::new(chain, side, credentials);
-        let allowed = &self.settings.allowed;
-        let is_allowed = match &certificate {
-            Some(certificate) => certificate.is_allowed(allowed),
-            None => *allowed == AllowedNames::default(),
-        };
-        if !is_allowed {
+        let is_verified = matches!(
+            (self.settings.verified, &side),
+            (Verified::Everybody, _) | (Verified::Servers, Side::Server(_))
+        );
+        let chain = stream.get_ref().1.peer_certificates().filter(|_| is_verified);
+        let certificate =
+            chain.and_then(|chain| RemoteCertificate::new(chain, side, &self.settings, credentials));
+        if is_verified
+            && !certificate.as_ref().is_some_and(|remote| remote.is_allowed(&self.settings.allowed))
+        {
             return Err(io::Error::other("the certificate of the other side has none of the allowed names"));
         }
         let mut stream = SecureStream::new(stream, certificate);

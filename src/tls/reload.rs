@@ -41,7 +41,10 @@ impl TlsPort {
             let found = match result {
                 Ok(Ok(None)) => None,
                 Ok(Ok(Some(credentials))) => {
-                    tracing::info!(certificate = %self.settings.cert.display(), "using the new TLS files");
+                    tracing::info!(port = self.settings.role.port(), "using the new TLS files");
+                    for warning in credentials.warnings() {
+                        tracing::warn!("{warning}");
+                    }
                     self.credentials.send_replace(Arc::new(credentials));
                     next_warning = Instant::now();
                     None
@@ -63,7 +66,7 @@ impl TlsPort {
 
     /// Returns new credentials if the files have changed.
     fn read_changed(&self) -> Result<Option<Credentials>, TlsError> {
-        let files = Files::read(&self.settings)?;
+        let files = Files::read(&self.settings.files)?;
         if files == self.credentials.borrow().files {
             return Ok(None);
         }

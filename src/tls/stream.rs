@@ -34,7 +34,7 @@ impl SecureStream {
         stream
     }
 
-    /// The certificate of the other side, if there is one.
+    /// The certificate of the other side, if it has one that an authority vouches for.
     pub fn certificate(&self) -> Option<&RemoteCertificate> {
         self.certificate.as_ref()
     }

@@ -69,7 +69,7 @@ async fn invalid_files_are_named() {
     let (name, path) = (|name: &str| dir.join(name).display().to_string(), |name: &str| Some(dir.join(name)));
     let cases = [
         (TlsFiles { key: path("b.key"), ..good.clone() }, name("b.key"), "it is not the key of"),
-        (TlsFiles { key: path("a.crt"), ..good.clone() }, name("a.crt"), "can read the private key"),
+        (TlsFiles { key: path("a.crt"), ..good.clone() }, name("a.crt"), "it contains no private key"),
         (TlsFiles { cert: path("a.key"), ..good.clone() }, name("a.key"), "it contains no certificate"),
         (TlsFiles { trusted_ca: path("empty"), ..good.clone() }, name("empty"), "it contains no certificate"),
         (TlsFiles { crl: path("a.crt"), ..good.clone() }, name("a.crt"), "it contains no revocation list"),
@@ -104,7 +104,8 @@ async fn both_sides_check_certificates() {
     assert!(connect(&stranger, "127.0.0.1", &a).await.is_err(), "the server checks the caller");
     let trusting = open(&files(dir, "a", "other")).unwrap();
     assert!(connect(&trusting, "127.0.0.1", &a).await.is_err(), "the caller checks the server");
-    assert!(a.shares_authority_with(&stranger) && !a.shares_authority_with(&trusting));
+    let shares = |other: &TlsPort| a.credentials.borrow().shares_authority_with(&other.credentials.borrow());
+    assert!(shares(&stranger) && !shares(&trusting));
 
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
     for (common_names, hosts, allowed) in [
@@ -117,6 +118,77 @@ async fn both_sides_check_certificates() {
         let (files, protocol) = (files(dir, "a", "ca"), TlsProtocol::default());
         let port = TlsPort::open(Role::Members, &files, &protocol, &allowed_names).unwrap().unwrap();
         assert_eq!(connect(&a, "127.0.0.1", &port).await.is_ok(), allowed, "{allowed_names:?}");
+    }
+}
+
+#[tokio::test]
+async fn only_verified_certificates_identify_the_other_side() {
+    let temp = tempfile::tempdir().unwrap();
+    let port = |name: &str, verified| {
+        let (cert, key) = self_signed(&temp.path().join(name), &["127.0.0.1"].into(), 1).unwrap();
+        let files = TlsFiles { cert: Some(cert), key: Some(key), ..TlsFiles::default() };
+        let settings =
+            Settings::new(Role::Members, &files, &TlsProtocol::default(), &AllowedNames::default());
+        TlsPort::new(Settings { verified, ..settings }).unwrap()
+    };
+    let (a, b) = (port("a", Verified::Nobody), port("b", Verified::Nobody));
+    let (connected, accepted) = connect(&a, "127.0.0.1", &b).await.unwrap();
+    assert!(connected.certificate().is_none() && accepted.certificate().is_none());
+    let before = fs::read(temp.path().join("a/cert.pem")).unwrap();
+    assert!(connect(&port("a", Verified::Servers), "127.0.0.1", &b).await.is_err());
+    assert!(connect(&b, "127.0.0.1", &port("a", Verified::Everybody)).await.is_err());
+    assert_eq!(fs::read(temp.path().join("a/cert.pem")).unwrap(), before, "the certificate is kept");
+}
+
+#[tokio::test]
+async fn a_certificate_is_useless_without_its_key() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path();
+    let ca = Authority::new(dir, "ca");
+    ca.issue("a", 1, &["127.0.0.1"]);
+    ca.issue("b", 2, &["127.0.0.1"]);
+    let key_of = |name| files::Files::read(&files(dir, name, "ca")).unwrap().caller().unwrap().unwrap();
+    let a = open(&files(dir, "a", "ca")).unwrap();
+    for version in [TlsVersion::V12, TlsVersion::V13] {
+        for (key, is_accepted) in [("a", true), ("b", false)] {
+            let protocol = TlsProtocol { max_version: Some(version), ..TlsProtocol::default() };
+            let own = rustls::sign::CertifiedKey::new(key_of("a").cert, key_of(key).key);
+            let other = open(&files(dir, "a", "ca")).unwrap();
+            let mut credentials = Credentials::read(&other.settings).unwrap();
+            credentials.client = verifier::client_config(&protocol, Some(own), verifier::Servers::Any).into();
+            other.credentials.send_replace(credentials.into());
+            assert_eq!(connect(&other, "127.0.0.1", &a).await.is_ok(), is_accepted, "{version:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_list_spares_only_certificates_of_provably_other_authorities() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path();
+    for name in ["a", "b", "foreign"] {
+        let ca = Authority::new(dir, &format!("{name}-ca"));
+        ca.issue(name, 7, &["127.0.0.1"]);
+        ca.issue("server", 1, &["127.0.0.1"]);
+        ca.revoke(&[7]);
+    }
+    // Each file has a byte order mark, and lacks its last newline.
+    let read = |name| format!("\u{feff}{}", fs::read_to_string(dir.join(name)).unwrap().trim_end());
+    fs::write(dir.join("both.crt"), read("a-ca.crt") + &read("b-ca.crt")).unwrap();
+    for (list, accepted, warnings) in
+        [("a", [false, true], 0), ("b", [true, false], 0), ("foreign", [false, false], 1)]
+    {
+        let crl = Some(dir.join(format!("{list}-ca.crl")));
+        let server = open(&TlsFiles { crl, ..files(dir, "server", "both") }).unwrap();
+        assert_eq!(server.credentials.borrow().warnings().len(), warnings, "{list}");
+        for (name, is_accepted) in ["a", "b"].into_iter().zip(accepted) {
+            let caller = open(&files(dir, name, "foreign-ca")).unwrap();
+            assert_eq!(
+                connect(&caller, "127.0.0.1", &server).await.is_ok(),
+                is_accepted,
+                "{name} with {list}"
+            );
+        }
     }
 }
 
@@ -169,7 +241,7 @@ async fn a_revoked_certificate_ends_idle_connections() {
     a.reload();
     let (from_b, to_b) = timeout(TIMEOUT, reads).await.unwrap().unwrap();
     for error in [from_b.unwrap_err(), to_b.unwrap_err()] {
-        assert!(error.to_string().contains("Revoked"), "{error}");
+        assert!(error.to_string().contains("revoked"), "{error}");
     }
     assert!(connect(&b, "127.0.0.1", &a).await.is_err() && connect(&a, "127.0.0.1", &b).await.is_err());
     assert!(timeout(Duration::from_millis(50), to_a.read_u8()).await.is_err(), "the other one stays open");

@@ -102,7 +102,7 @@ impl Verifier {
             urls.extend_from_slice(&caller.urls);
         }
         let urls: Vec<Uri> = urls.iter().filter_map(|url| url.parse().ok()).collect();
-        certificate.covers(urls.iter().filter_map(host))
+        certificate.fits_caller(urls.iter().filter_map(host))
     }
 
     /// Returns when `url` is no longer an address of the peer.

@@ -32,7 +32,7 @@ def bad_settings(ctx):
         (["serve"], "serve"),
         (["--heartbeat-interval", "soon"], "soon.*heartbeat-interval"),
         (["--heartbeat-interval", "1000", "--election-timeout", "1000"], "election-timeout.*heartbeat-interval"),
-        (["--snapshot-count", "0"], "snapshot-count"),
+        (["--snapshot-count", "-1"], "snapshot-count"),
         (["--initial-cluster-state", "old"], "old.*initial-cluster-state"),
         (["--name", "me", "--initial-cluster", "you=http://127.0.0.1:7001"], "me.*initial.cluster"),
         (["--name", "me", "--initial-cluster", "me=http://"], "initial-cluster"),

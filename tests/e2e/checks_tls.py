@@ -33,7 +33,7 @@ def errors(ctx):
     for url, env, text in (
         (member.url, other_ca, "x509: certificate signed by unknown authority"),
         (member.url, none, "remote error: tls: certificate required"),
-        (member.url, wrong_key, "cannot use the certificates: "),
+        (member.url, wrong_key, "server.key: it is not the key of "),
         (member.url.replace("https", "http"), {}, "requires TLS: use a URL that begins with https://"),
     ):
         done = ctx.run(ctx.programs["etcdctl"], "--endpoints", url, "get", "/k", env=env)

@@ -286,10 +286,13 @@ fn certificates_are_renewed_and_revoked_without_a_restart() {
     assert!(!is_invalid(&member));
     let set_mode = |mode| fs::set_permissions(certs.join("n1/server.key"), fs::Permissions::from_mode(mode));
     set_mode(0o644).unwrap();
+    member.process.signal(Signal::HUP);
+    wait_for("warning", || member.process.log_text().contains("can read the private key"));
+    fs::rename(&file, dir.join("away")).unwrap();
+    member.process.signal(Signal::HUP);
     wait_for("alarm", || is_invalid(&member));
-    assert!(member.process.log_text().contains("can read the private key"));
     put_as(&admin, &member).unwrap();
-    set_mode(0o600).unwrap();
+    fs::rename(dir.join("away"), &file).unwrap();
     wait_for("end of the alarm", || !is_invalid(&member));
 
     // A certificate of many years that expires tomorrow.

@@ -90,5 +90,5 @@ fn member() {
     else {
         panic!("invalid flags: {arguments}");
     };
-    println!("{:?}", crate::server::serve(*config));
+    println!("{:?}", crate::server::serve(*config, Vec::new()));
 }

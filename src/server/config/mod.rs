@@ -5,18 +5,23 @@
 //! effect, causes a warning, or is an error. An error message is one line with the flag or variable
 //! and its value.
 //!
+//! If etcd starts with a setting, a member starts with it too, and at most warns.
+//! `deploy/refusals.md` lists the exceptions.
+//!
 //! A member that has data never fails because of the settings of the initial cluster. So
 //! [`Config::validate`] does not check them, but `Config::bootstrap` does.
 
 mod builder;
 #[cfg(feature = "server")]
 mod cli;
+mod port;
 mod url;
 mod validate;
-mod validate_tls;
+mod warnings;
 
 #[cfg(feature = "server")]
-pub use cli::{Invocation, ReadFile, UsageError, command, parse};
+pub use cli::{Invocation, ReadFile, UsageError, command, parse, read_text};
+pub(super) use port::Port;
 pub use url::{HttpUrl, UrlError};
 
 use crate::frontend::ServeConfig;
@@ -62,9 +67,19 @@ pub struct Config {
     /// Whether clients need a certificate. If its common name is the name of a user, they need no
     /// password. `client_tls.trusted_ca` alone also requires the certificate, but ignores its name.
     pub client_cert_auth: bool,
-    /// Certificates for `https://` URLs of members. Both sides of a
-    /// connection need one, so `trusted_ca` is required.
+    /// Certificates for `https://` URLs of members. Without `trusted_ca`, callers need none, and the
+    /// member trusts the authorities of the system when it calls others.
     pub peer_tls: TlsFiles,
+    /// Whether callers of the peer port need a certificate even without `peer_tls.trusted_ca`.
+    pub peer_client_cert_auth: bool,
+    /// Whether a member may call with a certificate for other hosts than those of its peer URLs.
+    pub peer_skip_client_san_verification: bool,
+    /// Create a self-signed certificate for the client port, unless `client_tls` has a certificate.
+    pub auto_tls: bool,
+    /// The same for the peer port. The connections are encrypted, but no certificate is checked.
+    pub peer_auto_tls: bool,
+    /// How long these certificates are valid, in years.
+    pub self_signed_cert_validity: u32,
     /// Restricts the certificates of clients.
     pub client_allowed: AllowedNames,
     /// Restricts the certificates of members.
@@ -74,8 +89,8 @@ pub struct Config {
     /// The initial members of the cluster, including this one. If empty, the members that register
     /// at `discovery`, or only this member.
     pub initial_cluster: Vec<InitialMember>,
-    /// Why the configured initial cluster could not be parsed. This is an error only for a member
-    /// without data.
+    /// Why the settings do not describe the initial cluster that the operator wants. This is an error
+    /// only for a member without data.
     pub(crate) initial_cluster_error: Option<String>,
     /// Whether to create the cluster or to join it.
     pub initial_cluster_state: ClusterState,
@@ -159,6 +174,11 @@ pub struct Config {
     pub(crate) log_level: String,
     /// Whether the log consists of JSON documents.
     pub(crate) log_json: bool,
+    /// Where the log goes: `stderr`, `stdout`, or paths of files.
+    pub(crate) log_outputs: Vec<String>,
+    /// Whether the start fails if there are warnings about the settings, the TLS files or the data
+    /// directory.
+    pub strict_config: bool,
 }
 
 impl Default for Config {
@@ -178,6 +198,11 @@ impl Default for Config {
             client_tls: TlsFiles::default(),
             client_cert_auth: false,
             peer_tls: TlsFiles::default(),
+            peer_client_cert_auth: false,
+            peer_skip_client_san_verification: false,
+            auto_tls: false,
+            peer_auto_tls: false,
+            self_signed_cert_validity: 1,
             client_allowed: AllowedNames::default(),
             peer_allowed: AllowedNames::default(),
             tls_protocol: TlsProtocol::default(),
@@ -216,6 +241,8 @@ impl Default for Config {
             listen_metrics_urls: Vec::new(),
             log_level: "info".to_owned(),
             log_json: false,
+            log_outputs: vec!["stderr".to_owned()],
+            strict_config: false,
         }
     }
 }

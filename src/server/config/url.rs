@@ -76,7 +76,7 @@ impl HttpUrl {
     }
 
     /// The same URL with another port.
-    pub(super) fn with_port(&self, port: u16) -> Self {
+    pub(in crate::server) fn with_port(&self, port: u16) -> Self {
         Self::with_scheme(self.is_https, &self.host, port)
     }
 

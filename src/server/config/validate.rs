@@ -21,52 +21,14 @@ impl Config {
         self.check_bootstrap().map_err(ConfigError)
     }
 
-    /// Returns warnings about settings that are valid, but probably a mistake.
-    #[must_use]
-    pub fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
-        if self.cors.iter().any(|origin| origin == "*") {
-            warnings.push(
-                "-cors \"*\" lets every web page that is open in a browser on this network read and change all keys \
-                 and members"
-                    .to_owned(),
-            );
-        }
-        let advertised = [
-            ("advertise-client-urls", &self.advertise_client_urls),
-            ("initial-advertise-peer-urls", &self.initial_advertise_peer_urls),
-        ];
-        for (flag, urls) in advertised {
-            if let Some(url) = urls.iter().find(|url| url.is_unspecified()) {
-                warnings.push(format!("-{flag} has {url}, which cannot be dialled from another machine"));
-            }
-        }
-        for (flag, urls, listen) in [
-            ("advertise-client-urls", &self.advertise_client_urls, &self.listen_client_urls),
-            ("initial-advertise-peer-urls", &self.initial_advertise_peer_urls, &self.listen_peer_urls),
-        ] {
-            let remote = urls.iter().find(|url| !url.is_loopback());
-            if let (Some(url), true) = (remote, listen.iter().all(HttpUrl::is_loopback)) {
-                warnings.push(format!(
-                    "-{flag} has {url}, but this member listens only on the loopback interface"
-                ));
-            }
-        }
-        let is_remote = |url: &str| authority_of(url).is_some() && !is_local(url);
-        let remote_discovery = self.discovery.as_deref().is_some_and(is_remote);
-        if remote_discovery
-            && let Some(url) = self.initial_advertise_peer_urls.iter().find(|url| url.is_loopback())
-        {
-            warnings.push(format!(
-                "members on other machines cannot reach the peer URL {url}: is -peer-addr or \
-                 -initial-advertise-peer-urls missing?"
-            ));
-        }
-        warnings
+    /// Whether these are the settings that `etcdctl member add` prints. They have priority over
+    /// discovery, which a new machine often gets from the cloud-config of the first ones.
+    pub(super) fn joins_listed_members(&self) -> bool {
+        self.initial_cluster_state == ClusterState::Existing && !self.initial_cluster.is_empty()
     }
 
     fn check(&self) -> Result<(), String> {
-        check_name(&self.name, self.data_dir.is_none())?;
+        check_name(&self.name)?;
         for (flag, urls) in
             [("listen-client-urls", &self.listen_client_urls), ("listen-peer-urls", &self.listen_peer_urls)]
         {
@@ -119,6 +81,9 @@ impl Config {
         if let Some(error) = &self.initial_cluster_error {
             return Err(error.clone());
         }
+        if self.joins_listed_members() {
+            return self.listed_members();
+        }
         let token = self.initial_cluster_token.clone();
         let sources =
             [!self.initial_cluster.is_empty(), self.discovery.is_some(), self.discovery_srv.is_some()];
@@ -159,11 +124,15 @@ impl Config {
             };
             return Ok(Bootstrap::Single { member, token });
         }
+        self.listed_members()
+    }
+
+    fn listed_members(&self) -> Result<Bootstrap, String> {
         self.check_initial_cluster()?;
         Ok(Bootstrap::Static {
             members: self.initial_cluster.clone(),
             state: self.initial_cluster_state,
-            token,
+            token: self.initial_cluster_token.clone(),
         })
     }
 
@@ -171,13 +140,12 @@ impl Config {
         let mut names = BTreeSet::new();
         let mut urls = BTreeSet::new();
         for member in &self.initial_cluster {
-            check_name(&member.name, false)?;
+            check_name(&member.name)?;
             if !names.insert(&member.name) {
                 return Err(format!("initial cluster has duplicate name {:?}", member.name));
             }
             check_urls("initial-cluster", &member.peer_urls)?;
             check_dialable("initial-cluster", &member.peer_urls)?;
-            self.check_peer_urls("initial-cluster", &member.peer_urls)?;
             if let Some(url) = member.peer_urls.iter().find(|url| !urls.insert(*url)) {
                 return Err(format!(
                     "initial cluster {} has duplicate url {url}",
@@ -213,7 +181,7 @@ impl Config {
     }
 }
 
-fn check_name(name: &str, names_directory: bool) -> Result<(), String> {
+fn check_name(name: &str) -> Result<(), String> {
     const BYTES_MAX: usize = 255;
     let problem = if name.is_empty() {
         "must not be empty"
@@ -221,8 +189,6 @@ fn check_name(name: &str, names_directory: bool) -> Result<(), String> {
         "must not be longer than 255 bytes"
     } else if name.contains(['=', ',']) || name.chars().any(char::is_control) {
         "must not contain \"=\", \",\" or control characters"
-    } else if names_directory && name.contains('/') {
-        "must not contain \"/\" unless -data-dir is set"
     } else {
         return Ok(());
     };
@@ -256,15 +222,8 @@ fn joined(urls: &[HttpUrl]) -> String {
 }
 
 /// Returns the `host[:port]` of an http or https URL that has a path.
-fn authority_of(url: &str) -> Option<&str> {
+pub(super) fn authority_of(url: &str) -> Option<&str> {
     let rest = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"))?;
     let (authority, token) = rest.split_once('/')?;
     (!authority.is_empty() && !token.trim_matches('/').is_empty()).then_some(authority)
-}
-
-fn is_local(url: &str) -> bool {
-    let authority = authority_of(url).unwrap_or_default();
-    let text = format!("http://{authority}");
-    let with_port: Result<HttpUrl, _> = text.parse().or_else(|_| format!("{text}:80").parse());
-    with_port.is_ok_and(|url| url.is_loopback())
 }

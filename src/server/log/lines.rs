@@ -2,15 +2,19 @@
 //!
 //! Members appear with their names, for example `peer=n2 (72d6d1195c115210)`.
 
+use super::outputs::{self, Output};
 use super::{LEVEL_SETTER, member_name};
+use crate::text::printable;
 use std::fmt::{self, Debug, Display};
-use std::io::IsTerminal as _;
-use std::os::unix::fs::MetadataExt as _;
+use std::io::{IsTerminal, stderr, stdout};
+use std::os::fd::AsFd;
+use std::sync::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::{FormatTime as _, SystemTime};
+use tracing_subscriber::fmt::writer::{BoxMakeWriter, MakeWriterExt as _};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::registry::LookupSpan;
@@ -23,16 +27,28 @@ const MEMBER_FIELDS: [&str; 4] = ["leader", "member", "peer", "to"];
 /// The beginning of raft-engine's warning that the last write to the log was incomplete.
 const INCOMPLETE_WRITE: &str = "Truncating log file due to broken";
 
-/// Logs to standard error, unless the embedding program has set up its own logging.
-pub(in crate::server) fn init(level: &str, json: bool) {
-    let style = match () {
-        () if json => Style::Json,
-        () if is_journal() => Style::Journal,
-        () => Style::Text { color: std::io::stderr().is_terminal() },
-    };
+/// The target of events that standard error has already got in another form.
+const PRINTED: &str = "quorate::failure";
+
+/// Logs to the targets of `-log-outputs`, unless the embedding program has set up its own logging.
+pub(in crate::server) fn init(level: &str, json: bool, outputs: &[String]) -> Result<(), String> {
+    let mut lines = Vec::new();
+    for output in outputs::parse(outputs) {
+        let (writer, style) = match output {
+            Output::Stderr => (
+                BoxMakeWriter::new(stderr.with_filter(|event| event.target() != PRINTED)),
+                style_for(&stderr()),
+            ),
+            Output::Stdout => (BoxMakeWriter::new(stdout), style_for(&stdout())),
+            Output::File(path) => {
+                (BoxMakeWriter::new(Mutex::new(outputs::open(path)?)), Style::Text { color: false })
+            }
+        };
+        let style = if json { Style::Json } else { style };
+        lines.push(tracing_subscriber::fmt::layer().with_writer(writer).event_format(style));
+    }
     let targets = filter(level).unwrap_or_else(|_| Targets::new().with_default(LevelFilter::INFO));
     let (layer, handle) = reload::Layer::new(targets);
-    let lines = tracing_subscriber::fmt::layer().with_writer(std::io::stderr).event_format(style);
     if tracing_subscriber::registry().with(layer).with(lines).try_init().is_ok() {
         let set_level = move |level: &str| {
             let level = parse_level(level)?;
@@ -42,9 +58,16 @@ pub(in crate::server) fn init(level: &str, json: bool) {
         };
         let _ = LEVEL_SETTER.set(Box::new(set_level));
     }
+    Ok(())
+}
+
+fn style_for(stream: &(impl AsFd + IsTerminal)) -> Style {
+    if is_journal(stream) { Style::Journal } else { Style::Text { color: stream.is_terminal() } }
 }
 
 fn filter(level: &str) -> Result<Targets, String> {
+    // Earlier releases documented this name of the module.
+    let level = level.replace("quorate::http", "quorate::frontend");
     // At its info level, raft-engine logs the duration of each start.
     format!("raft_engine=warn,{level}").parse().map_err(|error| format!("{error}"))
 }
@@ -63,18 +86,23 @@ pub(in crate::server) fn parse_level(text: &str) -> Result<String, String> {
     Err("it must be error, warn, info, debug or trace, or directives such as warn,quorate=debug".to_owned())
 }
 
-/// Whether systemd has connected standard error to its journal. See systemd.exec(5).
-fn is_journal() -> bool {
-    let Some(stream) = std::env::var("JOURNAL_STREAM").ok() else { return false };
-    let Ok(stderr) = std::fs::metadata("/proc/self/fd/2") else { return false };
-    stream == format!("{}:{}", stderr.dev(), stderr.ino())
+/// Whether systemd has connected a stream to its journal. See systemd.exec(5).
+fn is_journal(stream: &impl AsFd) -> bool {
+    let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
+    rustix::fs::fstat(stream).is_ok_and(|file| journal == format!("{}:{}", file.st_dev, file.st_ino))
+}
+
+/// Reports why the program ends: on standard error, and in the other targets of the log.
+pub(in crate::server) fn print_failure(text: &str) {
+    tracing::error!(target: PRINTED, "{text}");
+    print_problem(Level::ERROR, &text);
 }
 
 /// Prints a problem of the program to standard error, before or after there is a log.
 pub fn print_problem(level: Level, text: &dyn Display) {
-    let prefix = if is_journal() { format!("<{}>", priority(level)) } else { String::new() };
+    let prefix = if is_journal(&stderr()) { format!("<{}>", priority(level)) } else { String::new() };
     for line in text.to_string().lines() {
-        eprintln!("{prefix}quorate: {line}");
+        eprintln!("{prefix}quorate: {}", printable(line));
     }
 }
 
@@ -166,9 +194,9 @@ impl Line {
             Style::Journal => write!(out, "<{}>", priority(level))?,
         }
         // A line break would begin a new entry of the journal, and could forge lines.
-        out.write_str(&self.message.replace('\n', "\\n"))?;
+        out.write_str(&printable(&self.message))?;
         for (name, value) in &self.fields {
-            write!(out, " {name}={}", value.replace('\n', "\\n"))?;
+            write!(out, " {name}={}", printable(value))?;
         }
         writeln!(out)
     }

@@ -5,11 +5,15 @@
 
 #[cfg(feature = "server")]
 mod lines;
+#[cfg(feature = "server")]
+mod outputs;
 
 #[cfg(feature = "server")]
 pub use lines::print_problem;
 #[cfg(feature = "server")]
-pub(super) use lines::{init, parse_level};
+pub(super) use lines::{init, parse_level, print_failure};
+#[cfg(feature = "server")]
+pub(super) use outputs::check_outputs;
 
 use crate::api::Member;
 use std::collections::{BTreeMap, HashMap};

@@ -19,8 +19,10 @@ use tokio::time::{interval, timeout};
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs a member until it fails, or until a SIGTERM or SIGINT. Blocks.
-pub fn serve(config: Config) -> ExitCode {
-    log::init(&config.log_level, config.log_json);
+pub fn serve(config: Config, warnings: Vec<String>) -> ExitCode {
+    if let Err(error) = log::init(&config.log_level, config.log_json, &config.log_outputs) {
+        return fail(&error);
+    }
     log_start(&config);
     raise_descriptor_limit();
     let mut runtime = Builder::new_multi_thread();
@@ -32,7 +34,7 @@ pub fn serve(config: Config) -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(&format!("cannot start the runtime: {error}")),
     };
-    runtime.block_on(run(config))
+    runtime.block_on(run(config, warnings))
 }
 
 /// Sets the scheduling policy of the calling thread to `SCHED_BATCH`: the thread gets the same
@@ -77,11 +79,11 @@ fn raise_descriptor_limit() {
 }
 
 fn fail(error: &str) -> ExitCode {
-    log::print_problem(tracing::Level::ERROR, &error);
+    log::print_failure(error);
     ExitCode::FAILURE
 }
 
-async fn run(config: Config) -> ExitCode {
+async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
     let (mut terminate, mut interrupt) =
         match (signal(SignalKind::terminate()), signal(SignalKind::interrupt())) {
             (Ok(terminate), Ok(interrupt)) => (terminate, interrupt),
@@ -92,7 +94,7 @@ async fn run(config: Config) -> ExitCode {
     let systemd = Systemd::from_env();
     // Without certificates, there is nothing to reload, and the signal ends the process when its
     // terminal closes. Catch the signal before the start, which may take long.
-    let uses_tls = config.client_tls.cert.is_some() || config.peer_tls.cert.is_some();
+    let uses_tls = config.ports().iter().any(|port| port.settings().is_some());
     let reloads = uses_tls || systemd.is_present();
     let hangup = if reloads { signal(SignalKind::hangup()).map(Some) } else { Ok(None) };
     let mut hangup = match hangup {
@@ -102,7 +104,7 @@ async fn run(config: Config) -> ExitCode {
     let phase = watch::Sender::default();
     let reporter = tokio::spawn(report_start(systemd, phase.subscribe()));
     let server = tokio::select! {
-        server = Server::start_with(config, phase) => match server {
+        server = Server::start_with(config, warnings, phase) => match server {
             Ok(server) => server,
             Err(error) => return fail(&error.to_string()),
         },

@@ -174,7 +174,7 @@ async fn request_standby(
 /// Returns a client for peer ports.
 fn http_client(port: Option<&TlsPort>) -> Result<reqwest::Client, StartError> {
     let builder = reqwest::Client::builder().timeout(REQUEST_TIMEOUT).no_proxy();
-    let builder = if let Some(config) = port.and_then(TlsPort::client_config) {
+    let builder = if let Some(config) = port.map(TlsPort::client_config) {
         builder.tls_backend_preconfigured(ClientConfig::clone(&config))
     } else {
         // Without TLS, reqwest needs a crypto provider too.

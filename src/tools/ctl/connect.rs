@@ -5,6 +5,7 @@ use super::flags::{Flag, Kind, Parsed};
 use super::password;
 use crate::client::{Client, Error, TracedRequest, go_text};
 use crate::discovery::dns;
+use crate::tls::{self, TlsError};
 use std::time::Duration;
 
 /// Looks up an environment variable.
@@ -116,13 +117,16 @@ fn build(globals: &Parsed, env: Environment<'_>, endpoints: Vec<String>) -> Resu
         .timeout((!timeout.is_zero()).then_some(timeout))
         .total_timeout(globals.duration("total-timeout").unwrap_or(TOTAL_TIMEOUT));
     if let Some(path) = option(globals, "ca-file", "ETCDCTL_CA_FILE", env) {
-        builder = builder.ca_pem(read(&path)?);
+        builder = builder.ca_pem(tls::read_authorities(path.as_ref()).map_err(unusable)?);
     }
     let cert = option(globals, "cert-file", "ETCDCTL_CERT_FILE", env);
     let key = option(globals, "key-file", "ETCDCTL_KEY_FILE", env);
     builder = match (cert, key) {
         (None, None) => builder,
-        (Some(cert), Some(key)) => builder.identity_pem(read(&cert)?, read(&key)?),
+        (Some(cert), Some(key)) => {
+            let (cert, key) = tls::read_identity(cert.as_ref(), key.as_ref()).map_err(unusable)?;
+            builder.identity_pem(cert, key)
+        }
         (cert, key) => {
             let (cert, key) = (cert.unwrap_or_default(), key.unwrap_or_default());
             let text = format!("KeyFile and CertFile must both be present[key: {key}, cert: {cert}]");
@@ -198,9 +202,13 @@ fn print_curl(request: &TracedRequest<'_>) {
     print_stderr(format_args!("cURL Command: curl -X {} {}{body}", request.method, request.url));
 }
 
-fn read(path: &str) -> Result<Vec<u8>, Failure> {
-    std::fs::read(path)
-        .map_err(|error| Failure::plain(BAD_ARGS, format_args!("open {path}: {}", go_text(&error))))
+fn unusable(error: TlsError) -> Failure {
+    match error {
+        TlsError::Read { path, source } => {
+            Failure::plain(BAD_ARGS, format_args!("open {}: {}", path.display(), go_text(&source)))
+        }
+        other => Failure::plain(BAD_ARGS, other),
+    }
 }
 
 #[cfg(test)]

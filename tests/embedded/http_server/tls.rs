@@ -47,7 +47,7 @@ impl Secure {
         let limits = HistoryLimits { events: 100, bytes: 1 << 20 };
         let member = SingleMember::start(&format!("https://{address}"), limits);
         tokio::spawn(serve(vec![listener], member.clone(), config, std::future::pending()));
-        let client = port(dir.path(), "client").client_config().unwrap().into();
+        let client = port(dir.path(), "client").client_config().into();
         Self { address, member, client, ca, dir }
     }
 
@@ -63,7 +63,7 @@ impl Secure {
     /// A client whose certificate has this common name.
     fn client_named(&self, name: &str) -> TlsConnector {
         self.ca.issue(name, 3, &["client"]);
-        port(self.dir.path(), name).client_config().unwrap().into()
+        port(self.dir.path(), name).client_config().into()
     }
 }
 
@@ -129,7 +129,7 @@ async fn plain_connections_and_clients_without_certificates_are_refused() {
 
     let mut config = (**server.client.config()).clone();
     config.client_auth_cert_resolver =
-        port(dir.path(), "client").client_config().unwrap().client_auth_cert_resolver.clone();
+        port(dir.path(), "client").client_config().client_auth_cert_resolver.clone();
     let socket = TcpStream::connect(server.address).await.unwrap();
     let exchange = async {
         let mut stream =

@@ -3,8 +3,8 @@
 
 use crate::discovery;
 use crate::server::config::{Config, HttpUrl, InitialMember};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::str::FromStr;
 use std::time::Duration;
 
 /// The settings that were read so far. Settings that do not depend on others are already in
@@ -17,6 +17,10 @@ pub(super) struct Draft {
     pub(super) debug: bool,
     pub(super) client: AddressFlags,
     pub(super) peer: AddressFlags,
+    /// `-listen-client-http-urls`
+    pub(super) http_urls: Vec<HttpUrl>,
+    /// The error for a way to find the cluster that Quorate lacks.
+    pub(super) unsupported_discovery: Option<String>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -78,26 +82,47 @@ impl Draft {
         }
     }
 
-    /// Returns the configuration, and warnings for the user.
-    pub(super) fn resolve(mut self) -> Result<(Config, Vec<String>), String> {
-        let mut config = self.config;
-        if config.client_cert_auth && config.client_tls.trusted_ca.is_none() {
-            return Err("-client-cert-auth needs -trusted-ca-file".to_owned());
+    /// Reads `URL[,URL...]` without the Unix sockets, if there are other URLs.
+    pub(super) fn tcp_urls(&mut self, text: &str) -> Result<Vec<HttpUrl>, String> {
+        let is_socket = |url: &&str| url.starts_with("unix:") || url.starts_with("unixs:");
+        let (sockets, others): (Vec<&str>, Vec<&str>) = text.split(',').map(str::trim).partition(is_socket);
+        if others.is_empty() {
+            return Err("quorate has no Unix sockets, so use an http:// or https:// URL".to_owned());
         }
-        if config.peer_tls.cert.is_some() {
+        let warning =
+            |url| format!("{url} has no effect, because quorate has no Unix sockets: use the other URLs");
+        self.warnings.extend(sockets.into_iter().map(warning));
+        urls(&others.join(","))
+    }
+
+    /// Returns the configuration, and warnings for the user.
+    pub(super) fn resolve(mut self) -> (Config, Vec<String>) {
+        let mut config = self.config;
+        let is_alone =
+            config.initial_cluster.is_empty() && config.discovery.is_none() && config.discovery_srv.is_none();
+        if is_alone && config.initial_cluster_error.is_none() {
+            config.initial_cluster_error = self.unsupported_discovery;
+        }
+        // The list may rely on the default of etcd 3.
+        let (name, of_etcd) = (self.name.as_ref().unwrap_or(&config.name), [HttpUrl::new("localhost", 2380)]);
+        if config.initial_cluster.iter().any(|member| member.name == *name && member.peer_urls == of_etcd) {
+            config.listen_peer_urls = of_etcd.into();
+        }
+        if config.peer_tls.cert.is_some() || config.peer_auto_tls {
             self.peer.use_https(&mut config.listen_peer_urls);
         }
-        if config.client_tls.cert.is_some() {
+        if config.client_tls.cert.is_some() || config.auto_tls {
             self.client.use_https(&mut config.listen_client_urls);
         }
-        let peer = self.peer.resolve(&PEER, &config.listen_peer_urls, "127.0.0.1", &mut self.warnings)?;
+        let peer = self.peer.resolve(&PEER, &config.listen_peer_urls, "127.0.0.1", &mut self.warnings);
         config.peer_listen_fallback = peer.fallback;
         (config.listen_peer_urls, config.initial_advertise_peer_urls) = (peer.listen, peer.advertise);
         // Other machines can reach the advertised peer address, so clients probably can too.
         let host = config.initial_advertise_peer_urls.first().map_or("127.0.0.1", HttpUrl::host);
-        let client = self.client.resolve(&CLIENT, &config.listen_client_urls, host, &mut self.warnings)?;
+        let client = self.client.resolve(&CLIENT, &config.listen_client_urls, host, &mut self.warnings);
         config.client_listen_fallback = client.fallback;
         (config.listen_client_urls, config.advertise_client_urls) = (client.listen, client.advertise);
+        config.listen_client_urls.append(&mut self.http_urls);
         match (self.name, config.discovery.is_some()) {
             (Some(name), _) => config.name = name,
             (None, true) => config.name = default_name(&config.initial_advertise_peer_urls),
@@ -108,7 +133,7 @@ impl Draft {
             (None, true) => "debug".clone_into(&mut config.log_level),
             (None, false) => {}
         }
-        Ok((config, self.warnings))
+        (config, self.warnings)
     }
 }
 
@@ -122,18 +147,18 @@ impl AddressFlags {
 
     /// `host` is the host to advertise if no flag names one.
     fn resolve(
-        self,
+        mut self,
         names: &FlagNames,
         default: &[HttpUrl],
         host: &str,
         warnings: &mut Vec<String>,
-    ) -> Result<Addresses, String> {
-        let only_one = |old, new| Err(format!("Set only one of flags -{old} and -{new}"));
-        if self.addr.is_some() && self.advertise.is_some() {
-            return only_one(names.addr, names.advertise);
+    ) -> Addresses {
+        let unused = |old, new| format!("-{old} has no effect, because -{new} is set: remove one of them");
+        if self.advertise.is_some() && self.addr.take().is_some() {
+            warnings.push(unused(names.addr, names.advertise));
         }
-        if self.bind_addr.is_some() && self.listen.is_some() {
-            return only_one(names.bind_addr, names.listen);
+        if self.listen.is_some() && self.bind_addr.is_some() {
+            warnings.push(unused(names.bind_addr, names.listen));
         }
         let default_port = default.first().map_or(0, HttpUrl::port);
         let port = self.addr.as_ref().map_or(default_port, HttpUrl::port);
@@ -145,21 +170,20 @@ impl AddressFlags {
             (None, Some(addr)) => listen_for(addr, names.serves_loopback),
             (None, None) => default.to_vec(),
         };
+        let is_guess = self.advertise.is_none() && self.addr.is_none();
         let advertise = match (self.advertise, self.addr) {
             (Some(urls), _) => urls,
             (None, Some(addr)) => vec![addr],
             (None, None) => dialable(&listen, host),
         };
-        if listen_urls.is_some_and(|urls| {
-            urls.iter().any(HttpUrl::is_unspecified) && advertise == dialable(&urls, host)
-        }) {
+        if is_guess && listen.iter().any(HttpUrl::is_unspecified) {
             let shown = advertise.iter().map(HttpUrl::as_str).collect::<Vec<_>>().join(",");
             warnings.push(format!(
-                "neither -{} nor -{} is set, advertising {shown}",
+                "neither -{} nor -{} is set, advertising {shown}: set one of them",
                 names.advertise, names.addr
             ));
         }
-        Ok(Addresses { listen, advertise, fallback })
+        Addresses { listen, advertise, fallback }
     }
 }
 
@@ -225,7 +249,18 @@ pub(super) fn bind_address(text: &str) -> Result<HttpUrl, String> {
 
 /// `URL[,URL...]`
 pub(super) fn urls(text: &str) -> Result<Vec<HttpUrl>, String> {
-    text.split(',').map(|url| url.parse::<HttpUrl>().map_err(|error| error.to_string())).collect()
+    let mut urls = Vec::new();
+    for url in text.split(',') {
+        urls.push(url.parse::<HttpUrl>().map_err(|error| error.to_string())?);
+    }
+    let mut seen = BTreeSet::new();
+    urls.retain(|url| seen.insert(url.clone()));
+    Ok(urls)
+}
+
+/// Texts that are separated by commas.
+pub(super) fn list(text: &str) -> Vec<String> {
+    text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }
 
 /// `name=URL[,name=URL...]`
@@ -237,9 +272,14 @@ fn members(text: &str) -> Result<Vec<InitialMember>, String> {
     discovery::parse_members(text)?.into_iter().map(member).collect()
 }
 
-/// A whole number.
-pub(super) fn number<N: FromStr>(text: &str) -> Result<N, String> {
-    text.parse().map_err(|_| "it must be a whole number, and not too large".to_owned())
+/// A whole number, in the spellings of Go and YAML: `4096`, `4_096`, `0x1000` or `4.096e+03`.
+pub(super) fn number<N: TryFrom<i128>>(text: &str) -> Result<N, String> {
+    let text = text.trim().replace('_', "").to_ascii_lowercase();
+    let with_radix = |(prefix, radix)| i128::from_str_radix(text.strip_prefix(prefix)?, radix).ok();
+    let integer = [("", 10), ("0x", 16), ("0o", 8), ("0b", 2)].into_iter().find_map(with_radix);
+    let float = || text.parse::<f64>().ok().filter(|float| float.fract() == 0.0).map(|float| float as i128);
+    let number = integer.or_else(float).and_then(|number| N::try_from(number).ok());
+    number.ok_or_else(|| "it must be a whole number, and not too large".to_owned())
 }
 
 /// A whole number of milliseconds.

@@ -13,8 +13,8 @@ use std::path::{Path, PathBuf};
 pub enum Invocation {
     /// Run a member. The warnings should be shown to the user.
     Serve(Box<Config>, Vec<String>),
-    /// Print the configuration of a member. The warnings should be shown to the user.
-    ShowConfig(String, Vec<String>),
+    /// Print the configuration of a member, and check it. The warnings should be shown to the user.
+    ShowConfig(String, Box<Config>, Vec<String>),
     /// Run the demonstration with these arguments.
     Demo(Vec<String>),
     /// Check a data directory or a backup for damage.
@@ -157,10 +157,7 @@ impl Inputs<'_> {
         Ok(match command_line(args, &mut warnings)? {
             CommandLine::Settings(settings) => {
                 let (config, settings) = self.resolve(settings, &mut warnings)?;
-                if let Err(error) = config.bootstrap() {
-                    warnings.push(format!("a member without data cannot start: {error}"));
-                }
-                Invocation::ShowConfig(report::text(&config, &settings), warnings)
+                Invocation::ShowConfig(report::text(&config, &settings), Box::new(config), warnings)
             }
             CommandLine::Other(invocation) => invocation,
         })
@@ -172,22 +169,27 @@ impl Inputs<'_> {
         command_line: Vec<Setting>,
         warnings: &mut Vec<String>,
     ) -> Result<(Config, Vec<Setting>), String> {
-        let variables = self.variables(warnings);
+        let mut variables = self.variables(warnings);
         let is_config_file =
             |setting: &&Setting| setting.flag.name == "config-file" && !setting.value.is_empty();
-        let in_file = match command_line.iter().chain(&variables).find(is_config_file) {
+        let mut file = match command_line.iter().chain(&variables).find(is_config_file) {
             Some(setting) => self.read_config_file(Path::new(&setting.value))?,
-            None => Vec::new(),
+            None => file::Content::default(),
         };
         let mut settings = command_line;
-        add_missing(&mut settings, in_file, warnings);
+        warnings.append(&mut file.warnings);
+        if file.is_cloud_config {
+            add_missing(&mut settings, take_join_settings(&mut variables), warnings);
+        }
+        add_missing(&mut settings, file.settings, warnings);
         add_missing(&mut settings, variables, warnings);
         let mut draft = Draft { warnings: std::mem::take(warnings), ..Draft::default() };
+        draft.config.initial_cluster_error = file.misplaced;
         for setting in settings.iter().filter(|setting| !setting.value.is_empty()) {
             setting.apply(&mut draft)?;
         }
         let config;
-        (config, *warnings) = draft.resolve()?;
+        (config, *warnings) = draft.resolve();
         config.validate().map_err(|error| error.to_string())?;
         warnings.extend(config.warnings());
         Ok((config, settings))
@@ -216,11 +218,14 @@ impl Inputs<'_> {
             }
         }
         // The warning does not contain the value, which may be a secret of another program.
-        warnings.extend(env.into_keys().map(|name| format!("unrecognized environment variable {name}")));
+        warnings.extend(
+            env.into_keys()
+                .map(|name| format!("unrecognized environment variable {name}: correct or unset it")),
+        );
         settings
     }
 
-    fn read_config_file(&self, path: &Path) -> Result<Vec<Setting>, String> {
+    fn read_config_file(&self, path: &Path) -> Result<file::Content, String> {
         let text = (self.read_file)(path)
             .map_err(|error| format!("cannot read -config-file {}: {error}", path.display()))?;
         let address = |name: &str| {
@@ -234,6 +239,16 @@ impl Inputs<'_> {
     }
 }
 
+/// Takes the variables that `etcdctl member add` prints about the cluster. They have priority over a
+/// cloud-config, which describes the cluster as it was founded.
+fn take_join_settings(variables: &mut Vec<Setting>) -> Vec<Setting> {
+    const STATE: &str = "initial-cluster-state";
+    let joins = variables.iter().any(|setting| setting.flag.name == STATE && setting.value == "existing");
+    variables
+        .extract_if(.., |setting| joins && [STATE, "initial-cluster"].contains(&setting.flag.name))
+        .collect()
+}
+
 /// Adds the settings whose flags are not set yet. The others have a lower priority.
 fn add_missing(settings: &mut Vec<Setting>, others: Vec<Setting>, warnings: &mut Vec<String>) {
     for other in others {
@@ -243,7 +258,11 @@ fn add_missing(settings: &mut Vec<Setting>, others: Vec<Setting>, warnings: &mut
                 // Users of etcd expect flags to override variables, but not the file.
                 let is_file = |source: &Source| matches!(source, Source::File { .. });
                 if setting.value != other.value && (is_file(&setting.source) || is_file(&other.source)) {
-                    warnings.push(format!("{} has priority over {}", setting.described(), other.described()));
+                    warnings.push(format!(
+                        "{} has priority over {}: remove one of them",
+                        setting.described(),
+                        other.described()
+                    ));
                 }
             }
         }
@@ -255,6 +274,9 @@ fn command_line(args: &[String], warnings: &mut Vec<String>) -> Result<CommandLi
     let mut settings: Vec<Setting> = Vec::new();
     let mut args = args.iter();
     while let Some(arg) = args.next() {
+        if arg == "--" && args.len() == 0 {
+            break;
+        }
         let Some(name) =
             arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')).filter(|name| !name.is_empty())
         else {

@@ -4,7 +4,7 @@ use super::table::{self, Effect, Flag, Group};
 use std::fmt::Write;
 
 const HEAD: &str = "\
-quorate: a replicated key-value store that speaks the etcd v2 API
+quorate: a replicated key-value store that speaks the etcd v2 and v3 APIs
 
 Usage:
   quorate [FLAGS]                 run a member
@@ -37,9 +37,9 @@ set.
 ";
 
 const HIDDEN: &str = "
-Other flags of etcd are accepted if their value describes what quorate does,
-have no effect, or are rejected because quorate does not have the feature. A
-message at the start gives the reason.
+Other flags of etcd are accepted, have no effect, or are rejected by a new
+member that has no other way to find its cluster. A message at the start gives
+the reason.
 ";
 
 const CHECK: &str = "\
@@ -58,8 +58,9 @@ Usage:
 Shows the configuration that a member would have with these flags, the
 variables of this shell, and the file of -config-file, and where each value
 comes from. The output is itself a valid file for -config-file, but tokens and
-passwords in URLs are shortened. The exit status is 2 if a setting is invalid,
-so this command can check a new configuration before a restart.
+passwords in URLs are shortened. The exit status is 2 if the member would not
+start because of its settings, TLS files or data directory, so this command can
+check a new configuration before a restart. Run it as the user of the member.
 
 quorate --help-all lists the flags.
 ";

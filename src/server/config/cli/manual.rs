@@ -12,7 +12,7 @@ pub fn command() -> Command {
     let json = Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print the keys of a backup");
     let is_shown = |flag: &&Flag| Group::SHOWN.iter().any(|(group, _)| *group == flag.group);
     Command::new("quorate")
-        .about("a replicated key-value store that speaks the etcd v2 API")
+        .about("a replicated key-value store that speaks the etcd v2 and v3 APIs")
         .args(table::all().filter(is_shown).map(describe))
         .subcommand(
             Command::new("restore")

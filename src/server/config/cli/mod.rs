@@ -11,5 +11,6 @@ mod table;
 #[cfg(test)]
 mod tests;
 
+pub use file::read_text;
 pub use flags::{Invocation, ReadFile, UsageError, parse};
 pub use manual::command;

@@ -1,6 +1,6 @@
 //! A setting of the command line, the environment or a configuration file.
 
-use super::draft::Draft;
+use super::draft::{Draft, number};
 use super::table::{Effect, Flag};
 use std::fmt;
 use std::path::PathBuf;
@@ -40,14 +40,28 @@ impl Setting {
     pub(super) fn apply(&self, draft: &mut Draft) -> Result<(), String> {
         let (flag, value) = (self.flag, self.value.as_str());
         let invalid = |reason: String| format!("invalid value {value:?} for {}: {reason}", self.described());
-        // Switching off an unsupported feature is not an error.
+        if flag.is_number()
+            && is_ambiguous(value)
+            && let Ok(read) = number::<u64>(value)
+        {
+            draft.warnings.push(format!(
+                "{} is {value}, which is read as {read}: write it without a leading 0 or a point",
+                self.described()
+            ));
+        }
         let off = flag.is_boolean() && !boolean(value).map_err(invalid)?;
         match flag.effect {
             Effect::Text(set) => set(draft, value).map_err(invalid)?,
             Effect::Switch(set) => set(draft, !off).map_err(invalid)?,
-            Effect::Rejected(_) if off => {}
-            Effect::Rejected(why) => return Err(format!("{} cannot be set: {why}", self.described())),
-            Effect::Ignored(why) => draft.warnings.push(format!("{} has no effect: {why}", self.described())),
+            Effect::Rejected(remedy) => {
+                let text = format!("{} is not supported: {remedy}", self.described());
+                draft.warnings.push(text.clone());
+                draft.unsupported_discovery = Some(text);
+            }
+            Effect::Ignored(why) => {
+                let remedy = if why.starts_with("use ") { "" } else { "; remove it" };
+                draft.warnings.push(format!("{} has no effect: {why}{remedy}", self.described()));
+            }
         }
         Ok(())
     }
@@ -61,6 +75,11 @@ impl Setting {
     }
 }
 
+/// `010` is octal for etcd, and `10.000` is ten thousand for many people.
+fn is_ambiguous(number: &str) -> bool {
+    matches!(number.as_bytes(), [b'0', b'0'..=b'9', ..] | [.., b'.', b'0', b'0', b'0'])
+}
+
 /// Accepts the same spellings as the flag package of Go.
 pub(super) fn boolean(text: &str) -> Result<bool, String> {
     match text {
@@ -72,7 +91,8 @@ pub(super) fn boolean(text: &str) -> Result<bool, String> {
 
 /// Returns `, did you mean ...?` if there is a similar name.
 pub(super) fn suggestion<'a>(word: &str, dash: &str, known: impl IntoIterator<Item = &'a str>) -> String {
-    let nearest = known.into_iter().map(|name| (strsim::levenshtein(word, name), name)).min();
+    let similar = known.into_iter().filter(|name| word.len() <= 2 * name.len());
+    let nearest = similar.map(|name| (strsim::levenshtein(word, name), name)).min();
     match nearest {
         Some((distance, name)) if distance <= 1 + word.len() / 4 => format!(", did you mean {dash}{name}?"),
         _ => String::new(),

@@ -2,7 +2,7 @@
 //! the rights of clients without credentials, reads without a leader, and the connections of one address.
 
 use super::flag::{Flag, Group::Clients, switch, text};
-use crate::server::config::cli::draft::{Draft, number, urls};
+use crate::server::config::cli::draft::{Draft, list, number, urls};
 use std::time::Duration;
 
 pub(super) static CLIENT_FLAGS: &[Flag] = &[
@@ -152,8 +152,4 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
 fn positive(draft: &mut Draft, flag: &str, text: &str) -> Option<u32> {
     let parsed = number(text).map_err(|error| draft.warnings.push(format!("-{flag} is ignored: {error}")));
     parsed.ok().filter(|number| *number > 0)
-}
-
-fn list(text: &str) -> Vec<String> {
-    text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect()
 }

@@ -1,8 +1,7 @@
-//! Flags of etcd that have no effect here. A flag is ignored with a warning if nobody misses its
-//! effect, and rejected if the operator relies on it.
+//! Flags of etcd that the help text only names. Most have no effect here, and cause a warning.
 
 use super::flag::{Effect, Flag, Group, also};
-use crate::server::config::cli::draft::Draft;
+use crate::server::config::cli::draft::list;
 
 const fn hidden(name: &'static str, value: &'static str, since: &'static str, effect: Effect) -> Flag {
     Flag { name, variables: &[], value, default: "", since, group: Group::Hidden, help: "", effect }
@@ -20,38 +19,76 @@ fn must(condition: bool, error: &str) -> Result<(), String> {
     if condition { Ok(()) } else { Err(error.to_owned()) }
 }
 
-/// Accepts the targets that mean the journal or stderr, because a missing log file is noticed too late.
-fn log_outputs(_: &mut Draft, targets: &str) -> Result<(), String> {
-    let is_stderr = |target: &str| ["default", "stderr", "systemd/journal"].contains(&target.trim());
-    must(targets.split(',').all(is_stderr), "quorate logs to stderr, so redirect that")
+const fn accepted(
+    name: &'static str,
+    value: &'static str,
+    since: &'static str,
+    help: &'static str,
+    effect: Effect,
+) -> Flag {
+    Flag { help, ..hidden(name, value, since, effect) }
 }
 
 const OBSOLETE: &str = "newer versions of etcd ignore it, too";
-const V3: &str = "it is for the v3 API";
+const V3: &str = "quorate chooses this for the v3 API itself";
+const NO_DOWNGRADE: &str = "quorate has no downgrade protocol";
 const NO_BOLT: &str = "it is for bbolt, which quorate does not use";
 const NO_PROXY: &str = "quorate does not run as a proxy";
 const FILES: &str = "quorate removes old files itself";
 const HISTORY: &str = "-history-events limits the history";
 const COMPARED: &str = "members always compare their states";
 const NO_TRACES: &str = "quorate sends no traces";
-const NO_LOG_FILES: &str = "quorate writes no log files";
+const ROTATION: &str = "use logrotate with copytruncate";
 const TOKENS: &str = "every member accepts the tokens of quorate";
 const SLOW: &str = "quorate reports slow requests itself";
 const TIMEOUTS: &str = "quorate chooses its timeouts itself";
 
-const CERTIFICATES: &str = "create certificates with `quorate cert` instead";
+const V3_DISCOVERY: &str = "it is for the v3 discovery protocol, which quorate does not use";
 const NO_PEERS: &str = "use -initial-cluster or -discovery";
 
 pub(super) static ETCD_FLAGS: &[Flag] = &[
-    // Accepted only with a value that describes what Quorate does.
-    hidden("pre-vote", "", "3.4", Effect::Switch(|_, on| must(on, "quorate always uses pre-votes"))),
-    hidden("log-outputs", "TARGETS", "3.4", Effect::Text(log_outputs)),
-    hidden("log-output", "TARGETS", "3.4", Effect::Text(log_outputs)),
-    hidden(
+    accepted(
+        "pre-vote",
+        "",
+        "3.4",
+        "Always true",
+        Effect::Switch(|d, on| {
+            if !on {
+                d.warnings
+                    .push("-pre-vote=false has no effect: quorate always uses pre-votes; remove it".into());
+            }
+            Ok(())
+        }),
+    ),
+    accepted(
+        "log-output",
+        "TARGETS",
+        "3.4",
+        "The same as -log-outputs",
+        Effect::Text(|d, v| {
+            d.config.log_outputs = list(v);
+            Ok(())
+        }),
+    ),
+    accepted(
+        "listen-client-http-urls",
+        "URLS",
+        "3.5",
+        "More URLs for -listen-client-urls",
+        Effect::Text(|d, v| {
+            d.http_urls = d.tcp_urls(v)?;
+            Ok(())
+        }),
+    ),
+    accepted(
         "proxy",
         "MODE",
         "2.3",
-        Effect::Text(|_, v| must(v == "off", "quorate does not run as a proxy, only \"off\" is supported")),
+        "Must be off",
+        Effect::Text(|_, v| {
+            // YAML tools rewrite off as false.
+            must(["off", "false"].contains(&v), "quorate does not run as a proxy, only \"off\" is supported")
+        }),
     ),
     // Versions 2.0 and later ignore these, too.
     ignored("cluster-active-size", "N", "0.4", OBSOLETE),
@@ -97,14 +134,14 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
         "quorate chooses the time of the first election itself",
     ),
     ignored("max-txn-ops", "N", "3.4", V3),
-    ignored("enable-grpc-gateway", "", "3.4", V3),
+    ignored("enable-grpc-gateway", "", "3.4", "the client port always serves the gateway"),
     ignored("grpc-keepalive-min-time", "TIME", "3.4", V3),
     ignored("grpc-keepalive-interval", "TIME", "3.4", V3),
     ignored("grpc-keepalive-timeout", "TIME", "3.4", V3),
     ignored("backend-batch-interval", "TIME", "3.4", NO_BOLT),
     ignored("backend-batch-limit", "N", "3.4", NO_BOLT),
     ignored("experimental-backend-bbolt-freelist-type", "TYPE", "3.4", NO_BOLT),
-    ignored("experimental-compaction-batch-limit", "N", "3.4", V3),
+    ignored("experimental-compaction-batch-limit", "N", "3.4", NO_BOLT),
     ignored("experimental-corrupt-check-time", "TIME", "3.4", COMPARED),
     ignored("experimental-initial-corrupt-check", "", "3.4", COMPARED),
     ignored(
@@ -119,20 +156,13 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
         "3.4",
         "a new leader always knows the remaining TTLs",
     ),
-    ignored("experimental-enable-v2v3", "PREFIX", "3.4", "quorate has no v3 store"),
-    ignored(
-        "experimental-peer-skip-client-san-verification",
-        "",
-        "3.4",
-        "members always check the hosts in certificates",
-    ),
+    ignored("experimental-enable-v2v3", "PREFIX", "3.4", "v2 and v3 always share their keys"),
     ignored("experimental-warning-apply-duration", "TIME", "3.4", SLOW),
     ignored("experimental-watch-progress-notify-interval", "TIME", "3.4", V3),
     ignored("unsafe-no-fsync", "", "3.4", "quorate always calls fsync"),
     ignored("backend-bbolt-freelist-type", "TYPE", "3.5", NO_BOLT),
-    ignored("enable-log-rotation", "", "3.5", NO_LOG_FILES),
-    ignored("log-rotation-config-json", "JSON", "3.5", NO_LOG_FILES),
-    ignored("self-signed-cert-validity", "YEARS", "3.5", "`quorate cert --days` sets the validity"),
+    ignored("enable-log-rotation", "", "3.5", ROTATION),
+    ignored("log-rotation-config-json", "JSON", "3.5", ROTATION),
     ignored("socket-reuse-address", "", "3.5", "quorate always reuses addresses"),
     ignored("socket-reuse-port", "", "3.5", "a port belongs to a single member"),
     ignored("raft-read-timeout", "TIME", "3.5", TIMEOUTS),
@@ -141,18 +171,18 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
     ignored("experimental-bootstrap-defrag-threshold-megabytes", "MB", "3.5", NO_BOLT),
     ignored("experimental-compact-hash-check-enabled", "", "3.5", COMPARED),
     ignored("experimental-compact-hash-check-time", "TIME", "3.5", COMPARED),
-    ignored("experimental-compaction-sleep-interval", "TIME", "3.5", V3),
+    ignored("experimental-compaction-sleep-interval", "TIME", "3.5", NO_BOLT),
     ignored("experimental-enable-distributed-tracing", "", "3.5", NO_TRACES),
     ignored("experimental-distributed-tracing-address", "ADDRESS", "3.5", NO_TRACES),
     ignored("experimental-distributed-tracing-instance-id", "ID", "3.5", NO_TRACES),
     ignored("experimental-distributed-tracing-sampling-rate", "N", "3.5", NO_TRACES),
     ignored("experimental-distributed-tracing-service-name", "NAME", "3.5", NO_TRACES),
-    ignored("experimental-downgrade-check-time", "TIME", "3.5", V3),
+    ignored("experimental-downgrade-check-time", "TIME", "3.5", NO_DOWNGRADE),
     ignored("experimental-max-learners", "N", "3.5", "quorate does not limit the number of learners"),
     ignored("experimental-memory-mlock", "", "3.5", "quorate does not lock its memory"),
     ignored("experimental-snapshot-catchup-entries", "N", "3.5", "-log-bytes-min sets the size of the log"),
-    ignored("experimental-stop-grpc-service-on-defrag", "", "3.5", V3),
-    ignored("experimental-txn-mode-write-with-shared-buffer", "", "3.5", V3),
+    ignored("experimental-stop-grpc-service-on-defrag", "", "3.5", NO_BOLT),
+    ignored("experimental-txn-mode-write-with-shared-buffer", "", "3.5", NO_BOLT),
     ignored(
         "experimental-wait-cluster-ready-timeout",
         "TIME",
@@ -160,14 +190,48 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
         "requests always wait until the member is ready",
     ),
     ignored("experimental-warning-unary-request-duration", "TIME", "3.5", SLOW),
+    ignored("discovery-proxy", "URL", "2.3", "quorate calls the discovery service directly"),
+    ignored("experimental-v3demo", "", "2.3", "the client port serves the v3 API"),
+    ignored("experimental-gRPC-addr", "ADDRESS", "2.3", "the client port serves the v3 API"),
+    // Versions 3.6 and 3.7.
+    ignored(
+        "feature-gates",
+        "GATES",
+        "3.6",
+        "quorate has no feature gates, and members always compare their states",
+    ),
+    ignored("enable-distributed-tracing", "", "3.6", NO_TRACES),
+    ignored("distributed-tracing-address", "ADDRESS", "3.6", NO_TRACES),
+    ignored("distributed-tracing-service-name", "NAME", "3.6", NO_TRACES),
+    ignored("distributed-tracing-instance-id", "ID", "3.6", NO_TRACES),
+    ignored("distributed-tracing-sampling-rate", "N", "3.6", NO_TRACES),
+    ignored("corrupt-check-time", "TIME", "3.6", COMPARED),
+    ignored("compact-hash-check-time", "TIME", "3.6", COMPARED),
+    ignored("compaction-batch-limit", "N", "3.6", NO_BOLT),
+    ignored("compaction-sleep-interval", "TIME", "3.6", NO_BOLT),
+    ignored("downgrade-check-time", "TIME", "3.6", NO_DOWNGRADE),
+    ignored("warning-apply-duration", "TIME", "3.6", SLOW),
+    ignored("warning-unary-request-duration", "TIME", "3.6", SLOW),
+    ignored("memory-mlock", "", "3.6", "quorate does not lock its memory"),
+    ignored("bootstrap-defrag-threshold-megabytes", "MB", "3.6", NO_BOLT),
+    ignored("max-learners", "N", "3.6", "quorate does not limit the number of learners"),
+    ignored("snapshot-catchup-entries", "N", "3.6", "-log-bytes-min sets the size of the log"),
+    ignored("watch-progress-notify-interval", "TIME", "3.6", V3),
+    ignored("discovery-dial-timeout", "TIME", "3.6", V3_DISCOVERY),
+    ignored("discovery-request-timeout", "TIME", "3.6", V3_DISCOVERY),
+    ignored("discovery-keepalive-time", "TIME", "3.6", V3_DISCOVERY),
+    ignored("discovery-keepalive-timeout", "TIME", "3.6", V3_DISCOVERY),
+    ignored("discovery-insecure-transport", "", "3.6", V3_DISCOVERY),
+    ignored("discovery-insecure-skip-tls-verify", "", "3.6", V3_DISCOVERY),
+    ignored("discovery-cert", "FILE", "3.6", V3_DISCOVERY),
+    ignored("discovery-key", "FILE", "3.6", V3_DISCOVERY),
+    ignored("discovery-cacert", "FILE", "3.6", V3_DISCOVERY),
+    ignored("discovery-user", "NAME", "3.6", V3_DISCOVERY),
+    ignored("discovery-password", "PASSWORD", "3.6", V3_DISCOVERY),
     // The operator relies on these.
+    rejected("discovery-token", "TOKEN", "3.6", NO_PEERS),
+    rejected("discovery-endpoints", "URLS", "3.6", NO_PEERS),
     rejected("peers", "HOSTS", "0.4", NO_PEERS),
     rejected("peers-file", "FILE", "0.4", NO_PEERS),
-    rejected("auto-tls", "", "3.4", CERTIFICATES),
-    rejected("peer-auto-tls", "", "3.4", CERTIFICATES),
-    rejected("discovery-proxy", "URL", "2.3", "the discovery service must be reached directly"),
     rejected("wal-dir", "DIR", "2.3", "the log is always in -data-dir"),
-    rejected("listen-client-http-urls", "URLS", "3.5", "use -listen-client-urls"),
-    rejected("experimental-v3demo", "", "2.3", "quorate has only the v2 API"),
-    rejected("experimental-gRPC-addr", "ADDRESS", "2.3", "quorate has only the v2 API"),
 ];

@@ -14,7 +14,7 @@ pub(in crate::server::config::cli) struct Flag {
     /// The default in the help text.
     pub(in crate::server::config::cli) default: &'static str,
     /// The etcd version that introduced it, or `quorate`. For a flag that has no effect, the first
-    /// of the versions 0.4, 2.3, 3.4 and 3.5.
+    /// of the versions 0.4, 2.3, 3.4, 3.5 and 3.6.
     #[cfg_attr(not(test), allow(dead_code, reason = "a test compares it with the flags of etcd"))]
     pub(in crate::server::config::cli) since: &'static str,
     pub(in crate::server::config::cli) group: Group,
@@ -31,8 +31,8 @@ pub(in crate::server::config::cli) enum Effect {
     Switch(fn(&mut Draft, bool) -> Result<(), String>),
     /// Ignored with a warning that contains this reason.
     Ignored(&'static str),
-    /// Causes an error with this text, because the operator relies on a feature that Quorate does
-    /// not have.
+    /// A way to find the cluster that Quorate lacks, with the remedy. A new member that has no other
+    /// way fails, because it would form a cluster of its own.
     Rejected(&'static str),
 }
 
@@ -64,6 +64,10 @@ impl Group {
 impl Flag {
     pub(in crate::server::config::cli) fn is_boolean(&self) -> bool {
         self.value.is_empty()
+    }
+
+    pub(in crate::server::config::cli) fn is_number(&self) -> bool {
+        ["N", "NUMBER", "INDEX", "BYTES", "MS", "S", "SECONDS", "YEARS"].contains(&self.value)
     }
 
     /// The environment variables of the flag. The first one that is set takes effect.

@@ -1,7 +1,7 @@
 //! The flags for this member alone.
 
 use super::flag::{Flag, Group::Member, switch, text};
-use crate::server::config::cli::draft::{path, urls};
+use crate::server::config::cli::draft::{list, path, urls};
 use crate::server::log::parse_level;
 
 pub(super) static MEMBER_FLAGS: &[Flag] = &[
@@ -39,7 +39,7 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         "2.0",
         "Where to listen for clients",
         |d, v| {
-            d.client.listen = Some(urls(v)?);
+            d.client.listen = Some(d.tcp_urls(v)?);
             Ok(())
         },
     ),
@@ -51,7 +51,7 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         "2.0",
         "URLs that clients use to reach this member",
         |d, v| {
-            d.client.advertise = Some(urls(v)?);
+            d.client.advertise = Some(d.tcp_urls(v)?);
             Ok(())
         },
     ),
@@ -75,7 +75,7 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         "3.4",
         "error, warn, info, debug or trace, or directives such as warn,quorate=debug",
         |d, v| {
-            d.log_level = Some(parse_level(v)?);
+            d.log_level = Some(parse_level(if v.eq_ignore_ascii_case("warning") { "warn" } else { v })?);
             Ok(())
         },
     ),
@@ -98,4 +98,27 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         };
         Ok(())
     }),
+    text(
+        Member,
+        "log-outputs",
+        "TARGETS",
+        "stderr",
+        "3.4",
+        "Where the log goes: stderr, stdout, or files to append to",
+        |d, v| {
+            d.config.log_outputs = list(v);
+            Ok(())
+        },
+    ),
+    switch(
+        Member,
+        "strict-config",
+        "false",
+        "quorate",
+        "Do not start if there are warnings about settings, TLS files or the data directory",
+        |d, on| {
+            d.config.strict_config = on;
+            Ok(())
+        },
+    ),
 ];

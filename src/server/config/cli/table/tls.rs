@@ -1,19 +1,29 @@
 //! The flags for TLS.
 
 use super::flag::{Flag, Group, switch, text};
-use crate::server::config::cli::draft::path;
+use crate::server::config::cli::draft::{Draft, list, number, path};
 use crate::tls::{TlsProtocol, TlsVersion};
 use Group::Tls;
 
-/// A flag of etcd 0.4 and 2.x that the help text does not describe, because another one replaces it.
+/// A flag that the help text does not describe, because another one replaces it.
 const fn old(mut flag: Flag) -> Flag {
     flag.group = Group::Hidden;
     flag
 }
 
-/// Reads names that are separated by commas.
-fn names(text: &str) -> Vec<String> {
-    text.split(',').map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect()
+/// Skips unsupported suites, unless no other one is left.
+fn cipher_suites(draft: &mut Draft, names: &str) -> Result<(), String> {
+    let (supported, others): (Vec<String>, Vec<String>) =
+        list(names).into_iter().partition(|name| TlsProtocol::parse_cipher_suites(name).is_ok());
+    let used = if supported.is_empty() { names } else { &supported.join(",") };
+    draft.config.tls_protocol.cipher_suites = TlsProtocol::parse_cipher_suites(used)?;
+    if !others.is_empty() {
+        draft.warnings.push(format!(
+            "-cipher-suites has suites that quorate does not offer: remove {}",
+            others.join(", ")
+        ));
+    }
+    Ok(())
 }
 
 fn version(text: &str) -> Result<TlsVersion, String> {
@@ -140,7 +150,19 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "3.4",
         "The certificate of every client must be for one of these hosts",
         |d, v| {
-            d.config.client_allowed.hosts = names(v);
+            d.config.client_allowed.hosts = list(v);
+            Ok(())
+        },
+    ),
+    text(
+        Tls,
+        "client-cert-allowed-cn",
+        "NAMES",
+        "any",
+        "quorate",
+        "The certificate of every client must have one of these common names",
+        |d, v| {
+            d.config.client_allowed.common_names = list(v);
             Ok(())
         },
     ),
@@ -152,7 +174,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "3.4",
         "The certificate of every member must be for one of these hosts",
         |d, v| {
-            d.config.peer_allowed.hosts = names(v);
+            d.config.peer_allowed.hosts = list(v);
             Ok(())
         },
     ),
@@ -164,7 +186,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "3.3",
         "The certificate of every member must have one of these common names",
         |d, v| {
-            d.config.peer_allowed.common_names = names(v);
+            d.config.peer_allowed.common_names = list(v);
             Ok(())
         },
     ),
@@ -175,10 +197,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "all secure ones",
         "3.3",
         "Cipher suites for both ports, with the names of Go",
-        |d, v| {
-            d.config.tls_protocol.cipher_suites = TlsProtocol::parse_cipher_suites(v)?;
-            Ok(())
-        },
+        cipher_suites,
     ),
     text(Tls, "tls-min-version", "VERSION", "TLS1.2", "3.5", "TLS1.2 or TLS1.3", |d, v| {
         d.config.tls_protocol.min_version = version(v)?;
@@ -188,13 +207,70 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         d.config.tls_protocol.max_version = Some(version(v)?);
         Ok(())
     }),
-    // Certificates of members are always required.
-    old(switch(Tls, "peer-client-cert-auth", "", "2.1", "", |_, _| Ok(()))),
-    old(text(Tls, "ca-file", "FILE", "", "0.4", "", |d, v| {
+    switch(
+        Tls,
+        "auto-tls",
+        "false",
+        "3.4",
+        "Create a self-signed certificate for the client port",
+        |d, on| {
+            d.config.auto_tls = on;
+            Ok(())
+        },
+    ),
+    switch(
+        Tls,
+        "peer-auto-tls",
+        "false",
+        "3.4",
+        "Encrypt the peer port with a self-signed certificate, and check no certificates",
+        |d, on| {
+            d.config.peer_auto_tls = on;
+            Ok(())
+        },
+    ),
+    text(Tls, "self-signed-cert-validity", "YEARS", "1", "3.5", "Validity of these certificates", |d, v| {
+        d.config.self_signed_cert_validity = number(v)?;
+        Ok(())
+    }),
+    switch(
+        Tls,
+        "peer-client-cert-auth",
+        "false",
+        "2.1",
+        "Require certificates of members even without -peer-trusted-ca-file",
+        |d, on| {
+            d.config.peer_client_cert_auth = on;
+            Ok(())
+        },
+    ),
+    switch(
+        Tls,
+        "peer-skip-client-san-verification",
+        "false",
+        "3.6",
+        "Let members call with certificates for other hosts than their own",
+        |d, on| {
+            d.config.peer_skip_client_san_verification = on;
+            Ok(())
+        },
+    ),
+    old(switch(
+        Tls,
+        "experimental-peer-skip-client-san-verification",
+        "false",
+        "3.4",
+        "The same as -peer-skip-client-san-verification",
+        |d, on| {
+            d.config.peer_skip_client_san_verification = on;
+            Ok(())
+        },
+    )),
+    old(text(Tls, "ca-file", "FILE", "", "0.4", "The same as -trusted-ca-file", |d, v| {
         d.config.client_tls.trusted_ca = Some(path(v));
         Ok(())
     })),
-    old(text(Tls, "peer-ca-file", "FILE", "", "0.4", "", |d, v| {
+    old(text(Tls, "peer-ca-file", "FILE", "", "0.4", "The same as -peer-trusted-ca-file", |d, v| {
         d.config.peer_tls.trusted_ca = Some(path(v));
         Ok(())
     })),

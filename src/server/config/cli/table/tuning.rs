@@ -2,6 +2,7 @@
 
 use super::flag::{Flag, Group::Tuning, also, switch, text};
 use crate::server::config::cli::draft::{milliseconds, number};
+use crate::store::COMMAND_BYTES_MAX;
 
 pub(super) static TUNING_FLAGS: &[Flag] = &[
     text(Tuning, "heartbeat-interval", "MS", "100", "2.0", "Interval of the leader's heartbeats", |d, v| {
@@ -29,7 +30,10 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
             "0.1",
             "Maximum number of applied log entries between two checkpoints",
             |d, v| {
-                d.config.snapshot_count = number(v)?;
+                // As in etcd, 0 means the default.
+                if let count @ 1.. = number::<u64>(v)? {
+                    d.config.snapshot_count = count;
+                }
                 Ok(())
             },
         ),
@@ -115,7 +119,17 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "3.1",
         "Maximum size of the body of a client's request",
         |d, v| {
-            d.config.max_request_bytes = number(v)?;
+            let bytes: usize = number(v)?;
+            if bytes > COMMAND_BYTES_MAX {
+                d.warnings.push(format!(
+                    "members cannot send writes of {bytes} bytes to each other: lower -max-request-bytes to \
+                     {COMMAND_BYTES_MAX}, which is used instead"
+                ));
+            }
+            // As in etcd, 0 means the default.
+            if bytes > 0 {
+                d.config.max_request_bytes = bytes.min(COMMAND_BYTES_MAX);
+            }
             Ok(())
         },
     ),

@@ -53,7 +53,10 @@ fn the_sample_file_of_etcd_works() {
     };
     assert_eq!(config, expected);
     assert_eq!(config.tls_protocol.cipher_suites.len(), 2);
-    assert_eq!(warnings[0], "max-snapshots in f:11 has no effect: quorate removes old files itself");
+    assert_eq!(
+        warnings[0],
+        "max-snapshots in f:11 has no effect: quorate removes old files itself; remove it"
+    );
 }
 
 #[test]
@@ -87,20 +90,12 @@ fn a_cloud_config_works_with_the_addresses_of_the_machine() {
 #[test]
 fn errors_name_the_line() {
     for (text, expected) in [
-        ("name: a\nnmae: b\n", "f:2: unknown setting \"nmae\", did you mean name?"),
-        ("name: a\nname: b\n", "f:2: \"name\" is set twice"),
-        ("name:\n  a: b\n", "f:2: expected a value, not a section"),
-        ("config-file: g\n", "f:1: a file cannot name another one"),
+        ("name:\n  a: b\n", "f:1: expected a value, not a section"),
         ("- name\n", "f:1: expected settings of the form \"name: value\""),
         ("coreos:\n  units: []\n", "f:1: the section coreos has neither etcd nor etcd2"),
         (
             "election-timeout: 1s\n",
             "invalid value \"1s\" for election-timeout in f:1: it must be a whole number, and not too large",
-        ),
-        ("wal-dir: /x\n", "wal-dir in f:1 cannot be set: the log is always in -data-dir"),
-        (
-            "peer-transport-security:\n  cert-fil: x\n",
-            "f:2: unknown setting \"cert-fil\", did you mean cert-file?",
         ),
     ] {
         assert_eq!(error_in(text), expected);
@@ -126,16 +121,16 @@ fn flags_have_priority_over_the_file_and_the_file_over_variables() {
         (config.name.as_str(), config.data_dir().to_str(), config.snapshot_count),
         ("in-file", Some("d"), 7)
     );
-    assert_eq!(warnings, ["name in f:1 has priority over ETCD_NAME"]);
+    assert_eq!(warnings, ["name in f:1 has priority over ETCD_NAME: remove one of them"]);
     let (config, warnings) = serve("-name flag", env, files).unwrap();
     assert_eq!(config.name, "flag");
-    assert_eq!(warnings, ["-name has priority over name in f:1"]);
+    assert_eq!(warnings, ["-name has priority over name in f:1: remove one of them"]);
 }
 
 /// Runs `quorate config` and returns its lines, without the spaces before the comments.
 fn show(args: &str, env: Pairs<'_>, files: Pairs<'_>) -> (String, Vec<String>) {
     match run_with_files(&format!("config {args}"), env, files) {
-        Ok(Invocation::ShowConfig(text, _)) => {
+        Ok(Invocation::ShowConfig(text, ..)) => {
             let lines =
                 text.lines().map(|line| line.split_whitespace().collect::<Vec<_>>().join(" ")).collect();
             (text, lines)
@@ -174,4 +169,79 @@ fn the_shown_configuration_is_a_valid_file() {
     let (default, _) = show("", &[], &[]);
     let expected = Config { data_dir: Some("default.etcd".into()), ..Config::default() };
     assert_eq!(serve("-config-file f", &[], &[("f", &default)]).unwrap().0, expected);
+}
+
+#[test]
+fn untidy_files_give_the_result_of_a_clean_one() {
+    for (text, flags, warning) in [
+        ("name: a\nnmae: b\n", "-name a", "f:2: unknown setting \"nmae\" has no effect"),
+        ("name: a\nname: b\n", "-name b", "f:2: name replaces the value in f:1"),
+        ("config-file: g\n", "", "f:1: config-file has no effect"),
+        ("name: a\n---\nname: b\n", "-name a", "f:3: only the first YAML document"),
+        ("---\r\nName: a\r\nunknown:\r\n---\r\n", "-name a", ""),
+        ("peer-transport-security:\n  peer-client-cert-auth: false\n", "", "did you mean client-cert-auth?"),
+        ("peer-transport-security:\n  allowed-cn:\n  allowed-hostname: []\n", "", ""),
+        ("peer-transport-security: {allowed-cn: [a, b]}", "-peer-cert-allowed-cn a,b", "do not protect"),
+        ("client-transport-security: {allowed-cn: [a]}", "-client-cert-allowed-cn a", "do not protect"),
+        ("name: &n a\ndata-dir: *n\n", "-name a -data-dir a", ""),
+        ("x: &x {name: a, debug: Yes}\n<<: [*x]\nname: b\n", "-name b -debug", "unknown setting \"x\""),
+        ("quota-backend-bytes: 8.589934592e+09\n", "-quota-backend-bytes 8589934592", ""),
+        ("snapshot-count: 10.000\n", "-snapshot-count 10", "which is read as 10"),
+        ("coreos:\n  etcd:\n    verbose: true\n", "", "use -log-level"),
+        ("coreos: {etcd: {name: a}}\nkeys: &k [b]\nusers: [{name: c, keys: *k}]\n", "-name a", ""),
+    ] {
+        let (config, warnings) = serve("-config-file f", &[], &[("f", text)]).unwrap();
+        assert_eq!(config, serve(flags, &[], &[]).unwrap().0, "{text}");
+        assert_eq!(warnings.len(), usize::from(!warning.is_empty()), "{text}: {warnings:?}");
+        assert!(warnings.concat().contains(warning), "{text}: {warnings:?}");
+    }
+}
+
+#[test]
+fn misplaced_settings_stop_only_a_new_member() {
+    for (text, lines) in [
+        ("coreos:\n  etcd:\n  discovery: http://d/t\n  addr: h:1\n", "discovery in line 3, addr in line 4"),
+        ("coreos:\n  etcd:\n    name: a\npeer_addr: h:1\n", "peer_addr in line 4"),
+        ("etcd2:\n  name: a\n", "etcd2 in line 1"),
+    ] {
+        let (config, warnings) = serve("-config-file f", &[], &[("f", text)]).unwrap();
+        assert!(warnings[0].contains(lines), "{warnings:?}");
+        assert_eq!(config.bootstrap().unwrap_err().to_string(), warnings[0]);
+    }
+}
+
+#[test]
+fn nesting_and_aliases_are_limited() {
+    let chain = |copies: usize| {
+        let line = |n: usize| format!("a{}: &a{} [{}]\n", n + 1, n + 1, format!("*a{n}, ").repeat(copies));
+        "a0: &a0 x\n".to_owned() + &(0..50).map(line).collect::<String>()
+    };
+    for (text, expected) in [
+        ("- ".repeat(10_000), "32 levels"),
+        (chain(1), "32 levels"),
+        (chain(9), "20000 keys and values"),
+        (format!("a: &a {}\ncors: [{}]", "x".repeat(10_000), "*a, ".repeat(500)), "4 MiB"),
+        ("a: &a [*a]".to_owned(), "its own value"),
+    ] {
+        assert!(error_in(&text).contains(expected), "{}", error_in(&text));
+    }
+}
+
+#[test]
+fn the_settings_of_member_add_win_over_a_cloud_config() {
+    let env: Pairs<'_> = &[
+        ("ETCD_NAME", "n4"),
+        ("ETCD_INITIAL_CLUSTER", "n1=http://10.0.0.1:7001,n4=http://10.0.0.4:7001"),
+        ("ETCD_INITIAL_CLUSTER_STATE", "existing"),
+        ("ETCD_PEER_ADDR", "10.0.0.4:7001"),
+        ("COREOS_PRIVATE_IPV4", "10.0.0.4"),
+    ];
+    let expected = serve("", env, &[]).unwrap().0.bootstrap().unwrap();
+    for text in [
+        CLOUD_CONFIG,
+        "coreos: {etcd2: {discovery-srv: example.com, initial-advertise-peer-urls: 'http://$private_ipv4:7001'}}",
+        "coreos: {etcd2: {initial-cluster: 'n1=http://10.0.0.1:7001', initial-cluster-state: new}}",
+    ] {
+        assert_eq!(serve("-config-file f", env, &[("f", text)]).unwrap().0.bootstrap().unwrap(), expected);
+    }
 }

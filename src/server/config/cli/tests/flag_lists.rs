@@ -21,7 +21,7 @@ fn flags_of_etcd() -> BTreeMap<&'static str, BTreeSet<&'static str>> {
 #[test]
 fn the_table_contains_every_flag_of_etcd() {
     let versions = flags_of_etcd();
-    assert_eq!(versions.keys().copied().collect::<Vec<_>>(), ["2.3", "3.4", "3.5"]);
+    assert_eq!(versions.keys().copied().collect::<Vec<_>>(), ["2.3", "3.4", "3.5", "3.6", "3.7"]);
     for (version, flags) in &versions {
         assert!(flags.len() > 60, "{version}");
         let missing: Vec<&&str> = flags.iter().filter(|name| table::find(name).is_none()).collect();

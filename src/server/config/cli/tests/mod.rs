@@ -1,6 +1,7 @@
 mod addresses;
 mod files;
 mod flag_lists;
+mod tolerance;
 
 use super::*;
 use crate::server::config::*;
@@ -69,11 +70,11 @@ fn guesses_and_probable_mistakes_cause_warnings() {
     let cases: &[(&str, &str)] = &[
         (
             "-bind-addr 0.0.0.0",
-            "neither -advertise-client-urls nor -addr is set, advertising http://127.0.0.1:4001",
+            "neither -advertise-client-urls nor -addr is set, advertising http://127.0.0.1:4001: set one of them",
         ),
         (
             "-listen-peer-urls http://0.0.0.0:2380",
-            "neither -initial-advertise-peer-urls nor -peer-addr is set, advertising http://127.0.0.1:2380",
+            "neither -initial-advertise-peer-urls nor -peer-addr is set, advertising http://127.0.0.1:2380: set one of them",
         ),
         (
             "-discovery http://d.example/v2/keys/t",
@@ -82,14 +83,14 @@ fn guesses_and_probable_mistakes_cause_warnings() {
         ),
         (
             "-peer-addr 0.0.0.0:7001",
-            "-initial-advertise-peer-urls has http://0.0.0.0:7001, which cannot be dialled from another machine",
+            "-initial-advertise-peer-urls has http://0.0.0.0:7001, which cannot be dialled from another machine: use an address of this one",
         ),
         (
             "-advertise-client-urls http://10.0.0.1:4001",
-            "-advertise-client-urls has http://10.0.0.1:4001, but this member listens only on the loopback interface",
+            "-advertise-client-urls has http://10.0.0.1:4001, but this member listens only on the loopback interface: set -listen-client-urls",
         ),
     ];
-    let all_pages = "-cors \"*\" lets every web page that is open in a browser on this network read and change all keys and members";
+    let all_pages = "-cors \"*\" lets every web page that is open in a browser on this network read and change all keys and members: list the origins of your pages instead";
     assert_eq!(parse_config("-cors *", &[]).1, [all_pages]);
     for (args, warning) in cases {
         assert_eq!(parse_config(args, &[]).1, [*warning], "{args}");
@@ -154,7 +155,7 @@ fn flags_override_the_environment_and_empty_values_are_ignored() {
     assert_eq!(parse_config("-log-level warn,quorate=debug", &[]).0.log_level, "warn,quorate=debug");
     assert_eq!(config.data_dir(), PathBuf::from("from-env.etcd"));
     assert_eq!(config.discovery, None);
-    assert_eq!(warnings, ["unrecognized environment variable ETCD_PORT_2379_TCP"]);
+    assert_eq!(warnings, ["unrecognized environment variable ETCD_PORT_2379_TCP: correct or unset it"]);
     let both: Pairs<'_> = &[("ETCD_SNAPSHOT_COUNT", "1"), ("ETCD_SNAPSHOTCOUNT", "2")];
     assert_eq!(parse_config("", both).0.snapshot_count, 1);
 }
@@ -198,10 +199,10 @@ fn flags_of_other_etcd_versions_cause_warnings() {
         warnings,
         [
             "[deprecated] use -name, not -n",
-            "-cluster-active-size has no effect: newer versions of etcd ignore it, too",
+            "-cluster-active-size has no effect: newer versions of etcd ignore it, too; remove it",
             "-vv has no effect: use -log-level",
-            "-max-wals has no effect: quorate removes old files itself",
-            "-snapshot has no effect: newer versions of etcd ignore it, too",
+            "-max-wals has no effect: quorate removes old files itself; remove it",
+            "-snapshot has no effect: newer versions of etcd ignore it, too; remove it",
         ]
     );
 }
@@ -227,7 +228,7 @@ fn errors_name_the_flag_and_its_value() {
         ),
         (
             "-listen-peer-urls https://10.0.0.1:1",
-            "-listen-peer-urls has https://10.0.0.1:1, which needs -peer-cert-file and -peer-key-file",
+            "the peer URL https://10.0.0.1:1 needs -peer-cert-file and -peer-key-file, or -peer-auto-tls",
         ),
         ("-addr 10.0.0.1", "invalid value \"10.0.0.1\" for -addr: it does not have the form \"host:port\""),
         (
@@ -242,24 +243,10 @@ fn errors_name_the_flag_and_its_value() {
             "-snapshot-count -1",
             "invalid value \"-1\" for -snapshot-count: it must be a whole number, and not too large",
         ),
-        ("-snapshot-count 0", "-snapshot-count must be at least 1"),
-        (
-            "-max-request-bytes 33554433",
-            "-max-request-bytes must be at most 33554432: members cannot send larger writes to each other",
-        ),
         (
             "-log-level warn,inof",
             "invalid value \"warn,inof\" for -log-level: it must be error, warn, info, debug or trace, or directives such as warn,quorate=debug",
         ),
-        (
-            "-addr h:1 -advertise-client-urls http://h:1",
-            "Set only one of flags -addr and -advertise-client-urls",
-        ),
-        (
-            "-peer-bind-addr h:1 -listen-peer-urls http://h:1",
-            "Set only one of flags -peer-bind-addr and -listen-peer-urls",
-        ),
-        ("-peers a:7001", "-peers cannot be set: use -initial-cluster or -discovery"),
         (
             "-proxy on",
             "invalid value \"on\" for -proxy: quorate does not run as a proxy, only \"off\" is supported",
@@ -277,7 +264,6 @@ fn errors_name_the_flag_and_its_value() {
             "-election-timeout[60000ms] is too long, and should be set less than 50000ms",
         ),
         ("-name a=b", "-name must not contain \"=\", \",\" or control characters: \"a=b\""),
-        ("-name a/b", "-name must not contain \"/\" unless -data-dir is set: \"a/b\""),
         ("server", "unknown command \"server\"; see --help"),
         ("chekc x", "unknown command \"chekc\", did you mean check?; see --help"),
         ("check", "usage: quorate check DATA-DIR, or quorate check BACKUP [--json]"),
@@ -291,10 +277,6 @@ fn errors_name_the_flag_and_its_value() {
     assert_eq!(
         error_message("", &[("ETCD_ELECTION_TIMEOUT", "x")]),
         "invalid value \"x\" for ETCD_ELECTION_TIMEOUT: it must be a whole number, and not too large"
-    );
-    assert_eq!(
-        error_message("", &[("ETCD_AUTO_TLS", "true")]),
-        "ETCD_AUTO_TLS cannot be set: create certificates with `quorate cert` instead"
     );
 }
 
@@ -316,38 +298,12 @@ fn certificates_and_urls_belong_together() {
         assert!(parse_config(valid, &[]).1.is_empty(), "{valid}");
     }
 
-    let listen = "-listen-client-urls http://127.0.0.1:1";
     let cases = [
         ("-cert-file c".to_owned(), "-cert-file needs -key-file"),
-        ("-key-file k".to_owned(), "-key-file needs -cert-file"),
-        ("-trusted-ca-file ca".to_owned(), "-trusted-ca-file needs -cert-file"),
-        ("-client-cert-auth".to_owned(), "-client-cert-auth needs -trusted-ca-file"),
-        ("-cert-file c -key-file k -client-crl-file l".to_owned(), "-client-crl-file needs -trusted-ca-file"),
-        (
-            format!("-cert-file c -key-file k {listen}"),
-            "-cert-file has no effect, because -listen-client-urls has no https:// URL",
-        ),
-        (
-            "-peer-cert-file c -peer-key-file k".to_owned(),
-            "-peer-cert-file needs -peer-trusted-ca-file, because members check each other's certificates",
-        ),
-        ("-peer-cert-allowed-cn n".to_owned(), "-peer-cert-allowed-cn needs -peer-cert-file"),
-        (
-            "-client-cert-allowed-hostname h".to_owned(),
-            "-client-cert-allowed-hostname needs -trusted-ca-file",
-        ),
-        ("-client-key-file k".to_owned(), "-client-cert-file and -client-key-file need each other"),
-        (
-            "-peer-client-cert-file c -peer-client-key-file k".to_owned(),
-            "-peer-client-cert-file needs -peer-cert-file",
-        ),
+        ("-auto-tls -client-key-file k".to_owned(), "-client-cert-file and -client-key-file need each other"),
         (
             "-tls-min-version TLS1.3 -tls-max-version TLS1.2".to_owned(),
             "-tls-max-version is lower than -tls-min-version",
-        ),
-        (
-            "-initial-advertise-peer-urls https://h:1".to_owned(),
-            "-initial-advertise-peer-urls has https://h:1, which needs -peer-cert-file and -peer-key-file",
         ),
         (
             "-tls-min-version TLS1.1".to_owned(),
@@ -357,10 +313,6 @@ fn certificates_and_urls_belong_together() {
     for (args, expected) in cases {
         assert_eq!(error_message(&args, &[]), expected, "{args}");
     }
-    assert_eq!(
-        bootstrap_error("-initial-cluster default=http://127.0.0.1:7001,b=https://b:7001"),
-        "-initial-cluster has https://b:7001, which needs -peer-cert-file and -peer-key-file"
-    );
 }
 
 #[test]

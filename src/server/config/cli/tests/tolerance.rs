@@ -1,0 +1,56 @@
+//! Settings that etcd accepts, although they are unusual, unwise or without effect.
+
+use super::{bootstrap_error, config, parse_config};
+use crate::server::config::cli::draft::number;
+
+#[test]
+fn each_unwise_setting_causes_one_warning() {
+    for (args, warning) in [
+        ("-key-file k", "do not protect the client port"),
+        ("-client-cert-auth -trusted-ca-file ca", "do not protect the client port"),
+        ("-peer-auto-tls -listen-peer-urls http://127.0.0.1:1", "do not protect the peer port"),
+        ("-peer-auto-tls", "authenticates nobody"),
+        ("-auto-tls -cert-file c -key-file k", "-auto-tls has no effect"),
+        ("-cert-file c -key-file k -client-cert-auth", "all authorities of the system"),
+        ("-cert-file c -key-file k -client-crl-file l", "asks for no certificates"),
+        ("-peer-cert-file c -peer-key-file k", "callers without a certificate"),
+        ("-cipher-suites TLS_AES_128_GCM_SHA256,TLS_RSA_WITH_RC4_128_SHA", "remove TLS_RSA_WITH_RC4_128_SHA"),
+        ("-addr h:1 -advertise-client-urls http://127.0.0.1:1", "-addr has no effect"),
+        ("-max-request-bytes 1e9", "lower -max-request-bytes"),
+        ("-peers a:1 -discovery http://localhost/t", "-peers is not supported"),
+        ("-cors https://UI.example:443/", "write https://ui.example"),
+        ("-cors ui.example:80,http://[::1]:81", "can never match"),
+        ("-cors https://*.example", "can never match"),
+    ] {
+        let (config, warnings) = parse_config(args, &[]);
+        assert!(matches!(&warnings[..], [only] if only.contains(warning)), "{args}: {warnings:?}");
+        assert!(config.bootstrap().is_ok(), "{args}");
+    }
+}
+
+#[test]
+fn a_new_member_does_not_ignore_its_only_way_to_the_cluster() {
+    for flag in ["-peers", "-discovery-token"] {
+        assert_eq!(
+            bootstrap_error(&format!("{flag} x")),
+            format!("{flag} is not supported: use -initial-cluster or -discovery")
+        );
+    }
+}
+
+#[test]
+fn the_defaults_of_etcd_are_known() {
+    assert_eq!(config("-snapshot-count 0 -max-request-bytes 0 --"), config(""));
+    assert!(config("-initial-cluster default=http://localhost:2380").bootstrap().is_ok());
+}
+
+#[test]
+fn numbers_have_many_spellings() {
+    for text in ["4096", "+4096", "4_096", "0X1000", "0o10000", "4096.0", "4.096E+03"] {
+        assert_eq!(number::<u64>(text), Ok(4096), "{text}");
+    }
+    assert_eq!(number("18446744073709551615"), Ok(u64::MAX));
+    for text in ["", "-1", "4.096", "4,096", "4k", "1e30", "inf", "nan", "0x"] {
+        assert!(number::<u64>(text).is_err(), "{text}");
+    }
+}

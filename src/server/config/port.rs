@@ -1,0 +1,169 @@
+//! Derives the TLS settings of both ports from a [`Config`], and checks that they fit its URLs.
+
+use super::{Config, HttpUrl};
+use crate::tls::{AllowedNames, Role, Settings, TlsFiles, TlsProtocol, Verified};
+use std::collections::BTreeSet;
+
+/// The configuration of one port.
+pub(in crate::server) struct Port<'a> {
+    config: &'a Config,
+    role: Role,
+    files: &'a TlsFiles,
+    allowed: &'a AllowedNames,
+    auto_tls: bool,
+    cert_auth: bool,
+    listen: Vec<&'a HttpUrl>,
+    advertised: &'a [HttpUrl],
+    /// `client` or `peer`.
+    pub(in crate::server) name: &'static str,
+    /// The start of most of its flags.
+    prefix: &'static str,
+}
+
+impl Config {
+    /// The client port and the peer port.
+    pub(in crate::server) fn ports(&self) -> [Port<'_>; 2] {
+        let clients = Port {
+            config: self,
+            role: Role::Clients,
+            files: &self.client_tls,
+            allowed: &self.client_allowed,
+            auto_tls: self.auto_tls,
+            cert_auth: self.client_cert_auth,
+            listen: self.listen_client_urls.iter().chain(&self.listen_metrics_urls).collect(),
+            advertised: &self.advertise_client_urls,
+            name: "client",
+            prefix: "",
+        };
+        let members = Port {
+            config: self,
+            role: Role::Members,
+            files: &self.peer_tls,
+            allowed: &self.peer_allowed,
+            auto_tls: self.peer_auto_tls,
+            cert_auth: self.peer_client_cert_auth,
+            listen: self.listen_peer_urls.iter().collect(),
+            advertised: &self.initial_advertise_peer_urls,
+            name: "peer",
+            prefix: "peer-",
+        };
+        [clients, members]
+    }
+
+    pub(super) fn check_tls(&self) -> Result<(), String> {
+        let TlsProtocol { min_version, max_version, .. } = self.tls_protocol;
+        if max_version.is_some_and(|max| max < min_version) {
+            return Err("-tls-max-version is lower than -tls-min-version".to_owned());
+        }
+        self.ports().iter().filter(|port| port.uses_tls()).try_for_each(Port::check)
+    }
+}
+
+impl Port<'_> {
+    fn https_listener(&self) -> Option<&HttpUrl> {
+        self.listen.iter().copied().find(|url| url.is_https())
+    }
+
+    fn has_settings(&self) -> bool {
+        *self.files != TlsFiles::default() || self.auto_tls || self.restricts_callers()
+    }
+
+    fn restricts_callers(&self) -> bool {
+        self.cert_auth
+            || self.files.trusted_ca.is_some()
+            || self.files.crl.is_some()
+            || *self.allowed != AllowedNames::default()
+    }
+
+    /// A member that listens without TLS may still call others with it, for example behind proxies.
+    fn uses_tls(&self) -> bool {
+        let listed = self.config.initial_cluster.iter().flat_map(|member| &member.peer_urls);
+        let calls = self.has_settings() || listed.chain(self.advertised).any(HttpUrl::is_https);
+        self.https_listener().is_some() || self.role == Role::Members && calls
+    }
+
+    /// Whether the member creates the certificate of this port.
+    pub(in crate::server) fn is_self_signed(&self) -> bool {
+        self.auto_tls && self.files.cert.is_none()
+    }
+
+    /// The hosts for a self-signed certificate.
+    pub(in crate::server) fn hosts(&self) -> BTreeSet<&str> {
+        let urls = self.listen.iter().copied().chain(self.advertised);
+        urls.map(HttpUrl::host).filter(|host| !host.is_empty()).chain(["localhost", "127.0.0.1"]).collect()
+    }
+
+    fn verified(&self) -> Verified {
+        if self.role == Role::Members && self.is_self_signed() {
+            Verified::Nobody
+        } else if self.files.trusted_ca.is_some() || self.cert_auth {
+            Verified::Everybody
+        } else {
+            Verified::Servers
+        }
+    }
+
+    /// Returns `None` if the port does not use TLS. A self-signed certificate is still missing.
+    pub(in crate::server) fn settings(&self) -> Option<Settings> {
+        let mut settings = Settings::new(self.role, self.files, &self.config.tls_protocol, self.allowed);
+        settings.verified = self.verified();
+        settings.skips_caller_hosts = self.config.peer_skip_client_san_verification;
+        match (settings.verified, self.role) {
+            (Verified::Nobody, _) => settings.files = TlsFiles::default(),
+            (Verified::Servers, Role::Clients) => settings.files.crl = None,
+            _ => {}
+        }
+        self.uses_tls().then_some(settings)
+    }
+
+    fn check(&self) -> Result<(), String> {
+        let (Self { name, prefix: p, .. }, files) = (self, self.files);
+        match (&files.cert, &files.key, self.https_listener()) {
+            (Some(_), None, _) => Err(format!("-{p}cert-file needs -{p}key-file")),
+            (None, Some(_), _) => Err(format!("-{p}key-file needs -{p}cert-file")),
+            (None, None, Some(url)) if !self.auto_tls => {
+                Err(format!("the {name} URL {url} needs -{p}cert-file and -{p}key-file, or -{p}auto-tls"))
+            }
+            _ if files.client_cert.is_some() != files.client_key.is_some() => {
+                Err(format!("-{p}client-cert-file and -{p}client-key-file need each other"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) fn warnings(&self) -> impl Iterator<Item = String> + use<> {
+        let p = self.prefix;
+        let unused = (self.auto_tls && !self.is_self_signed())
+            .then(|| format!("-{p}auto-tls has no effect, because -{p}cert-file is set: remove one of them"));
+        unused.into_iter().chain(self.weakness())
+    }
+
+    /// Describes why the port is less protected than its settings suggest.
+    fn weakness(&self) -> Option<String> {
+        let (Self { name, prefix: p, .. }, files) = (self, self.files);
+        let is_metrics = |url: &HttpUrl| self.config.listen_metrics_urls.contains(url);
+        if self.https_listener().is_none_or(is_metrics) {
+            let expects_tls =
+                files.cert.is_some() || files.key.is_some() || self.auto_tls || self.restricts_callers();
+            return expects_tls.then(|| {
+                format!("the TLS settings do not protect the {name} port: use an https:// URL in -listen-{name}-urls")
+            });
+        }
+        let problem = match (self.verified(), self.role) {
+            (Verified::Nobody, _) => {
+                let text = "-peer-auto-tls encrypts, but authenticates nobody, and ignores the other TLS files of \
+                            the peer port: create certificates with `quorate cert`";
+                return Some(text.to_owned());
+            }
+            (Verified::Everybody, _) if files.trusted_ca.is_none() => {
+                "accepts certificates of all authorities of the system"
+            }
+            (Verified::Servers, _) if self.restricts_callers() => {
+                "asks for no certificates, so revocation lists and allowed names have no effect on callers"
+            }
+            (Verified::Servers, Role::Members) => "accepts callers without a certificate",
+            _ => return None,
+        };
+        Some(format!("the {name} port {problem}: set -{p}trusted-ca-file"))
+    }
+}

@@ -1,0 +1,82 @@
+//! Warnings about settings that are valid, but unwise or without effect. Each ends with a remedy.
+
+use super::port::Port;
+use super::validate::authority_of;
+use super::{Config, HttpUrl};
+use reqwest::Url;
+
+impl Config {
+    /// Returns warnings about settings that are valid, but probably a mistake.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings: Vec<String> = self.cors.iter().filter_map(|origin| cors_warning(origin)).collect();
+        for (flag, urls, listen_flag, listen) in [
+            (
+                "advertise-client-urls",
+                &self.advertise_client_urls,
+                "listen-client-urls",
+                &self.listen_client_urls,
+            ),
+            (
+                "initial-advertise-peer-urls",
+                &self.initial_advertise_peer_urls,
+                "listen-peer-urls",
+                &self.listen_peer_urls,
+            ),
+        ] {
+            if let Some(url) = urls.iter().find(|url| url.is_unspecified()) {
+                warnings.push(format!(
+                    "-{flag} has {url}, which cannot be dialled from another machine: use an address of this one"
+                ));
+            } else if let Some(url) = urls.iter().find(|url| !url.is_loopback())
+                && listen.iter().all(HttpUrl::is_loopback)
+            {
+                warnings.push(format!(
+                    "-{flag} has {url}, but this member listens only on the loopback interface: set -{listen_flag}"
+                ));
+            }
+        }
+        if self.discovery.as_deref().is_some_and(is_remote)
+            && let Some(url) = self.initial_advertise_peer_urls.iter().find(|url| url.is_loopback())
+        {
+            warnings.push(format!(
+                "members on other machines cannot reach the peer URL {url}: is -peer-addr or \
+                 -initial-advertise-peer-urls missing?"
+            ));
+        }
+        if self.joins_listed_members() && (self.discovery.is_some() || self.discovery_srv.is_some()) {
+            let text = "this member joins the members of -initial-cluster without discovery: remove -discovery or \
+                        -discovery-srv";
+            warnings.push(text.to_owned());
+        }
+        warnings.extend(self.ports().iter().flat_map(Port::warnings));
+        warnings
+    }
+}
+
+/// A member compares the value with the header `Origin`, which browsers write in exactly one way.
+fn cors_warning(value: &str) -> Option<String> {
+    let remedy = match Url::parse(value).ok().filter(|url| url.has_host() && !value.contains('*')) {
+        _ if ["*", "null"].contains(&value) => {
+            return Some(format!(
+                "-cors {value:?} lets every web page that is open in a browser on this network read and change all \
+                 keys and members: list the origins of your pages instead"
+            ));
+        }
+        Some(url) => {
+            let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
+            let origin = format!("{}://{}{port}", url.scheme(), url.host_str()?);
+            (origin != value).then(|| format!("write {origin}"))?
+        }
+        None => "list each origin in the form https://HOST[:PORT]".to_owned(),
+    };
+    Some(format!("-cors {value:?} can never match the origin of a web page: {remedy}"))
+}
+
+fn is_remote(url: &str) -> bool {
+    authority_of(url).is_some_and(|authority| {
+        let text = format!("http://{authority}");
+        let with_port: Result<HttpUrl, _> = text.parse().or_else(|_| format!("{text}:80").parse());
+        !with_port.is_ok_and(|url| url.is_loopback())
+    })
+}

@@ -1,0 +1,77 @@
+//! Checks a configuration against the machine, and changes nothing there. The start of a member and
+//! `quorate config` share these checks, so they warn and fail alike.
+
+use super::config::{Config, ConfigError, HttpUrl};
+use super::error::StartError;
+use super::tls;
+use std::collections::BTreeSet;
+use std::net::{SocketAddr, ToSocketAddrs as _};
+
+/// Checks the settings, the TLS files and the data directory, and adds to `warnings`. With
+/// `-strict-config`, the warnings become the error.
+pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(), StartError> {
+    config.validate()?;
+    warnings.extend(tls::inspect(config)?);
+    if !config.data_dir().join("member/identity").exists() {
+        use_listed_urls(config);
+        config.bootstrap()?;
+    }
+    // Both ports may use the same file.
+    let mut seen = BTreeSet::new();
+    warnings.retain(|warning| seen.insert(warning.clone()));
+    if config.strict_config && !warnings.is_empty() {
+        let all = std::mem::take(warnings).join(" | ");
+        return Err(ConfigError(format!("-strict-config allows no warnings: {all}")).into());
+    }
+    Ok(())
+}
+
+/// Fails if the program would not start with this configuration, and adds to `warnings`. The member
+/// may be running, so its ports and its data directory may be in use.
+#[cfg(feature = "server")]
+pub fn dry_run(mut config: Config, warnings: &mut Vec<String>) -> Result<(), StartError> {
+    super::log::check_outputs(&config.log_outputs).map_err(ConfigError)?;
+    check(&mut config, warnings)?;
+    let mut taken = BTreeSet::new();
+    for (urls, fallback, what) in [
+        (&config.listen_client_urls, config.client_listen_fallback, "clients"),
+        (&config.listen_peer_urls, config.peer_listen_fallback, "peers"),
+        (&config.listen_metrics_urls, false, "metrics"),
+    ] {
+        for url in urls {
+            let address = url.listen_address();
+            if url.port() != 0 && !taken.insert(address.clone()) {
+                return Err(
+                    ConfigError(format!("cannot listen on {address} twice: choose another port")).into()
+                );
+            }
+            if !fallback && let Err(source) = std::net::TcpListener::bind(url.with_port(0).listen_address()) {
+                return Err(StartError::Listen { address, what, source });
+            }
+        }
+    }
+    Ok(())
+}
+
+/// As in etcd, `-initial-cluster` may name the addresses of this member differently, for example
+/// with a host name. The member then uses these names, because all members derive its ID from them.
+fn use_listed_urls(config: &mut Config) {
+    let Some(own) = config.initial_cluster.iter().find(|member| member.name == config.name) else { return };
+    let (listed, advertised) = (&own.peer_urls, &config.initial_advertise_peer_urls);
+    let covers = |all: &[HttpUrl], urls: &[HttpUrl]| {
+        urls.iter().all(|url| all.iter().any(|other| is_same(url, other)))
+    };
+    if listed.iter().any(|url| !advertised.contains(url))
+        && covers(listed, advertised)
+        && covers(advertised, listed)
+    {
+        config.initial_advertise_peer_urls.clone_from(listed);
+    }
+}
+
+fn is_same(one: &HttpUrl, other: &HttpUrl) -> bool {
+    let addresses = |url: &HttpUrl| -> BTreeSet<SocketAddr> {
+        url.listen_address().to_socket_addrs().into_iter().flatten().collect()
+    };
+    one == other || one.is_https() == other.is_https() && !addresses(one).is_disjoint(&addresses(other))
+}
