@@ -35,6 +35,7 @@ import checks_lost_data  # noqa: F401
 import checks_members  # noqa: F401
 import checks_accidents  # noqa: F401
 import checks_refusals  # noqa: F401
+import checks_setups  # noqa: F401
 import checks_attacks  # noqa: F401
 import checks_users  # noqa: F401
 import checks_tls  # noqa: F401
