@@ -152,8 +152,9 @@ fn describe(out: &mut String, flag: &Flag) {
         start.clear();
     }
     let mut text = flag.help.to_owned();
-    if !["", "none"].contains(&flag.default) {
-        let _ = write!(text, " (default: {})", flag.default);
+    let default = flag.default.text();
+    if !["", "none"].contains(&default.as_str()) {
+        let _ = write!(text, " (default: {default})");
     }
     if !flag.variables.is_empty() {
         let _ = write!(text, " [also {}]", flag.variables.join(", "));

@@ -42,8 +42,10 @@ pub fn command() -> Command {
 
 fn describe(flag: &'static Flag) -> Arg {
     let variable = flag.variable_names().next().unwrap_or_default();
-    let arg = Arg::new(flag.name)
-        .long(flag.name)
-        .help(format!("{} (default: {}) [{variable}]", flag.help, flag.default));
+    let arg = Arg::new(flag.name).long(flag.name).help(format!(
+        "{} (default: {}) [{variable}]",
+        flag.help,
+        flag.default.text()
+    ));
     if flag.is_boolean() { arg.action(ArgAction::SetTrue) } else { arg.value_name(flag.value) }
 }

@@ -73,11 +73,11 @@ fn line(flag: &Flag, config: &Config, settings: &[Setting]) -> String {
             )
         }
         (None, Some(setting)) => (redact(&setting.value), origin_of(setting, flag)),
-        (None, None) if is_value(flag.default) => (flag.default.to_owned(), "default".to_owned()),
-        (None, None) if flag.default == "none" || flag.default.is_empty() => {
-            (String::new(), "default".to_owned())
-        }
-        (None, None) => (String::new(), format!("default: {}", flag.default)),
+        (None, None) => match flag.default.text() {
+            value if flag.default.is_value() => (value, "default".to_owned()),
+            words if words == "none" => (String::new(), "default".to_owned()),
+            words => (String::new(), format!("default: {words}")),
+        },
     };
     let setting = format!("{}: {}", flag.name, scalar(&value));
     format!("{setting:COMMENT$} # {origin}\n")
@@ -88,15 +88,6 @@ fn origin_of(setting: &Setting, flag: &Flag) -> String {
         Source::File { .. } if setting.flag.name != flag.name => setting.described(),
         source => source.to_string(),
     }
-}
-
-/// Whether the default in the help text is a value, not a description.
-pub(super) fn is_value(default: &str) -> bool {
-    default.starts_with("http")
-        || default.starts_with("TLS")
-        || ["true", "false", "new", "info", "standby", "console", "default", "etcd-cluster"]
-            .contains(&default)
-        || !default.is_empty() && default.bytes().all(|byte| byte.is_ascii_digit())
 }
 
 fn joined(urls: &[HttpUrl]) -> String {

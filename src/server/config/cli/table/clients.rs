@@ -1,7 +1,7 @@
 //! The flags for requests of clients: which web pages may use the API, the page of the member itself,
 //! the rights of clients without credentials, reads without a leader, and the connections of one address.
 
-use super::flag::{Flag, Group::Clients, switch, text};
+use super::flag::{Flag, Group::Clients, switch, text, valued};
 use crate::server::config::cli::draft::{Draft, list, number, urls};
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
     switch(
         Clients,
         "strict-reads",
-        "false",
+        |c| c.strict_reads,
         "quorate",
         "If there is no leader, reads without quorum=true fail instead of returning old data",
         |d, on| {
@@ -44,7 +44,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
     switch(
         Clients,
         "web-editing",
-        "false",
+        |c| c.web_editing,
         "quorate",
         "Let users create, change and delete keys on the web page of this member",
         |d, on| {
@@ -52,11 +52,11 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Clients,
         "auth-guest",
         "RIGHTS",
-        "none",
+        |c| if c.auth_guest { "etcd" } else { "none" }.into(),
         "quorate",
         "Rights of clients without credentials when authentication is enabled: none, or etcd for all rights",
         |d, v| {
@@ -95,7 +95,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
     switch(
         Clients,
         "enable-v2",
-        "true",
+        |c| c.enable_v2,
         "3.4",
         "Serve the keys of the v2 API and the discovery service",
         |d, on| {
@@ -103,11 +103,11 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Clients,
         "etcd-version",
         "NUMBER",
-        "2",
+        |c| if c.report_v3 { "3" } else { "2" }.into(),
         "quorate",
         "What /version says: 2, or 3 for kubeadm. With 3, set etcd_api in Vault, or it may change its API and find no data",
         |d, v| {
@@ -119,11 +119,11 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Clients,
         "auth-token-ttl",
         "SECONDS",
-        "300",
+        |c| c.auth_token_ttl.as_secs().to_string(),
         "3.4",
         "How long a token of the v3 API is valid after its last use",
         |d, v| {
@@ -133,11 +133,11 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Clients,
         "max-concurrent-streams",
         "NUMBER",
-        "10000",
+        |c| c.max_streams.to_string(),
         "3.4",
         "Maximum number of calls at the same time on one gRPC connection",
         |d, v| {

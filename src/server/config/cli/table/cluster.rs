@@ -1,6 +1,6 @@
 //! The flags with which a member finds its cluster, and the addresses of etcd 0.4.
 
-use super::flag::{Flag, Group, switch, text};
+use super::flag::{Flag, Group, switch, text, valued};
 use crate::server::config::ClusterState;
 use crate::server::config::cli::draft::{address, bind_address, number, urls};
 use Group::{Cluster, Etcd04};
@@ -30,11 +30,11 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Cluster,
         "initial-cluster-state",
         "STATE",
-        "new",
+        |c| if c.initial_cluster_state == ClusterState::New { "new" } else { "existing" }.into(),
         "2.0",
         "new, or existing to join a cluster that this member was added to",
         |d, v| {
@@ -46,11 +46,11 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Cluster,
         "initial-cluster-token",
         "TOKEN",
-        "etcd-cluster",
+        |c| c.initial_cluster_token.clone(),
         "2.0",
         "Distinguishes clusters that were created with the same addresses",
         |d, v| {
@@ -94,11 +94,11 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Cluster,
         "discovery-fallback",
         "WHAT",
-        "standby",
+        |c| if c.standby { "standby" } else { "exit" }.into(),
         "2.0",
         "What to do if the cluster at the discovery URL is full: standby (or proxy) joins it without a vote, exit ends with an error",
         |d, v| {
@@ -114,7 +114,7 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
     switch(
         Cluster,
         "strict-reconfig-check",
-        "true",
+        |c| c.strict_reconfig_check,
         "2.3",
         "Reject membership changes after which the running members would not be a quorum",
         |d, on| {
@@ -125,7 +125,7 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
     switch(
         Cluster,
         "force-new-cluster",
-        "false",
+        |c| c.force_new_cluster,
         "2.0",
         "Remove all other members from the cluster. The last resort after a permanent loss of quorum",
         |d, on| {
@@ -145,11 +145,11 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Etcd04,
         "addr",
         "HOST:PORT",
-        "127.0.0.1:4001",
+        |c| c.advertise_client_urls[0].listen_address(),
         "0.1",
         "Address that clients use to reach this member",
         |d, v| {
@@ -169,11 +169,11 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Etcd04,
         "peer-addr",
         "HOST:PORT",
-        "127.0.0.1:7001",
+        |c| c.initial_advertise_peer_urls[0].listen_address(),
         "0.1",
         "Address that other members use to reach this one",
         |d, v| {

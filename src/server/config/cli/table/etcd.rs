@@ -1,10 +1,19 @@
 //! Flags of etcd that the help text only names. Most have no effect here, and cause a warning.
 
-use super::flag::{Effect, Flag, Group, also};
+use super::flag::{DefaultValue, Effect, Flag, Group, also};
 use crate::server::config::cli::draft::list;
 
 const fn hidden(name: &'static str, value: &'static str, since: &'static str, effect: Effect) -> Flag {
-    Flag { name, variables: &[], value, default: "", since, group: Group::Hidden, help: "", effect }
+    Flag {
+        name,
+        variables: &[],
+        value,
+        default: DefaultValue::Described(""),
+        since,
+        group: Group::Hidden,
+        help: "",
+        effect,
+    }
 }
 
 const fn ignored(name: &'static str, value: &'static str, since: &'static str, why: &'static str) -> Flag {

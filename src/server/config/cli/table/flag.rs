@@ -1,6 +1,7 @@
 //! The definition of a flag. The parser, the environment, configuration files and the help text all
 //! use it.
 
+use crate::server::config::Config;
 use crate::server::config::cli::draft::Draft;
 
 /// One flag and its environment variable.
@@ -11,8 +12,7 @@ pub(in crate::server::config::cli) struct Flag {
     pub(in crate::server::config::cli) variables: &'static [&'static str],
     /// Placeholder of the value in the help text. Empty for a boolean flag.
     pub(in crate::server::config::cli) value: &'static str,
-    /// The default in the help text.
-    pub(in crate::server::config::cli) default: &'static str,
+    pub(in crate::server::config::cli) default: DefaultValue,
     /// The etcd version that introduced it, or `quorate`. For a flag that has no effect, the first
     /// of the versions 0.4, 2.3, 3.4, 3.5 and 3.6.
     #[cfg_attr(not(test), allow(dead_code, reason = "a test compares it with the flags of etcd"))]
@@ -20,6 +20,30 @@ pub(in crate::server::config::cli) struct Flag {
     pub(in crate::server::config::cli) group: Group,
     pub(in crate::server::config::cli) help: &'static str,
     pub(in crate::server::config::cli) effect: Effect,
+}
+
+/// What applies if a flag is not set. Values come from [`Config::default`].
+#[derive(Clone, Copy)]
+pub(in crate::server::config::cli) enum DefaultValue {
+    Text(fn(&Config) -> String),
+    Switch(fn(&Config) -> bool),
+    /// There is no value, or it depends on other things.
+    Described(&'static str),
+}
+
+impl DefaultValue {
+    pub(in crate::server::config::cli) fn text(self) -> String {
+        match self {
+            Self::Text(get) => get(&Config::default()),
+            Self::Switch(get) => get(&Config::default()).to_string(),
+            Self::Described(words) => words.to_owned(),
+        }
+    }
+
+    /// Whether the flag accepts [`Self::text`].
+    pub(in crate::server::config::cli) fn is_value(self) -> bool {
+        !matches!(self, Self::Described(_))
+    }
 }
 
 /// What the parser does with a flag.
@@ -77,7 +101,7 @@ impl Flag {
     }
 }
 
-/// A flag with a value.
+/// A flag with a value, whose default is described in words.
 pub(super) const fn text(
     group: Group,
     name: &'static str,
@@ -87,18 +111,33 @@ pub(super) const fn text(
     help: &'static str,
     set: fn(&mut Draft, &str) -> Result<(), String>,
 ) -> Flag {
+    let default = DefaultValue::Described(default);
     Flag { name, variables: &[], value, default, since, group, help, effect: Effect::Text(set) }
+}
+
+/// A flag whose default is a value.
+pub(super) const fn valued(
+    group: Group,
+    name: &'static str,
+    value: &'static str,
+    default: fn(&Config) -> String,
+    since: &'static str,
+    help: &'static str,
+    set: fn(&mut Draft, &str) -> Result<(), String>,
+) -> Flag {
+    Flag { default: DefaultValue::Text(default), ..text(group, name, value, "", since, help, set) }
 }
 
 /// A boolean flag.
 pub(super) const fn switch(
     group: Group,
     name: &'static str,
-    default: &'static str,
+    default: fn(&Config) -> bool,
     since: &'static str,
     help: &'static str,
     set: fn(&mut Draft, bool) -> Result<(), String>,
 ) -> Flag {
+    let default = DefaultValue::Switch(default);
     Flag { name, variables: &[], value: "", default, since, group, help, effect: Effect::Switch(set) }
 }
 

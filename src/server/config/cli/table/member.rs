@@ -1,6 +1,6 @@
 //! The flags for this member alone.
 
-use super::flag::{Flag, Group::Member, switch, text};
+use super::flag::{Flag, Group::Member, switch, text, valued};
 use crate::server::config::cli::draft::{list, path, urls};
 use crate::server::log::parse_level;
 
@@ -15,11 +15,11 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         "Read settings from this file: a YAML file of etcd, or a cloud-config with coreos: etcd:",
         |_, _| Ok(()),
     ),
-    text(
+    valued(
         Member,
         "name",
         "NAME",
-        "default",
+        |c| c.name.clone(),
         "0.1",
         "Name of this member. With -discovery, the default is its peer address",
         |d, v| {
@@ -31,11 +31,11 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         d.config.data_dir = Some(path(v));
         Ok(())
     }),
-    text(
+    valued(
         Member,
         "listen-client-urls",
         "URLS",
-        "http://127.0.0.1:4001",
+        |c| c.listen_client_urls[0].to_string(),
         "2.0",
         "Where to listen for clients",
         |d, v| {
@@ -55,11 +55,11 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Member,
         "listen-peer-urls",
         "URLS",
-        "http://127.0.0.1:7001",
+        |c| c.listen_peer_urls[0].to_string(),
         "2.0",
         "Where to listen for other members",
         |d, v| {
@@ -67,11 +67,11 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Member,
         "log-level",
         "LEVEL",
-        "info",
+        |c| c.log_level.clone(),
         "3.4",
         "error, warn, info, debug or trace, or directives such as warn,quorate=debug",
         |d, v| {
@@ -82,7 +82,7 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
     switch(
         Member,
         "debug",
-        "false",
+        |c| c.log_level == "debug",
         "2.0",
         "The same as -log-level debug, unless that flag is set",
         |d, on| {
@@ -90,19 +90,27 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(Member, "log-format", "FORMAT", "console", "3.6", "console for lines of text, or json", |d, v| {
-        d.config.log_json = match v {
-            "console" => false,
-            "json" => true,
-            _ => return Err("it must be \"console\" or \"json\"".to_owned()),
-        };
-        Ok(())
-    }),
-    text(
+    valued(
+        Member,
+        "log-format",
+        "FORMAT",
+        |c| if c.log_json { "json" } else { "console" }.into(),
+        "3.6",
+        "console for lines of text, or json",
+        |d, v| {
+            d.config.log_json = match v {
+                "console" => false,
+                "json" => true,
+                _ => return Err("it must be \"console\" or \"json\"".to_owned()),
+            };
+            Ok(())
+        },
+    ),
+    valued(
         Member,
         "log-outputs",
         "TARGETS",
-        "stderr",
+        |c| c.log_outputs.join(","),
         "3.4",
         "Where the log goes: stderr, stdout, or files to append to",
         |d, v| {
@@ -113,7 +121,7 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
     switch(
         Member,
         "strict-config",
-        "false",
+        |c| c.strict_config,
         "quorate",
         "Do not start if there are warnings about settings, TLS files or the data directory",
         |d, on| {

@@ -1,6 +1,6 @@
 //! The flags for TLS.
 
-use super::flag::{Flag, Group, switch, text};
+use super::flag::{Flag, Group, switch, text, valued};
 use crate::server::config::cli::draft::{Draft, list, number, path};
 use crate::tls::{TlsProtocol, TlsVersion};
 use Group::Tls;
@@ -58,7 +58,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
     switch(
         Tls,
         "client-cert-auth",
-        "false",
+        |c| c.client_cert_auth,
         "2.1",
         "Require certificates of clients. If the common name is a user, the client needs no password",
         |d, on| {
@@ -199,10 +199,18 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "Cipher suites for both ports, with the names of Go",
         cipher_suites,
     ),
-    text(Tls, "tls-min-version", "VERSION", "TLS1.2", "3.5", "TLS1.2 or TLS1.3", |d, v| {
-        d.config.tls_protocol.min_version = version(v)?;
-        Ok(())
-    }),
+    valued(
+        Tls,
+        "tls-min-version",
+        "VERSION",
+        |c| if c.tls_protocol.min_version == TlsVersion::V12 { "TLS1.2" } else { "TLS1.3" }.into(),
+        "3.5",
+        "TLS1.2 or TLS1.3",
+        |d, v| {
+            d.config.tls_protocol.min_version = version(v)?;
+            Ok(())
+        },
+    ),
     text(Tls, "tls-max-version", "VERSION", "the newest", "3.5", "TLS1.2 or TLS1.3", |d, v| {
         d.config.tls_protocol.max_version = Some(version(v)?);
         Ok(())
@@ -210,7 +218,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
     switch(
         Tls,
         "auto-tls",
-        "false",
+        |c| c.auto_tls,
         "3.4",
         "Create a self-signed certificate for the client port",
         |d, on| {
@@ -221,7 +229,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
     switch(
         Tls,
         "peer-auto-tls",
-        "false",
+        |c| c.peer_auto_tls,
         "3.4",
         "Encrypt the peer port with a self-signed certificate, and check no certificates",
         |d, on| {
@@ -229,14 +237,22 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(Tls, "self-signed-cert-validity", "YEARS", "1", "3.5", "Validity of these certificates", |d, v| {
-        d.config.self_signed_cert_validity = number(v)?;
-        Ok(())
-    }),
+    valued(
+        Tls,
+        "self-signed-cert-validity",
+        "YEARS",
+        |c| c.self_signed_cert_validity.to_string(),
+        "3.5",
+        "Validity of these certificates",
+        |d, v| {
+            d.config.self_signed_cert_validity = number(v)?;
+            Ok(())
+        },
+    ),
     switch(
         Tls,
         "peer-client-cert-auth",
-        "false",
+        |c| c.peer_client_cert_auth,
         "2.1",
         "Require certificates of members even without -peer-trusted-ca-file",
         |d, on| {
@@ -247,7 +263,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
     switch(
         Tls,
         "peer-skip-client-san-verification",
-        "false",
+        |c| c.peer_skip_client_san_verification,
         "3.6",
         "Let members call with certificates for other hosts than their own",
         |d, on| {
@@ -258,7 +274,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
     old(switch(
         Tls,
         "experimental-peer-skip-client-san-verification",
-        "false",
+        |c| c.peer_skip_client_san_verification,
         "3.4",
         "The same as -peer-skip-client-san-verification",
         |d, on| {

@@ -1,19 +1,27 @@
 //! The flags for limits and tuning.
 
-use super::flag::{Flag, Group::Tuning, also, switch, text};
+use super::flag::{Flag, Group::Tuning, also, switch, text, valued};
 use crate::server::config::cli::draft::{milliseconds, number};
 use crate::store::COMMAND_BYTES_MAX;
 
 pub(super) static TUNING_FLAGS: &[Flag] = &[
-    text(Tuning, "heartbeat-interval", "MS", "100", "2.0", "Interval of the leader's heartbeats", |d, v| {
-        d.config.heartbeat_interval = milliseconds(v)?;
-        Ok(())
-    }),
-    text(
+    valued(
+        Tuning,
+        "heartbeat-interval",
+        "MS",
+        |c| c.heartbeat_interval.as_millis().to_string(),
+        "2.0",
+        "Interval of the leader's heartbeats",
+        |d, v| {
+            d.config.heartbeat_interval = milliseconds(v)?;
+            Ok(())
+        },
+    ),
+    valued(
         Tuning,
         "election-timeout",
         "MS",
-        "1000",
+        |c| c.election_timeout.as_millis().to_string(),
         "2.0",
         "Time without a leader before an election, at least 5 heartbeats",
         |d, v| {
@@ -22,11 +30,11 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         },
     ),
     also(
-        text(
+        valued(
             Tuning,
             "snapshot-count",
             "N",
-            "100000",
+            |c| c.snapshot_count.to_string(),
             "0.1",
             "Maximum number of applied log entries between two checkpoints",
             |d, v| {
@@ -39,11 +47,11 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         ),
         &["ETCD_SNAPSHOTCOUNT"],
     ),
-    text(
+    valued(
         Tuning,
         "log-bytes-min",
         "BYTES",
-        "67108864",
+        |c| c.log_bytes_min.to_string(),
         "quorate",
         "Size of the log between two checkpoints if the keyspace is smaller than this",
         |d, v| {
@@ -51,11 +59,11 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Tuning,
         "log-bytes-max",
         "BYTES",
-        "134217728",
+        |c| c.log_bytes_max.to_string(),
         "quorate",
         "Size of the log between two checkpoints if the keyspace is larger than this",
         |d, v| {
@@ -63,11 +71,11 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Tuning,
         "history-events",
         "N",
-        "100000",
+        |c| c.history_events.to_string(),
         "quorate",
         "Maximum number of events kept for watchers that reconnect",
         |d, v| {
@@ -75,11 +83,11 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Tuning,
         "history-bytes",
         "BYTES",
-        "33554432",
+        |c| c.history_bytes.to_string(),
         "quorate",
         "Maximum memory for these events",
         |d, v| {
@@ -87,11 +95,11 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Tuning,
         "quota-backend-bytes",
         "BYTES",
-        "0",
+        |c| c.quota_backend_bytes.to_string(),
         "3.0",
         "Maximum memory for all keys. 0 means half of the memory of the machine or container, -1 no limit",
         |d, v| {
@@ -111,11 +119,11 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
-    text(
+    valued(
         Tuning,
         "max-request-bytes",
         "BYTES",
-        "1572864",
+        |c| c.max_request_bytes.to_string(),
         "3.1",
         "Maximum size of the body of a client's request",
         |d, v| {
@@ -136,7 +144,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
     switch(
         Tuning,
         "batch-scheduling",
-        "false",
+        |c| c.batch_scheduling,
         "quorate",
         "Run the threads that serve clients with SCHED_BATCH. Up to 17 % faster on a dedicated machine, up to 28 % slower if other programs keep the processors busy",
         |d, on| {

@@ -1,6 +1,7 @@
 mod addresses;
 mod files;
 mod flag_lists;
+mod reference;
 mod tolerance;
 
 use super::*;
@@ -439,10 +440,14 @@ fn the_help_lists_every_flag_and_fits_the_screen() {
 fn flag_names_are_unique_and_the_help_has_the_correct_defaults() {
     let names: BTreeSet<&str> = table::all().map(|flag| flag.name).collect();
     assert_eq!(names.len(), table::all().count(), "a flag has two entries");
-    let shown =
-        table::all().filter(|flag| flag.group != table::Group::Hidden && report::is_value(flag.default));
+    let shown = table::all().filter(|flag| flag.group != table::Group::Etcd04 && flag.default.is_value());
     for flag in shown {
-        assert_eq!(config(&format!("-{}={}", flag.name, flag.default)), Config::default(), "{}", flag.name);
+        assert_eq!(
+            config(&format!("-{}={}", flag.name, flag.default.text())),
+            Config::default(),
+            "{}",
+            flag.name
+        );
     }
 }
 
