@@ -6,7 +6,7 @@ use super::registry::{Registry, parse_size};
 use super::response::{Failure, HttpResponse, Reply};
 use crate::client;
 use crate::text::error_chain;
-use crate::tls::{TlsFiles, discovery_client};
+use crate::tls::{TlsFiles, discovery_client, explain};
 use reqwest::{Client, Method, RequestBuilder, Url};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -214,7 +214,10 @@ impl Service {
             let body = client::form([("value", value)]);
             request = request.header("Content-Type", "application/x-www-form-urlencoded").body(body);
         }
-        let mut response = request.send().await.map_err(|error| error_chain(&error.without_url()))?;
+        let mut response = request
+            .send()
+            .await
+            .map_err(|error| explain(&error).unwrap_or_else(|| error_chain(&error.without_url())))?;
         let index =
             response.headers().get("X-Etcd-Index").and_then(|value| value.to_str().ok()?.parse().ok());
         let status = response.status().as_u16();

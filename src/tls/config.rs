@@ -1,6 +1,7 @@
 //! Settings of TLS.
 
 use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::ServerName;
 use rustls::{CipherSuite, SupportedCipherSuite, SupportedProtocolVersion};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -72,6 +73,8 @@ pub(crate) struct Settings {
     pub(crate) verified: Verified,
     /// Whether a member may call with a certificate for other hosts than its own.
     pub(crate) skips_caller_hosts: bool,
+    /// The name that the certificates of servers must have, instead of their hosts.
+    pub(crate) server_name: Option<ServerName<'static>>,
 }
 
 impl Settings {
@@ -84,6 +87,7 @@ impl Settings {
             allowed: allowed.clone(),
             verified: if files.trusted_ca.is_some() { Verified::Everybody } else { Verified::Servers },
             skips_caller_hosts: false,
+            server_name: None,
         }
     }
 }

@@ -35,12 +35,11 @@ impl Credentials {
         let lists = files.crl.as_ref().map(File::revocation_lists).transpose()?.unwrap_or_default();
         let expiries = expiries(&files, &lists)?;
         let authorities = Arc::new(Authorities::new(files.authorities()?, lists));
-        let (callers, servers) = match settings.verified {
-            Verified::Everybody => {
-                (Some(Arc::clone(&authorities)), Servers::Certified(Arc::clone(&authorities)))
-            }
-            Verified::Servers => (None, Servers::Certified(Arc::clone(&authorities))),
-            Verified::Nobody => (None, Servers::Any),
+        let callers = (settings.verified == Verified::Everybody).then(|| Arc::clone(&authorities));
+        let servers = match (settings.verified, &settings.server_name) {
+            (Verified::Nobody, _) => Servers::Any,
+            (_, Some(name)) => Servers::Named(Arc::clone(&authorities), name.clone()),
+            (_, None) => Servers::Certified(Arc::clone(&authorities)),
         };
         let own = files.identity.as_ref().map(Identity::certified_key).transpose()?;
         let server = own.map(|own| {

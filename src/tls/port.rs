@@ -127,7 +127,11 @@ impl TlsPort {
         let (connector, server) = (TlsConnector::from(config), host.clone());
         let connect = move |socket| connector.with_alpn(vec![b"h2".to_vec()]).connect(server, socket);
         let stream = self.handshake(socket, connect).await.map_err(|error| self.explained(error))?;
-        self.finish(stream.into(), Side::Server(host), credentials)
+        self.finish(
+            stream.into(),
+            Side::Server(self.settings.server_name.clone().unwrap_or(host)),
+            credentials,
+        )
     }
 
     /// The current configuration for HTTP requests to other members.

@@ -100,6 +100,12 @@ async fn both_sides_check_certificates() {
 
     let wrong_name = connect(&a, "localhost", &a).await.unwrap_err().to_string();
     assert!(wrong_name.contains("localhost"), "{wrong_name}");
+    for (name, is_accepted) in [("a.example", true), ("example", false)] {
+        let settings =
+            Settings::new(Role::Members, &a.settings.files, &a.settings.protocol, &a.settings.allowed);
+        let caller = TlsPort::new(Settings { server_name: name.try_into().ok(), ..settings }).unwrap();
+        assert_eq!(connect(&caller, "127.0.0.1", &a).await.is_ok(), is_accepted, "{name}");
+    }
     let stranger = open(&files(dir, "stranger", "ca")).unwrap();
     assert!(connect(&stranger, "127.0.0.1", &a).await.is_err(), "the server checks the caller");
     let trusting = open(&files(dir, "a", "other")).unwrap();

@@ -19,7 +19,7 @@ from concurrent.futures import ThreadPoolExecutor
 from checking import CheckFailed, check, eventually, expect, expect_equal
 from cluster import START_TIMEOUT, Member, free_port
 from pki import FORMS, Pki
-from setups import REFUSED, SETUPS
+from setups import CLIENT, REFUSED, SETUPS, Setup
 
 REFUSALS = pathlib.Path(__file__).resolve().parents[2] / "deploy/refusals.md"
 AS_NOBODY = ("setpriv", "--reuid=65534", "--regid=65534", "--clear-groups")
@@ -166,6 +166,21 @@ def check_servers(ctx, pki):
             expect(reason in client.result().stderr, f"{pki.form.name}, {name} server: {client.result().stderr}")
 
 
+def check_import(ctx, root, form):
+    """A member copies the keys of an etcd. Both, and the command, have certificates of this form."""
+    trust = "--client-cert-auth" if form.trust == "system" else "--trusted-ca-file trusted.crt"
+    setup = Setup("import", f"{CLIENT} {trust}", "client", form=form.name, env={"SSL_CERT_FILE": "trusted.crt"})
+    with contextlib.closing(Trial(ctx, root, setup, 0)) as old, contextlib.closing(Trial(ctx, root, setup, 0)) as new:
+        old.start(ctx.programs["etcd"], *old.arguments([old]))
+        new.start(root / "quorate", *new.arguments([new]), "--client-cert-file=good.crt", "--client-key-file=good.key")
+        old.writes()
+        eventually(new.is_healthy, START_TIMEOUT, "health")
+        files = (f"--ca-file={new.dir}/trusted.crt", f"--cert-file={new.dir}/good.crt", f"--key-file={new.dir}/good.key")
+        done = ctx.run(root / "quorate", "import", "--from", old.url("client"), "--to", new.url("client"), *files, timeout=60)
+        expect(done.returncode == 0, f"import with {form.name}: {done.stderr}")
+        expect_equal(new.status("client", "/v2/keys/k"), 200, f"the key after an import with {form.name}")
+
+
 def add_unfit_certificates(pki):
     pki.issue("sha1", 30, "x509", "ca", options="-sha1")
     pki.issue("server-only", 31, "x509", "ca", extensions="extendedKeyUsage=serverAuth")
@@ -190,7 +205,6 @@ def setups(ctx):
         add_unfit_certificates(pkis[0])
         runs = [(setup, server) for setup in chosen for server in ("etcd", "quorate")]
         failures = [failure for failure in pool.map(lambda pair: run(ctx, root, *pair), runs) if failure]
-    expect(not failures, "\n    ".join([f"{len(failures)} of {len(runs)} runs", *failures]))
-    for pki in pkis:
-        check_servers(ctx, pki)
+        expect(not failures, "\n    ".join([f"{len(failures)} of {len(runs)} runs", *failures]))
+        list(pool.map(lambda pki: (check_servers(ctx, pki), check_import(ctx, root, pki.form)), pkis))
     ctx.note(f"{len(chosen)} set-ups, of which only etcd starts with {sum(bool(setup.refusal) for setup in chosen)}")

@@ -108,6 +108,9 @@ impl Port<'_> {
         let mut settings = Settings::new(self.role, self.files, &self.config.tls_protocol, self.allowed);
         settings.verified = self.verified();
         settings.skips_caller_hosts = self.config.peer_skip_client_san_verification;
+        // Forged SRV records could name any host that has a public certificate.
+        let domain = self.config.discovery_srv.clone().filter(|_| self.files.trusted_ca.is_none());
+        settings.server_name = domain.and_then(|domain| domain.try_into().ok());
         match (settings.verified, self.role) {
             (Verified::Nobody, _) => settings.files = TlsFiles::default(),
             (Verified::Servers, Role::Clients) => settings.files.crl = None,
