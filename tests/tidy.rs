@@ -18,7 +18,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("transport", &["limits", "proto", "tls"]),
     ("api", &["auth", "replica", "store"]),
     ("frontend", &["api", "auth", "discovery", "limits", "replica", "store", "tls", "transfer"]),
-    ("transfer", &["api", "client", "proto", "replica", "storage", "store", "tls"]),
+    ("transfer", &["api", "auth", "client", "proto", "replica", "storage", "store", "tls"]),
     ("discovery", &["client", "tls"]),
     ("legacy", &["api", "client", "replica", "server", "store"]),
     ("embed", &["api", "client", "replica", "server", "store"]),

@@ -121,3 +121,290 @@ pub struct InternalRaftRequest {
 /// Writes one key of etcd's own. Only the fact matters, because it increases the index.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InternalWrite {}
+/// A record of the write-ahead log: a snapshot was written or received.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WalSnapshot {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+}
+/// A value of the bucket `key` in the v3 database, `member/snap/db`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyValue {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub create_revision: u64,
+    #[prost(uint64, tag = "3")]
+    pub mod_revision: u64,
+    #[prost(uint64, tag = "4")]
+    pub version: u64,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub value: ::prost::bytes::Bytes,
+    #[prost(int64, tag = "6")]
+    pub lease: i64,
+}
+/// A value of the bucket `lease`. The times are seconds.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Lease {
+    #[prost(int64, tag = "1")]
+    pub id: i64,
+    #[prost(int64, tag = "2")]
+    pub ttl: i64,
+    /// 0 means that the whole TTL remains.
+    #[prost(int64, tag = "3")]
+    pub remaining_ttl: i64,
+}
+/// A key of the bucket `alarm`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Alarm {
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    /// 1: no space, 2: corrupt.
+    #[prost(uint32, tag = "2")]
+    pub kind: u32,
+}
+/// A value of the bucket `authUsers`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct User {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// A bcrypt hash.
+    #[prost(string, tag = "2")]
+    pub password: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "3")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, optional, tag = "4")]
+    pub options: ::core::option::Option<UserOptions>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserOptions {
+    #[prost(bool, tag = "1")]
+    pub no_password: bool,
+}
+/// A value of the bucket `authRoles`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Role {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub permissions: ::prost::alloc::vec::Vec<Permission>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Permission {
+    /// 0: read, 1: write, 2: both.
+    #[prost(uint32, tag = "1")]
+    pub kind: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub range_end: ::prost::bytes::Bytes,
+}
+/// The fields of an `InternalRaftRequest` that change the v3 database.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct V3Request {
+    #[prost(message, optional, tag = "100")]
+    pub caller: ::core::option::Option<Caller>,
+    #[prost(oneof = "v3_request::Change", tags = "4, 5, 6, 7, 8, 9, 10")]
+    pub change: ::core::option::Option<v3_request::Change>,
+    #[prost(
+        oneof = "v3_request::AuthChange",
+        tags = "1000, 1011, 1100, 1101, 1103, 1104, 1105, 1200, 1201, 1203, 1204"
+    )]
+    pub auth_change: ::core::option::Option<v3_request::AuthChange>,
+}
+/// Nested message and enum types in `V3Request`.
+pub mod v3_request {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Change {
+        #[prost(message, tag = "4")]
+        Put(super::Put),
+        #[prost(message, tag = "5")]
+        DeleteRange(super::DeleteRange),
+        #[prost(message, tag = "6")]
+        Txn(super::Txn),
+        #[prost(message, tag = "7")]
+        Compaction(super::Compaction),
+        #[prost(message, tag = "8")]
+        LeaseGrant(super::LeaseGrant),
+        #[prost(message, tag = "9")]
+        LeaseRevoke(super::Lease),
+        #[prost(message, tag = "10")]
+        Alarm(super::AlarmChange),
+    }
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum AuthChange {
+        #[prost(message, tag = "1000")]
+        Enable(super::Names),
+        #[prost(message, tag = "1011")]
+        Disable(super::Names),
+        #[prost(message, tag = "1100")]
+        UserAdd(super::UserAdd),
+        #[prost(message, tag = "1101")]
+        UserDelete(super::Names),
+        #[prost(message, tag = "1103")]
+        PasswordChange(super::PasswordChange),
+        #[prost(message, tag = "1104")]
+        RoleGrant(super::Names),
+        #[prost(message, tag = "1105")]
+        RoleRevoke(super::Names),
+        #[prost(message, tag = "1200")]
+        RoleAdd(super::Names),
+        #[prost(message, tag = "1201")]
+        RoleDelete(super::Names),
+        #[prost(message, tag = "1203")]
+        PermissionGrant(super::Role),
+        #[prost(message, tag = "1204")]
+        PermissionRevoke(super::PermissionRevoke),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Caller {
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub auth_revision: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Range {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub range_end: ::prost::bytes::Bytes,
+    #[prost(int64, tag = "4")]
+    pub revision: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Put {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+    #[prost(int64, tag = "3")]
+    pub lease: i64,
+    #[prost(bool, tag = "4")]
+    pub prev_kv: bool,
+    #[prost(bool, tag = "5")]
+    pub ignore_value: bool,
+    #[prost(bool, tag = "6")]
+    pub ignore_lease: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteRange {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub range_end: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "3")]
+    pub prev_kv: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Txn {
+    #[prost(message, repeated, tag = "1")]
+    pub compares: ::prost::alloc::vec::Vec<Compare>,
+    #[prost(message, repeated, tag = "2")]
+    pub success: ::prost::alloc::vec::Vec<Operation>,
+    #[prost(message, repeated, tag = "3")]
+    pub failure: ::prost::alloc::vec::Vec<Operation>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Compare {
+    /// 0: equal, 1: greater, 2: less, 3: not equal.
+    #[prost(uint32, tag = "1")]
+    pub result: u32,
+    /// The number of the field that is compared, minus 4.
+    #[prost(uint32, tag = "2")]
+    pub target: u32,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(int64, tag = "4")]
+    pub version: i64,
+    #[prost(int64, tag = "5")]
+    pub create_revision: i64,
+    #[prost(int64, tag = "6")]
+    pub mod_revision: i64,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub value: ::prost::bytes::Bytes,
+    #[prost(int64, tag = "8")]
+    pub lease: i64,
+    #[prost(bytes = "bytes", tag = "64")]
+    pub range_end: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Operation {
+    #[prost(oneof = "operation::Kind", tags = "1, 2, 3, 4")]
+    pub kind: ::core::option::Option<operation::Kind>,
+}
+/// Nested message and enum types in `Operation`.
+pub mod operation {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        Range(super::Range),
+        #[prost(message, tag = "2")]
+        Put(super::Put),
+        #[prost(message, tag = "3")]
+        DeleteRange(super::DeleteRange),
+        #[prost(message, tag = "4")]
+        Txn(super::Txn),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Compaction {
+    #[prost(uint64, tag = "1")]
+    pub revision: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaseGrant {
+    #[prost(int64, tag = "1")]
+    pub ttl: i64,
+    #[prost(int64, tag = "2")]
+    pub id: i64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AlarmChange {
+    /// 0: list, 1: raise, 2: clear.
+    #[prost(uint32, tag = "1")]
+    pub action: u32,
+    #[prost(uint64, tag = "2")]
+    pub member: u64,
+    #[prost(uint32, tag = "3")]
+    pub kind: u32,
+}
+/// A user or a role, and the role that a user gains or loses.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Names {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub role: ::prost::alloc::string::String,
+}
+/// etcd 3.4 logs the password. Later versions log its hash, in base64.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct UserAdd {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub password: ::prost::bytes::Bytes,
+    #[prost(message, optional, tag = "3")]
+    pub options: ::core::option::Option<UserOptions>,
+    #[prost(string, tag = "4")]
+    pub hash: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PasswordChange {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub password: ::prost::bytes::Bytes,
+    #[prost(string, tag = "3")]
+    pub hash: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PermissionRevoke {
+    #[prost(string, tag = "1")]
+    pub role: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub range_end: ::prost::bytes::Bytes,
+}

@@ -4,6 +4,7 @@ use super::backup::{ExportError, copy_to_etcd};
 use super::import::{DirArgs, ImportError, import_dir};
 use super::migration::{Cluster, Failure, abort, cut_over, start};
 use crate::client::{Client, SecurityArgs};
+use crate::text::printable;
 use clap::{ArgGroup, Parser};
 use std::process::ExitCode;
 
@@ -103,7 +104,7 @@ pub fn run(args: &[String]) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            eprintln!("quorate import: {error}");
+            eprintln!("quorate import: {}", printable(&error.to_string()));
             ExitCode::FAILURE
         }
     }

@@ -1,6 +1,7 @@
 //! `quorate import --from-dir` finds the same keys and indexes as the etcd that wrote the directory.
 
 use crate::support::http::{Connection, Request, Response};
+use crate::support::process::flags;
 use crate::support::single::{Product, Single};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
@@ -19,7 +20,11 @@ const SEED: &str = "IMPORT_SEED";
 fn quorate(args: &[&str]) -> Result<String, String> {
     let output = Command::new(env!("CARGO_BIN_EXE_quorate")).args(args).output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    if output.status.success() {
+        Ok(text(output.stderr) + &text(output.stdout))
+    } else {
+        Err(text(output.stderr))
+    }
 }
 
 fn import(data_dir: &Path, out: &Path) -> Result<String, String> {
@@ -122,11 +127,11 @@ fn check_backup_by_etcdctl(data_dir: &Path, expected: &BTreeMap<String, Value>) 
     assert_eq!(without_indexes(&keys(&imported)), without_indexes(expected));
 }
 
-/// Changes or truncates the files at random positions. An import then fails, or finds the same keys.
+/// Changes or truncates the files at random positions. An import then fails, warns, or finds the same keys.
 fn damage_files(data_dir: &Path, expected: &BTreeMap<String, Value>, random: &mut StdRng) {
     let dir = tempfile::tempdir().unwrap();
     let backup = dir.path().join("keys.gz");
-    let mut refused = 0;
+    let mut noticed = 0;
     for path in ["wal", "snap"].iter().flat_map(|name| files(&data_dir.join("member").join(name))) {
         let file = File::options().read(true).write(true).open(&path).unwrap();
         let length = file.metadata().unwrap().len();
@@ -141,24 +146,29 @@ fn damage_files(data_dir: &Path, expected: &BTreeMap<String, Value>, random: &mu
                 file.set_len(at as u64).unwrap();
             }
             match import(data_dir, &backup) {
-                Ok(_) => {
+                Ok(output) => {
                     // A log that ends between two records is valid, because etcd 2 does not allocate it in
                     // advance.
                     let found = keys(&backup);
-                    assert!(found == *expected || attempt >= 5, "{} at {at}: {found:?}", path.display());
+                    assert!(
+                        found == *expected || attempt >= 5 || output.contains("incomplete write"),
+                        "{} at {at}: {found:?}",
+                        path.display()
+                    );
+                    noticed += usize::from(output.contains(path.to_str().unwrap()));
                     std::fs::remove_file(&backup).unwrap();
                 }
                 Err(error) => {
                     assert!(error.contains(path.to_str().unwrap()), "{error}");
                     assert_eq!(files(dir.path()), Vec::<PathBuf>::new());
-                    refused += 1;
+                    noticed += 1;
                 }
             }
             file.set_len(length).unwrap();
             file.write_all_at(&content[at..=used], at as u64).unwrap();
         }
     }
-    assert!(refused > 8, "only {refused} imports were refused");
+    assert!(noticed > 8, "only {noticed} imports have named the damaged file");
 }
 
 fn files(dir: &Path) -> Vec<PathBuf> {
@@ -204,4 +214,81 @@ fn an_import_has_the_keys_and_indexes_of_the_running_etcd() {
     }
     let snapshots = std::fs::read_dir(etcd.data_dir.join("member/snap")).unwrap();
     assert!(snapshots.count() > 1, "there was no snapshot");
+}
+
+#[test]
+#[ignore = "needs etcd 3.4"]
+fn users_come_along_and_everything_else_is_named() {
+    let mut etcd = Single::start(Product::Etcd, &["--snapshot-count=5"]);
+    let mut connection = etcd.connect();
+    let mut send = |request: Request| {
+        let response = connection.request(&request.header("Authorization", "Basic cm9vdDpwdw==")).unwrap(); // root:pw
+        assert!(response.status < 300, "{}", response.text());
+    };
+    let deep = "/d".repeat(300);
+    for key in ["/a/b", "/twin%FE", "/twin%FF", &deep] {
+        send(Request::put(&format!("/v2/keys{key}"), "value=1"));
+    }
+    for (path, body) in [
+        ("users/root", json!({"user": "root", "password": "pw"})),
+        ("roles/r", json!({"role": "r", "permissions": {"kv": {"read": ["/a/*"]}}})),
+        ("users/ann", json!({"user": "ann", "password": "pw", "roles": ["r"]})),
+        ("enable", json!({})),
+        ("roles/guest", json!({"role": "guest", "revoke": {"kv": {"read": ["/*"], "write": ["/*"]}}})),
+    ] {
+        send(Request::new("PUT", format!("/v2/auth/{path}")).json(&body));
+    }
+    send(Request::new("POST", "/v3/kv/put").json(&json!({"key": "Zm9v"})));
+    send(Request::put("/v2/keys/torn", &format!("value={}", "T".repeat(4096))));
+    let backup = etcd.data_dir.with_file_name("keys.gz");
+    assert!(import(&etcd.data_dir, &backup).unwrap().contains("in use by a running etcd"));
+    etcd.process.kill();
+
+    // A power cut has kept the end of the last write from the disk.
+    let log = etcd.data_dir.join("member/wal/0000000000000000-0000000000000000.wal");
+    let at = std::fs::read(&log).unwrap().windows(8).position(|bytes| bytes == b"TTTTTTTT").unwrap();
+    File::options()
+        .write(true)
+        .open(&log)
+        .unwrap()
+        .write_all_at(&[0; 8192], at.next_multiple_of(512) as u64)
+        .unwrap();
+    let output = import(&etcd.data_dir, &backup).unwrap();
+    for text in [
+        "incomplete write",
+        "keys: 1 (foo)",
+        "not UTF-8: 1 (/twin",
+        "same name: 1 (/twin",
+        "Users: 2, roles: 2",
+    ] {
+        assert!(output.contains(text), "{text}: {output}");
+    }
+
+    let new = restore(&backup);
+    etcd.restart();
+    for (user, key, status) in [
+        ("", "/a/b", 401),
+        ("Basic YW5uOnB3", "/a/b", 200), // ann:pw
+        ("Basic YW5uOnh4", "/a/b", 401), // ann:xx
+        ("Basic YW5uOnB3", &deep, 401),
+        ("Basic cm9vdDpwdw==", &deep, 200),
+        ("Basic cm9vdDpwdw==", "/torn", 404),
+    ] {
+        let request = Request::get(&format!("/v2/keys{key}")).header("Authorization", user);
+        let found = [&etcd, &new].map(|server| server.connect().request(&request).unwrap().status);
+        assert_eq!(found, [status; 2], "{user} {key}");
+    }
+}
+
+/// Starts a member with the content of a file.
+fn restore(file: &Path) -> Single {
+    let mut new = Single::start(Product::Quorate, &[]);
+    new.process.kill();
+    std::fs::remove_dir_all(&new.data_dir).unwrap();
+    let flags = flags("m1", &new.data_dir, &new.client_url, &new.peer_url, &format!("m1={}", new.peer_url));
+    let mut args = vec!["restore", file.to_str().unwrap()];
+    args.extend(flags.iter().map(String::as_str));
+    quorate(&args).unwrap();
+    new.restart();
+    new
 }

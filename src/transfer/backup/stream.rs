@@ -63,7 +63,7 @@ impl BackupStream {
             store_index: state.store.index(),
             digest: state.store.digest(),
             membership: Some(membership_record(&state)),
-            auth: state.auth.enabled.then(|| auth_record(&state.auth)),
+            auth: (state.auth.revision > 0).then(|| auth_record(&state.auth)),
             command_version: state.command_version,
             ..Head::default()
         };
@@ -71,8 +71,9 @@ impl BackupStream {
     }
 
     /// Starts a backup of a store that belongs to no cluster. Its deadlines are the remaining times.
-    pub(crate) fn of_store(store: Store) -> Self {
-        let head = Head { store_index: store.index(), digest: store.digest(), ..Head::default() };
+    pub(crate) fn of_store(store: Store, auth: &crate::auth::Auth) -> Self {
+        let auth = (auth.revision > 0).then(|| auth_record(auth));
+        let head = Head { store_index: store.index(), digest: store.digest(), auth, ..Head::default() };
         Self::with_head(head, store)
     }
 

@@ -21,7 +21,7 @@ fn store() -> Store {
 
 /// The backup as a member sends it.
 fn sent() -> Vec<u8> {
-    let mut backup = BackupStream::of_store(store());
+    let mut backup = BackupStream::of_store(store(), &crate::auth::Auth::default());
     std::iter::from_fn(|| backup.next_chunk()).flatten().collect()
 }
 

@@ -9,16 +9,23 @@ use std::path::{Path, PathBuf};
 pub(in crate::transfer) enum ImportError {
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },
-    #[error("{0} is not a data directory of etcd 2 or 3: it contains no files member/wal/*.wal")]
+    #[error(
+        "{0} is not a data directory of etcd 2 or 3: it contains no files member/wal/*.wal. If the log is elsewhere, use `quorate import --wal-dir`"
+    )]
     NotEtcd(PathBuf),
     #[error("{path} is damaged: {reason}")]
     Damaged { path: PathBuf, reason: String },
+    #[error("{0} is in use by a running etcd; stop it first")]
+    Running(PathBuf),
     #[error(transparent)]
     Backup(#[from] BackupError),
 }
 
 impl ImportError {
     pub(super) fn io(path: &Path, source: io::Error) -> Self {
+        if source.kind() == io::ErrorKind::InvalidData {
+            return Self::damaged(path, source.to_string());
+        }
         Self::Io { path: path.to_owned(), source }
     }
 

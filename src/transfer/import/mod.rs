@@ -3,10 +3,12 @@
 
 mod error;
 mod etcd_dir;
+mod v3;
 
 pub(super) use error::ImportError;
 
 use crate::transfer::backup::{BackupFile, BackupStream};
+use crate::transfer::report;
 use clap::Args;
 use std::path::PathBuf;
 
@@ -29,13 +31,32 @@ pub(super) struct DirArgs {
 
 /// Writes the keys of a data directory of etcd to a backup. Returns a summary.
 pub(super) fn import_dir(args: &DirArgs) -> Result<String, ImportError> {
-    let store = etcd_dir::read(&args.from_dir, args.wal_dir.as_deref(), args.allow_damaged_end)?;
+    let mut warnings = Vec::new();
+    let found =
+        etcd_dir::read(&args.from_dir, args.wal_dir.as_deref(), args.allow_damaged_end, &mut warnings);
+    for warning in &warnings {
+        report::warn(warning);
+    }
+    let etcd_dir::Directory { store, auth, v3, log_end } = found?;
+    match v3.map(|v3| v3?.describe()) {
+        Ok(None) => {}
+        Ok(Some(contents)) => report::warn(&format!("the data of the v3 API is not imported: {contents}")),
+        Err(error) => {
+            report::warn(&format!("the data of the v3 API is not imported, and cannot be counted: {error}"))
+        }
+    }
     let index = store.index();
     let mut file = BackupFile::create(&args.out)?;
-    let mut backup = BackupStream::of_store(store);
+    let mut backup = BackupStream::of_store(store, &auth);
     while let Some(chunk) = backup.next_chunk() {
         file.write(&chunk)?;
     }
     let nodes = file.finish()?.nodes;
-    Ok(format!("{}: {nodes} keys and directories at index {index}", args.out.display()))
+    let (users, roles) = (auth.users.len(), auth.roles.len());
+    Ok(format!(
+        "{}: {nodes} keys and directories at index {index}\n\
+         Users: {users}, roles: {roles}. Authentication is {}.\n{log_end}",
+        args.out.display(),
+        if auth.enabled { "enabled" } else { "disabled" }
+    ))
 }

@@ -1,6 +1,6 @@
-//! Reads the keys of the v2 API from the data directory of an etcd, without running it.
+//! Reads the data directory of an etcd, without running it.
 //!
-//! The newest snapshot contains the store as JSON ([`snapshot`]). The log contains all later requests
+//! A snapshot contains the v2 store as JSON ([`snapshot`]). The log contains all later requests
 //! ([`wal`]). They are applied to a [`Store`] of ours ([`replay`]), which assigns the same indexes.
 //!
 //! etcd keeps its members and its version in the same tree as the keys of clients, and changes of them
@@ -10,29 +10,46 @@
 //! Deadlines are wall-clock times in etcd. Here, a [`ClusterTime`] contains nanoseconds since 1970, so
 //! that keys expire in exactly the same order. [`read`] converts them to remaining times.
 //!
-//! Limits: the path of a key in a snapshot may have about 60 segments. etcd has replaced bytes that are
-//! not UTF-8 when it wrote the snapshot.
+//! The data of the v3 API is in a separate [`Database`], but its requests are in the same log.
 
 mod files;
 mod members;
+mod recovery;
 mod replay;
 mod snapshot;
+mod users;
 mod wal;
 
 use super::error::ImportError;
-use crate::store::{ClusterTime, HistoryLimits, Key, Node, Store, StoreBuilder};
+use super::v3::Database;
+use crate::auth::Auth;
+use crate::store::{ClusterTime, Key, Node, Store, StoreBuilder};
+use crate::transfer::report;
 use replay::Replay;
+use snapshot::HISTORY;
+use std::fs::{File, TryLockError};
+use std::io;
 use std::path::Path;
+use wal::Log;
 
 /// The directory of the client's keys in etcd's store.
 const KEYS: &[u8] = b"/1";
 
-/// No events, because a backup does not contain them.
-const HISTORY: HistoryLimits = HistoryLimits { events: 0, bytes: 0 };
-
 const NANOS_PER_MS: u64 = 1_000_000;
 
-/// Reads the keys in `dir`, which is a data directory or a backup by `etcdctl backup`.
+/// The content of a data directory.
+pub(super) struct Directory {
+    /// The keys of the v2 API.
+    pub store: Store,
+    /// The users and roles of the v2 API.
+    pub auth: Auth,
+    /// `None` if the directory has no database. An error does not concern the v2 API.
+    pub v3: Result<Option<Database>, ImportError>,
+    /// Describes the end of the log, by which the directories of members are compared.
+    pub log_end: String,
+}
+
+/// Reads `dir`, which is a data directory or a backup by `etcdctl backup`.
 ///
 /// The deadlines in the result are the remaining times in milliseconds when the etcd stopped. Leaders
 /// write the time to the log twice per second while there are keys with a TTL. If it is missing, the
@@ -41,22 +58,89 @@ pub(super) fn read(
     dir: &Path,
     wal_dir: Option<&Path>,
     allow_damaged_end: bool,
-) -> Result<Store, ImportError> {
-    let member = dir.join("member");
-    let wal = wal_dir.map_or_else(|| member.join("wal"), Path::to_owned);
+    warnings: &mut Vec<String>,
+) -> Result<Directory, ImportError> {
+    // etcd 2.0.0 has no directory `member`.
+    let member = Some(dir.join("member")).filter(|member| member.exists()).unwrap_or_else(|| dir.to_owned());
+    let (snap, wal) = (member.join("snap"), wal_dir.map_or_else(|| member.join("wal"), Path::to_owned));
     let log_files = files::list(&wal, ".wal")?;
     let newest = log_files.last().ok_or_else(|| ImportError::NotEtcd(dir.to_owned()))?;
-    let (store, applied) = snapshot::read(&member.join("snap"), HISTORY)?;
-    let mut replay = Replay::new(store);
-    for entry in wal::read(&log_files, applied, allow_damaged_end)? {
-        let index = entry.index;
-        replay
-            .apply(entry)
-            .map_err(|reason| ImportError::damaged(&wal, format!("entry {index} is invalid: {reason}")))?;
+    let v3 = open_database(&snap.join("db"));
+    let base = v3.iter().flatten().find(|v3| v3.is_v3_only).map_or(0, |v3| v3.applied);
+    let (saved, log) = recovery::recover(&files::list(&snap, ".snap")?, &log_files, base, warnings)?;
+    warnings.extend(recovery::check_end(&log, allow_damaged_end)?);
+
+    let damaged = |reason| ImportError::damaged(dir, reason);
+    let mut replay = Replay::run(saved.store.clone(), &log.entries, true).map_err(damaged)?;
+    if matches!(v3, Ok(None)) && replay.is_before_2_2() && replay.in_order > 0 {
+        replay = Replay::run(saved.store, &log.entries, false).map_err(damaged)?;
+        warnings.push(
+            "the cluster ran etcd 2.0 or 2.1, whose in-order keys (POST) have no leading zeros. New ones will sort \
+             before them"
+                .to_owned(),
+        );
     }
-    let (store, stopped) = replay.finish();
-    let stopped = stopped.map_or_else(|| newest.modified(), Ok)?;
-    client_keys(&store, stopped).map_err(|reason| ImportError::damaged(dir, reason))
+    let stopped = replay.time.map_or_else(|| newest.modified(), Ok)?;
+    let store = client_keys(&replay.store, stopped).map_err(damaged)?;
+    if saved.position.index > 0 {
+        warnings.extend(report::replaced_bytes(&store));
+        let lost = saved.lost.iter().filter_map(|path| path.as_bytes().strip_prefix(KEYS));
+        warnings.extend(report::list(
+            "keys that are lost, because etcd's snapshot gives another key the same name",
+            lost,
+        ));
+    }
+    Ok(Directory {
+        store,
+        auth: users::read(&replay.store).map_err(damaged)?,
+        v3: v3.and_then(|v3| catch_up(v3, &snap, &log)),
+        log_end: describe_end(&log),
+    })
+}
+
+/// Returns `None` if the file is missing or empty.
+fn open_database(path: &Path) -> Result<Option<Database>, ImportError> {
+    let file = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file.map_err(|error| ImportError::io(path, error))?,
+    };
+    if matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)) {
+        return Err(ImportError::Running(path.to_owned()));
+    }
+    if file.metadata().is_ok_and(|metadata| metadata.len() == 0) {
+        return Ok(None);
+    }
+    Database::read(file).map(Some).map_err(|error| ImportError::io(path, error))
+}
+
+/// Applies the entries that the database lacks.
+fn catch_up(database: Option<Database>, snap: &Path, log: &Log) -> Result<Option<Database>, ImportError> {
+    let Some(mut database) = database else { return Ok(None) };
+    let (path, since) = (snap.join("db"), log.since.index);
+    if database.applied < since {
+        // The member may have stopped before it renamed a database that the leader had sent.
+        if let Some(received) = open_database(&snap.join(format!("{since:016x}.snap.db")))? {
+            database = received;
+        } else if database.applied > 0 {
+            let reason = format!("it ends with entry {}, but the log begins after {since}", database.applied);
+            return Err(ImportError::damaged(&path, reason));
+        }
+    }
+    log.entries
+        .iter()
+        .try_for_each(|entry| database.apply(entry))
+        .map_err(|error| ImportError::io(&path, error))?;
+    Ok(Some(database))
+}
+
+fn describe_end(log: &Log) -> String {
+    let last = log.last();
+    let uncertain = log.entries.iter().filter(|entry| entry.index > log.committed).count();
+    format!(
+        "The log ends in term {} with entry {}. Imported entries that are not known to be committed: {uncertain}.\n\
+         Of several members, use the one with the highest term, and then with the highest entry.",
+        last.term, last.index
+    )
 }
 
 /// Copies the client's keys, with the deadlines relative to the time `now`.

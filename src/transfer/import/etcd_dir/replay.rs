@@ -20,22 +20,45 @@ const VERSION: &str = "/0/version";
 
 #[derive(Debug)]
 pub(super) struct Replay {
-    store: Store,
+    pub store: Store,
     /// The time in the last `SYNC` request, if the leader has sent one since there are keys with a TTL.
-    time: Option<ClusterTime>,
+    pub time: Option<ClusterTime>,
+    /// Whether the names of in-order keys have leading zeros, as since etcd 2.2.
+    pads_names: bool,
+    /// Number of requests for in-order keys.
+    pub in_order: usize,
 }
 
 impl Replay {
-    pub(super) fn new(store: Store) -> Self {
-        Self { store, time: None }
+    pub(super) fn run(store: Store, entries: &[Entry], pads_names: bool) -> Result<Self, String> {
+        let mut replay = Self { store, time: None, pads_names, in_order: 0 };
+        for entry in entries {
+            replay
+                .apply(entry.clone())
+                .map_err(|reason| format!("entry {} is invalid: {reason}", entry.index))?;
+        }
+        Ok(replay)
     }
 
-    /// The store, and the time when the cluster stopped, if it is known.
-    pub(super) fn finish(self) -> (Store, Option<ClusterTime>) {
-        (self.store, self.time)
+    /// Whether the cluster ran etcd 2.1 in the end, or 2.0, which stores no version.
+    pub(super) fn is_before_2_2(&self) -> bool {
+        let version = self.store.node(&Key::parse(VERSION.as_bytes())).and_then(|node| node.value.as_ref());
+        version.is_none_or(|version| version.starts_with(b"2.0.") || version.starts_with(b"2.1."))
     }
 
-    pub(super) fn apply(&mut self, entry: Entry) -> Result<(), String> {
+    /// Gives an in-order key the name that this etcd has chosen.
+    fn with_name(&mut self, command: Command) -> Command {
+        self.in_order += usize::from(matches!(command, Command::CreateInOrder { .. }));
+        match command {
+            Command::CreateInOrder { key, value, dir, ttl } if !self.pads_names => {
+                let key = key.child((self.store.index() + 1).to_string().as_bytes());
+                Command::Create { key, value, dir, ttl, refresh: false }
+            }
+            command => command,
+        }
+    }
+
+    fn apply(&mut self, entry: Entry) -> Result<(), String> {
         match entry.r#type {
             REQUEST if entry.data.is_empty() => Ok(()),
             REQUEST => self.request(entry.data).map_err(|error| error.to_string()),
@@ -65,6 +88,7 @@ impl Replay {
             if self.store.ttl_count() == 0 {
                 self.time = None;
             }
+            let command = self.with_name(command);
             // Time 0, so that the TTL is the deadline.
             let _ = self.store.apply(ClusterTime(0), &command);
         }

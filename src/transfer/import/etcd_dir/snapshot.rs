@@ -1,15 +1,19 @@
-//! Reads the newest snapshot of an etcd: its v2 store as JSON.
+//! Reads a snapshot of an etcd: its v2 store as JSON.
 
-use super::files;
+use super::wal::Position;
 use crate::proto::etcd::{Snapshot, SnapshotFile};
 use crate::store::{ClusterTime, HistoryLimits, Key, Node, Store, StoreBuilder};
-use crate::transfer::import::error::ImportError;
+use crate::transfer::deep_json;
 use bytes::Bytes;
 use prost::Message as _;
 use prost_types::Timestamp;
-use serde::Deserialize;
+use serde::de::{MapAccess, Visitor};
+use serde::{Deserialize, Deserializer};
 use std::collections::HashMap;
-use std::path::Path;
+use std::fmt;
+
+/// No events, because a backup does not contain them.
+pub(super) const HISTORY: HistoryLimits = HistoryLimits { events: 0, bytes: 0 };
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
@@ -30,40 +34,76 @@ struct SavedNode {
     expire_time: String,
     value: String,
     /// `None` for a file.
-    children: Option<HashMap<String, SavedNode>>,
+    children: Option<Children>,
 }
 
-/// Returns the store of the newest snapshot, and the log index that it contains. Without a snapshot,
-/// the store is empty and the index is 0.
-pub(super) fn read(dir: &Path, history: HistoryLimits) -> Result<(Store, u64), ImportError> {
-    let files = files::list(dir, ".snap")?;
-    // The names contain the term and the index of the last entry.
-    let Some(newest) = files.last() else { return Ok((Store::new(history), 0)) };
-    decode(newest.read()?, history).map_err(|reason| {
-        let reason = format!("{reason}; if there is an older snapshot, move this file away and try again");
-        ImportError::damaged(&newest.path, reason)
-    })
+/// Names that differ only in bytes that are not UTF-8 are equal in JSON. The last one wins, as in etcd.
+#[derive(Default)]
+struct Children {
+    by_name: HashMap<String, SavedNode>,
+    /// The paths of the others.
+    lost: Vec<String>,
 }
 
-fn decode(file: Bytes, history: HistoryLimits) -> Result<(Store, u64), String> {
+impl<'de> Deserialize<'de> for Children {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> Visitor<'de> for Children {
+    type Value = Self;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("the children of a directory")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut map: A) -> Result<Self, A::Error> {
+        while let Some((name, node)) = map.next_entry()? {
+            self.lost.extend(self.by_name.insert(name, node).map(|node| node.path));
+        }
+        Ok(self)
+    }
+}
+
+/// The content of a snapshot.
+pub(super) struct Saved {
+    pub store: Store,
+    /// The last log entry that it contains.
+    pub position: Position,
+    /// The paths of nodes that another one with the same name has replaced.
+    pub lost: Vec<String>,
+}
+
+impl Saved {
+    pub(super) fn empty() -> Self {
+        Self { store: Store::new(HISTORY), position: Position::default(), lost: Vec::new() }
+    }
+}
+
+pub(super) fn decode(file: Bytes) -> Result<Saved, String> {
     let file = SnapshotFile::decode(file).map_err(|error| error.to_string())?;
     if file.data.is_empty() || crc32c::crc32c(&file.data) != file.crc {
         return Err("its checksum is wrong".into());
     }
     let snapshot = Snapshot::decode(file.data).map_err(|error| error.to_string())?;
-    let saved: SavedStore = serde_json::from_slice(&snapshot.data).map_err(|error| error.to_string())?;
-    let mut nodes = Vec::new();
-    add_children(saved.root, &mut nodes)?;
+    let (mut nodes, mut lost) = (Vec::new(), Vec::new());
+    let index = deep_json::parse(&snapshot.data, |saved: SavedStore| {
+        add_children(saved.root, &mut nodes, &mut lost).map(|()| saved.current_index)
+    })??;
     nodes.sort_unstable_by(|one, other| one.key.cmp(&other.key));
-    let mut store = StoreBuilder::new(history, saved.current_index, 0, saved.current_index.saturating_add(1));
+    let mut store = StoreBuilder::new(HISTORY, index, 0, index.saturating_add(1));
     for node in &nodes {
         store.add_node(node)?;
     }
-    Ok((store.build()?, snapshot.metadata.unwrap_or_default().index))
+    let last = snapshot.metadata.unwrap_or_default();
+    Ok(Saved { store: store.build()?, position: Position { term: last.term, index: last.index }, lost })
 }
 
-fn add_children(dir: SavedNode, nodes: &mut Vec<Node>) -> Result<(), String> {
-    for child in dir.children.into_iter().flatten().map(|(_, child)| child) {
+fn add_children(dir: SavedNode, nodes: &mut Vec<Node>, lost: &mut Vec<String>) -> Result<(), String> {
+    let children = dir.children.unwrap_or_default();
+    lost.extend(children.lost);
+    for child in children.by_name.into_values() {
         let is_dir = child.children.is_some();
         nodes.push(Node {
             key: Key::parse(child.path.as_bytes()),
@@ -74,7 +114,7 @@ fn add_children(dir: SavedNode, nodes: &mut Vec<Node>) -> Result<(), String> {
             created: child.created_index.max(1),
             modified: child.modified_index.max(1),
         });
-        add_children(child, nodes)?;
+        add_children(child, nodes, lost)?;
     }
     Ok(())
 }

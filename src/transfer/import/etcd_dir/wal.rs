@@ -1,17 +1,26 @@
 //! Reads the write-ahead log of an etcd.
 //!
 //! The log is a sequence of files. Each record follows its length, and contains a checksum of all
-//! records so far. A length of zero ends a file, because etcd allocates files in advance.
+//! records so far. Zeros fill the rest of a file, because etcd allocates files in advance.
+//!
+//! A crash can tear the last write: the file ends within a record, or a sector still contains zeros.
+//! The member has not acknowledged that write, and etcd cuts it off when it starts. Anything else is
+//! damage, and so are zeros before a later write, because etcd had synced them.
 
 use super::files::NumberedFile;
-use crate::proto::etcd::{Entry, HardState, WalRecord};
+use crate::proto::etcd::{Entry, HardState, WalRecord, WalSnapshot};
 use crate::transfer::import::error::ImportError;
-use bytes::{Buf as _, Bytes};
-use prost::Message as _;
+use bytes::Bytes;
+use prost::Message;
+use std::ops::Range;
+use std::path::PathBuf;
 
 /// Size of the header before each record, in bytes. It contains the length of the record, and in its
 /// most significant byte the length of the padding after it.
 const HEADER_BYTES: usize = 8;
+
+/// The unit that a disk writes completely or not at all, in bytes.
+const SECTOR_BYTES: usize = 512;
 
 /// Types of records; see `WalRecord`.
 const METADATA: i64 = 1;
@@ -21,121 +30,199 @@ const HARD_STATE: i64 = 3;
 const CHECKSUM: i64 = 4;
 const SNAPSHOT: i64 = 5;
 
-/// What `--allow-damaged-end` does.
-const ADVICE: &str = "with --allow-damaged-end, the import ignores everything from there on";
-
-/// Returns the entries after the index `since`, without gaps.
-///
-/// They include entries of which the log does not say that they were committed. The member would
-/// commit them if it became the leader, and the last acknowledged writes are often among them, because
-/// etcd writes the commit index later.
-///
-/// With `allow_damaged_end`, the log ends before the first damaged record.
-pub(super) fn read(
-    files: &[NumberedFile],
-    since: u64,
-    allow_damaged_end: bool,
-) -> Result<Vec<Entry>, ImportError> {
-    // The second number is the index of the file's first entry.
-    let first = files.iter().rposition(|file| file.numbers.1 <= since + 1).unwrap_or(0);
-    let mut log = Log { since, ..Log::default() };
-    for file in &files[first..] {
-        match log.add_file(file.read()?) {
-            Err(_) if allow_damaged_end => return Ok(log.entries),
-            Err(reason) => {
-                let reason = format!("{reason} after entry {}; {ADVICE}", log.last());
-                return Err(ImportError::damaged(&file.path, reason));
-            }
-            Ok(()) => {}
-        }
-    }
-    match files.last() {
-        Some(file) if log.committed > log.last() && !allow_damaged_end => {
-            let (last, committed) = (log.last(), log.committed);
-            let reason = format!("it ends with entry {last}, but entry {committed} was committed; {ADVICE}");
-            Err(ImportError::damaged(&file.path, reason))
-        }
-        _ => Ok(log.entries),
-    }
+/// The place of an entry in the log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Position {
+    /// 0 if it is unknown.
+    pub term: u64,
+    pub index: u64,
 }
 
-/// The part of the log after the index `since`.
+/// The part of the log after a snapshot.
 #[derive(Debug, Default)]
-struct Log {
-    since: u64,
+pub(super) struct Log {
+    pub since: Position,
     /// Their indexes follow `since` without gaps.
-    entries: Vec<Entry>,
+    ///
+    /// They include entries after `committed`. The member would commit them if it became the leader,
+    /// and the last acknowledged writes are often among them, because etcd writes the commit index later.
+    pub entries: Vec<Entry>,
     /// The highest index of which the log says that it was committed.
-    committed: u64,
+    pub committed: u64,
+    /// Why the entries end before the files do.
+    pub defect: Option<Defect>,
     /// The checksum of all records so far; `None` before the first file.
     checksum: Option<u32>,
+    /// The entries continue another history than that of the snapshot.
+    is_superseded: bool,
+}
+
+/// The first place where a log cannot be read.
+#[derive(Debug)]
+pub(super) struct Defect {
+    pub path: PathBuf,
+    pub reason: String,
+    /// Only the last write is incomplete.
+    pub is_torn: bool,
+    /// The highest index that occurs after the defect.
+    pub last_index: u64,
+}
+
+/// Reads the log from `since` up to its end or its first defect.
+pub(super) fn read(files: &[NumberedFile], since: Position) -> Result<Log, ImportError> {
+    // The numbers are that of the file, and the index of its first entry.
+    let files = &files[files.iter().rposition(|file| file.numbers.1 <= since.index).unwrap_or(0)..];
+    let mut log = Log { since, ..Log::default() };
+    for (number, file) in files.iter().enumerate() {
+        let content = file.read()?;
+        let added = if file.numbers.0 - files[0].numbers.0 == number as u64 {
+            log.add_file(&content)
+        } else {
+            Err((0, "the file before it is missing".to_owned()))
+        };
+        let Err((at, reason)) = added else { continue };
+        let mut rest = Rest::default();
+        rest.search(&content, at + 1);
+        for later in &files[number + 1..] {
+            rest.search(&later.read()?, 0);
+        }
+        let is_torn =
+            number + 1 == files.len() && at > 0 && is_unwritten(&content, at) && !rest.has_later_write;
+        log.defect = Some(Defect { path: file.path.clone(), reason, is_torn, last_index: rest.last_index });
+        break;
+    }
+    log.drop_superseded();
+    if let Some(file) = files.last().filter(|_| log.committed > log.last().index && !log.is_damaged()) {
+        let reason = "committed entries are missing".to_owned();
+        log.defect =
+            Some(Defect { path: file.path.clone(), reason, is_torn: false, last_index: log.committed });
+    }
+    Ok(log)
 }
 
 impl Log {
-    fn last(&self) -> u64 {
-        self.since + self.entries.len() as u64
+    pub(super) fn last(&self) -> Position {
+        self.entries.last().map_or(self.since, |entry| Position { term: entry.term, index: entry.index })
     }
 
-    fn add_file(&mut self, mut content: Bytes) -> Result<(), String> {
-        while let Some(record) = take_record(&mut content)? {
-            let checksum = match record.r#type {
-                CHECKSUM => self.checksum.unwrap_or(record.crc),
-                _ => crc32c::crc32c_append(self.checksum.unwrap_or(0), &record.data),
-            };
-            if checksum != record.crc {
-                return Err("a record has a wrong checksum".into());
-            }
-            self.checksum = Some(checksum);
-            self.add_record(record)?;
+    pub(super) fn is_damaged(&self) -> bool {
+        self.defect.as_ref().is_some_and(|defect| !defect.is_torn)
+    }
+
+    /// The error contains the position of the first invalid record.
+    fn add_file(&mut self, content: &Bytes) -> Result<(), (usize, String)> {
+        let mut at = 0;
+        while at == 0 || !is_zero(&content[at..]) {
+            let (record, next) =
+                frame(content, at).ok_or_else(|| (at, "a record is incomplete".to_owned()))?;
+            decode(content.slice(record))
+                .and_then(|record| self.add_record(record))
+                .map_err(|reason| (at, reason))?;
+            at = next;
         }
         Ok(())
     }
 
     fn add_record(&mut self, record: WalRecord) -> Result<(), String> {
-        let entry = match record.r#type {
-            ENTRY => Entry::decode(record.data).map_err(|error| invalid(&error))?,
-            HARD_STATE => {
-                self.committed = HardState::decode(record.data).map_err(|error| invalid(&error))?.commit;
-                return Ok(());
-            }
-            METADATA | CHECKSUM | SNAPSHOT => return Ok(()),
-            other => return Err(format!("a record has the unknown type {other}")),
+        let checksum = match record.r#type {
+            CHECKSUM => self.checksum.unwrap_or(record.crc),
+            _ => crc32c::crc32c_append(self.checksum.unwrap_or(0), &record.data),
         };
-        if entry.index <= self.since {
-            return Ok(());
+        if checksum != record.crc {
+            return Err("a record has a wrong checksum".into());
         }
-        if entry.index > self.last() + 1 {
-            return Err(format!("entry {} follows", entry.index));
+        self.checksum = Some(checksum);
+        match record.r#type {
+            ENTRY => self.add_entry(decode(record.data)?)?,
+            HARD_STATE => self.committed = decode::<HardState>(record.data)?.commit,
+            SNAPSHOT if decode::<WalSnapshot>(record.data.clone())?.index == self.since.index => {
+                self.drop_superseded()
+            }
+            METADATA | CHECKSUM | SNAPSHOT => {}
+            other => return Err(format!("a record has the unknown type {other}")),
         }
-        // A later entry replaces the one with the same index, and all after it.
-        self.entries.truncate((entry.index - self.since - 1) as usize);
-        self.entries.push(entry);
         Ok(())
     }
+
+    /// An entry replaces the one with the same index, and all after it.
+    fn add_entry(&mut self, entry: Entry) -> Result<(), String> {
+        let since = self.since;
+        if entry.index <= since.index {
+            self.entries.clear();
+            self.is_superseded = entry.index == since.index && since.term != 0 && entry.term != since.term;
+        } else if entry.index - 1 <= self.last().index {
+            self.entries.truncate((entry.index - since.index - 1) as usize);
+            self.entries.push(entry);
+        } else {
+            return Err(format!("entry {} follows", entry.index));
+        }
+        Ok(())
+    }
+
+    /// A snapshot from the leader replaces a log that conflicts with it.
+    fn drop_superseded(&mut self) {
+        if std::mem::take(&mut self.is_superseded) {
+            self.entries.clear();
+        }
+    }
 }
 
-fn invalid(error: &prost::DecodeError) -> String {
-    format!("a record is invalid ({error})")
+/// What the records after a defect say. Their checksums cannot be verified.
+#[derive(Default)]
+struct Rest {
+    last_index: u64,
+    /// A hard state ends a write.
+    has_hard_state: bool,
+    has_later_write: bool,
 }
 
-/// Removes the next record from the content of a file. Returns `None` at the end.
-fn take_record(content: &mut Bytes) -> Result<Option<WalRecord>, String> {
-    if content.is_empty() {
-        return Ok(None);
+impl Rest {
+    fn search(&mut self, content: &Bytes, mut at: usize) {
+        let zeros = content.rchunks(SECTOR_BYTES).take_while(|sector| is_zero(sector)).count() * SECTOR_BYTES;
+        while at + zeros < content.len() {
+            at = self.add_record(content, at).unwrap_or(at + 1);
+        }
     }
-    let incomplete = || "a record is incomplete".to_owned();
-    let header = u64::from_le_bytes(*content.first_chunk().ok_or_else(incomplete)?);
-    if header == 0 {
-        return Ok(None);
+
+    /// Returns the next position if an entry or a hard state begins at this one.
+    fn add_record(&mut self, content: &Bytes, at: usize) -> Option<usize> {
+        let (record, next) = frame(content, at)?;
+        let record = WalRecord::decode(content.slice(record)).ok()?;
+        let index = match record.r#type {
+            ENTRY => Entry::decode(record.data).ok()?.index,
+            HARD_STATE => HardState::decode(record.data).ok()?.commit,
+            _ => return None,
+        };
+        self.last_index = self.last_index.max(index);
+        self.has_later_write |= self.has_hard_state && record.r#type == ENTRY;
+        self.has_hard_state |= record.r#type == HARD_STATE;
+        Some(next)
     }
-    let length = header & ((1 << 56) - 1);
+}
+
+fn decode<T: Message + Default>(bytes: Bytes) -> Result<T, String> {
+    T::decode(bytes).map_err(|error| format!("a record is invalid ({error})"))
+}
+
+fn is_zero(bytes: &[u8]) -> bool {
+    bytes.chunks(SECTOR_BYTES).all(|sector| *sector == [0; SECTOR_BYTES][..sector.len()])
+}
+
+/// Returns the bytes of the record whose header is at `at`, and the position of the next header.
+/// Returns `None` if the record is empty or incomplete.
+fn frame(content: &[u8], at: usize) -> Option<(Range<usize>, usize)> {
+    let header = u64::from_le_bytes(*content.get(at..)?.first_chunk()?);
+    let length = usize::try_from(header & ((1 << 56) - 1)).ok()?;
     // The most significant bit says whether there is padding.
-    let padding = if header >> 63 == 1 { header >> 56 & 7 } else { 0 };
-    if length + padding > (content.len() - HEADER_BYTES) as u64 {
-        return Err(incomplete());
-    }
-    content.advance(HEADER_BYTES);
-    let record = content.split_to(length as usize);
-    content.advance(padding as usize);
-    WalRecord::decode(record).map(Some).map_err(|error| invalid(&error))
+    let padding = if header >> 63 == 1 { (header >> 56 & 7) as usize } else { 0 };
+    let start = at + HEADER_BYTES;
+    let next = (start + padding).checked_add(length)?;
+    (length > 0 && next <= content.len()).then_some((start..start + length, next))
+}
+
+/// Whether a part of the record at `at` has not reached the disk.
+fn is_unwritten(content: &[u8], at: usize) -> bool {
+    let Some((Range { start, .. }, end)) = frame(content, at) else { return true };
+    let boundary = (start + 1).next_multiple_of(SECTOR_BYTES).min(end);
+    is_zero(&content[start..boundary]) || content[boundary..end].chunks(SECTOR_BYTES).any(is_zero)
 }

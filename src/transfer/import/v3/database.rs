@@ -1,0 +1,133 @@
+//! The newest state in the buckets of an etcd.
+
+use super::users::Users;
+use crate::proto::etcd::{Alarm, KeyValue, Lease, Role, User};
+use crate::transfer::bolt::{Reader, invalid};
+use crate::transfer::report;
+use bytes::{Buf as _, Bytes};
+use prost::Message;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+
+/// Length of a key in the bucket `key`: the revision, `_`, and the position within the revision.
+/// A `t` follows if the key was deleted.
+const REVISION_BYTES: usize = 17;
+
+/// Revisions must remain an `int64`, also after the margin of a restore.
+const REVISION_MAX: u64 = 1 << 62;
+
+/// Where the newest `KeyValue` of a key is.
+#[derive(Debug)]
+pub(super) enum Place {
+    File { offset: u64, length: u32 },
+    Log(Box<KeyValue>),
+}
+
+/// Keys, leases, users and roles of the v3 API.
+#[derive(Debug)]
+pub(in crate::transfer::import) struct Database {
+    pub(super) file: Reader,
+    /// The last log entry that the file contains.
+    pub applied: u64,
+    /// Whether etcd 3.6 or later has written it. These versions have no v2 keys.
+    pub is_v3_only: bool,
+    pub(super) revision: u64,
+    pub(super) compacted: u64,
+    /// The lease and the place of each key.
+    pub(super) keys: BTreeMap<Box<[u8]>, (i64, Place)>,
+    pub(super) leases: BTreeMap<i64, Lease>,
+    pub(super) users: Users,
+    /// Kinds of alarms, and the members that have raised them.
+    pub(super) alarms: BTreeSet<(u32, u64)>,
+}
+
+impl Database {
+    /// Reads the whole file once.
+    pub(in crate::transfer::import) fn read(file: File) -> io::Result<Self> {
+        let file = Reader::new(file)?;
+        let compacted =
+            number(&file, "meta", "finishedCompactRev")?.max(number(&file, "meta", "scheduledCompactRev")?);
+        let alarm = |key| decode(key).map(|Alarm { member, kind }| (kind, member));
+        let mut database = Self {
+            applied: number(&file, "meta", "consistent_index")?,
+            is_v3_only: file.get("meta", "storageVersion")?.is_some(),
+            revision: compacted.max(1),
+            compacted,
+            keys: BTreeMap::new(),
+            leases: values(&file, "lease", |lease: &Lease| lease.id)?,
+            users: Users {
+                enabled: file.get("auth", "authEnabled")?.is_some_and(|value| *value == [1]),
+                revision: number(&file, "auth", "authRevision")?.max(1),
+                by_name: values(&file, "authUsers", |user: &User| user.name.clone())?,
+                roles: values(&file, "authRoles", |role: &Role| role.name.clone())?,
+            },
+            alarms: file.bucket("alarm")?.map(|pair| alarm(pair?.key)).collect::<io::Result<_>>()?,
+            file,
+        };
+        database.find_keys()?;
+        Ok(database)
+    }
+
+    fn find_keys(&mut self) -> io::Result<()> {
+        for pair in self.file.bucket("key")? {
+            let pair = pair?;
+            let damaged = || invalid(format!("the key at byte {} has an invalid revision", pair.offset));
+            let (mut revision, mark) = pair.key.split_at_checked(REVISION_BYTES).ok_or_else(damaged)?;
+            let revision = revision.get_u64();
+            let place = Place::File { offset: pair.offset, length: pair.value.len() as u32 };
+            let found: KeyValue = decode(pair.value.clone())?;
+            let is_valid = found.mod_revision == revision
+                && (1..=revision).contains(&found.create_revision)
+                && (1..REVISION_MAX).contains(&found.version)
+                && !found.key.is_empty();
+            match mark {
+                _ if revision > REVISION_MAX => return Err(damaged()),
+                // `etcdutl snapshot restore --bump-revision` writes a revision without a key.
+                _ if pair.value.is_empty() => None,
+                b"t" => self.keys.remove(&*found.key),
+                b"" if is_valid => self.keys.insert(found.key[..].into(), (found.lease, place)),
+                _ => return Err(damaged()),
+            };
+            self.revision = self.revision.max(revision);
+        }
+        Ok(())
+    }
+
+    pub(super) fn load(&self, place: &Place) -> io::Result<KeyValue> {
+        match place {
+            Place::File { offset, length } => decode(self.file.read_at(*offset, *length as usize)?),
+            Place::Log(found) => Ok(KeyValue::clone(found)),
+        }
+    }
+
+    /// Counts and names the contents. Returns `None` if there are none.
+    pub(in crate::transfer::import) fn describe(&self) -> Option<String> {
+        let parts = [
+            report::list("keys", self.keys.keys()),
+            report::list("leases", self.leases.keys().map(|id| format!("{id:x}"))),
+            report::list("users", self.users.by_name.keys()),
+            report::list("roles", self.users.roles.keys()),
+        ];
+        parts.into_iter().flatten().reduce(|text, part| format!("{text}; {part}"))
+    }
+}
+
+pub(super) fn decode<T: Message + Default>(bytes: Bytes) -> io::Result<T> {
+    T::decode(bytes).map_err(|error| invalid(format!("a record is invalid ({error})")))
+}
+
+/// Reads the number with which a value begins; 0 if the key is missing.
+fn number(file: &Reader, bucket: &str, key: &str) -> io::Result<u64> {
+    let Some(mut value) = file.get(bucket, key)? else { return Ok(0) };
+    let number = value.try_get_u64().ok().filter(|number| *number <= REVISION_MAX);
+    number.ok_or_else(|| invalid(format!("its {key} is invalid")))
+}
+
+fn values<K: Ord, T: Message + Default>(
+    file: &Reader,
+    bucket: &str,
+    key: fn(&T) -> K,
+) -> io::Result<BTreeMap<K, T>> {
+    file.bucket(bucket)?.map(|pair| decode(pair?.value).map(|value| (key(&value), value))).collect()
+}

@@ -1,0 +1,11 @@
+//! Reads the data of the v3 API from the database of an etcd.
+//!
+//! The database contains each revision of each key since the last compaction. [`Database`] finds the
+//! newest ones, and leaves their values in the file until they are needed. etcd writes the database
+//! later than its log, so the last requests of a data directory are applied here ([`replay`]).
+
+mod database;
+mod replay;
+mod users;
+
+pub(super) use database::Database;
