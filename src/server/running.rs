@@ -208,6 +208,8 @@ impl Server {
         http.spawn(until_stopped(tls.clone().follow_files(), stopped.clone()));
 
         let member = bootstrap::open(&config, &data_dir, &tls, &phase).await?;
+        let own_urls = texts(&[&client_urls[..], &config.listen_client_urls[..]].concat());
+        crate::storage::Owner::save_client_urls(&data_dir, &own_urls);
         let started = StartedMember::start(&config, member, &data_dir, core)?;
         let identity = PeerIdentity {
             cluster_id: started.cluster_id,

@@ -43,6 +43,7 @@ mod log_damage;
 mod log_file_system;
 mod log_meta;
 mod manifest;
+mod owner;
 mod recovery;
 mod spool;
 #[cfg(test)]
@@ -58,5 +59,6 @@ pub use files::{DiskSpace, disk_space};
 pub(crate) use files::{TMP_SUFFIX, sync_parent, with_suffix};
 pub use identity::{Identity, PrivateKey};
 pub use log::{Log, RecoveredLog};
+pub(crate) use owner::Owner;
 pub use recovery::{Recovered, Storage};
 pub use spool::{Spool, SpoolReader};

@@ -1,8 +1,9 @@
 //! `quorate backup`, `quorate check` and `quorate restore` with a cluster under load.
 
 use crate::support::cluster::{Cluster, configs};
-use crate::support::http::Connection;
+use crate::support::http::{Connection, Request};
 use crate::support::process::flags;
+use crate::support::single::{Product, Single};
 use quorate::internals::api::{Backend as _, Consistency, WatchRequest};
 use quorate::internals::server::Handle;
 use quorate::internals::store::{Command as Write, Key};
@@ -185,7 +186,10 @@ async fn a_backup_needs_a_quorum_unless_it_is_local() {
     let file = dir.path().join("backup.gz").to_str().unwrap().to_owned();
     let url = cluster.members[0].config.advertise_client_urls[0].to_string();
     let error = quorate(&["backup", "--endpoints", &url, "--out", &file]).await.unwrap_err();
-    assert!(error.contains("no leader"), "{error}");
+    assert!(
+        ["no leader", "--local", "-force-new-cluster"].iter().all(|text| error.contains(text)),
+        "{error}"
+    );
     assert!(!Path::new(&file).exists());
     quorate(&["backup", "--endpoints", &url, "--out", &file, "--local"]).await.unwrap();
     assert!(quorate(&["check", &file, "--json"]).await.unwrap().contains("\"/k\""));
@@ -214,4 +218,34 @@ async fn the_state_of_a_stopped_member_can_be_saved() {
     assert_eq!(quorate(&["check", by_etcdctl.to_str().unwrap(), "--json"]).await.unwrap(), expected);
     cluster.start_again(0).await;
     cluster.check("the backups").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn etcdctl_saves_the_cluster_of_the_data_directory() {
+    let [mut own, other] = [(); 2].map(|()| Single::start(Product::Quorate, &[]));
+    own.connect().put("/v2/keys/own%E2%80%AE", "value=1").unwrap();
+    let user = serde_json::json!({"user": "ann", "password": "password-of-ann"});
+    own.connect().request(&Request::new("PUT", "/v2/auth/users/ann").json(&user)).unwrap();
+    let backup = async |options: &[&str], data_dir: &Path, message: &str| {
+        let dir = tempfile::tempdir().unwrap();
+        let mut etcdctl = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        etcdctl
+            .args(options)
+            .args(["backup", "--data-dir"])
+            .arg(data_dir)
+            .arg("--backup-dir")
+            .arg(dir.path());
+        let output = etcdctl.output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stderr).contains(message), "{output:?}");
+        let keys = quorate(&["check", "--json", dir.path().to_str().unwrap()]).await;
+        assert_eq!(keys.is_ok(), output.status.success());
+        keys.ok().map(|keys| keys.contains(r#""/own\u202e""#))
+    };
+    let elsewhere = ["--endpoints", other.client_url.as_str()];
+    // This comes first: it shows that the directory names its member, so no default endpoint is asked.
+    assert_eq!(backup(&elsewhere, &own.data_dir, "but the data directory in").await, Some(true));
+    assert_eq!(backup(&[], &own.data_dir, "lacks 1 users").await, Some(true));
+    assert_eq!(backup(&[], &own.data_dir.join("typo"), "no data directory").await, None);
+    own.process.kill();
+    assert_eq!(backup(&elsewhere, &own.data_dir, "Saved the state in").await, Some(true));
 }

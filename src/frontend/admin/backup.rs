@@ -5,7 +5,7 @@ use crate::frontend::http::chunks::Aborted;
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::snapshots::Abort;
-use crate::transfer::backup::{BackupStream, Pace};
+use crate::transfer::backup::{BackupStream, OMITTED_HEADER, Pace};
 use bytes::Bytes;
 use futures_util::stream;
 use hyper::StatusCode;
@@ -93,7 +93,16 @@ pub(crate) async fn handle<B: Backend>(app: &App<B>, query: Option<&str>) -> Res
     let next_chunk = move |context: &mut Context<'_>| {
         download.lock().unwrap_or_else(PoisonError::into_inner).poll_chunk(context)
     };
-    response::octets(Content::Stream(reqwest::Body::wrap_stream(stream::poll_fn(next_chunk))))
+    let mut response =
+        response::octets(Content::Stream(reqwest::Body::wrap_stream(stream::poll_fn(next_chunk))));
+    let (users, roles) = (view.summary.auth.users.len(), view.summary.auth.roles.len());
+    if !view.summary.auth.enabled
+        && users + roles > 0
+        && let Ok(text) = format!("{users} users and {roles} roles").parse()
+    {
+        response.headers_mut().insert(OMITTED_HEADER, text);
+    }
+    response
 }
 
 /// Encodes the backup on its own thread, which ends with the response. `permit` counts towards the

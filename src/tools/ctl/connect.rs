@@ -12,7 +12,7 @@ use std::time::Duration;
 pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The port of Quorate and etcd 0.4, then the port of etcd 2 and 3.
-const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:4001,http://127.0.0.1:2379";
+pub(super) const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:4001,http://127.0.0.1:2379";
 /// Default of `--timeout`.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Default of `--total-timeout`.

@@ -1,8 +1,8 @@
 //! Backups of the keyspace, and new clusters from them.
 //!
 //! A backup contains every key of one moment, also the hidden ones, with values, indexes and
-//! remaining TTLs. It does not contain the members, the log or the event history. If authentication
-//! is enabled, it also contains the users and roles.
+//! remaining TTLs. It does not contain the members, the log or the event history. It contains the users
+//! and roles, unless a member sends it while authentication is disabled.
 //!
 //! - A member sends a backup while it encodes it (`GET /v2/backup`, `stream`). This and `quorate backup` use
 //!   only a part of a core (`pace`).
@@ -51,6 +51,9 @@ pub(super) use to_etcd::{ExportError, copy_to_etcd};
 
 /// The name of the backup in the directory that `etcdctl backup` writes.
 const FILE_IN_DIR: &str = "quorate-backup.gz";
+
+/// The header of `/v2/backup` that counts the users and roles that the backup lacks.
+pub(crate) const OMITTED_HEADER: &str = "x-quorate-omitted";
 
 /// Whether `path` is a file, or a directory that `etcdctl backup` has written.
 pub fn is_backup(path: &Path) -> bool {

@@ -1,6 +1,6 @@
 //! Copies all keys of a running cluster to an empty etcd.
 
-use super::download::download;
+use super::download::Source;
 use super::error::BackupError;
 use super::read::BackupReader;
 use crate::client::{Client, Error, GetOptions, SetOptions};
@@ -38,7 +38,8 @@ pub(in crate::transfer) async fn copy_to_etcd(
     }
     // The end of the backup shows whether it is complete. So it is read before the first write.
     let mut backup = Vec::new();
-    let source = download(cluster, false, |chunk| {
+    let members = Source::of(cluster);
+    let source = members.download(|chunk| {
         backup.extend_from_slice(chunk);
         Ok(())
     });

@@ -1,16 +1,18 @@
 //! `backup`: saves all keys of the cluster to a file in the backup directory.
 //!
-//! etcd's command copies the files of the local data directory. This one asks a running member. It reads the
-//! data directory only if no member answers.
+//! etcd's command copies the files of the local data directory. This one asks the member to which the
+//! directory belongs. It reads the state in the directory only if no member of its cluster answers.
 
+use crate::text::printable;
 use crate::tools::ctl::command::{Command, Context};
+use crate::tools::ctl::connect::DEFAULT_ENDPOINTS;
 use crate::tools::ctl::failure::{BAD_ARGS, Failure};
 use crate::tools::ctl::flags::Flag;
 use crate::transfer::backup;
 use std::path::Path;
 
 const FLAGS: &[Flag] = &[
-    Flag::text(&["data-dir"], "data directory of a member, for a backup without a running one"),
+    Flag::text(&["data-dir"], "data directory of a member of the cluster to save"),
     Flag::text(&["wal-dir"], "accepted for compatibility"),
     Flag::text(&["backup-dir"], "Path to the backup dir"),
     Flag::text(&["backup-wal-dir"], "accepted for compatibility"),
@@ -27,7 +29,8 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
         return Err(Failure::plain(BAD_ARGS, "--backup-dir is required"));
     };
     let client = context.unsynced_client().await?;
-    let data_dir = context.command.text("data-dir").map(Path::new);
-    let saved = backup::save_to_dir(&client, data_dir, Path::new(dir)).await;
-    saved.map_err(|error| Failure::plain(BAD_ARGS, error))
+    let data_dir = context.command.text("data-dir").filter(|dir| !dir.is_empty()).map(Path::new);
+    let has_endpoints = client.endpoints().join(",") != DEFAULT_ENDPOINTS;
+    let saved = backup::save_to_dir(&client, has_endpoints, data_dir, Path::new(dir)).await;
+    saved.map_err(|error| Failure::plain(BAD_ARGS, printable(&error.to_string())))
 }
