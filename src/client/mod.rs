@@ -24,6 +24,7 @@ mod auth;
 mod builder;
 mod encode;
 mod error;
+mod failover;
 mod follow;
 mod http;
 mod http_client;
@@ -42,6 +43,7 @@ pub use builder::{Client, ClientBuilder};
 pub(crate) use encode::{form, key_url_path};
 pub use error::{ApiError, EndpointError, Error, FailureKind};
 pub(crate) use error::{go_text, list_failures};
+pub(crate) use failover::Failover;
 pub use http::TracedRequest;
 pub(crate) use http_client::{configure, plain_client};
 pub use types::{

@@ -4,11 +4,11 @@
 
 use super::encode;
 use super::error::{EndpointError, Error, FailureKind};
+use super::failover::Failover;
 use super::http::{HttpResponse, Request, TracedRequest};
 use super::http_client::{TlsFiles, plain_client, tls_client};
 use bytes::{Bytes, BytesMut};
 use reqwest::Url;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -50,8 +50,7 @@ impl Default for Settings {
 
 pub(super) struct Transport {
     endpoints: RwLock<Arc<[Url]>>,
-    /// Index of the endpoint to which the next request is sent, modulo the number of endpoints.
-    pinned: AtomicUsize,
+    failover: Failover,
     plain: reqwest::Client,
     /// Created for the first https request, because this fails if the system has no CA
     /// certificates.
@@ -63,7 +62,7 @@ impl Transport {
     pub(super) fn new(endpoints: Arc<[Url]>, settings: Settings) -> Result<Self, Error> {
         Ok(Self {
             endpoints: RwLock::new(endpoints),
-            pinned: AtomicUsize::new(0),
+            failover: Failover::default(),
             plain: plain_client().map_err(Error::InvalidConfig)?,
             tls: OnceLock::new(),
             settings,
@@ -88,10 +87,10 @@ impl Transport {
         if *endpoints == new {
             return;
         }
-        let in_use = endpoints.get(self.pinned.load(Ordering::Relaxed) % endpoints.len().max(1));
+        let in_use = self.failover.order(endpoints.len()).next().map(|at| &endpoints[at]);
         let pinned = new.iter().position(|url| Some(url) == in_use).unwrap_or(0);
         *endpoints = new;
-        self.pinned.store(pinned, Ordering::Relaxed);
+        self.failover.pin(pinned);
     }
 
     /// Sends the request to one endpoint after the other, within the total timeout.
@@ -103,7 +102,7 @@ impl Transport {
                 }
                 let outcome = tokio::time::timeout(timeout, self.try_all(request)).await;
                 outcome.unwrap_or_else(|_| {
-                    self.pinned.fetch_add(1, Ordering::Relaxed);
+                    self.failover.advance();
                     Err(Error::Timeout)
                 })
             }
@@ -113,10 +112,8 @@ impl Transport {
 
     async fn try_all(&self, request: &Request) -> Result<HttpResponse, Error> {
         let endpoints = self.endpoints();
-        let first = self.pinned.load(Ordering::Relaxed);
         let mut failures = Vec::new();
-        for i in 0..endpoints.len() {
-            let at = (first + i) % endpoints.len();
+        for (i, at) in self.failover.order(endpoints.len()).enumerate() {
             let attempt = self.try_one(&endpoints[at], request);
             let outcome = match request.attempt_timeout {
                 Some(timeout) if i + 1 < endpoints.len() => {
@@ -129,7 +126,7 @@ impl Transport {
                 Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
-            self.pinned.store(at + 1, Ordering::Relaxed);
+            self.failover.failed(at, endpoints.len());
             if request.send_once && !failure.was_not_executed() {
                 return Err(Error::Uncertain(failure));
             }

@@ -1,7 +1,8 @@
 //! `/v2/migration`: starts and ends a migration from an etcd, for `quorate import`.
 //!
 //! - `GET` returns the phase and the progress. With `seconds=30`, also the events of the last 30 s
-//!   and the indexes of the writes that this member forwarded in this time.
+//!   and the indexes of the writes that this member forwarded in this time. With `leftBehind=true`,
+//!   also warnings about what is not copied.
 //! - `PUT` with `from` (client URLs of the etcd, with a user if necessary) and `also` (hidden directories) begins a migration.
 //!   The body may contain them as a form.
 //! - `POST` requests the cut-over; with `force=true`, even if the etcd does not answer.
@@ -16,7 +17,7 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::replica::{MigrationCutOver, MigrationPhase, MigrationSource, MigrationStep};
 use crate::store::Event;
-use crate::transfer::migration::split_credentials;
+use crate::transfer::migration::{left_behind, split_credentials};
 use bytes::Bytes;
 use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
@@ -40,6 +41,7 @@ struct Parameters {
     /// From the user and password in a URL.
     authorization: String,
     force: bool,
+    left_behind: bool,
     seconds: Option<u64>,
 }
 
@@ -63,6 +65,7 @@ impl Parameters {
                     parameters.also.push(value);
                 }
                 b"force" => parameters.force = value == "true",
+                b"leftBehind" => parameters.left_behind = value == "true",
                 b"seconds" => parameters.seconds = value.parse().ok(),
                 name => invalid = Some(format!("invalid {}: {value}", String::from_utf8_lossy(name))),
             }
@@ -127,19 +130,24 @@ pub(crate) async fn handle<B: Backend>(
         }
         Method::POST => MigrationStep::CutOver(MigrationCutOver { force: parameters.force }),
         Method::DELETE => MigrationStep::Abort(true),
-        _ => return status(app, parameters.seconds).await,
+        _ => return status(app, &parameters).await,
     };
     if let Err(error) = app.backend.migrate(step).await {
         return response::message(StatusCode::SERVICE_UNAVAILABLE, &error.to_string());
     }
     let now = app.backend.summary().migration.clone();
-    if *method == Method::PUT && now.is_none_or(|migration| migration.from != parameters.from) {
+    if *method == Method::PUT && now.as_ref().is_none_or(|migration| migration.from != parameters.from) {
         return conflict("only a cluster in which no key was ever written can take over the keys of an etcd");
     }
-    status(app, None).await
+    if now.is_some_and(|migration| parameters.also.iter().any(|key| !migration.also.contains(key)))
+        && *method == Method::PUT
+    {
+        return conflict("the migration has begun with other hidden directories");
+    }
+    status(app, &Parameters::default()).await
 }
 
-async fn status<B: Backend>(app: &App<B>, seconds: Option<u64>) -> Response {
+async fn status<B: Backend>(app: &App<B>, parameters: &Parameters) -> Response {
     let view = match app.backend.read(Consistency::Local).await {
         Ok(view) => view,
         Err(error) => return response::message(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
@@ -153,15 +161,32 @@ async fn status<B: Backend>(app: &App<B>, seconds: Option<u64>) -> Response {
         }
         .into();
         status["from"] = json!(migration.from);
+        status["also"] = json!(migration.also);
         status["complete"] = migration.is_complete.into();
         status["report"] = migration.report.as_str().into();
         if !migration.is_finished() {
             let etcd = app.forwarder.etcd(&migration.from, &migration.authorization);
-            let index = async { etcd?.index(false).await }.await;
-            status["etcdIndex"] = index.map_or(Value::Null, Value::from);
+            status["etcdIndex"] = Value::Null;
+            if let Ok(etcd) = etcd {
+                status["etcdIndex"] = etcd.index(false).await.ok().into();
+                status["etcdHasQuorum"] = etcd.has_quorum().into();
+                if parameters.left_behind {
+                    status["leftBehind"] = Box::pin(left_behind(&etcd, &view, &migration.also)).await.into();
+                }
+            }
         }
     }
-    if let Some(seconds) = seconds {
+    if let Some(seconds) = parameters.seconds {
+        let observed = app.forwarder.index_before(Duration::from_secs(seconds));
+        if view
+            .summary
+            .migration
+            .as_ref()
+            .is_some_and(|migration| migration.is_complete && !migration.is_finished())
+        {
+            status["startIndex"] = observed.map(|(index, _)| index).into();
+            status["observedSeconds"] = observed.map_or(0, |(_, period)| period.as_secs()).into();
+        }
         let since = app.backend.clock().cluster.0.saturating_sub(seconds.saturating_mul(1000));
         let show = |event: &Event| json!({ "index": event.index, "action": event.action.name(), "key": event.node.key.to_string() });
         let recent = view.store.history().iter_from(0).filter(|event| event.time.0 >= since);

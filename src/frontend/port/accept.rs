@@ -48,6 +48,8 @@ pub fn serve<B: Backend>(
             let accepting =
                 listeners.iter().map(|listener| accept(listener, &app, &places, &server, core.as_ref()));
             let accepting = futures_util::future::join_all(accepting);
+            let accepting =
+                Box::pin(futures_util::future::join(accepting, app.forwarder.observe(&app.backend)));
             let shutdown = pin!(shutdown);
             futures_util::future::select(accepting, shutdown).await;
         }

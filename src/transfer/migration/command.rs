@@ -2,6 +2,9 @@
 
 use super::etcd::split_credentials;
 use crate::client::{Client, Error, SecurityArgs};
+use crate::store::Key;
+use crate::text::printable;
+use crate::transfer::report::{self, NAMES_SHOWN, warn};
 use reqwest::Method;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -19,8 +22,8 @@ const LAG_MAX: u64 = 100;
 /// Time for the last forwarded writes to be recorded by their member.
 const SETTLE: Duration = Duration::from_millis(500);
 
-/// Maximum number of keys that a message lists.
-const KEYS_SHOWN: usize = 5;
+/// How long after a forwarded write the copy may reach its index, in seconds.
+const COPY_DELAY_MAX: u64 = 30;
 
 /// The response of `/v2/migration`.
 #[derive(Debug, Default, Deserialize)]
@@ -28,10 +31,17 @@ const KEYS_SHOWN: usize = 5;
 struct Status {
     phase: String,
     from: Vec<String>,
+    /// This and the other optional fields are missing if the member is older than the command.
+    also: Option<Vec<String>>,
     complete: bool,
     index: u64,
     keys: u64,
     etcd_index: Option<u64>,
+    etcd_has_quorum: Option<bool>,
+    /// The index of the copy at the start of the observed period, and the length of this period.
+    start_index: Option<u64>,
+    observed_seconds: Option<u64>,
+    left_behind: Vec<String>,
     report: String,
     events: Vec<WriteEvent>,
     forwarded: BTreeSet<u64>,
@@ -77,7 +87,31 @@ pub(in crate::transfer) async fn start(
         let from = status.from.join(",");
         return Err(Failure::Refused(format!("this cluster already copies the keys of {from}")));
     }
-    copy(cluster).await
+    if let Some(known) = &status.also {
+        let known: BTreeSet<Key> = known.iter().map(|key| Key::parse(key.as_bytes())).collect();
+        let new = also.iter().filter(|key| !known.contains(&Key::parse(key.as_bytes())));
+        if let Some(new) = report::list("keys in --also with which this migration did not begin", new) {
+            return Err(Failure::Refused(format!(
+                "{new}. To copy them, move the clients back to the etcd, run `quorate import --abort`, and begin \
+                 again with all keys"
+            )));
+        }
+    }
+    let summary = copy(cluster).await?;
+    warn_of_left_behind(cluster).await;
+    Ok(summary)
+}
+
+/// Prints what the etcd has, but the copy lacks. Returns whether there may be anything.
+async fn warn_of_left_behind(cluster: &Cluster<'_>) -> bool {
+    let warnings = match cluster.status_now("leftBehind=true").await {
+        Ok(status) => status.left_behind,
+        Err(error) => vec![format!("cannot find out what is not copied: {error}")],
+    };
+    for warning in &warnings {
+        warn(warning);
+    }
+    !warnings.is_empty()
 }
 
 /// Ends a migration, and empties the new cluster.
@@ -92,17 +126,19 @@ async fn copy(cluster: &Cluster<'_>) -> Result<String, Failure> {
     let (mut keys, mut shown, mut before) = (0, Instant::now(), u64::MAX);
     loop {
         let status = cluster.status("").await?;
-        let lag = status.etcd_index.map(|index| index.saturating_sub(status.index));
+        let has_quorum = status.etcd_has_quorum != Some(false);
+        let lag = status.etcd_index.filter(|_| has_quorum).map(|index| index.saturating_sub(status.index));
         let rate = status.keys.saturating_sub(keys) as f64 / shown.elapsed().as_secs_f64();
         (keys, shown) = (status.keys, Instant::now());
-        let behind = lag.map_or("the etcd does not answer".to_owned(), |lag| format!("{lag} changes behind"));
+        let problem = if status.etcd_index.is_some() { "has no quorum" } else { "does not answer" };
+        let behind = lag.map_or(format!("the etcd {problem}"), |lag| format!("{lag} changes behind"));
         let is_up_to_date = lag.is_some_and(|lag| lag <= LAG_MAX || status.index >= before);
         before = status.etcd_index.unwrap_or(u64::MAX);
         let is_in_sync = status.complete && is_up_to_date;
         let failure = if is_in_sync || status.report.is_empty() {
             String::new()
         } else {
-            format!(". Last failure: {}", status.report)
+            format!(". Last failure: {}", printable(&status.report))
         };
         println!("{keys} keys and directories ({rate:.0}/s), {behind}{failure}");
         if is_in_sync {
@@ -123,25 +159,30 @@ pub(in crate::transfer) async fn cut_over(
     force: bool,
     observe: u64,
 ) -> Result<String, Failure> {
-    match find_direct_writes(cluster, observe).await {
+    match find_direct_writes(cluster, observe, !force).await {
         Ok(None) => {}
-        Ok(Some(text)) if force => eprintln!("warning: {text}. Later writes of these clients are lost"),
+        Ok(Some(text)) if force => warn(&format!("{text}. Later writes of these clients are lost")),
         Ok(Some(text)) => {
             let advice = "Move them to the new cluster first, or use --force";
             return Err(Failure::Refused(format!("{text}. {advice}")));
         }
-        Err(error) if force => eprintln!("warning: {error}"),
+        Err(error) if force => warn(&error.to_string()),
         Err(error) => return Err(error),
     }
+    let advice = if warn_of_left_behind(cluster).await {
+        "Not everything was copied. Stop the etcd as soon as nobody needs what the warnings name, and keep its data."
+    } else {
+        "Stop the etcd now, so that no client writes to it."
+    };
     cluster.send(Method::POST, &format!("force={force}")).await?;
     loop {
         let status = cluster.status("").await?;
         match status.phase.as_str() {
             "finished" => {
                 return Ok(format!(
-                    "The new cluster has taken over with {} keys and directories. {}.\n\
-                     Stop the etcd now, so that no client writes to it.",
-                    status.keys, status.report
+                    "The new cluster has taken over with {} keys and directories. {}.\n{advice}",
+                    status.keys,
+                    printable(&status.report)
                 ));
             }
             "copying" => {
@@ -153,26 +194,49 @@ pub(in crate::transfer) async fn cut_over(
 }
 
 /// Describes the writes that the etcd has applied, but that no member of the new cluster has forwarded.
-async fn find_direct_writes(cluster: &Cluster<'_>, seconds: u64) -> Result<Option<String>, Failure> {
-    let status = cluster.status(&format!("seconds={seconds}")).await?;
+///
+/// The member may have observed the copy for less than `seconds`. With `may_wait`, waits for the rest.
+async fn find_direct_writes(
+    cluster: &Cluster<'_>,
+    seconds: u64,
+    may_wait: bool,
+) -> Result<Option<String>, Failure> {
+    loop {
+        let status = cluster.status(&format!("seconds={seconds}")).await?;
+        if let Some(text) = direct_writes(&status, &forwarded_writes(cluster, seconds).await?) {
+            return Ok(Some(format!(
+                "in the last {seconds} s, clients have written to the etcd directly: {text}"
+            )));
+        }
+        let missing = seconds.saturating_sub(status.observed_seconds.unwrap_or(seconds));
+        if missing == 0 || !may_wait {
+            return Ok(None);
+        }
+        println!("Looking for clients of the etcd for another {missing} s");
+        sleep(Duration::from_secs(missing).min(5 * PROGRESS_INTERVAL)).await;
+    }
+}
+
+/// The indexes of the writes that the members have forwarded in the last `seconds`, and some before.
+async fn forwarded_writes(cluster: &Cluster<'_>, seconds: u64) -> Result<BTreeSet<u64>, Failure> {
     sleep(SETTLE).await;
     let mut forwarded = BTreeSet::new();
     for member in cluster.client.members().await? {
         let urls = &member.client_urls;
         let status = async {
-            Cluster::new(urls, cluster.security)?.status_now(&format!("seconds={}", seconds + 1)).await
+            Cluster::new(urls, cluster.security)?
+                .status_now(&format!("seconds={}", seconds.saturating_add(COPY_DELAY_MAX)))
+                .await
         };
         match status.await {
             Ok(status) => forwarded.extend(status.forwarded),
-            Err(error) => eprintln!(
-                "warning: member {} does not answer, so the writes that it forwarded count as direct ones ({error})",
+            Err(error) => warn(&format!(
+                "member {} does not answer, so the writes that it forwarded count as direct ones ({error})",
                 member.name
-            ),
+            )),
         }
     }
-    let found = direct_writes(&status, &forwarded);
-    Ok(found
-        .map(|text| format!("in the last {seconds} s, clients have written to the etcd directly: {text}")))
+    Ok(forwarded)
 }
 
 /// Describes the changes that did not come through the members and are not expiries.
@@ -182,12 +246,14 @@ fn direct_writes(status: &Status, forwarded: &BTreeSet<u64>) -> Option<String> {
         status.events.iter().filter(|event| event.action != "expire" && !forwarded.contains(&event.index));
     let keys: BTreeSet<&str> = direct.map(|event| event.key.as_str()).collect();
     let first = events.first().copied().unwrap_or(status.index + 1);
+    let first = status.start_index.map_or(first, |start| first.min(start + 1));
     let unseen = (first..=status.index).filter(|index| !events.contains(index) && !forwarded.contains(index));
     match (keys.len(), unseen.count()) {
         (0, 0) => None,
         (0, unseen) => Some(format!("{unseen} changes without an event, which are mostly refreshed TTLs")),
         (count, _) => {
-            let shown: Vec<&str> = keys.into_iter().take(KEYS_SHOWN).collect();
+            let shown: Vec<_> =
+                keys.into_iter().take(NAMES_SHOWN).map(|key| report::name(key.as_bytes())).collect();
             Some(format!("{count} keys, for example {}", shown.join(", ")))
         }
     }

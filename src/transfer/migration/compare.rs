@@ -7,7 +7,7 @@ use crate::store::{Key, Node, Store};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The keys of etcd's own discovery service are not copied: they belong to one cluster.
-const NOT_COPIED: &str = "/_etcd";
+pub(super) const NOT_COPIED: &str = "/_etcd";
 
 /// Maximum number of hidden keys that a report lists.
 const HIDDEN_SHOWN: usize = 20;
@@ -20,6 +20,7 @@ pub(super) struct Found {
     pub(super) refreshed: usize,
     /// Number of keys that differed by more than a refreshed TTL.
     pub(super) corrected: usize,
+    /// The hidden keys that exist and were copied.
     pub(super) hidden: Vec<String>,
 }
 
@@ -61,10 +62,8 @@ pub(super) fn hidden_keys(store: &Store) -> impl Iterator<Item = Key> {
 /// Returns what must change so that the copy of `path` equals the listing. With `ttls`, this
 /// includes the remaining TTL of every node.
 pub(super) fn compare(store: &Store, path: &Key, listing: &Listing, ttls: bool) -> Differences {
-    let mut listed = BTreeMap::new();
-    if let Some(node) = &listing.node {
-        collect(node, &mut listed);
-    }
+    let listed = listing.nodes.iter().map(|node| (Key::parse(node.key.as_bytes()), node));
+    let listed: BTreeMap<_, _> = listed.filter(|(key, _)| !key.is_root() && is_copied(key)).collect();
     let mut differences = Differences::default();
     let copied = store.node(path).into_iter().map(|node| Node::clone(node)).chain(store.descendants(path));
     for node in copied.filter(|node| !node.key.hidden_below(path)) {
@@ -87,16 +86,6 @@ pub(super) fn compare(store: &Store, path: &Key, listing: &Listing, ttls: bool) 
         }
     }
     differences
-}
-
-fn collect<'a>(node: &'a client::Node, listed: &mut BTreeMap<Key, &'a client::Node>) {
-    let key = Key::parse(node.key.as_bytes());
-    if !key.is_root() && is_copied(&key) {
-        listed.insert(key, node);
-    }
-    for child in &node.nodes {
-        collect(child, listed);
-    }
 }
 
 /// Converts a node to the form in which the log contains it. The TTL is in whole seconds, rounded
@@ -129,7 +118,7 @@ mod tests {
 
     fn listing(json: &str) -> Listing {
         let response: client::Response = serde_json::from_str(json).unwrap();
-        Listing { index: 9, node: Some(response.node) }
+        Listing { index: 9, nodes: super::super::etcd::flatten(response) }
     }
 
     #[test]

@@ -13,7 +13,7 @@
 //! the copy, the copier first applies the changes up to 90, and no others.
 
 use super::compare::{Found, compare, hidden_keys, imported_event, is_copied};
-use super::etcd::{Etcd, EtcdError, Listing};
+use super::etcd::{Etcd, EtcdError, Listing, PROBE_INTERVAL};
 use super::events::{Change, follow};
 use crate::api::{Backend, BackendError, Consistency, Summary};
 use crate::replica::{Import, Migration, MigrationFailure, MigrationFinish, MigrationPhase, MigrationStep};
@@ -127,9 +127,16 @@ async fn copy_as<B: Backend>(id: u64, backend: &B, tls: &TlsFiles) -> Result<(),
     let (seen, is_complete) = (summary.index, migration.is_complete);
     tracing::info!(from = migration.from.join(","), index = seen, "copying the keys of an etcd");
     let (sender, changes) = mpsc::channel(CHANGES_MAX);
-    let mut follower = JoinSet::new(); // ends the task when it is dropped
+    let mut follower = JoinSet::new(); // ends the tasks when it is dropped
     let followed = Arc::clone(&etcd);
     follower.spawn(async move { follow(&followed, seen + 1, &sender).await });
+    let probed = Arc::clone(&etcd);
+    follower.spawn(async move {
+        loop {
+            probed.probe().await;
+            sleep(PROBE_INTERVAL).await;
+        }
+    });
     Copier { backend, etcd, id, changes, held: None, seen, is_complete }.run().await
 }
 
@@ -247,13 +254,16 @@ impl<B: Backend> Copier<'_, B> {
         let mut hidden: BTreeSet<Key> = hidden_keys(&view.store).collect();
         hidden.extend(migration.also.iter().map(|path| Key::parse(path.as_bytes())));
         drop(view);
-        let mut found =
-            Found { hidden: hidden.iter().map(ToString::to_string).collect(), ..Found::default() };
+        let mut found = Found::default();
         let etcd = Arc::clone(&self.etcd);
         let list = |path: Key| async { (etcd.list(&path.to_string()).await, path) };
         let mut listings = stream::iter(hidden.into_iter().map(list)).buffered(LISTINGS_MAX);
         while let Some((listing, path)) = listings.next().await {
-            self.import_listing(path, listing?, ttls, &mut found).await?;
+            let listing = listing?;
+            if !listing.nodes.is_empty() && is_copied(&path) {
+                found.hidden.push(path.to_string());
+            }
+            self.import_listing(path, listing, ttls, &mut found).await?;
         }
         // The root comes last, because it takes longest. So all are read at nearly the same time.
         let listing = etcd.list("/").await?;
@@ -331,9 +341,11 @@ impl<B: Backend> Copier<'_, B> {
     /// elect a leader.
     async fn wait_for_quorum(&self, force: bool, deadline: Instant) -> Result<(), EtcdError> {
         loop {
-            let answer = timeout_at(deadline, self.etcd.index(true)).await;
-            let no_answer = |_| EtcdError::Unreachable(format!("no answer in {CUT_OVER_TIMEOUT:?}"));
-            match answer.map_err(no_answer).flatten() {
+            let Ok(answer) = timeout_at(deadline, self.etcd.index(true)).await else {
+                self.etcd.index(false).await?;
+                return Err(EtcdError::NoQuorum("a member answers, but only from its own state".to_owned()));
+            };
+            match answer {
                 Err(EtcdError::Unreachable(_) | EtcdError::NoQuorum(_))
                     if force && Instant::now() + RETRY_AFTER < deadline =>
                 {

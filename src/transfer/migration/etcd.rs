@@ -1,17 +1,21 @@
 //! Sends requests to the members of the etcd.
 
-use crate::client::{self, ApiError, Response};
+use crate::client::{self, ApiError, Failover, Node, Response};
+use crate::text::root_cause;
 use crate::tls::{self, TlsError, TlsFiles};
+use crate::transfer::deep_json;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use bytes::Bytes;
+use futures_util::future::{join_all, select_ok};
 use percent_encoding::percent_decode_str;
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
 use reqwest::{Method, StatusCode, Url};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::time::timeout;
 
 /// How long to wait for the head of a response. etcd itself answers after 7 s if it has no quorum.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(8);
@@ -22,19 +26,27 @@ const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long [`Etcd::check`] may take. `quorate import` waits for 5 s.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
+/// How often [`Etcd::probe`] should run, and how long it waits for a member. Each probe adds an entry to
+/// the log of the etcd.
+pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Maximum size of a listing, in bytes. etcd builds it in memory, so only a broken server sends more.
+const LISTING_BYTES_MAX: usize = u32::MAX as usize;
+
 /// A key that does not exist. The response contains the index, and no data.
 const NO_SUCH_KEY: &str = "/_etcd/no-such-key";
 
 /// Error 104 of the v2 API: a part of the path is a key and not a directory.
 const NOT_A_DIRECTORY: u16 = 104;
 
-/// The members of an etcd cluster. All requests go to the member that responded last.
+/// The members of an etcd cluster. All requests go to one member, until it fails or loses its quorum.
 #[derive(Debug)]
 pub(crate) struct Etcd {
     /// Client URLs, without a slash at the end.
     urls: Vec<String>,
-    /// Index of the member that responded last.
-    current: AtomicUsize,
+    failover: Failover,
+    /// The result of the last probe.
+    has_quorum: AtomicBool,
     /// For requests of the members themselves. Requests of clients have their own rights.
     authorization: Option<HeaderValue>,
     client: reqwest::Client,
@@ -51,6 +63,12 @@ pub(crate) struct EtcdRequest {
     pub(crate) content_type: Option<HeaderValue>,
     pub(crate) authorization: Option<HeaderValue>,
     pub(crate) body: Bytes,
+}
+
+impl EtcdRequest {
+    pub(crate) fn is_write(&self) -> bool {
+        !matches!(self.method, Method::GET | Method::HEAD)
+    }
 }
 
 /// Separates a client URL from the user and password in it. The second string is a header
@@ -98,21 +116,26 @@ pub(crate) enum EtcdError {
 pub(crate) struct Listing {
     /// The index of the etcd at which it was read.
     pub(crate) index: u64,
-    /// `None` if the key does not exist.
-    pub(crate) node: Option<crate::client::Node>,
+    /// The key and its descendants, each without its children. Empty if the key does not exist.
+    pub(crate) nodes: Vec<Node>,
 }
 
 impl Etcd {
     /// `authorization` is the header for requests of the members themselves, or empty. For https, `tls`
-    /// contains the certificate of this member and the trusted authorities, besides those of the
-    /// system.
+    /// contains the certificate of this member and the trusted authorities.
     ///
     /// # Errors
     /// A certificate cannot be read.
     pub(crate) fn new(urls: &[String], authorization: &str, tls: &TlsFiles) -> Result<Self, EtcdError> {
         let client = tls::http_client(tls, client::configure).map_err(Arc::new)?;
         let authorization = HeaderValue::from_str(authorization).ok().filter(|value| !value.is_empty());
-        Ok(Self { urls: urls.to_vec(), current: AtomicUsize::new(0), authorization, client })
+        Ok(Self {
+            urls: urls.to_vec(),
+            failover: Failover::default(),
+            has_quorum: AtomicBool::new(true),
+            authorization,
+            client,
+        })
     }
 
     /// Whether these URLs and this header were passed to [`Self::new`].
@@ -122,38 +145,81 @@ impl Etcd {
                 == authorization.as_bytes()
     }
 
-    /// Sends a request to one member after the other, until one responds. A write is sent again
-    /// only if it was certainly not applied.
+    /// The header with the user of `--from`, if there is one.
+    pub(crate) fn authorization(&self) -> Option<HeaderValue> {
+        self.authorization.clone()
+    }
+
+    /// Sends a request to one member after the other, until one responds without a server error. A
+    /// write is sent again only if it was certainly not applied.
     pub(crate) async fn send(&self, request: &EtcdRequest) -> Result<reqwest::Response, EtcdError> {
-        let first = self.current.load(Ordering::Relaxed);
-        let mut failure = String::new();
-        for offset in 0..self.urls.len() {
-            let at = (first + offset) % self.urls.len();
-            let url = format!("{}{}", self.urls[at].trim_end_matches('/'), request.path_and_query);
-            let mut builder = self.client.request(request.method.clone(), url).body(request.body.clone());
-            for (name, value) in
-                [(CONTENT_TYPE, &request.content_type), (AUTHORIZATION, &request.authorization)]
-            {
-                if let Some(value) = value {
-                    builder = builder.header(name, value);
-                }
+        let mut best = Err(EtcdError::Unreachable("there is no URL".to_owned()));
+        for at in self.failover.order(self.urls.len()) {
+            let answer = self.send_to(at, request).await;
+            if answer.as_ref().is_ok_and(|response| !response.status().is_server_error()) {
+                return answer;
             }
-            let (reason, was_sent) = match tokio::time::timeout(RESPONSE_TIMEOUT, builder.send()).await {
-                Ok(Ok(response)) => {
-                    self.current.store(at, Ordering::Relaxed);
-                    return Ok(response);
-                }
-                Ok(Err(error)) => (root_cause(&error), !error.is_connect()),
-                Err(_) => ("no answer in time".to_owned(), true),
-            };
-            self.current.store(at + 1, Ordering::Relaxed);
-            let reason = format!("{}: {reason}", self.urls[at]);
-            if was_sent && !matches!(request.method, Method::GET | Method::HEAD) {
-                return Err(EtcdError::Uncertain(reason));
+            self.failover.failed(at, self.urls.len());
+            if request.is_write() && !matches!(answer, Err(EtcdError::Unreachable(_))) {
+                return answer;
             }
-            failure = reason;
+            best = best.or(answer);
         }
-        Err(EtcdError::Unreachable(failure))
+        best
+    }
+
+    async fn send_to(&self, at: usize, request: &EtcdRequest) -> Result<reqwest::Response, EtcdError> {
+        let url = format!("{}{}", self.urls[at].trim_end_matches('/'), request.path_and_query);
+        let mut builder = self.client.request(request.method.clone(), url).body(request.body.clone());
+        for (name, value) in [(CONTENT_TYPE, &request.content_type), (AUTHORIZATION, &request.authorization)]
+        {
+            if let Some(value) = value {
+                builder = builder.header(name, value);
+            }
+        }
+        let (reason, was_sent) = match timeout(RESPONSE_TIMEOUT, builder.send()).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(error)) => {
+                (tls::explain(&error).unwrap_or_else(|| root_cause(&error)), !error.is_connect())
+            }
+            Err(_) => ("no answer in time".to_owned(), true),
+        };
+        let reason = format!("{}: {reason}", self.urls[at]);
+        Err(if was_sent && request.is_write() {
+            EtcdError::Uncertain(reason)
+        } else {
+            EtcdError::Unreachable(reason)
+        })
+    }
+
+    /// Changes to another member if the present one has no quorum. Such a member still answers reads
+    /// and watches, but from an old state.
+    pub(super) async fn probe(&self) {
+        let request = &self.read_request(format!("/v2/keys{NO_SUCH_KEY}?quorum=true"));
+        let ask = |at| async move {
+            let answer = timeout(PROBE_INTERVAL, self.send_to(at, request)).await.map_err(drop)?;
+            answer.ok().filter(|response| !response.status().is_server_error()).map(|_| at).ok_or(())
+        };
+        let Some(present) = self.failover.order(self.urls.len()).next() else { return };
+        let mut found = ask(present).await;
+        if found.is_err() {
+            found = select_ok((0..self.urls.len()).map(|at| Box::pin(ask(at)))).await.map(|(at, _)| at);
+        }
+        if let Some(at) = found.ok().filter(|at| *at != present) {
+            let (from, to) = (&self.urls[present], &self.urls[at]);
+            tracing::warn!(from, to, "a member of the etcd does not confirm its quorum; using another one");
+            self.failover.pin(at);
+        }
+        if self.has_quorum.swap(found.is_ok(), Ordering::Relaxed) && found.is_err() {
+            tracing::warn!(
+                "no member of the etcd in --from has a quorum; reads and the copy may be out of date"
+            );
+        }
+    }
+
+    /// Whether the last [`Self::probe`] found a member with a quorum.
+    pub(crate) fn has_quorum(&self) -> bool {
+        self.has_quorum.load(Ordering::Relaxed)
     }
 
     /// Starts to read a key. `query` contains the parameters.
@@ -162,14 +228,19 @@ impl Etcd {
     }
 
     async fn get_path(&self, path_and_query: String) -> Result<reqwest::Response, EtcdError> {
-        let request = EtcdRequest {
+        self.send(&self.read_request(path_and_query)).await
+    }
+
+    /// A `GET` with the rights of the members.
+    pub(super) fn read_request(&self, path_and_query: String) -> EtcdRequest {
+        let authorization = self.authorization();
+        EtcdRequest {
             method: Method::GET,
             path_and_query,
             content_type: None,
-            authorization: self.authorization.clone(),
+            authorization,
             body: Bytes::new(),
-        };
-        self.send(&request).await
+        }
     }
 
     /// Checks that the URLs belong to one etcd whose keys can be copied. `has_users` tells whether
@@ -180,18 +251,15 @@ impl Etcd {
     /// grant the rights of the members' certificate to each forwarded request.
     pub(crate) async fn check(&self, has_users: bool) -> Result<(), EtcdError> {
         let no_answer = |_| EtcdError::Unreachable("no answer in time".to_owned());
-        tokio::time::timeout(CHECK_TIMEOUT, self.check_requests(has_users)).await.map_err(no_answer)?
+        timeout(CHECK_TIMEOUT, self.check_requests(has_users)).await.map_err(no_answer)?
     }
 
     async fn check_requests(&self, has_users: bool) -> Result<(), EtcdError> {
-        let members = self.urls.iter().map(|url| {
-            let (urls, client, authorization) =
-                (vec![url.clone()], self.client.clone(), self.authorization.clone());
-            let member = Self { urls, current: AtomicUsize::new(0), authorization, client };
-            async move { tokio::time::timeout(LOCAL_TIMEOUT, member.get(NO_SUCH_KEY, "")).await.ok()?.ok() }
-        });
-        let found = futures_util::future::join_all(members).await;
-        let clusters = found.iter().flatten().filter_map(|response| response.headers().get(CLUSTER_ID));
+        let request = self.read_request(format!("/v2/keys{NO_SUCH_KEY}"));
+        let found =
+            join_all((0..self.urls.len()).map(|at| timeout(LOCAL_TIMEOUT, self.send_to(at, &request)))).await;
+        let clusters =
+            found.iter().flatten().flatten().filter_map(|response| response.headers().get(CLUSTER_ID));
         if clusters.collect::<BTreeSet<_>>().len() > 1 {
             return Err(EtcdError::Unsuitable("the URLs belong to different clusters"));
         }
@@ -223,7 +291,7 @@ impl Etcd {
     }
 
     /// Whether authentication is enabled in the etcd. Old versions have none.
-    async fn checks_rights(&self) -> Result<bool, EtcdError> {
+    pub(super) async fn checks_rights(&self) -> Result<bool, EtcdError> {
         let response = self.get_path("/v2/auth/enable".to_owned()).await?;
         let is_missing = response.status() == StatusCode::NOT_FOUND;
         let body = response.text().await.map_err(|error| EtcdError::Unreachable(root_cause(&error)))?;
@@ -239,7 +307,7 @@ impl Etcd {
             return index_of(&request.await?);
         }
         let no_answer = |_| EtcdError::Unreachable("no answer in time".to_owned());
-        index_of(&tokio::time::timeout(LOCAL_TIMEOUT, request).await.map_err(no_answer)??)
+        index_of(&timeout(LOCAL_TIMEOUT, request).await.map_err(no_answer)??)
     }
 
     /// Reads a key with everything below it, except for hidden keys.
@@ -247,20 +315,20 @@ impl Etcd {
         let response = self.get(key, "recursive=true&quorum=true").await?;
         let index = index_of(&response)?;
         let status = response.status();
-        let body = response.bytes().await.map_err(|error| EtcdError::Unreachable(root_cause(&error)))?;
+        let body = read_body(response, LISTING_BYTES_MAX).await?;
         let is_below_file =
             || serde_json::from_slice(&body).is_ok_and(|error: ApiError| error.code == NOT_A_DIRECTORY);
         if status == StatusCode::NOT_FOUND || (status == StatusCode::BAD_REQUEST && is_below_file()) {
-            return Ok(Listing { index, node: None });
+            return Ok(Listing { index, nodes: Vec::new() });
         }
         if !status.is_success() {
             return Err(EtcdError::Invalid(format!("{status} for the keys below {key}")));
         }
         // A listing may have many megabytes.
-        let parse = move || serde_json::from_slice::<Response>(&body).map_err(|error| error.to_string());
+        let parse = move || deep_json::parse(&body, flatten);
         let parsed = tokio::task::spawn_blocking(parse).await.unwrap_or_else(|error| Err(error.to_string()));
         match parsed {
-            Ok(response) => Ok(Listing { index, node: Some(response.node) }),
+            Ok(nodes) => Ok(Listing { index, nodes }),
             Err(reason) => Err(EtcdError::Invalid(format!("the keys below {key}: {reason}"))),
         }
     }
@@ -277,7 +345,29 @@ pub(crate) fn index_of(response: &reqwest::Response) -> Result<u64, EtcdError> {
     }
 }
 
-/// The text of the innermost cause.
-pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
+/// Reads a body of at most `limit` bytes. Fails if the member stops sending.
+pub(crate) async fn read_body(mut response: reqwest::Response, limit: usize) -> Result<Vec<u8>, EtcdError> {
+    let mut body = Vec::new();
+    loop {
+        let chunk = timeout(RESPONSE_TIMEOUT, response.chunk()).await;
+        let chunk =
+            chunk.map_err(|_| EtcdError::Unreachable("a response stopped in the middle".to_owned()))?;
+        let Some(chunk) = chunk.map_err(|error| EtcdError::Unreachable(root_cause(&error)))? else {
+            return Ok(body);
+        };
+        if chunk.len() > limit - body.len() {
+            return Err(EtcdError::Invalid(format!("it has more than {limit} bytes")));
+        }
+        body.extend_from_slice(&chunk);
+    }
+}
+
+/// See [`Listing::nodes`].
+pub(super) fn flatten(listing: Response) -> Vec<Node> {
+    let (mut nodes, mut waiting) = (Vec::new(), vec![listing.node]);
+    while let Some(mut node) = waiting.pop() {
+        waiting.extend(std::mem::take(&mut node.nodes));
+        nodes.push(node);
+    }
+    nodes
 }

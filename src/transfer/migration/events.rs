@@ -13,8 +13,9 @@
 //!
 //! Indexes without an event are refreshed TTLs and internal writes of etcd.
 
-use super::etcd::{Etcd, EtcdError, RESPONSE_TIMEOUT, index_of, root_cause};
+use super::etcd::{Etcd, EtcdError, RESPONSE_TIMEOUT, index_of};
 use crate::client::{ApiError, Response};
+use crate::text::root_cause;
 use futures_util::StreamExt as _;
 use std::time::Duration;
 use tokio::sync::mpsc::Sender;

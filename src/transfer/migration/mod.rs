@@ -27,7 +27,9 @@
 //! - Hidden keys (`_name`) that nobody changes, unless the operator names their directory. etcd lists
 //!   them only if it is asked for exactly this directory. Their changes are in its event history.
 //! - Bytes of keys and values that are not UTF-8: etcd replaces them in its responses.
-//! - Users and roles.
+//! - Users and roles, and the keys of the v3 API.
+//!
+//! `left_behind` counts and names these, as far as the etcd shows them.
 
 #[cfg(feature = "server")]
 mod command;
@@ -36,11 +38,13 @@ mod copier;
 mod etcd;
 mod events;
 mod forwarder;
+mod left_behind;
 #[cfg(test)]
 mod tests;
 
 #[cfg(feature = "server")]
 pub(super) use command::{Cluster, Failure, abort, cut_over, start};
 pub(crate) use copier::run as copy_from_etcd;
-pub(crate) use etcd::{EtcdError, EtcdRequest, index_of, split_credentials};
+pub(crate) use etcd::{EtcdError, EtcdRequest, index_of, read_body, split_credentials};
 pub(crate) use forwarder::Forwarder;
+pub(crate) use left_behind::left_behind;

@@ -4,6 +4,7 @@
 //!
 //! `MIGRATION_KEYS=100000` copies more keys than the default.
 
+mod accidents;
 mod load;
 mod secure;
 
@@ -30,6 +31,11 @@ struct Cluster {
 
 impl Cluster {
     fn start(program: &str, extra: &[&str]) -> Self {
+        Self::start_behind(program, extra, |port| port)
+    }
+
+    /// `listen_port` gets the peer port that a member advertises, and returns the one that it listens on.
+    fn start_behind(program: &str, extra: &[&str], mut listen_port: impl FnMut(u16) -> u16) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let ports: Vec<_> = (0..3).map(|_| (free_port(), free_port())).collect();
         let url = |port| format!("http://127.0.0.1:{port}");
@@ -39,6 +45,7 @@ impl Cluster {
             let data_dir = dir.path().join(&name);
             let mut command = vec![program.to_owned()];
             command.extend(flags(&name, &data_dir, &url(ports[at].0), &url(ports[at].1), &initial.join(",")));
+            command.push(format!("--listen-peer-urls={}", url(listen_port(ports[at].1))));
             command.extend(extra.iter().map(ToString::to_string));
             let mut process = Process::new(command, dir.path().join(format!("{name}.log")));
             process.start().unwrap();
@@ -94,7 +101,11 @@ fn import(args: &[&str]) -> Child {
 fn finish(import: Child) -> Result<String, String> {
     let output = import.wait_with_output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
-    if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
+    if output.status.success() {
+        Ok(text(output.stderr) + &text(output.stdout))
+    } else {
+        Err(text(output.stderr))
+    }
 }
 
 /// Writes `/bulk/...`, and some hidden keys.

@@ -113,3 +113,59 @@ fn an_etcd_with_certificates_and_users_is_replaced() {
         assert!(found.contains(&format!(r#""value":"{value}""#)), "{found}");
     }
 }
+
+#[test]
+#[ignore = "needs etcd 3.4 and curl"]
+fn clients_with_certificates_keep_exactly_their_rights() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path();
+    let authority = Authority::new(dir, "ca");
+    for (name, serial) in ["etcd", "new", "app", "stranger"].into_iter().zip(1..) {
+        authority.issue(name, serial, &["127.0.0.1"]);
+    }
+    let etcd = Member::start("etcd", dir, "etcd", &ETCD_FLAGS);
+    let new = Member::start(env!("CARGO_BIN_EXE_quorate"), dir, "new", &[]);
+    for (key, value) in [("dir/own", "own"), ("dir/other", "SECRET"), ("inbox", "SECRET"), ("file", "SECRET")]
+    {
+        etcd.send(Request::put(&format!("/v2/keys/{key}"), &format!("value={value}")));
+    }
+    etcd.enable_users();
+    new.enable_users();
+    // Only the etcd refuses guests, so it shows if one is forwarded as root.
+    let all = json!({"kv": {"read": ["/*"], "write": ["/*"]}});
+    etcd.put("/v2/auth/roles/guest", &json!({"role": "guest", "revoke": all}));
+    new.put("/v2/auth/roles/guest", &json!({"role": "guest", "grant": all}));
+    let rights = json!({"kv": {"read": ["/dir", "/dir/own", "/file/*"], "write": ["/dir/own", "/inbox"]}});
+    new.put("/v2/auth/roles/app", &json!({"role": "app", "permissions": rights}));
+    new.put("/v2/auth/users/app", &json!({"user": "app", "password": "password-of-app", "roles": ["app"]}));
+    let (from, to) =
+        (format!("https://root:password-of-root@{}", etcd.secure), format!("http://{}", new.plain));
+    finish(import(&["--from", &from, "--to", &to, "--username", "root:password-of-root"])).unwrap();
+
+    let denied = r#""errorCode":110"#;
+    for (client, method, target, expected) in [
+        ("app", "GET", "dir/own", r#""value":"own""#),
+        ("app", "PUT", "dir/own?value=new&prevValue=own", r#""value":"own""#),
+        ("app", "GET", "dir", r#""value":"new""#),
+        ("app", "GET", "dir?recursive=true", denied),
+        ("app", "GET", "dir/other", denied),
+        ("app", "DELETE", "dir/other", denied),
+        ("app", "GET", "file/", denied),
+        ("app", "PUT", "inbox?value=1&prevValue=guess", r#""errorCode":101"#),
+        ("app", "PUT", "inbox?refresh=true&ttl=500&prevExist=true", r#""action":"update""#),
+        ("app", "DELETE", "inbox", "prevNode"),
+        ("stranger", "GET", "file", denied),
+        ("stranger", "PUT", "file?value=1", denied),
+    ] {
+        let mut curl = std::process::Command::new("curl");
+        curl.current_dir(dir).args(["-sS", "--noproxy", "*", "--cacert", "ca.crt", "-X", method]);
+        curl.args(["--cert", &format!("{client}.crt"), "--key", &format!("{client}.key")]);
+        let output = curl.arg(format!("https://{}/v2/keys/{target}", new.secure)).output().unwrap();
+        let body = String::from_utf8_lossy(&output.stdout);
+        assert!(
+            body.contains(expected) && !body.contains("SECRET"),
+            "{client} {method} {target}: {output:?}"
+        );
+    }
+    assert!(etcd.send(Request::get("/v2/keys/dir/own")).contains(r#""value":"new""#));
+}

@@ -182,6 +182,11 @@ pub(crate) struct Permit {
 }
 
 impl Permit {
+    /// The name of the user; `None` for a guest.
+    pub(crate) fn user(&self) -> Option<&str> {
+        self.user.as_deref()
+    }
+
     pub(crate) fn is_user(&self) -> bool {
         !self.auth.enabled || self.user.is_some()
     }

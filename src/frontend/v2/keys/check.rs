@@ -3,7 +3,7 @@
 use super::params::{KeysRequest, ReadRequest};
 use crate::api::{Backend, Consistency};
 use crate::auth::Access;
-use crate::frontend::shared::access::{Caller, Refusal};
+use crate::frontend::shared::access::{Caller, Permit, Refusal};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate::{check_command, check_key};
 use std::sync::Arc;
@@ -14,16 +14,16 @@ pub(super) async fn check_request<B: Backend>(
     app: &App<B>,
     caller: &Caller,
     request: &KeysRequest,
-) -> Result<(), Refusal> {
+) -> Result<Option<Permit>, Refusal> {
     let view = app.backend.read(Consistency::Linearizable).await?;
     let auth = &view.summary.auth;
     match request {
         KeysRequest::Read(ReadRequest { key, recursive, .. }) => {
-            check_key(app, caller, auth, (Access::Read, key, *recursive)).await.map(drop)
+            check_key(app, caller, auth, (Access::Read, key, *recursive)).await
         }
         KeysRequest::Write { command, .. } if auth.enabled => {
-            check_command(app, caller, Arc::clone(auth), command).await.map(drop)
+            check_command(app, caller, Arc::clone(auth), command).await.map(Some)
         }
-        KeysRequest::Write { .. } | KeysRequest::Watch { .. } => Ok(()),
+        KeysRequest::Write { .. } | KeysRequest::Watch { .. } => Ok(None),
     }
 }

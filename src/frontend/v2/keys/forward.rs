@@ -1,28 +1,30 @@
 //! Requests for keys during a migration from an etcd. See [`crate::transfer::migration`] for the reasons.
 //!
-//! Both clusters check the rights of the client, each with its own users. Watches read the copy
-//! without asking the etcd. See `Etcd::check`, which prevents that they show more than the etcd.
+//! Both clusters check the rights of the client, each with its own users, unless it logs in by
+//! certificate (`delegate`). Watches read the copy without asking the etcd. See `Etcd::check`, which
+//! prevents that they show more than the etcd.
 
 use super::check::check_request;
 use super::params::{self, KeysMethod, KeysRequest};
-use super::reply;
 use super::serve::{read_form, release_head, serve};
 use super::watch::{self, WatchHeaders};
+use super::{delegate, reply};
 use crate::api::{Backend, BackendError, Consistency, WatchRequest};
+use crate::auth::Access;
 use crate::frontend::http::compat::url::percent_encode;
 use crate::frontend::http::headers::{ETCD_INDEX, RAFT_INDEX, RAFT_TERM};
 use crate::frontend::http::response::{Content, Response};
 #[cfg(test)]
 use crate::frontend::http::route::{Route, route};
-use crate::frontend::shared::access::Caller;
+use crate::frontend::shared::access::{Caller, Permit, Refusal};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::replica::{Migration, MigrationPhase};
 use crate::store::{ErrorCode, Key, StoreError};
-use crate::transfer::migration::{EtcdError, EtcdRequest, index_of};
+use crate::transfer::migration::{EtcdError, EtcdRequest, index_of, read_body};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE};
-use hyper::{Method, Request, Uri};
+use hyper::{Request, Uri};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -32,6 +34,9 @@ const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How often a waiting request looks for the end of a cut-over.
 const HOLD_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Maximum size of a response from which something may have to be removed, in bytes.
+const FILTERED_BYTES_MAX: usize = 32 << 20;
 
 /// Responds with the answer of the etcd, or serves the request here if the migration has ended.
 pub(super) async fn handle<B: Backend>(
@@ -58,18 +63,25 @@ pub(super) async fn handle<B: Backend>(
         Ok(parsed) => parsed,
         Err(error) => return reply::error(&error),
     };
-    if let Err(refusal) = check_request(app, &caller, &parsed).await {
-        return refusal.respond_for_key();
-    }
-    let outgoing = EtcdRequest {
-        method: request.method().clone(),
-        path_and_query,
-        content_type: request.headers().get(CONTENT_TYPE).cloned(),
-        authorization: request.headers().get(AUTHORIZATION).cloned(),
-        body: form,
+    let authorization = request.headers().get(AUTHORIZATION).filter(|header| !header.is_empty()).cloned();
+    // Set for a user without a password, but never for a guest.
+    let certified = match check_request(app, &caller, &parsed).await {
+        Ok(permit) => permit.filter(|permit| authorization.is_none() && permit.user().is_some()),
+        Err(refusal) => return refusal.respond_for_key(),
     };
-    match forward(app, &outgoing).await {
-        Ok(Some(response)) => response,
+    let method = request.method().clone();
+    let outgoing = if certified.is_some() {
+        delegate::request(method, path_and_query.split('?').next().unwrap_or_default(), &parsed)
+    } else {
+        let content_type = request.headers().get(CONTENT_TYPE).cloned();
+        EtcdRequest { method, path_and_query, content_type, authorization, body: form }
+    };
+    match forward(app, outgoing, certified.is_some()).await {
+        Ok(Some(Ok(answer))) => match certified.filter(|permit| !shows_all(permit, &parsed)) {
+            Some(permit) => respond_filtered(answer, &parsed, &permit).await,
+            None => respond(answer),
+        },
+        Ok(Some(Err(error))) => unavailable(&error),
         Ok(None) => serve(app, parsed, request, &caller, connection).await,
         Err(error) => reply::backend_error(&error),
     }
@@ -91,16 +103,26 @@ fn path_and_query(key: &Key, uri: &Uri) -> String {
 }
 
 /// Returns the answer of the etcd, or `None` if it does not count because the cluster has taken
-/// over.
-async fn forward<B: Backend>(app: &App<B>, request: &EtcdRequest) -> Result<Option<Response>, BackendError> {
+/// over. If `is_delegated`, sends the request as the user of `--from`.
+async fn forward<B: Backend>(
+    app: &App<B>,
+    mut request: EtcdRequest,
+    is_delegated: bool,
+) -> Result<Option<Result<reqwest::Response, EtcdError>>, BackendError> {
     let mut migration = app.backend.summary().migration.clone();
     if migration.as_ref().is_some_and(|migration| migration.phase() == MigrationPhase::CuttingOver) {
         migration = after_cut_over(app).await?;
     }
     let Some(migration) = migration.filter(|migration| !migration.is_finished()) else { return Ok(None) };
-    let answer =
-        async { app.forwarder.etcd(&migration.from, &migration.authorization)?.send(request).await }.await;
-    let is_write = !matches!(request.method, Method::GET | Method::HEAD);
+    let answer = async {
+        let etcd = app.forwarder.etcd(&migration.from, &migration.authorization)?;
+        if is_delegated {
+            request.authorization = etcd.authorization();
+        }
+        etcd.send(&request).await
+    };
+    let answer = answer.await;
+    let is_write = request.is_write();
     let written = match &answer {
         Ok(answer) if is_write && answer.status().is_success() => index_of(answer).ok(),
         _ => None,
@@ -121,10 +143,7 @@ async fn forward<B: Backend>(app: &App<B>, request: &EtcdRequest) -> Result<Opti
     {
         return Ok(None);
     }
-    Ok(Some(match answer {
-        Ok(answer) => respond(answer),
-        Err(error) => unavailable(&error),
-    }))
+    Ok(Some(answer))
 }
 
 /// Waits while a cut-over is in progress, and returns the migration. The read is linearizable, so
@@ -143,12 +162,38 @@ async fn after_cut_over<B: Backend>(app: &App<B>) -> Result<Option<Arc<Migration
     }
 }
 
+/// Whether the client may read everything that the response can contain.
+fn shows_all(permit: &Permit, request: &KeysRequest) -> bool {
+    permit.allows(Access::Read, request.key().as_bytes(), false)
+        && (matches!(request, KeysRequest::Write { .. }) || permit.shows_all_below(request.key()))
+}
+
 fn respond(answer: reqwest::Response) -> Response {
-    let (status, headers) = (answer.status(), answer.headers().clone());
-    let mut response = Response::new(Content::Stream(answer.into()));
-    *response.status_mut() = status;
+    head_of(&answer).map(|()| Content::Stream(answer.into()))
+}
+
+async fn respond_filtered(answer: reqwest::Response, request: &KeysRequest, permit: &Permit) -> Response {
+    let mut head = head_of(&answer);
+    head.headers_mut().remove(CONTENT_LENGTH);
+    let body = match read_body(answer, FILTERED_BYTES_MAX).await {
+        Ok(body) if body.is_empty() || head.status().is_server_error() => Some(body),
+        Ok(body) => {
+            let (request, permit) = (request.clone(), permit.clone());
+            let filter = move || {
+                delegate::visible_part(&request, &body, |path| permit.allows(Access::Read, path, false))
+            };
+            tokio::task::spawn_blocking(filter).await.ok().flatten()
+        }
+        Err(error) => return unavailable(&error),
+    };
+    body.map_or_else(|| Refusal::Denied.respond_for_key(), |body| head.map(|()| Content::Full(body.into())))
+}
+
+fn head_of(answer: &reqwest::Response) -> hyper::Response<()> {
+    let mut response = hyper::Response::new(());
+    *response.status_mut() = answer.status();
     for name in [CONTENT_TYPE, CONTENT_LENGTH, ETCD_INDEX, RAFT_INDEX, RAFT_TERM] {
-        if let Some(value) = headers.get(&name) {
+        if let Some(value) = answer.headers().get(&name) {
             response.headers_mut().insert(name, value.clone());
         }
     }
@@ -197,7 +242,9 @@ fn the_path_contains_only_the_key() {
         ("/v2/keys/", "/v2/keys/"),
     ] {
         let uri: Uri = path.parse().unwrap();
-        let Ok(Route::Keys(key)) = route(&Method::GET, uri.path(), uri.query()) else { panic!("{path}") };
+        let Ok(Route::Keys(key)) = route(&hyper::Method::GET, uri.path(), uri.query()) else {
+            panic!("{path}")
+        };
         assert_eq!(path_and_query(&key, &uri), expected);
     }
 }

@@ -1,6 +1,7 @@
 //! `/v2/keys`: reads, writes and watches.
 
 mod check;
+mod delegate;
 mod document;
 pub(crate) mod event_stream;
 mod expiring;
