@@ -1,14 +1,13 @@
-//! Mounts a [`Disk`] with mount(8). Needs only root and `/dev/fuse`.
+//! Mounts a [`Disk`]. Needs only root and `/dev/fuse`.
 
 use crate::power::disk::Disk;
 use crate::power::fuse::Server;
+use fuser::{BackgroundSession, Config, MountOption};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
-use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::thread::JoinHandle;
 
 /// Number of threads that serve one file system.
 const THREADS: usize = 4;
@@ -35,42 +34,21 @@ pub struct Shared {
 pub struct Mount {
     shared: Arc<Shared>,
     path: PathBuf,
-    threads: Vec<JoinHandle<()>>,
+    session: Option<BackgroundSession>,
 }
 
 impl Mount {
     /// Creates the directory `path` and mounts `disk` there.
     pub fn new(path: &Path, disk: Disk) -> Mount {
         std::fs::create_dir_all(path).unwrap();
-        let device = OpenOptions::new().read(true).write(true).open("/dev/fuse").unwrap_or_else(|e| {
-            panic!("this test needs root and /dev/fuse: {e}");
-        });
-        let options = "fd=0,rootmode=40000,user_id=0,group_id=0,default_permissions";
-        // mount(8) inherits the device as its standard input. `-i` prevents it from using a helper.
-        let mounted = Command::new("mount")
-            .args(["-i", "-t", "fuse", "-o", options, &source()])
-            .arg(path)
-            .stdin(Stdio::from(device.try_clone().unwrap()))
-            .output()
-            .unwrap();
-        assert!(
-            mounted.status.success(),
-            "this test needs root and /dev/fuse: mount: {}",
-            String::from_utf8_lossy(&mounted.stderr)
-        );
         let behaviour = Behaviour { off: false, off_at: None, sync_us: 0, capacity: 4 << 30 };
         let shared = Arc::new(Shared { disk: Mutex::new(disk), behaviour: Mutex::new(behaviour) });
-        let threads = (0..THREADS)
-            .map(|number| {
-                let server = Server {
-                    device: device.try_clone().unwrap(),
-                    shared: Arc::clone(&shared),
-                    rng: ChaCha8Rng::seed_from_u64(number as u64),
-                };
-                std::thread::spawn(move || server.run())
-            })
-            .collect();
-        Mount { shared, path: path.to_path_buf(), threads }
+        let server = Server { shared: Arc::clone(&shared), rng: Mutex::new(ChaCha8Rng::seed_from_u64(0)) };
+        let mut config = Config::default();
+        config.mount_options = vec![MountOption::FSName(source()), MountOption::DefaultPermissions];
+        config.n_threads = Some(THREADS);
+        let session = fuser::spawn_mount(server, path, &config).expect("this test needs root and /dev/fuse");
+        Mount { shared, path: path.to_path_buf(), session: Some(session) }
     }
 
     pub fn path(&self) -> &Path {
@@ -95,8 +73,8 @@ impl Mount {
 impl Drop for Mount {
     fn drop(&mut self) {
         let _ = Command::new("umount").arg("-l").arg(&self.path).status();
-        for thread in self.threads.drain(..) {
-            let _ = thread.join();
+        if let Some(session) = self.session.take() {
+            let _ = session.join();
         }
     }
 }
