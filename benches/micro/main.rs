@@ -47,7 +47,7 @@ fn append(c: &mut Criterion) {
     let dir = program.parent().expect("the program is in a directory");
     for bytes in [300usize, 20_000] {
         let scratch = tempfile::tempdir_in(dir).expect("a directory is created");
-        let (log, _) = Log::open(scratch.path()).expect("a new log is created");
+        let log = Log::open(scratch.path()).expect("a new log is created");
         let mut index = 0;
         group.throughput(Throughput::Bytes(bytes as u64));
         group.bench_function(BenchmarkId::from_parameter(bytes), |b| {

@@ -219,9 +219,9 @@ impl Replica {
         self.clock.known_time(now)
     }
 
-    /// Size of the log after its base, in bytes.
-    pub fn log_bytes(&self) -> u64 {
-        self.raw.store().bytes()
+    /// Sets the base of the log on disk, if the core was started with only the end of that log.
+    pub fn set_disk_base(&mut self, base: LogPosition) {
+        self.raw.mut_store().set_disk_base(base);
     }
 
     /// Number of unanswered requests of local clients.

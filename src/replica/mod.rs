@@ -52,6 +52,7 @@ pub use effects::{
 };
 pub use failure::Failure;
 pub use log::position::LogPosition;
+pub use log::replay::Replay;
 pub use participation::verdict::{Participation, ParticipationChange, Problem, Split, SplitSign};
 pub use requests::batcher::is_renewal;
 pub use requests::capacity::LowSpace;

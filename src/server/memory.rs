@@ -3,15 +3,9 @@
 use std::fs;
 use std::path::Path;
 
-/// Converts `-quota-backend-bytes` to the quota of the replica, in bytes, where 0 means no limit.
-pub(super) fn quota_bytes(configured: i64) -> u64 {
-    match configured {
-        // The other half is for the log, the event history, responses, and the old versions of keys
-        // that a checkpoint or a slow reader needs.
-        0 => available() / 2,
-        _ => u64::try_from(configured).unwrap_or(0),
-    }
-}
+/// Size of the log that always stays in memory for slow followers, in bytes. A network sends this
+/// much in less than a second. A follower that needs older entries may get a snapshot instead.
+pub(super) const LOG_HELD_BYTES: u64 = 32 << 20;
 
 /// Returns [`client_memory_bytes`](crate::frontend::ServeConfig::client_memory_bytes). The HTTP server
 /// uses this limit twice, so slow clients need at most a quarter of the memory.
@@ -20,22 +14,70 @@ pub(super) fn client_memory_bytes() -> usize {
 }
 
 /// Returns the memory of the machine, or the limit of the control group if that is less, in bytes.
-fn available() -> u64 {
+pub(super) fn available() -> u64 {
+    machine().min(group_limit(&|path| fs::read_to_string(path).ok()))
+}
+
+/// Like [`available`], but only with `memory.max`. The former default quota was half of this.
+pub(super) fn available_by_max() -> u64 {
+    let read = |path: &Path| fs::read_to_string(path).ok();
+    machine().min(lowest_limit(&read, "", "memory.max", ""))
+}
+
+fn machine() -> u64 {
     let system = rustix::system::sysinfo();
-    let machine = (system.totalram as u64).saturating_mul(u64::from(system.mem_unit));
-    let groups = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let group = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
-    let limits = Path::new(group).ancestors().filter_map(|group| {
-        let file = Path::new("/sys/fs/cgroup").join(group).join("memory.max");
-        fs::read_to_string(file).ok()?.trim().parse().ok() // "max" means no limit
+    (system.totalram as u64).saturating_mul(u64::from(system.mem_unit))
+}
+
+type ReadFile<'a> = &'a dyn Fn(&Path) -> Option<String>;
+
+/// Returns the lowest limit of this process in cgroup v2 and v1.
+fn group_limit(read: ReadFile) -> u64 {
+    lowest_limit(read, "", "memory.max", "")
+        // Above this limit, the kernel slows the process down until it is useless.
+        .min(lowest_limit(read, "", "memory.high", ""))
+        .min(lowest_limit(read, "memory", "memory.limit_in_bytes", ""))
+        // Includes the parents that a container does not see.
+        .min(lowest_limit(read, "memory", "memory.stat", "hierarchical_memory_limit "))
+}
+
+/// Returns the lowest number after `label` in a `file` of this process's group and its parents. The
+/// `controller` is empty for cgroup v2.
+///
+/// In a container, the group of the process may be mounted as the root, which is the last parent.
+fn lowest_limit(read: ReadFile, controller: &str, file: &str, label: &str) -> u64 {
+    let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
+    let group = groups.lines().find_map(|line| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;
+        controllers.split(',').any(|name| name == controller).then_some(group)
     });
-    limits.fold(machine, u64::min)
+    let limits = Path::new(group.unwrap_or_default()).ancestors().filter_map(|group| {
+        let text = read(&Path::new("/sys/fs/cgroup").join(controller).join(group).join(file))?;
+        text.lines().find_map(|line| line.strip_prefix(label)?.parse().ok()) // "max" means no limit
+    });
+    limits.min().unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
 #[test]
-fn the_default_quota_is_a_part_of_the_memory() {
-    let mib = 1 << 20;
-    assert!((8 * mib..1 << 50).contains(&quota_bytes(0)));
-    assert_eq!((quota_bytes(7), quota_bytes(-1)), (7, 0));
+fn the_lowest_limit_of_both_cgroup_versions_counts() {
+    const V1: &str = "5:cpu,cpuacct:/x\n4:blkio,memory:/a/b\n0::/\n";
+    const V2: &str = "0::/a/b\n";
+    let limit = |groups: &str, files: &[(&str, &str)]| {
+        group_limit(&|path| {
+            let Ok(path) = path.strip_prefix("/sys/fs/cgroup") else { return Some(groups.to_owned()) };
+            files.iter().find(|(name, _)| path == Path::new(name)).map(|(_, text)| format!("{text}\n"))
+        })
+    };
+    assert_eq!(limit("", &[]), u64::MAX);
+    assert_eq!(limit(V2, &[("a/b/memory.max", "max"), ("x/memory.max", "1")]), u64::MAX);
+    assert_eq!(limit(V2, &[("a/b/memory.max", "9"), ("a/memory.max", "7")]), 7);
+    assert_eq!(limit(V2, &[("a/b/memory.max", "9"), ("a/b/memory.high", "6")]), 6);
+    assert_eq!(limit("0::/\n", &[("memory.max", "5"), ("memory.high", "max")]), 5);
+    assert_eq!(
+        limit(V1, &[("memory/a/b/memory.limit_in_bytes", "4"), ("memory/x/memory.limit_in_bytes", "1")]),
+        4
+    );
+    assert_eq!(limit(V1, &[("memory/memory.limit_in_bytes", "3")]), 3, "in a container");
+    assert_eq!(limit(V1, &[("memory/memory.stat", "cache 1\nhierarchical_memory_limit 2")]), 2);
 }

@@ -171,7 +171,7 @@ impl Server {
         client_listeners.extend(metrics_listeners);
         let client_urls = config.advertise_client_urls.clone();
         phase.send_replace("reading the data directory".to_owned());
-        let data_dir = Arc::new(DataDir::open(&config.data_dir())?);
+        let data_dir = Arc::new(DataDir::open_with_wal(&config.data_dir(), config.wal_dir.as_deref())?);
         let core = CoreRuntime::new().map_err(StartError::Thread)?;
 
         let (stop_http, stopped) = watch::channel(false);

@@ -14,21 +14,22 @@ use super::core::slow_requests::SlowReads;
 use super::core::thread::CoreRuntime;
 use super::core::view::view_of;
 use super::disk::background::BackgroundThread;
-use super::disk::checkpoint_plan::CheckpointPolicy;
+use super::disk::checkpoint_plan::{CheckpointPlan, CheckpointPolicy};
 use super::disk::log_thread::LogThread;
 use super::disk::monitor::{DiskMonitor, FreeSpace};
 use super::handle::{Handle, Shared};
-use super::memory::quota_bytes;
+use super::memory::LOG_HELD_BYTES;
 use super::peers::connections::Peers;
 use super::peers::snapshots::SnapshotReceiver;
 use super::start::bootstrap;
 use super::start::member::RecoveredMember;
+use super::start::quota::quota_bytes;
 use super::stats::ServerStats;
 use super::watch::{self, WatchDispatcher};
 use crate::api::Status;
 use crate::limits::LogLimit;
 use crate::replica::{CommandVersions, Replica, ReplicaConfig, Roster};
-use crate::storage::{DataDir, Identity};
+use crate::storage::{DataDir, Identity, Storage};
 use crate::transport::MemberKey;
 use arc_swap::ArcSwap;
 use crossbeam_channel::Receiver;
@@ -59,10 +60,6 @@ pub(super) struct StartedMember {
 /// Maximum number of log lines in a minute that say whether the cluster refuses writes.
 const REFUSAL_LINES_PER_MINUTE: u32 = 10;
 
-/// Size of the log that always stays in memory for slow followers, in bytes. A network sends this
-/// much in less than a second. A follower that needs older entries may get a snapshot instead.
-const LOG_HELD_BYTES: u64 = 32 << 20;
-
 impl StartedMember {
     pub(super) fn start(
         config: &Config,
@@ -72,7 +69,9 @@ impl StartedMember {
     ) -> Result<Self, StartError> {
         let RecoveredMember { identity, mut storage, recovered } = member;
         let clock = Arc::new(ClusterClock::new());
-        let replica_config = replica_config(config, &identity);
+        let quota_bytes = quota_bytes(config, data_dir, recovered.state.store.memory_bytes())?;
+        let replica_config = replica_config(config, &identity, quota_bytes);
+        let plan = checkpoint_plan(config, &identity, &storage);
         tracing::info!(
             name = identity.name,
             member = format_args!("{:x}", identity.member_id),
@@ -88,7 +87,9 @@ impl StartedMember {
         peers.set_peers(others.map(|(id, info)| (*id, info.peer_urls.clone())).collect());
         let view = view_of(&recovered.state);
         let roster = Arc::new(ArcSwap::from_pointee(recovered.state.roster()));
-        let replica = Replica::new(replica_config, recovered, clock.now()).map_err(StartError::Damaged)?;
+        let mut replica =
+            Replica::new(replica_config, recovered, clock.now()).map_err(StartError::Damaged)?;
+        replica.set_disk_base(storage.log.summary().base);
         let status = Status {
             id: identity.member_id,
             name: identity.name.clone(),
@@ -111,7 +112,7 @@ impl StartedMember {
         let watches = WatchDispatcher::new(Arc::clone(&published));
         let (space, alarms) = (Arc::new(FreeSpace::default()), Arc::new(Alarms::default()));
         let disk_monitor = DiskMonitor {
-            dir: storage.log.dir().to_path_buf(),
+            dirs: [data_dir.log_path(), data_dir.state_path()],
             space: Arc::clone(&space),
             reserve: config.disk_reserve_bytes,
             alarms: Arc::clone(&alarms),
@@ -130,7 +131,7 @@ impl StartedMember {
             log_reserve_bytes,
         );
         let checkpoints = Arc::new(storage.checkpoints);
-        let stats = Arc::new(ServerStats::new(quota_bytes(config.quota_backend_bytes)));
+        let stats = Arc::new(ServerStats::new(quota_bytes));
         let log_thread = LogThread {
             log: Arc::new(storage.log),
             cleanup: BackgroundThread::default(),
@@ -165,12 +166,8 @@ impl StartedMember {
             stopped,
             saved_times: time_sender,
         };
-        let checkpoints = CheckpointPolicy {
-            entries: config.snapshot_count,
-            log_bytes_min: config.log_bytes_min,
-            log_bytes_max: config.log_bytes_max,
-        };
-        let driver = Driver::new(replica, context, Settings { tick: config.heartbeat_interval, checkpoints });
+        let driver =
+            Driver::new(replica, context, Settings { tick: config.heartbeat_interval, checkpoints: plan });
 
         let (clock_dir, watch_thread) = (Arc::clone(data_dir), Arc::clone(&watches));
         let threads = vec![
@@ -211,7 +208,17 @@ impl StartedMember {
     }
 }
 
-fn replica_config(config: &Config, identity: &Identity) -> ReplicaConfig {
+fn checkpoint_plan(config: &Config, identity: &Identity, storage: &Storage) -> CheckpointPlan {
+    let policy = CheckpointPolicy {
+        entries: config.snapshot_count,
+        log_bytes_min: config.log_bytes_min,
+        log_bytes_max: config.log_bytes_max,
+    };
+    let newest = storage.checkpoints.newest().unwrap_or_default();
+    CheckpointPlan::new(policy, identity.member_id, newest.index, storage.log.initial_bytes())
+}
+
+fn replica_config(config: &Config, identity: &Identity, quota_bytes: u64) -> ReplicaConfig {
     ReplicaConfig {
         id: identity.member_id,
         session: rand::random(),
@@ -221,7 +228,7 @@ fn replica_config(config: &Config, identity: &Identity) -> ReplicaConfig {
         incarnation: identity.incarnation,
         strict_reconfig: config.strict_reconfig_check,
         log_held_bytes: LOG_HELD_BYTES,
-        quota_bytes: quota_bytes(config.quota_backend_bytes),
+        quota_bytes,
         versions: CommandVersions::default(),
     }
 }

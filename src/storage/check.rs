@@ -1,15 +1,18 @@
 //! Reads and verifies the files of a data directory without changing them. No member may be using it.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+
+use tempfile::TempDir;
 
 use super::checkpoint::Checkpoints;
 use super::data_dir::{DataDir, decode_clock};
+use super::database::Records;
 use super::error::{IoContext, StorageError};
-use super::files::{self, TMP_SUFFIX};
-use super::log::{Log, RecoveredLog};
+use super::files;
+use super::log::{Log, LogSummary};
 use super::log_meta::SyncedBatch;
-use super::recovery::{Recovered, check_log, recover};
+use super::recovery::{check_log, recover};
 
 /// The result of [`check`].
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -55,9 +58,19 @@ pub fn check(path: &Path) -> Result<CheckReport, StorageError> {
         None => {}
     }
     check_small_files(&data_dir, &mut report)?;
+    report.ok(data_dir.check_log_exists());
     let log = check_log_dir(&data_dir.log_path(), &mut report)?;
     check_state_dir(&data_dir.state_path(), log.as_ref(), &mut report)?;
     Ok(report)
+}
+
+/// The data of a member that does not run.
+pub(crate) struct Stopped<T> {
+    /// The value that was built from the newest checkpoint; `None` for a new member.
+    pub content: Option<T>,
+    /// A copy of the log.
+    pub log: Log,
+    _copy: TempDir,
 }
 
 /// Recovers the state of a member that does not run. If a checkpoint is damaged, renames it, as a start of the
@@ -66,15 +79,16 @@ pub fn check(path: &Path) -> Result<CheckReport, StorageError> {
 /// # Errors
 ///
 /// Fails if the directory is in use, damaged or empty.
-pub(crate) fn read_stopped(path: &Path) -> Result<Recovered, StorageError> {
+pub(crate) fn read_stopped<T>(path: &Path, build: impl Fn(Records) -> T) -> Result<Stopped<T>, StorageError> {
     let data_dir = DataDir::open_existing(path)?;
     let cluster_id = data_dir.identity()?.map(|identity| identity.cluster_id);
     let log_path = data_dir.log_path();
     let copy = copy_log(&log_path)?;
     let checkpoints = Checkpoints::read_only(&data_dir.state_path());
-    Log::open(&copy.0)
-        .and_then(|(log, found)| recover(cluster_id, &checkpoints, &log, found))
-        .map_err(|error| error.with_original_path(&copy.0, &log_path))
+    let failed = |error: StorageError| error.with_original_path(copy.path(), &log_path);
+    let log = Log::open(copy.path()).map_err(failed)?;
+    let recovered = recover(cluster_id, &checkpoints, &log, build).map_err(failed)?;
+    Ok(Stopped { content: recovered.map(|found| found.checkpoint.content), log, _copy: copy })
 }
 
 /// Verifies the notes and the hints. A damaged note prevents a start. A damaged hint is ignored and
@@ -98,20 +112,20 @@ fn check_small_files(data_dir: &DataDir, report: &mut CheckReport) -> Result<(),
     Ok(())
 }
 
-fn check_log_dir(dir: &Path, report: &mut CheckReport) -> Result<Option<RecoveredLog>, StorageError> {
+fn check_log_dir(dir: &Path, report: &mut CheckReport) -> Result<Option<LogSummary>, StorageError> {
     if !dir.exists() {
         report.lines.push("log: none yet".to_owned());
         return Ok(None);
     }
     let copy = copy_log(dir)?;
-    let opened = Log::open(&copy.0).and_then(|(log, found)| check_log(&log, &found).map(|()| found));
-    let found = report.ok(opened.map_err(|e| e.with_original_path(&copy.0, dir)));
+    let opened = Log::open(copy.path()).and_then(|log| check_log(&log));
+    let found = report.ok(opened.map_err(|e| e.with_original_path(copy.path(), dir)));
     if let Some(found) = &found {
         report.lines.push(format!(
             "log: {} entries after {}, last {}, term {}, commit {}",
-            found.entries.len(),
+            found.last.index - found.base.index,
             found.base,
-            found.last(),
+            found.last,
             found.hard_state.term,
             found.hard_state.commit
         ));
@@ -121,9 +135,9 @@ fn check_log_dir(dir: &Path, report: &mut CheckReport) -> Result<Option<Recovere
 
 /// Copies the log, because opening it may change it.
 fn copy_log(dir: &Path) -> Result<TempDir, StorageError> {
-    let copy = TempDir::new()?;
-    for name in files::names(dir)? {
-        let (from, to) = (dir.join(&name), copy.0.join(&name));
+    let copy = files::temporary_dir(&std::env::temp_dir())?;
+    for name in files::names(dir)?.into_iter().filter(|name| name != files::LOST_FOUND) {
+        let (from, to) = (dir.join(&name), copy.path().join(&name));
         fs::copy(&from, &to).context("copying", &from)?;
     }
     Ok(copy)
@@ -131,20 +145,20 @@ fn copy_log(dir: &Path) -> Result<TempDir, StorageError> {
 
 fn check_state_dir(
     dir: &Path,
-    log: Option<&RecoveredLog>,
+    log: Option<&LogSummary>,
     report: &mut CheckReport,
 ) -> Result<(), StorageError> {
     let checkpoints = Checkpoints::read_only(dir);
     let paths = if dir.exists() { checkpoints.paths()? } else { Vec::new() };
     let mut newest = None;
     for (index, path) in paths {
-        if let Some((at, records)) = report.ok(checkpoints.load(&path, index)) {
-            report.lines.push(format!("checkpoint: {at}, {} records", records.len()));
-            newest = Some(at);
+        if let Some(loaded) = report.ok(checkpoints.load(&path, index, |records| records.count())) {
+            report.lines.push(format!("checkpoint: {}, {} records", loaded.at, loaded.content));
+            newest = Some(loaded.at);
         }
     }
     match (newest, log) {
-        (None, Some(log)) if *log != RecoveredLog::default() => {
+        (None, Some(log)) if *log != LogSummary::default() => {
             report.problems.push(format!("{}: there is a log, but no complete checkpoint", dir.display()));
         }
         (None, _) => report.lines.push("checkpoint: none yet".to_owned()),
@@ -158,21 +172,4 @@ fn check_state_dir(
         (Some(_), _) => {}
     }
     Ok(())
-}
-
-/// A temporary directory that is removed when the value is dropped.
-struct TempDir(PathBuf);
-
-impl TempDir {
-    fn new() -> Result<TempDir, StorageError> {
-        let path = std::env::temp_dir().join(format!("quorate-{:016x}{TMP_SUFFIX}", rand::random::<u64>()));
-        files::create_dir(&path)?;
-        Ok(TempDir(path))
-    }
-}
-
-impl Drop for TempDir {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir_all(&self.0);
-    }
 }

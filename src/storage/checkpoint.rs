@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use super::database;
+use super::database::{self, Records};
 use super::error::{IoContext, StorageError};
 use super::files::{self, TMP_SUFFIX};
 use super::manifest::{ADVICE_CHECKPOINT, Manifest};
@@ -37,11 +37,13 @@ pub struct Checkpoints {
 
 /// A checkpoint that was read and verified.
 #[derive(Debug, Clone, PartialEq)]
-pub struct LoadedCheckpoint {
+pub struct LoadedCheckpoint<T> {
     /// The checkpoint contains the effects of the log up to this position.
     pub at: LogPosition,
-    /// One `Head`, then `Page`s, then `History` pages, in the order in which they were saved.
-    pub records: Vec<Record>,
+    /// The cluster to which it belongs.
+    pub cluster_id: u64,
+    /// The value that was built from its records.
+    pub content: T,
     /// New paths of newer checkpoints, which were damaged and have been renamed.
     pub damaged: Vec<PathBuf>,
 }
@@ -152,6 +154,8 @@ impl Checkpoints {
     /// the log; `None` if there is none. An older checkpoint is useless, because the entries after it
     /// are missing.
     ///
+    /// `build` gets the records of each checkpoint that is tried, in the order in which they were saved.
+    ///
     /// Logs damaged checkpoints and renames them to `.damaged`. Does the same with unreadable
     /// checkpoints, but only if an older one can be loaded.
     ///
@@ -159,11 +163,15 @@ impl Checkpoints {
     ///
     /// Fails if no checkpoint can be loaded and at least one is unreadable, and for other errors,
     /// such as missing permissions or a full disk.
-    pub fn load_newest(&self, log_base: u64) -> Result<Option<LoadedCheckpoint>, StorageError> {
+    pub fn load_newest<T>(
+        &self,
+        log_base: u64,
+        build: impl Fn(Records) -> T,
+    ) -> Result<Option<LoadedCheckpoint<T>>, StorageError> {
         let mut skipped = Vec::new();
         let mut found = None;
         for (index, path) in self.paths()?.into_iter().rev().take_while(|(index, _)| *index >= log_base) {
-            match self.load(&path, index) {
+            match self.load(&path, index, &build) {
                 Ok(loaded) => {
                     found = Some(loaded);
                     break;
@@ -186,12 +194,17 @@ impl Checkpoints {
             damaged.push(self.rename_damaged(&path)?);
             self.lock().retain(|at| at.index != index);
         }
-        Ok(found.map(|(at, records)| LoadedCheckpoint { at, records, damaged }))
+        Ok(found.map(|loaded| LoadedCheckpoint { damaged, ..loaded }))
     }
 
     /// The position of the oldest checkpoint. The log may be compacted up to here.
     pub fn oldest_kept(&self) -> Option<LogPosition> {
         self.lock().first().copied()
+    }
+
+    /// The position of the newest checkpoint.
+    pub(crate) fn newest(&self) -> Option<LogPosition> {
+        self.lock().last().copied()
     }
 
     pub(crate) fn dir(&self) -> &Path {
@@ -219,7 +232,12 @@ impl Checkpoints {
     /// Reads and verifies the checkpoint at `path`, whose name must be `index`.
     ///
     /// Opens a temporary copy, because sled writes to each database that it opens.
-    pub(crate) fn load(&self, path: &Path, index: u64) -> Result<(LogPosition, Vec<Record>), StorageError> {
+    pub(crate) fn load<T>(
+        &self,
+        path: &Path,
+        index: u64,
+        build: impl Fn(Records) -> T,
+    ) -> Result<LoadedCheckpoint<T>, StorageError> {
         let manifest = Manifest::read(path)?;
         let at = manifest.at();
         let mut out_of_space = None;
@@ -228,19 +246,18 @@ impl Checkpoints {
         let parents =
             if self.read_only { vec![temporary, memory] } else { vec![self.dir.clone(), memory, temporary] };
         for parent in parents {
-            let copy = parent.join(format!("quorate-{:016x}{TMP_SUFFIX}", rand::random::<u64>()));
-            let read = files::create_dir(&copy)
-                .and_then(|()| manifest.copy_verified(path, &copy))
-                .and_then(|()| database::read(&copy));
-            let removed = files::remove(&copy);
+            let read = files::temporary_dir(&parent).and_then(|copy| {
+                manifest.copy_verified(path, copy.path())?;
+                let read = database::read(copy.path(), |records| {
+                    let mut records = records.peekable();
+                    let cluster_id = check_head(path, index, at, records.peek())?;
+                    Ok(LoadedCheckpoint { at, cluster_id, content: build(&mut records), damaged: Vec::new() })
+                });
+                read.map_err(|e| e.with_original_path(copy.path(), path))?
+            });
             match read {
                 Err(e) if e.is_out_of_space() => out_of_space = Some(e),
-                Err(e) => return Err(e.with_original_path(&copy, path)),
-                Ok(records) => {
-                    removed?;
-                    check_head(path, index, at, &records)?;
-                    return Ok((at, records));
-                }
+                read => return read,
             }
         }
         Err(out_of_space.expect("the disk was full in every iteration"))
@@ -279,14 +296,16 @@ fn remove_checkpoint(path: &Path) -> Result<(), StorageError> {
 }
 
 /// Verifies that the head of a checkpoint, its manifest and its name agree on the position.
-fn check_head(path: &Path, index: u64, at: LogPosition, records: &[Record]) -> Result<(), StorageError> {
+/// Returns the id of its cluster.
+fn check_head(path: &Path, index: u64, at: LogPosition, first: Option<&Record>) -> Result<u64, StorageError> {
     let damaged = |reason| Err(StorageError::corrupt(path, format!("{reason}; {ADVICE_CHECKPOINT}")));
-    let Some(Body::Head(head)) = records.first().and_then(|record| record.body.as_ref()) else {
+    let Some(Body::Head(head)) = first.and_then(|record| record.body.as_ref()) else {
         return damaged("its first record is not a head".to_owned());
     };
+    let cluster_id = head.cluster_id;
     let head = LogPosition { index: head.applied_index, term: head.applied_term };
     if head == at && index == at.index {
-        return Ok(());
+        return Ok(cluster_id);
     }
     damaged(format!("its position is {index} in its name, {at} in its manifest, and {head} in its head"))
 }

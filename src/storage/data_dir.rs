@@ -9,17 +9,16 @@ use std::time::{Duration, Instant};
 use rustix::fs::FlockOperation;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::access;
 use super::checkpoint::Checkpoints;
+use super::database::Records;
 use super::error::{IoContext, StorageError, is_out_of_space};
 use super::files;
 use super::identity::Identity;
+use super::layout;
 use super::log::Log;
-use super::recovery::{Storage, recover};
+use super::log_dir::{self, LogDir};
+use super::recovery::{Recovered, Storage, recover};
 use super::spool::Spool;
-
-/// All names in `member/`, except temporary files.
-const KNOWN_NAMES: [&str; 6] = ["lock", "identity", "clock", "notes", "log", "state"];
 
 /// Time to wait for the lock. After a member has stopped, a process that its program has just created still
 /// holds the lock until it executes another program.
@@ -33,6 +32,7 @@ const ADVICE_NOTE: &str = "delete it, unless its name is \"diverged\": then let 
 #[derive(Debug)]
 pub struct DataDir {
     member: PathBuf,
+    log: PathBuf,
     /// File with an flock(2). The kernel releases the lock even if the process is killed.
     _lock: File,
 }
@@ -43,34 +43,28 @@ impl DataDir {
     ///
     /// # Errors
     ///
-    /// Fails if `path` is not a directory, is not writable, is locked by another process, contains
-    /// files of another program, such as etcd, or if another user can replace its files.
+    /// Fails if another process has locked the directory, or if [`inspect`](super::inspect) fails.
     pub fn open(path: &Path) -> Result<DataDir, StorageError> {
-        match fs::metadata(path) {
-            Ok(found) if !found.is_dir() => {
-                let reason =
-                    "the data directory must be a directory, but this is a file; use another path".to_owned();
-                return Err(StorageError::Unusable { path: path.to_path_buf(), reason });
-            }
-            Ok(_) => {
-                access::check_data_dir(path)?;
-                check_no_foreign_files(path)?;
-                files::create_dir(path)?;
-            }
-            Err(e) if e.kind() == io::ErrorKind::NotFound => create(path)?,
-            Err(e) => return Err(StorageError::io("reading the metadata of", path, e)),
-        }
+        DataDir::open_with_wal(path, None)
+    }
+
+    /// Like [`DataDir::open`]. A new member keeps its log below `wal_dir`.
+    pub fn open_with_wal(path: &Path, wal_dir: Option<&Path>) -> Result<DataDir, StorageError> {
+        layout::inspect(path, wal_dir)?;
+        create(path)?;
         let member = path.join("member");
         files::create_dir(&member)?;
-        access::check_member(path, &member)?;
         restrict_mode(&member)?;
+        // Until now, other users may have been able to add links.
+        layout::inspect(path, wal_dir)?;
         let lock = take_lock(&member.join("lock"))?;
         for name in files::names(&member)?.iter().filter(|name| name.ends_with(files::TMP_SUFFIX)) {
             files::remove(&member.join(name))?;
         }
         check_writable(&member)?;
         files::create_dir(&member.join("notes"))?;
-        Ok(DataDir { member, _lock: lock })
+        let log = LogDir::find(&member, wal_dir)?.record(&member)?;
+        Ok(DataDir { member, log, _lock: lock })
     }
 
     /// Locks an existing directory, without changing anything in it.
@@ -83,11 +77,12 @@ impl DataDir {
             }
             found => found.context("reading the metadata of", &member)?,
         };
-        check_no_foreign_files(path)?;
+        layout::check_no_hidden_data(path, None)?;
         let lock_path = member.join("lock");
         let lock = files::options().read(true).open(&lock_path).context("opening", &lock_path)?;
         lock_exclusively(&lock, &lock_path)?;
-        Ok(DataDir { member, _lock: lock })
+        let log = LogDir::find(&member, None)?.path;
+        Ok(DataDir { member, log, _lock: lock })
     }
 
     /// The identity of the member; `None` before [`DataDir::create_identity`].
@@ -114,6 +109,11 @@ impl DataDir {
             }
             None => identity.write(&path),
         }
+    }
+
+    /// Replaces the identity durably and atomically, to change its format.
+    pub(crate) fn replace_identity(&self, identity: &Identity) -> Result<(), StorageError> {
+        identity.write(&self.identity_path())
     }
 
     /// Reads a note. Returns `None` if it does not exist.
@@ -178,28 +178,38 @@ impl DataDir {
         clock
     }
 
-    /// Opens the log and the checkpoints, and recovers the state of the member.
-    pub fn open_storage(&self) -> Result<Storage, StorageError> {
+    /// Opens the log and the checkpoints, and recovers the state of the member, unless it is new.
+    ///
+    /// `build` gets the records of the newest complete checkpoint.
+    pub fn open_storage<T>(
+        &self,
+        build: impl Fn(Records) -> T,
+    ) -> Result<(Storage, Option<Recovered<T>>), StorageError> {
         let checkpoints = Checkpoints::open(&self.state_path())?;
-        let (log, recovered_log) = Log::open(&self.log_path())?;
+        let log = Log::open(&self.log_path())?;
         let cluster_id = self.identity()?.map(|identity| identity.cluster_id);
-        let recovered = recover(cluster_id, &checkpoints, &log, recovered_log)?;
-        Ok(Storage { log, checkpoints, recovered })
+        let recovered = recover(cluster_id, &checkpoints, &log, build)?;
+        Ok((Storage { log, checkpoints }, recovered))
+    }
+
+    /// Fails if the member has lost its log.
+    pub(super) fn check_log_exists(&self) -> Result<(), StorageError> {
+        log_dir::check_exists(&self.member, &self.log)
     }
 
     /// Removes the log and the checkpoints that an interrupted first start has left.
     pub(crate) fn remove_storage(&self) -> Result<(), StorageError> {
         // Without a log, any checkpoint can be loaded. A log without its checkpoint would be an error.
         files::remove(&self.log_path())?;
-        files::sync_dir(&self.member)?;
+        files::sync_parent(&self.log)?;
         files::remove(&self.state_path())
     }
 
     /// Creates a temporary file for a snapshot that is being received.
     ///
-    /// `id` must be unique. Keeps `reserve_bytes` of the disk free for the log.
-    pub fn spool(&self, id: u64, reserve_bytes: u64) -> Result<Spool, StorageError> {
-        Spool::create(&self.member.join(format!("incoming-{id:x}{}", files::TMP_SUFFIX)), reserve_bytes)
+    /// Keeps `reserve_bytes` of the disk free for the log.
+    pub fn spool(&self, reserve_bytes: u64) -> Result<Spool, StorageError> {
+        Spool::create(&self.member, reserve_bytes)
     }
 
     pub(crate) fn identity_path(&self) -> PathBuf {
@@ -207,7 +217,7 @@ impl DataDir {
     }
 
     pub(crate) fn log_path(&self) -> PathBuf {
-        self.member.join("log")
+        self.log.clone()
     }
 
     pub(crate) fn state_path(&self) -> PathBuf {
@@ -249,51 +259,19 @@ fn create(path: &Path) -> Result<(), StorageError> {
     }
 }
 
-/// Fails if a directory contains files of another program.
-fn check_no_foreign_files(path: &Path) -> Result<(), StorageError> {
-    let foreign =
-        |path: &Path, reason: String| Err(StorageError::Unusable { path: path.to_path_buf(), reason });
-    let member = path.join("member");
-    if !member.exists() {
-        let unknown: Vec<String> =
-            files::names(path)?.into_iter().filter(|name| name != files::LOST_FOUND).collect();
-        if unknown.is_empty() {
-            return Ok(());
-        }
-        let examples = unknown.iter().take(3).map(String::as_str).collect::<Vec<_>>().join(", ");
-        return foreign(
-            path,
-            format!("it contains files of another program ({examples}); use an empty or a new directory"),
-        );
-    }
-    if !member.is_dir() {
-        return foreign(&member, "it is not a directory; use another data directory".to_owned());
-    }
-    if let Some(etcd) = ["wal", "snap"].into_iter().find(|name| member.join(name).exists()) {
-        let reason =
-            format!("it is a data directory of etcd (it contains {etcd}/); use an empty or a new directory");
-        return foreign(&member, reason);
-    }
-    let is_unknown = |name: &&String| {
-        !KNOWN_NAMES.contains(&name.as_str())
-            && !name.ends_with(files::TMP_SUFFIX)
-            && *name != files::LOST_FOUND
-    };
-    match files::names(&member)?.iter().find(is_unknown) {
-        Some(name) => foreign(
-            &member.join(name),
-            "it was not created by this program; move it away, or use another data directory".to_owned(),
-        ),
-        None => Ok(()),
-    }
-}
-
-/// Denies access to other users.
+/// Denies access to other users, if the directory belongs to this one.
 fn restrict_mode(member: &Path) -> Result<(), StorageError> {
-    let mode = fs::metadata(member).context("reading the metadata of", member)?.mode() & 0o777;
-    if mode & 0o077 != 0 {
-        tracing::warn!(path = %member.display(), "changing the mode from {mode:o} to 700, to deny access to other users");
-        fs::set_permissions(member, Permissions::from_mode(0o700)).context("changing the mode of", member)?;
+    let found = fs::metadata(member).context("reading the metadata of", member)?;
+    let mode = found.mode() & 0o777;
+    if mode & 0o077 != 0 && found.uid() == rustix::process::geteuid().as_raw() {
+        let path = member.display();
+        match fs::set_permissions(member, Permissions::from_mode(0o700)) {
+            Ok(()) => {
+                tracing::info!(%path, "changed the mode from {mode:o} to 700, to deny access to other users");
+            }
+            // Some network file systems have one mode for all files.
+            Err(error) => tracing::warn!(%path, %error, "cannot change the mode from {mode:o} to 700"),
+        }
     }
     Ok(())
 }

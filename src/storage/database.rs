@@ -1,12 +1,12 @@
 //! The sled database of a checkpoint. It is written once and closed, and later read from a copy.
 //!
-//! The length-prefixed records form one stream of bytes. The stream is split into items of 32 KiB,
-//! and each tree stores at most eight items.
+//! The length-prefixed records form one stream of bytes, which is split into numbered items of any
+//! length. They are in trees with names of eight bytes, in the order of the names. This program
+//! writes one tree, because sled writes its list of trees again for each new one.
 //!
-//! Small trees reduce write amplification: sled writes each inserted item, and writes the whole
-//! leaf again after ten insertions or a split. These trees are too small for that, so their data is
-//! written once. For 330 MiB of records, one tree with items of 4 KiB took 1.1 GiB of writes, a
-//! file of 584 MiB and 3.5 s of processor time. This layout takes 352 MiB and 0.9 s.
+//! sled also writes a whole leaf again when it splits the leaf, and at every tenth change. So the
+//! writer first inserts each key with an empty value, some items ahead. The leaves are split while
+//! they are empty, and keep nine keys each. Their nine values are then written only once.
 
 use std::fs::OpenOptions;
 use std::io;
@@ -23,22 +23,27 @@ use super::files;
 use super::manifest::ADVICE_CHECKPOINT;
 use crate::proto::state::{Record, record::Body};
 
-/// Size of an item, in bytes.
-///
-/// sled stores a leaf of more than a quarter of a segment (131,052 bytes) in a separate file, so
-/// items must be smaller. Smaller items mean more trees, and sled keeps a list of all trees.
-const ITEM_LEN: usize = 32 << 10;
+/// Size of an item, in bytes. sled keeps a leaf in each of the 256 shards of its cache, which is
+/// 18 MiB with this size. Smaller items would need more space for sled's index.
+const ITEM_LEN: usize = 8 << 10;
 
-/// Number of items in a tree. sled writes a leaf again after ten insertions.
-const TREE_ITEMS: u64 = 8;
+/// Number of empty items after the last written one. sled splits a leaf with 17 keys.
+const ITEMS_AHEAD: u64 = 17;
 
-/// Number of lookups in each finished tree. sled evicts pages from a shard of its cache only at
-/// every 64th access to the shard. Without the lookups, the cache would grow to hundreds of
-/// megabytes.
-const CACHE_LOOKUPS: usize = 64;
+/// Number of lookups of each item. sled evicts pages from a shard of its cache only at every 64th
+/// access to the shard. Without the lookups, the cache would grow to hundreds of megabytes.
+const CACHE_LOOKUPS: usize = 8;
 
-/// Configured size of sled's cache, in bytes. The actual size is about ten times as large.
+/// Configured size of sled's cache, in bytes. For the actual size, see [`ITEM_LEN`].
 const CACHE_BYTES: u64 = 4 << 20;
+
+/// Number of items between two flushes. sled does not limit the buffers that wait for a slow disk.
+const FLUSH_ITEMS: u64 = 512;
+
+/// The records of a checkpoint, which are read on demand.
+///
+/// They end early after an error. The function that provided them then returns this error.
+pub type Records<'a> = &'a mut dyn Iterator<Item = Record>;
 
 /// Size of the length prefix of a record, in bytes.
 const LENGTH_LEN: usize = 4;
@@ -71,7 +76,7 @@ pub(crate) fn write(
     let failed = |e| sled_error("writing", dir, e);
     let db = config(dir).open().map_err(failed)?;
     let mut checksum = Checksum::default();
-    let mut writer = ItemWriter { db: &db, dir, next: 0, tree: None };
+    let mut writer = ItemWriter::new(&db).map_err(failed)?;
     let mut unchecked_bytes = SPACE_CHECK_BYTES;
     let mut stream: Vec<u8> = Vec::with_capacity(2 * ITEM_LEN);
     for record in records {
@@ -84,14 +89,14 @@ pub(crate) fn write(
                 unchecked_bytes = 0;
                 files::check_space("writing a checkpoint in", dir, reserve_bytes)?;
             }
-            writer.write(item)?;
+            writer.write(item).map_err(failed)?;
         }
         stream.drain(..full_items_len);
     }
     append_record(dir, &mut stream, &Record { body: Some(Body::Tail(checksum.tail())) })?;
     files::check_space("writing a checkpoint in", dir, reserve_bytes)?;
     for item in stream.chunks(ITEM_LEN) {
-        writer.write(item)?;
+        writer.write(item).map_err(failed)?;
     }
     drop(writer);
     db.flush().map_err(failed)?;
@@ -99,76 +104,123 @@ pub(crate) fn write(
     wait_until_closed(dir)
 }
 
-/// Writes items, and starts a new tree after every [`TREE_ITEMS`].
-struct ItemWriter<'a> {
-    db: &'a sled::Db,
-    dir: &'a Path,
+/// Appends items to a new tree.
+struct ItemWriter {
+    tree: sled::Tree,
     /// Number of the next item.
     next: u64,
-    /// The current tree; `None` if the next item belongs to a new tree.
-    tree: Option<sled::Tree>,
 }
 
-impl ItemWriter<'_> {
-    fn write(&mut self, item: &[u8]) -> Result<(), StorageError> {
-        let failed = |e| sled_error("writing", self.dir, e);
-        let tree = match self.tree.take() {
-            Some(tree) => tree,
-            None => self.db.open_tree((self.next / TREE_ITEMS).to_be_bytes()).map_err(failed)?,
-        };
-        tree.insert(self.next.to_be_bytes(), item).map_err(failed)?;
+impl ItemWriter {
+    fn new(db: &sled::Db) -> sled::Result<Self> {
+        let tree = db.open_tree([0; 8])?;
+        for number in 0..ITEMS_AHEAD {
+            tree.insert(number.to_be_bytes(), sled::IVec::default())?;
+        }
+        Ok(Self { tree, next: 0 })
+    }
+
+    fn write(&mut self, item: &[u8]) -> sled::Result<()> {
+        self.tree.insert((self.next + ITEMS_AHEAD).to_be_bytes(), sled::IVec::default())?;
+        self.tree.insert(self.next.to_be_bytes(), item)?;
+        evict_older(&self.tree, self.next)?;
         self.next += 1;
-        if self.next.is_multiple_of(TREE_ITEMS) {
-            for _ in 0..CACHE_LOOKUPS {
-                tree.contains_key([]).map_err(failed)?;
-            }
-        } else {
-            self.tree = Some(tree);
+        if self.next.is_multiple_of(FLUSH_ITEMS) {
+            self.tree.flush()?;
         }
         Ok(())
     }
 }
 
-/// Reads the records of a database and verifies the tail, which is not returned. sled writes to
-/// `dir`.
-pub(crate) fn read(dir: &Path) -> Result<Vec<Record>, StorageError> {
-    let failed = |e| sled_error("reading", dir, e);
-    let damaged = |reason: &str| StorageError::corrupt(dir, format!("{reason}; {ADVICE_CHECKPOINT}"));
-    let db = config(dir).open().map_err(failed)?;
-    // Skip sled's default tree, which is empty. The names of our trees have eight bytes.
-    let mut names: Vec<sled::IVec> = db.tree_names().into_iter().filter(|name| name.len() == 8).collect();
-    names.sort_unstable();
-    let mut records = Vec::new();
-    let mut checksum = Checksum::default();
-    let mut stream = BytesMut::new();
-    let mut next: u64 = 0;
-    for name in names {
-        let tree = db.open_tree(name).map_err(failed)?;
-        for item in &tree {
-            let (key, value) = item.map_err(failed)?;
-            if *key != next.to_be_bytes() {
-                return Err(damaged("an item is missing"));
-            }
-            next += 1;
-            stream.extend_from_slice(&value);
-            while let Some(bytes) = take_record(&mut stream) {
-                let record =
-                    Record::decode(bytes.clone()).map_err(|_| damaged("a record cannot be decoded"))?;
-                // The checksum does not include the tail, which contains it.
-                if !matches!(record.body, Some(Body::Tail(_))) {
-                    checksum.add(&bytes);
-                }
-                records.push(record);
-            }
-        }
-    }
-    let tail = records.pop().and_then(|record| record.body);
-    if tail != Some(Body::Tail(checksum.tail())) || !stream.is_empty() {
-        return Err(damaged("the checksum of its records is wrong"));
-    }
-    drop(db);
+/// Makes sled drop leaves before that of `item` from its cache; see [`CACHE_LOOKUPS`].
+fn evict_older(tree: &sled::Tree, item: u64) -> sled::Result<()> {
+    (0..CACHE_LOOKUPS).try_for_each(|_| tree.contains_key(item.to_be_bytes()).map(drop))
+}
+
+/// Passes the records of a database without the tail to `build`. Returns its result if all records
+/// match the tail, including those that `build` has not taken. sled writes to `dir`.
+pub(crate) fn read<T>(dir: &Path, build: impl FnOnce(Records) -> T) -> Result<T, StorageError> {
+    let mut reader = RecordReader::open(dir)?;
+    let mut verified = Ok(());
+    let next = || reader.next_record().map_err(|error| verified = Err(error)).ok().flatten();
+    let mut records = std::iter::from_fn(next).fuse();
+    let built = build(&mut records);
+    records.for_each(drop);
+    drop(reader);
+    verified?;
     wait_until_closed(dir)?;
-    Ok(records)
+    Ok(built)
+}
+
+/// Decodes the records in the items of a database.
+struct RecordReader<'a> {
+    dir: &'a Path,
+    /// The trees that were not read completely, the last one first.
+    trees: Vec<(sled::Tree, sled::Iter)>,
+    /// Number of the next item.
+    next: u64,
+    /// Bytes that were read, but not decoded yet.
+    stream: BytesMut,
+    checksum: Checksum,
+    _db: sled::Db,
+}
+
+impl<'a> RecordReader<'a> {
+    fn open(dir: &'a Path) -> Result<Self, StorageError> {
+        let failed = |e| sled_error("reading", dir, e);
+        let db = config(dir).open().map_err(failed)?;
+        // Skip sled's default tree, which is empty.
+        let mut names: Vec<sled::IVec> = db.tree_names().into_iter().filter(|name| name.len() == 8).collect();
+        names.sort_unstable();
+        let trees = names.iter().rev().map(|name| db.open_tree(name).map(|tree| (tree.clone(), tree.iter())));
+        let trees = trees.collect::<Result<_, _>>().map_err(failed)?;
+        Ok(Self { dir, trees, next: 0, stream: BytesMut::new(), checksum: Checksum::default(), _db: db })
+    }
+
+    /// Returns the next record, or `None` after it has verified the tail.
+    fn next_record(&mut self) -> Result<Option<Record>, StorageError> {
+        let bytes = loop {
+            if let Some(bytes) = take_record(&mut self.stream) {
+                break bytes;
+            }
+            if !self.read_item()? {
+                return Err(self.damaged("its last records are missing"));
+            }
+        };
+        let record = Record::decode(bytes.clone()).map_err(|_| self.damaged("a record cannot be decoded"))?;
+        let Some(Body::Tail(tail)) = &record.body else {
+            self.checksum.add(&bytes);
+            return Ok(Some(record));
+        };
+        while self.stream.is_empty() && self.read_item()? {}
+        if *tail != self.checksum.tail() || !self.stream.is_empty() {
+            return Err(self.damaged("the checksum of its records is wrong"));
+        }
+        Ok(None)
+    }
+
+    /// Appends the next item to the stream. Returns whether there was one.
+    fn read_item(&mut self) -> Result<bool, StorageError> {
+        let failed = |e| sled_error("reading", self.dir, e);
+        while let Some((tree, items)) = self.trees.last_mut() {
+            let Some((key, value)) = items.next().transpose().map_err(failed)? else {
+                self.trees.pop();
+                continue;
+            };
+            evict_older(tree, self.next).map_err(failed)?;
+            if *key != self.next.to_be_bytes() {
+                return Err(self.damaged("an item is missing"));
+            }
+            self.next += 1;
+            self.stream.extend_from_slice(&value);
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    fn damaged(&self, reason: &str) -> StorageError {
+        StorageError::corrupt(self.dir, format!("{reason}; {ADVICE_CHECKPOINT}"))
+    }
 }
 
 /// Appends a record with its length prefix. Returns the offset of the record in `stream`.

@@ -42,7 +42,7 @@ pub enum StorageError {
         supported: u64,
     },
     /// The operating system denied access.
-    #[error("{operation} {}: {source}; the user that runs the member must own it, with mode 0700 for directories",
+    #[error("{operation} {}: {source}; the user that runs the member must own it, or be in a group that may write to it",
         .path.display())]
     Permission {
         /// The failed operation.
@@ -118,6 +118,10 @@ impl StorageError {
             }
             _ => StorageError::Io { operation, path, source },
         }
+    }
+
+    pub(crate) fn unusable(path: &Path, reason: impl Into<String>) -> StorageError {
+        StorageError::Unusable { path: path.to_path_buf(), reason: reason.into() }
     }
 
     pub(crate) fn corrupt(path: &Path, reason: impl Into<String>) -> StorageError {

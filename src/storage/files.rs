@@ -1,14 +1,15 @@
 //! Functions for files and directories, such as the atomic replacement of small files with a
 //! checksum.
 
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
 use rustix::fs::OFlags;
+use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::error::{IoContext, StorageError};
@@ -126,6 +127,18 @@ pub(crate) fn create_dir(path: &Path) -> Result<(), StorageError> {
         created => created.context("creating", path)?,
     }
     sync_parent(path)
+}
+
+/// Creates a directory with mode 0700 in `parent`. It is removed when the value is dropped.
+pub(crate) fn temporary_dir(parent: &Path) -> Result<TempDir, StorageError> {
+    // A container image may have no `/tmp`.
+    fs::create_dir_all(parent).context("creating", parent)?;
+    tempfile::Builder::new()
+        .prefix("quorate-")
+        .suffix(TMP_SUFFIX)
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir_in(parent)
+        .context("creating a directory in", parent)
 }
 
 /// Removes a file, or a directory with its content. Succeeds if it does not exist.

@@ -24,6 +24,9 @@ const META_KEY: &[u8] = b"meta";
 /// Size of the engine's files, in bytes. Compaction frees space by removing whole files.
 const FILE_SIZE_DEFAULT: u64 = 16 << 20;
 
+/// Size of the entries that are read at once, in bytes.
+const READ_BYTES: usize = 4 << 20;
+
 /// Defines the entry type for raft-engine.
 #[derive(Debug)]
 enum RaftEntry {}
@@ -42,6 +45,7 @@ pub struct Log {
     engine: Engine<LogFileSystem>,
     health: Arc<Health>,
     state: Mutex<State>,
+    initial_bytes: u64,
 }
 
 /// The state after the newest batch.
@@ -52,23 +56,16 @@ struct State {
     unsynced: bool,
 }
 
-/// The content of a log when it was opened.
+/// The range of the entries in a log, and its hard state.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub struct RecoveredLog {
+pub struct LogSummary {
     /// The position before the first entry. Earlier entries were compacted or replaced by a
     /// snapshot.
     pub base: LogPosition,
-    /// All entries after the base, without gaps.
-    pub entries: Vec<Entry>,
+    /// The position of the last entry, or the base if there are no entries.
+    pub last: LogPosition,
     /// The last hard state.
     pub hard_state: HardState,
-}
-
-impl RecoveredLog {
-    /// The position of the last entry, or the base if there are no entries.
-    pub fn last(&self) -> LogPosition {
-        self.entries.last().map_or(self.base, LogPosition::of)
-    }
 }
 
 impl std::fmt::Debug for Log {
@@ -80,17 +77,17 @@ impl std::fmt::Debug for Log {
 impl Log {
     /// Opens the log in `dir`, or creates one.
     ///
-    /// Removes an incomplete write at the end. The returned entries are durable, also if the previous
+    /// Removes an incomplete write at the end. The other entries are durable, also if the previous
     /// process was killed before its last fsync, or stopped because this fsync failed.
     ///
     /// # Errors
     ///
     /// Fails with [`StorageError::Corrupt`] if acknowledged data is damaged or missing.
-    pub fn open(dir: &Path) -> Result<(Log, RecoveredLog), StorageError> {
+    pub fn open(dir: &Path) -> Result<Log, StorageError> {
         Log::open_sized(dir, FILE_SIZE_DEFAULT)
     }
 
-    pub(crate) fn open_sized(dir: &Path, file_size: u64) -> Result<(Log, RecoveredLog), StorageError> {
+    pub(crate) fn open_sized(dir: &Path, file_size: u64) -> Result<Log, StorageError> {
         files::create_dir(dir)?;
         sync_and_evict(dir)?;
         let health = Arc::new(Health::default());
@@ -105,18 +102,92 @@ impl Log {
         if let Some(acknowledged) = synced.load().filter(|batch| *batch > meta.batch) {
             return Err(missing_batches(dir, acknowledged, &meta));
         }
-        let entries = on_new_thread(dir, || read_entries(dir, &engine, &health, &meta))?;
+        let batch = meta.batch;
+        let state = Mutex::new(State { meta, synced, unsynced: false });
+        let mut log = Log { dir: dir.to_path_buf(), engine, health, state, initial_bytes: 0 };
+        // This also verifies all entries, before the log is changed.
+        let sizes = log.entries().map(|entry| entry.map(|entry| entry.data.len() as u64));
+        log.initial_bytes = sizes.sum::<Result<u64, _>>()?;
         sync_and_evict(dir)?;
         for cut in files_with_suffix(dir, CUT_SUFFIX) {
             files::remove(&cut)?;
         }
-        synced.save(meta.batch);
-        let recovered = RecoveredLog { base: meta.base, entries, hard_state: meta.hard_state.clone() };
-        let state = Mutex::new(State { meta, synced, unsynced: false });
-        let log = Log { dir: dir.to_path_buf(), engine, health, state };
+        log.lock().synced.save(batch);
         log.check_health()?;
         log.remove_up_to_base()?;
-        Ok((log, recovered))
+        Ok(log)
+    }
+
+    /// Returns the range of the entries, and the hard state.
+    pub fn summary(&self) -> LogSummary {
+        let LogMeta { base, last, hard_state, .. } = self.lock().meta.clone();
+        LogSummary { base, last, hard_state }
+    }
+
+    /// Size of the data in all entries when the log was opened, in bytes.
+    pub(crate) fn initial_bytes(&self) -> u64 {
+        self.initial_bytes
+    }
+
+    /// Reads the entries after the base, a few at a time. Ends after the first error.
+    ///
+    /// The log must not be written meanwhile.
+    pub fn entries(&self) -> impl Iterator<Item = Result<Entry, StorageError>> {
+        let LogSummary { base, last, .. } = self.summary();
+        let mut previous = Some(base);
+        let chunks = std::iter::from_fn(move || {
+            let after = previous.take().filter(|previous| *previous != last)?;
+            Some(match self.read_after(after, last) {
+                Ok(entries) => {
+                    previous = entries.last().map(LogPosition::of);
+                    entries.into_iter().map(Ok).collect()
+                }
+                Err(error) => vec![Err(error)],
+            })
+        });
+        chunks.flatten()
+    }
+
+    /// Returns the position at `index`, which must be that of the base or of an entry.
+    pub(super) fn position(&self, index: u64) -> Result<LogPosition, StorageError> {
+        let base = self.summary().base;
+        let entries = if index == base.index { Vec::new() } else { self.read(index, index)? };
+        Ok(entries.first().map_or(base, LogPosition::of))
+    }
+
+    /// Reads at least one of the entries after `previous`, and verifies their order.
+    fn read_after(&self, mut previous: LogPosition, last: LogPosition) -> Result<Vec<Entry>, StorageError> {
+        let damaged = |reason| Err(StorageError::corrupt(&self.dir, format!("{reason}; {ADVICE_REJOIN}")));
+        let entries = self.read(previous.index + 1, last.index)?;
+        if entries.is_empty() {
+            return damaged(format!("its last entry is {previous} instead of {last}"));
+        }
+        for entry in &entries {
+            if entry.index != previous.index + 1 || entry.term < previous.term {
+                return damaged(format!("entry {} follows {previous}", LogPosition::of(entry)));
+            }
+            previous = LogPosition::of(entry);
+        }
+        Ok(entries)
+    }
+
+    /// Reads the first [`READ_BYTES`] of the entries `first..=last`.
+    fn read(&self, first: u64, last: u64) -> Result<Vec<Entry>, StorageError> {
+        let failed = |e| match engine_error("reading the log in", &self.dir, e) {
+            StorageError::Corrupt { path, reason } => {
+                StorageError::Corrupt { path: self.health.last_read().unwrap_or(path), reason }
+            }
+            other => other,
+        };
+        let mut entries = Vec::new();
+        if first <= last {
+            on_new_thread(&self.dir, || {
+                self.engine
+                    .fetch_entries_to::<RaftEntry>(REGION, first, last + 1, Some(READ_BYTES), &mut entries)
+                    .map_err(failed)
+            })?;
+        }
+        Ok(entries)
     }
 
     /// Writes entries and the hard state in one atomic batch.
@@ -311,40 +382,6 @@ fn config(dir: &Path, file_size: u64) -> Result<Config, StorageError> {
         enable_log_recycle: false,
         ..Config::default()
     })
-}
-
-/// Reads the entries of the log, and verifies that they match `meta`.
-fn read_entries(
-    dir: &Path,
-    engine: &Engine<LogFileSystem>,
-    health: &Health,
-    meta: &LogMeta,
-) -> Result<Vec<Entry>, StorageError> {
-    let (begin, end) = (meta.base.index + 1, meta.last.index + 1);
-    let mut entries = Vec::new();
-    if begin < end {
-        engine.fetch_entries_to::<RaftEntry>(REGION, begin, end, None, &mut entries).map_err(|e| {
-            match engine_error("reading the log in", dir, e) {
-                StorageError::Corrupt { path, reason } => {
-                    StorageError::Corrupt { path: health.last_read().unwrap_or(path), reason }
-                }
-                other => other,
-            }
-        })?;
-    }
-    let mut previous = meta.base;
-    for entry in &entries {
-        if entry.index != previous.index + 1 || entry.term < previous.term {
-            let reason = format!("entry {} follows {previous}; {ADVICE_REJOIN}", LogPosition::of(entry));
-            return Err(StorageError::corrupt(dir, reason));
-        }
-        previous = LogPosition::of(entry);
-    }
-    if previous != meta.last {
-        let reason = format!("its last entry is {previous} instead of {}; {ADVICE_REJOIN}", meta.last);
-        return Err(StorageError::corrupt(dir, reason));
-    }
-    Ok(entries)
 }
 
 /// Runs `read`, which reads entries from the engine's files, on a new thread.

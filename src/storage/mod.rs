@@ -9,6 +9,7 @@
 //!     notes/NAME            small values that the member needs after a restart
 //!     log/                  raft-engine: entries, hard state, and the start of the log
 //!     log/synced            number of the last fsynced batch, to detect a truncated log
+//!     log                   with `-wal-dir`: a file with the path of that directory
 //!     state/INDEX/          a checkpoint: an immutable sled database and its MANIFEST
 //!     incoming-ID.tmp       a snapshot that is being received
 //! ```
@@ -38,8 +39,10 @@ mod database;
 mod error;
 mod files;
 mod identity;
+mod layout;
 mod log;
 mod log_damage;
+mod log_dir;
 mod log_file_system;
 mod log_meta;
 mod manifest;
@@ -54,11 +57,13 @@ pub use check::{CheckReport, check};
 pub use checkpoint::{Checkpoints, LoadedCheckpoint};
 pub(crate) use checksum::Checksum;
 pub use data_dir::DataDir;
+pub use database::Records;
 pub use error::StorageError;
 pub use files::{DiskSpace, disk_space};
 pub(crate) use files::{TMP_SUFFIX, sync_parent, with_suffix};
 pub use identity::{Identity, PrivateKey};
-pub use log::{Log, RecoveredLog};
 pub(crate) use owner::Owner;
+pub use layout::{has_member, inspect};
+pub use log::{Log, LogSummary};
 pub use recovery::{Recovered, Storage};
 pub use spool::{Spool, SpoolReader};

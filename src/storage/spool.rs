@@ -4,13 +4,13 @@
 //! opened. It is never fsynced, because it is not used after a restart. Reading verifies a checksum
 //! of the records.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use bytes::Bytes;
 use prost::Message as _;
+use tempfile::TempPath;
 
 use super::checksum::Checksum;
 use super::error::{IoContext, StorageError};
@@ -23,34 +23,19 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// A temporary file to which encoded records are appended.
 #[derive(Debug)]
 pub struct Spool {
-    file: TempFile<BufWriter<File>>,
+    file: BufWriter<File>,
+    path: TempPath,
     written: Checksum,
     reserve_bytes: u64,
 }
 
-/// Removes the file at `path` when it is dropped.
-#[derive(Debug)]
-struct TempFile<F> {
-    file: F,
-    path: PathBuf,
-}
-
-impl<F> Drop for TempFile<F> {
-    fn drop(&mut self) {
-        if let Err(error) = files::remove(&self.path) {
-            tracing::warn!(%error, "cannot remove a temporary file; the next start removes it");
-        }
-    }
-}
-
 impl Spool {
-    /// Creates the file. Fails if it exists. Keeps `reserve_bytes` of the disk free for the log.
-    pub(super) fn create(path: &Path, reserve_bytes: u64) -> Result<Self, StorageError> {
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create_new(true).mode(0o600);
-        let file = options.open(path).context("creating", path)?;
-        let file = TempFile { file: BufWriter::with_capacity(BUFFER_BYTES, file), path: path.to_path_buf() };
-        Ok(Self { file, written: Checksum::default(), reserve_bytes })
+    /// Creates a file in `dir`. Keeps `reserve_bytes` of the disk free for the log.
+    pub(super) fn create(dir: &Path, reserve_bytes: u64) -> Result<Self, StorageError> {
+        let file = tempfile::Builder::new().prefix("incoming-").suffix(files::TMP_SUFFIX).tempfile_in(dir);
+        let (file, path) = file.context("creating a file in", dir)?.into_parts();
+        let file = BufWriter::with_capacity(BUFFER_BYTES, file);
+        Ok(Self { file, path, written: Checksum::default(), reserve_bytes })
     }
 
     /// Appends encoded records.
@@ -59,15 +44,15 @@ impl Spool {
     ///
     /// Fails with [`StorageError::NoSpace`] if less than the reserved space is free.
     pub fn append(&mut self, records: &[Bytes]) -> Result<(), StorageError> {
-        let dir = self.file.path.parent().unwrap_or(Path::new("."));
+        let dir = self.path.parent().unwrap_or(Path::new("."));
         files::check_space("writing a snapshot in", dir, self.reserve_bytes)?;
         for record in records {
             let length = u32::try_from(record.len()).map_err(io::Error::other);
             let written = length.and_then(|length| {
-                self.file.file.write_all(&length.to_le_bytes())?;
-                self.file.file.write_all(record)
+                self.file.write_all(&length.to_le_bytes())?;
+                self.file.write_all(record)
             });
-            written.context("writing", &self.file.path)?;
+            written.context("writing", &self.path)?;
             self.written.add(record);
         }
         Ok(())
@@ -75,7 +60,7 @@ impl Spool {
 
     /// Returns all records in order.
     pub fn read(mut self) -> Result<SpoolReader, StorageError> {
-        let TempFile { file, path } = &mut self.file;
+        let Self { file, path, .. } = &mut self;
         file.flush().context("writing", path)?;
         let mut file = file.get_ref().try_clone().context("reading", path)?;
         file.seek(SeekFrom::Start(0)).context("reading", path)?;
@@ -95,7 +80,7 @@ pub struct SpoolReader {
 
 impl SpoolReader {
     fn next_record(&mut self) -> Result<Record, StorageError> {
-        let path = &self.spool.file.path;
+        let path = &self.spool.path;
         let mut length = [0; 4];
         self.file.read_exact(&mut length).context("reading", path)?;
         let length = u64::from(u32::from_le_bytes(length));
@@ -146,14 +131,14 @@ mod tests {
 
     /// A spool with 100 records, and a second handle of its file.
     fn filled(dir: &Path) -> (Spool, File) {
-        let path = dir.join("incoming.tmp");
-        let mut spool = Spool::create(&path, 0).unwrap();
+        let mut spool = Spool::create(dir, 0).unwrap();
         let records: Vec<_> = (0..100).map(|number| Bytes::from(record(number).encode_to_vec())).collect();
         for chunk in records.chunks(7) {
             spool.append(chunk).unwrap();
         }
-        spool.file.file.flush().unwrap();
-        (spool, OpenOptions::new().write(true).open(path).unwrap())
+        spool.file.flush().unwrap();
+        let file = File::options().write(true).open(&spool.path).unwrap();
+        (spool, file)
     }
 
     fn read(spool: Spool) -> Result<Vec<Record>, String> {
@@ -164,18 +149,17 @@ mod tests {
     fn records_are_read_back_and_the_file_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         let (spool, _) = filled(dir.path());
-        assert!(Spool::create(&dir.path().join("incoming.tmp"), 0).is_err(), "the file exists");
         assert_eq!(read(spool).unwrap(), (0..100).map(record).collect::<Vec<_>>());
         drop(filled(dir.path()));
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
-        let empty = Spool::create(&dir.path().join("incoming.tmp"), 0).unwrap();
+        let empty = Spool::create(dir.path(), 0).unwrap();
         assert_eq!(read(empty).unwrap(), []);
     }
 
     #[test]
     fn appending_fails_if_only_reserved_space_is_free() {
         let dir = tempfile::tempdir().unwrap();
-        let mut spool = Spool::create(&dir.path().join("incoming.tmp"), u64::MAX).unwrap();
+        let mut spool = Spool::create(dir.path(), u64::MAX).unwrap();
         let refused = spool.append(&[Bytes::from_static(b"x")]);
         assert!(matches!(refused, Err(StorageError::NoSpace { .. })), "{refused:?}");
     }

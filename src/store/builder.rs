@@ -110,6 +110,11 @@ impl StoreBuilder {
         older.filter(|older| ***older == event).map_or_else(|| Arc::new(event), Arc::clone)
     }
 
+    /// Changes the index from which on the history contains all events. Call it before the first one.
+    pub fn begin_history_at(&mut self, first_event: u64) {
+        self.history = EventHistory::new(self.history.limits(), first_event);
+    }
+
     /// Adds the next event.
     ///
     /// # Errors

@@ -68,8 +68,8 @@ def bad_data_dir(ctx):
     strange = ctx.member("strange", *addresses)
     strange.data.mkdir()
     (strange.data / "holiday.jpg").write_text("x")
-    ctx.expect_refusal(strange.start(), "strange.data.*holiday.jpg")
-    expect_equal(os.listdir(strange.data), ["holiday.jpg"], "the content of the rejected directory")
+    ctx.wait_healthy([strange.start()])
+    expect_equal(sorted(os.listdir(strange.data)), ["holiday.jpg", "member"], "a directory with another file")
 
     real = ctx.etcd("real").start()
     ctx.wait_healthy([real])

@@ -15,7 +15,8 @@ use std::time::{Duration, Instant};
 /// Changes the state in the newest checkpoint. The checkpoint stays valid.
 fn falsify_checkpoint(data_dir: &Path) {
     let dir = DataDir::open(data_dir).unwrap();
-    let (at, mut records) = dir.open_storage().unwrap().recovered.checkpoint.unwrap();
+    let found = dir.open_storage(|records| records.collect::<Vec<_>>()).unwrap().1.unwrap();
+    let (at, mut records) = (found.checkpoint.at, found.checkpoint.content);
     let Some(Body::Head(head)) = &mut records[0].body else { panic!("no head") };
     head.digest ^= 1;
     let state = data_dir.join("member/state");

@@ -13,6 +13,7 @@ mod discovery;
 mod etcdctl_compare;
 mod health;
 mod import;
+mod memory;
 mod migration;
 mod released_api;
 #[path = "../support/mod.rs"]

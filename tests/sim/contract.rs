@@ -197,10 +197,12 @@ impl RealDisk {
         self.scratch.path().join(self.restarts.to_string())
     }
 
-    fn open(&mut self) -> &Storage {
+    fn open(&mut self) -> Option<(State, HardState)> {
         let dir = DataDir::open(&self.path()).unwrap();
-        let storage = dir.open_storage().unwrap();
-        &self.data.insert((dir, storage)).1
+        let (storage, found) =
+            dir.open_storage(|records| State::from_stream(records.map(Ok), LIMITS, None)).unwrap();
+        self.data = Some((dir, storage));
+        found.map(|found| (found.checkpoint.content.unwrap(), found.hard_state))
     }
 
     fn storage(&self) -> &Storage {
@@ -265,10 +267,9 @@ impl MemberDisk for RealDisk {
         copy_dir(&before, &self.path());
         self.data = None;
         fs::remove_dir_all(before).unwrap();
-        let found = self.open().recovered.clone();
-        let (_, records) = found.checkpoint.unwrap();
-        let state = State::from_records(&records, LIMITS).unwrap();
-        let (base, entries, hard_state) = (found.base, found.entries, found.hard_state);
+        let (state, hard_state) = self.open().unwrap();
+        let log = &self.storage().log;
+        let (base, entries) = (log.summary().base, log.entries().map(Result::unwrap).collect());
         Recovered { state, base, entries, hard_state, clock: None, lost_entries: false }
     }
 }

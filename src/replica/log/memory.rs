@@ -27,7 +27,7 @@ pub(crate) struct MemLog {
 /// Estimated memory of an entry without its data, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
-fn size(entry: &Entry) -> u64 {
+pub(super) fn size(entry: &Entry) -> u64 {
     entry.data.len() as u64 + entry.context.len() as u64 + ENTRY_OVERHEAD_BYTES
 }
 
@@ -93,6 +93,10 @@ impl MemLog {
             self.bytes += size(&entry);
             self.entries.push_back(entry);
         }
+    }
+
+    pub(crate) fn set_disk_base(&mut self, disk_base: LogPosition) {
+        self.disk_base = disk_base;
     }
 
     pub(crate) fn set_hard_state(&mut self, hard_state: HardState) {

@@ -6,4 +6,5 @@ pub(crate) mod memory;
 pub(crate) mod persist;
 pub(crate) mod position;
 pub(crate) mod ready;
+pub(crate) mod replay;
 pub(crate) mod writes;

@@ -43,8 +43,17 @@ pub(crate) fn decode(entry: &Entry) -> Result<(ConfChangeV2, CommandEntry), Stri
     use protobuf::Message as _;
     let mut configuration = ConfChangeV2::default();
     configuration.merge_from_bytes(&entry.data).map_err(|e| e.to_string())?;
-    let context = CommandEntry::decode(configuration.get_context()).map_err(|e| e.to_string())?;
+    let context = decode_context(configuration.get_context())?;
     Ok((configuration, context))
+}
+
+/// In logs of release bbf44a1, the context is only a batch. That is never a valid command entry,
+/// because `Request::change` has the number of `Batch::version`, but another wire type.
+fn decode_context(context: &[u8]) -> Result<CommandEntry, String> {
+    CommandEntry::decode(context).or_else(|error| {
+        let batch = Batch::decode(context).map_err(|_| error.to_string())?;
+        Ok(CommandEntry { batches: vec![batch], ..CommandEntry::default() })
+    })
 }
 
 /// Decodes an entry into the configuration change and its only request, with the batch of that
@@ -65,4 +74,15 @@ pub(crate) fn decode_change(entry: &Entry) -> Result<(ConfChangeV2, Batch, u64, 
 /// Whether an entry changes raft's configuration.
 pub(crate) fn changes_members(entry: &Entry) -> bool {
     entry.get_entry_type() != EntryType::EntryNormal
+}
+
+#[cfg(test)]
+#[test]
+fn a_context_can_be_a_batch_of_a_client_or_of_the_leader() {
+    for (session, floor, number) in [(7, 2, 3), (0, 0, 0)] {
+        let change = Change { kind: ChangeKind::Vote.into(), member: 5, ..Change::default() };
+        let requests = vec![Request { number, body: Some(Body::Change(change)) }];
+        let batch = Batch { session, floor, requests, ..Batch::default() };
+        assert_eq!(decode_context(&batch.encode_to_vec()).unwrap().batches, [batch]);
+    }
 }

@@ -103,6 +103,10 @@ impl State {
                 }
                 Some(Body::History(page)) => {
                     for event in &page.events {
+                        // Checkpoints of keyless data directories do not name their first event.
+                        if head.first_event == 0 && events.is_empty() {
+                            store.begin_history_at(event.index);
+                        }
                         let event = event_from(event, &events, &mut store)?;
                         let event = store.share_event(event);
                         store.add_event(Arc::clone(&event))?;

@@ -9,6 +9,7 @@ mod messages;
 mod migration;
 mod net;
 mod recovery;
+mod replay;
 mod upgrades;
 
 use super::*;

@@ -47,6 +47,8 @@ pub struct Config {
     pub name: String,
     /// The directory for the data of the member. `None`: `<name>.etcd` in the working directory.
     pub data_dir: Option<PathBuf>,
+    /// A separate directory for the log of a new member, for example on another disk.
+    pub wal_dir: Option<PathBuf>,
     /// Where to listen for clients.
     pub listen_client_urls: Vec<HttpUrl>,
     /// The URLs that clients use to reach this member.
@@ -130,7 +132,7 @@ pub struct Config {
     /// Maximum size of these events, in bytes.
     pub history_bytes: usize,
     /// Maximum memory for the keyspace, in bytes: 200 for each key, and its name and value. 0 means
-    /// half of the memory of the machine or container, and a negative number means no limit.
+    /// nearly a quarter of the memory of the machine or container, and a negative number no limit.
     pub quota_backend_bytes: i64,
     /// Free disk space in bytes below which writes are refused. `None`: 64 MiB, but at most a tenth
     /// of the file system.
@@ -189,6 +191,7 @@ impl Default for Config {
         Self {
             name: "default".to_owned(),
             data_dir: None,
+            wal_dir: None,
             listen_client_urls: vec![client.clone()],
             advertise_client_urls: vec![client],
             listen_peer_urls: vec![peer.clone()],

@@ -8,7 +8,7 @@ use crate::api::Status;
 use crate::limits::LogLimit;
 use crate::replica::Roster;
 use crate::server::alarms::Alarms;
-use crate::server::disk::checkpoint_plan::CheckpointPolicy;
+use crate::server::disk::checkpoint_plan::CheckpointPlan;
 use crate::server::disk::log_thread::DiskJob;
 use crate::server::peers::connections::Peers;
 use crate::server::stats::ServerStats;
@@ -58,9 +58,9 @@ pub(crate) struct DriverContext {
 }
 
 /// Settings of the driver.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Settings {
     /// The heartbeat interval.
     pub tick: Duration,
-    pub checkpoints: CheckpointPolicy,
+    pub checkpoints: CheckpointPlan,
 }

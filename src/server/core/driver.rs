@@ -33,7 +33,8 @@ const BATCH_MAX: usize = 4_096;
 pub(crate) struct Driver {
     replica: Replica,
     context: DriverContext,
-    settings: Settings,
+    /// The heartbeat interval.
+    tick: Duration,
     waiters: Waiters,
     checkpoint_plan: CheckpointPlan,
     checkpoint_thread: BackgroundThread,
@@ -50,14 +51,12 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new(replica: Replica, context: DriverContext, settings: Settings) -> Self {
-        let applied = replica.state().applied.index;
-        let own_id = context.status.load().status.id;
-        let checkpoint_plan = CheckpointPlan::new(settings.checkpoints, own_id, applied, replica.log_bytes());
+        let Settings { tick, checkpoints: checkpoint_plan } = settings;
         Self {
             replica,
             waiters: Waiters::new(Arc::clone(&context.stats)),
             context,
-            settings,
+            tick,
             checkpoint_plan,
             checkpoint_thread: BackgroundThread::default(),
             publisher: Publisher::default(),
@@ -79,7 +78,7 @@ impl Driver {
     }
 
     async fn run_batches(&mut self) -> Result<(), String> {
-        let mut next_tick = self.context.clock.now() + self.settings.tick;
+        let mut next_tick = self.context.clock.now() + self.tick;
         participation::restore_objections(&mut self.replica, &self.context)?;
         let mut wake_at = self.flush()?;
         loop {
@@ -107,7 +106,7 @@ impl Driver {
                 }
                 // After a pause, missed ticks are skipped: the member could not hear its leader
                 // during the pause, so they must not count towards an election.
-                next_tick = now + self.settings.tick;
+                next_tick = now + self.tick;
             }
             wake_at = self.flush()?;
             if stop {

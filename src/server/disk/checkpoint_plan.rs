@@ -46,8 +46,7 @@ pub(crate) struct CheckpointPlan {
 }
 
 impl CheckpointPlan {
-    /// `applied` is the last applied index at the start, and `log_bytes` the size of the log after
-    /// the last checkpoint.
+    /// `applied` is the index of the newest checkpoint, and `log_bytes` the size of the log.
     pub(crate) fn new(policy: CheckpointPolicy, own_id: u64, applied: u64, log_bytes: u64) -> Self {
         Self {
             policy,

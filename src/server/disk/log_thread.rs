@@ -19,6 +19,7 @@ use crate::server::stats::ServerStats;
 use crate::storage::{Checkpoints, Log, StorageError, disk_space};
 use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError};
 use raft::eraftpb::{Entry, HardState};
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -80,7 +81,7 @@ impl LogThread {
                 DiskJob::Compact(base) => {
                     self.write(&std::mem::take(&mut batch))?;
                     crash_point!("compact.begun");
-                    self.retry_while_disk_is_full(0, || self.log.compact(base))?;
+                    self.retry_while_disk_is_full(self.log.dir(), 0, || self.log.compact(base))?;
                     crash_point!("compact.written");
                     self.remove_unused_files();
                 }
@@ -106,7 +107,7 @@ impl LogThread {
                 let _ = self.driver.blocking_send(DriverInput::Replica(Input::DiskSpace { low: true }));
             }
             let started = Instant::now();
-            self.retry_while_disk_is_full(bytes, || {
+            self.retry_while_disk_is_full(self.log.dir(), bytes, || {
                 self.log.append(&batch.entries, batch.hard_state.as_ref(), batch.sync)
             })?;
             if batch.sync {
@@ -117,9 +118,10 @@ impl LogThread {
         Ok(())
     }
 
-    /// Runs `work`, and repeats it while the disk is full. `work` writes about `bytes` bytes.
+    /// Runs `work`, and repeats it while the disk is full. `work` writes about `bytes` bytes to `dir`.
     fn retry_while_disk_is_full(
         &self,
+        dir: &Path,
         bytes: u64,
         mut work: impl FnMut() -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
@@ -146,7 +148,7 @@ impl LogThread {
             }
             let _ = self.driver.blocking_send(DriverInput::Replica(Input::DiskFull));
             while self.stopped.recv_timeout(FULL_DISK_RETRY) == Err(RecvTimeoutError::Timeout) {
-                if disk_space(self.log.dir()).map_or(true, |space| space.free > bytes + FULL_DISK_MARGIN) {
+                if disk_space(dir).map_or(true, |space| space.free > bytes + FULL_DISK_MARGIN) {
                     break;
                 }
                 let _ = self.driver.blocking_send(DriverInput::Replica(Input::DiskFull));
@@ -200,14 +202,16 @@ impl LogThread {
         let Some(state) = write.install else { return Ok(()) };
         let at = state.applied;
         let bytes = state.store.byte_count();
-        self.retry_while_disk_is_full(bytes, || {
+        self.retry_while_disk_is_full(self.checkpoints.dir(), bytes, || {
             self.checkpoints.save(at, state.as_ref().clone().into_records())
         })?;
         crash_point!("install.checkpointed");
         let hard_state = write.hard_state.unwrap_or_default();
-        self.retry_while_disk_is_full(0, || self.log.reset(at, &hard_state))?;
+        self.retry_while_disk_is_full(self.log.dir(), 0, || self.log.reset(at, &hard_state))?;
         crash_point!("install.reset");
-        self.retry_while_disk_is_full(0, || self.log.append(&write.entries, Some(&hard_state), true))?;
+        self.retry_while_disk_is_full(self.log.dir(), 0, || {
+            self.log.append(&write.entries, Some(&hard_state), true)
+        })?;
         crash_point!("install.done");
         self.report_persisted(write.number);
         Ok(())

@@ -10,9 +10,9 @@
 use crate::replica::Input;
 use crate::server::alarms::Alarms;
 use crate::server::core::input::DriverInput;
-use crate::storage::{DiskSpace, disk_space};
+use crate::storage::{DiskSpace, StorageError, disk_space};
 use crossbeam_channel::{Receiver, RecvTimeoutError};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
@@ -75,7 +75,8 @@ impl FreeSpace {
 
 /// The thread that measures the free space.
 pub(crate) struct DiskMonitor {
-    pub dir: PathBuf,
+    /// The directories of the log and the checkpoints, which may be on different disks.
+    pub dirs: [PathBuf; 2],
     pub space: Arc<FreeSpace>,
     /// The configured reserve in bytes.
     pub reserve: Option<u64>,
@@ -95,13 +96,13 @@ impl DiskMonitor {
     /// Measures once. Also called before the member starts, so that it knows its free space from
     /// the beginning.
     pub(crate) fn check(&self) {
-        match disk_space(&self.dir) {
-            Ok(measured) => {
+        match self.fullest_disk() {
+            Ok((dir, measured)) => {
                 let reported = self.alarms.space.load(Ordering::Relaxed);
                 let changed = self.space.update(measured, self.reserve);
                 if self.space.update_filling(measured) == Some(true) {
                     tracing::warn!(
-                        path = %self.dir.display(),
+                        path = %dir.display(),
                         free_mib = measured.free >> 20,
                         refuses_writes_at_mib = self.space.reserve_bytes() >> 20,
                         "the disk fills up: free some space before the cluster refuses writes"
@@ -110,16 +111,22 @@ impl DiskMonitor {
                 // The log thread may have noticed it first, in `on_write`.
                 let low = changed.unwrap_or_else(|| self.space.low.load(Ordering::Relaxed));
                 if low != reported || changed.is_some() {
-                    self.report(measured, low);
+                    self.report(dir, measured, low);
                 }
             }
             Err(error) => tracing::warn!(%error, "could not measure the free disk space"),
         }
     }
 
-    fn report(&self, measured: DiskSpace, low: bool) {
+    fn fullest_disk(&self) -> Result<(&Path, DiskSpace), StorageError> {
+        let [log, state] = &self.dirs;
+        let (log, state) = ((log.as_path(), disk_space(log)?), (state.as_path(), disk_space(state)?));
+        Ok(std::cmp::min_by_key(log, state, |(_, space)| space.free))
+    }
+
+    fn report(&self, dir: &Path, measured: DiskSpace, low: bool) {
         let (free_mib, reserve_mib) = (measured.free >> 20, self.space.reserve_bytes() >> 20);
-        let path = self.dir.display();
+        let path = dir.display();
         if low {
             tracing::error!(
                 %path,

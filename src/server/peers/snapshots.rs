@@ -42,7 +42,7 @@ impl SnapshotReceiver {
 
     pub(crate) fn open(&self) -> Result<IncomingSnapshot, String> {
         let data_dir = self.data_dir.upgrade().ok_or("the member is stopping")?;
-        let spool = data_dir.spool(rand::random(), self.reserve_bytes).map_err(|error| error.to_string())?;
+        let spool = data_dir.spool(self.reserve_bytes).map_err(|error| error.to_string())?;
         let (driver, limits, published) = (self.driver.clone(), self.limits, Arc::clone(&self.published));
         Ok(IncomingSnapshot { spool, driver, limits, published, building: Arc::clone(&self.building) })
     }

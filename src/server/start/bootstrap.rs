@@ -7,21 +7,19 @@
 
 use super::force_new_cluster::force_new_cluster;
 use super::member::RecoveredMember;
+use super::resume::resume;
 use super::{dns, ids, join, notes};
 use crate::discovery::{self, DiscoveryError, DiscoveryRequest, FoundMember};
-use crate::replica::{CommandVersions, LogPosition, MemberInfo, Recovered, State};
+use crate::replica::{LogPosition, MemberInfo, Recovered, State};
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, InitialMember};
 use crate::server::tls::TlsPorts;
 use crate::storage::{DataDir, Identity, PrivateKey};
-use crate::store::{ClusterTime, HistoryLimits};
+use crate::store::HistoryLimits;
 use crate::transport::MemberKey;
 use raft::eraftpb::HardState;
 use std::collections::BTreeMap;
 use tokio::sync::watch;
-
-/// Format version of the data directory.
-const FORMAT: u32 = 1;
 
 /// Recovers the member from its data directory. If the directory is empty, creates or joins a
 /// cluster.
@@ -62,30 +60,6 @@ pub(crate) fn is_founding(config: &Config, dir: &DataDir) -> Result<bool, StartE
 
 pub(crate) fn history_limits(config: &Config) -> HistoryLimits {
     HistoryLimits { events: config.history_events, bytes: config.history_bytes }
-}
-
-fn resume(dir: &DataDir, identity: Identity, limits: HistoryLimits) -> Result<RecoveredMember, StartError> {
-    let mut storage = dir.open_storage()?;
-    let found = std::mem::take(&mut storage.recovered);
-    for path in &found.damaged {
-        tracing::error!(path = %path.display(), "renamed a damaged checkpoint; using another one");
-    }
-    let Some((at, records)) = found.checkpoint else {
-        return Err(StartError::Damaged("it contains an identity but no checkpoint".into()));
-    };
-    let state = State::from_records(&records, limits).map_err(|error| {
-        StartError::Damaged(format!("the checkpoint at log index {} is invalid: {error}", at.index))
-    })?;
-    CommandVersions::default().check_all(&state, &found.entries).map_err(StartError::Newer)?;
-    let recovered = Recovered {
-        state,
-        base: found.base,
-        entries: found.entries,
-        hard_state: found.hard_state,
-        clock: dir.load_clock().map(|(term, ms)| (term, ClusterTime(ms))),
-        lost_entries: notes::are_entries_missing(dir)?,
-    };
-    Ok(RecoveredMember { identity, storage, recovered })
 }
 
 async fn create_member(
@@ -192,7 +166,7 @@ fn create_joining_member(
 fn new_identity(config: &Config, cluster_id: u64, member_id: u64, peer_urls: Vec<String>) -> Identity {
     let key = PrivateKey(rand::random());
     Identity {
-        format: FORMAT,
+        format: Identity::FORMAT,
         cluster_id,
         member_id,
         name: config.name.clone(),
@@ -223,15 +197,15 @@ pub(super) fn initialize(
     state: State,
     hard_state: HardState,
 ) -> Result<RecoveredMember, StartError> {
-    let mut storage = dir.open_storage()?;
-    let found = std::mem::take(&mut storage.recovered);
-    if !found.entries.is_empty() || found.base.index > LogPosition::FOUNDING.index {
+    let (mut storage, found) = dir.open_storage(|_| ())?;
+    let log = storage.log.summary();
+    if log.last != log.base || log.base.index > LogPosition::FOUNDING.index {
         return Err(StartError::Damaged("it contains the log of a member, but no file `identity`".into()));
     }
-    if found.checkpoint.is_some() {
+    if found.is_some() {
         drop(storage);
         dir.remove_storage()?;
-        storage = dir.open_storage()?;
+        (storage, _) = dir.open_storage(|_| ())?;
     }
     storage.checkpoints.save(state.applied, state.clone().into_records())?;
     crash_point!("begin.checkpointed");

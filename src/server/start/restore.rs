@@ -68,7 +68,7 @@ pub fn restore(file: &Path, config: &Config) -> Result<Restored, RestoreError> {
     // A damaged backup must not leave a data directory behind.
     let contents = verify(file)?;
     let path = config.data_dir();
-    let dir = DataDir::open(&path).map_err(StartError::from)?;
+    let dir = DataDir::open_with_wal(&path, config.wal_dir.as_deref()).map_err(StartError::from)?;
     if dir.identity().map_err(StartError::from)?.is_some() {
         return Err(RestoreError::NotEmpty(path.display().to_string()));
     }

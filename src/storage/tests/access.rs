@@ -1,8 +1,8 @@
 use std::fs::{self, Permissions};
-use std::os::unix::fs::{PermissionsExt, chown, symlink};
+use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
 use std::path::Path;
 
-use crate::storage::{DataDir, StorageError};
+use crate::storage::{DataDir, StorageError, inspect};
 
 const NOBODY: u32 = 65534;
 
@@ -39,7 +39,7 @@ fn a_link_that_another_user_has_placed_is_not_followed() {
 }
 
 #[test]
-fn only_the_data_directory_itself_may_be_a_link() {
+fn the_data_directory_and_member_may_be_links_of_this_user() {
     let dir = tempfile::tempdir().unwrap();
     let (data, link) = (dir.path().join("data"), dir.path().join("link"));
     drop(DataDir::open(&data).unwrap());
@@ -48,36 +48,39 @@ fn only_the_data_directory_itself_may_be_a_link() {
     let moved = dir.path().join("moved");
     fs::rename(data.join("member"), &moved).unwrap();
     symlink(&moved, data.join("member")).unwrap();
-    assert!(problem(&data).contains("it is a link to"));
-}
-
-#[test]
-fn directories_that_all_users_may_write_to_are_rejected() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("data");
-    fs::create_dir(&path).unwrap();
-    set_mode(&path, 0o777);
-    assert!(problem(&path).ends_with(&format!("run `chmod o-w {}`", path.display())));
-    set_mode(&path, 0o2775);
-    drop(DataDir::open(&path).unwrap());
-    set_mode(&path.join("member"), 0o777);
-    assert!(problem(&path).ends_with(&format!("run `chmod 700 {}/member`", path.display())));
-}
-
-/// Does nothing if this user may not change the owner.
-#[test]
-fn directories_of_other_users_are_rejected() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("data");
-    drop(DataDir::open(&path).unwrap());
-    let user = rustix::process::geteuid().as_raw();
-    for directory in [path.join("member"), path.clone()] {
-        if chown(&directory, Some(NOBODY), None).is_err() {
-            return;
-        }
-        let remedy = format!("run `chown -R {user} {}`", directory.display());
-        assert!(problem(&path).contains(&remedy), "{}", problem(&path));
-        chown(&directory, Some(user), None).unwrap();
+    drop(DataDir::open(&data).unwrap());
+    // Only root may change the owner.
+    if lchown(&link, Some(NOBODY), None).is_ok() {
+        assert!(warning(&link).contains("run `chown -h"));
+        lchown(data.join("member"), Some(NOBODY), None).unwrap();
+        assert!(problem(&data).contains("it is a link to"));
     }
-    DataDir::open(&path).unwrap();
+    fs::remove_dir_all(moved).unwrap();
+    assert!(problem(&data).contains("nor a link to an existing one"));
+}
+
+/// The only warning about a directory that can be used.
+fn warning(path: &Path) -> String {
+    let [warning] = inspect(path, None).unwrap().try_into().unwrap();
+    DataDir::open(path).unwrap();
+    warning
+}
+
+#[test]
+fn directories_that_other_users_may_write_to_cause_a_warning() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("data");
+    assert!(inspect(&path, None).unwrap().is_empty() && !path.exists());
+    drop(DataDir::open(&path).unwrap());
+    for directory in [path.join("member"), path.clone()] {
+        set_mode(&directory, 0o777);
+        assert!(warning(&path).ends_with(&format!("run `chmod o-w {}`", directory.display())));
+        set_mode(&directory, 0o2770);
+        assert!(inspect(&path, None).unwrap().is_empty());
+        if rustix::process::geteuid().is_root() {
+            chown(&directory, Some(NOBODY), None).unwrap();
+            assert!(warning(&path).ends_with(&format!("run `chown -R 0 {}`", directory.display())));
+            chown(&directory, Some(0), None).unwrap();
+        }
+    }
 }

@@ -1,7 +1,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use super::{at, content, copy_dir, damaged_path, flip, state};
+use super::{CLUSTER_ID, at, collect, content, copy_dir, damaged_path, flip, state};
 use crate::proto::state::{Node, Page, Record, record::Body};
 use crate::storage::{Checkpoints, LoadedCheckpoint};
 
@@ -21,7 +21,7 @@ fn names(dir: &tempfile::TempDir) -> Vec<String> {
 #[test]
 fn a_new_directory_contains_no_checkpoint() {
     let (_dir, checkpoints) = saved(&[]);
-    assert_eq!(checkpoints.load_newest(0).unwrap(), None);
+    assert_eq!(checkpoints.load_newest(0, collect).unwrap(), None);
     assert_eq!(checkpoints.oldest_kept(), None);
 }
 
@@ -40,8 +40,13 @@ fn records_of_any_size_are_loaded_in_order() {
     let blobs = dir.path().join("000000000000001f/blobs");
     assert_eq!(fs::read_dir(blobs).unwrap().count(), 0, "items stay below sled's blob threshold");
     for _ in 0..2 {
-        let loaded = Checkpoints::open(dir.path()).unwrap().load_newest(0).unwrap();
-        let expected = LoadedCheckpoint { at: at(0x1f, 2), records: records.clone(), damaged: Vec::new() };
+        let loaded = Checkpoints::open(dir.path()).unwrap().load_newest(0, collect).unwrap();
+        let expected = LoadedCheckpoint {
+            at: at(0x1f, 2),
+            cluster_id: CLUSTER_ID,
+            content: records.clone(),
+            damaged: Vec::new(),
+        };
         assert_eq!(loaded, Some(expected));
     }
 }
@@ -52,7 +57,7 @@ fn reading_without_writing_creates_no_files_in_the_directory() {
     let (dir, _) = saved(&[(5, 1)]);
     let modified = || fs::metadata(dir.path()).unwrap().modified().unwrap();
     let before = modified();
-    assert!(Checkpoints::read_only(dir.path()).load_newest(0).unwrap().is_some());
+    assert!(Checkpoints::read_only(dir.path()).load_newest(0, collect).unwrap().is_some());
     assert_eq!(modified(), before);
 }
 
@@ -63,7 +68,7 @@ fn a_checkpoint_of_an_older_format_is_rejected_and_kept() {
     let manifest = crate::storage::files::read_verified(&path, "").unwrap().unwrap();
     let older = String::from_utf8(manifest).unwrap().replace("\"format\":2", "\"format\":1");
     crate::storage::files::write_atomically(&path, older.as_bytes()).unwrap();
-    let error = checkpoints.load_newest(0).unwrap_err();
+    let error = checkpoints.load_newest(0, collect).unwrap_err();
     assert!(error.to_string().contains("has format 1, from before the first release"), "{error}");
     assert_eq!(names(&dir), ["0000000000000005"]);
 }
@@ -72,7 +77,7 @@ fn a_checkpoint_of_an_older_format_is_rejected_and_kept() {
 fn loading_changes_nothing() {
     let (dir, checkpoints) = saved(&[(5, 1), (9, 1)]);
     let before = content(dir.path());
-    checkpoints.load_newest(0).unwrap().unwrap();
+    checkpoints.load_newest(0, collect).unwrap().unwrap();
     assert_eq!(content(dir.path()), before);
 }
 
@@ -83,7 +88,7 @@ fn the_two_newest_checkpoints_are_kept() {
     assert_eq!(checkpoints.oldest_kept(), Some(at(9, 1)));
     let reopened = Checkpoints::open(dir.path()).unwrap();
     assert_eq!(reopened.oldest_kept(), Some(at(9, 1)));
-    assert_eq!(reopened.load_newest(0).unwrap().unwrap().at, at(300, 2));
+    assert_eq!(reopened.load_newest(0, collect).unwrap().unwrap().at, at(300, 2));
 }
 
 #[test]
@@ -99,7 +104,7 @@ fn one_verified_checkpoint_is_kept_while_another_is_written() {
     checkpoints.save(at(15, 1), records).unwrap();
     assert_eq!(seen, ["0000000000000009", "000000000000000c.damaged", "000000000000000f.tmp"]);
     assert_eq!(checkpoints.oldest_kept(), Some(at(9, 1)));
-    assert_eq!(checkpoints.load_newest(0).unwrap().unwrap().at, at(15, 1));
+    assert_eq!(checkpoints.load_newest(0, collect).unwrap().unwrap().at, at(15, 1));
 }
 
 #[test]
@@ -118,7 +123,7 @@ fn unfinished_checkpoints_are_removed() {
     drop(checkpoints);
     let reopened = Checkpoints::open(dir.path()).unwrap();
     assert_eq!(names(&dir), ["0000000000000005"]);
-    assert_eq!(reopened.load_newest(0).unwrap().unwrap().at, at(5, 1));
+    assert_eq!(reopened.load_newest(0, collect).unwrap().unwrap().at, at(5, 1));
 }
 
 #[test]
@@ -140,13 +145,13 @@ fn the_older_checkpoint_is_loaded_if_a_file_of_the_newest_is_damaged() {
                 flip(&copy, offset);
             }
             let checkpoints = Checkpoints::open(crashed.path()).unwrap();
-            let loaded = checkpoints.load_newest(0).unwrap().unwrap();
+            let loaded = checkpoints.load_newest(0, collect).unwrap().unwrap();
             assert_eq!(loaded.at, at(5, 1), "{} at {offset}", path.display());
-            assert_eq!(loaded.records, state(at(5, 1), 3));
+            assert_eq!(loaded.content, state(at(5, 1), 3));
             assert_eq!(loaded.damaged, [crashed.path().join("0000000000000009.damaged")]);
             assert_eq!(checkpoints.oldest_kept(), Some(at(5, 1)));
             checkpoints.save(at(9, 1), state(at(9, 1), 3).into_iter()).unwrap();
-            assert_eq!(checkpoints.load_newest(0).unwrap().unwrap().at, at(9, 1));
+            assert_eq!(checkpoints.load_newest(0, collect).unwrap().unwrap().at, at(9, 1));
         }
     }
 }
@@ -161,8 +166,8 @@ fn a_truncated_or_missing_file_is_detected() {
         let (dir, checkpoints) = saved(&[(5, 1)]);
         let path = dir.path().join("0000000000000005");
         damage(&path.join("db"));
-        assert_eq!(damaged_path(checkpoints.load(&path, 5)), path.join("db"));
-        assert_eq!(checkpoints.load_newest(0).unwrap(), None);
+        assert_eq!(damaged_path(checkpoints.load(&path, 5, collect)), path.join("db"));
+        assert_eq!(checkpoints.load_newest(0, collect).unwrap(), None);
     }
 }
 
@@ -172,7 +177,7 @@ fn only_two_damaged_checkpoints_are_kept() {
     for index in 1..=5 {
         checkpoints.save(at(index, 1), state(at(index, 1), 1).into_iter()).unwrap();
         flip(&dir.path().join(format!("{index:016x}/db")), 10);
-        checkpoints.load_newest(0).unwrap();
+        checkpoints.load_newest(0, collect).unwrap();
     }
     drop(checkpoints);
     Checkpoints::open(dir.path()).unwrap();
@@ -183,7 +188,7 @@ fn only_two_damaged_checkpoints_are_kept() {
 fn a_checkpoint_with_a_wrong_name_is_rejected() {
     let (dir, checkpoints) = saved(&[(5, 1)]);
     fs::rename(dir.path().join("0000000000000005"), dir.path().join("0000000000000006")).unwrap();
-    assert_eq!(checkpoints.load_newest(0).unwrap(), None);
+    assert_eq!(checkpoints.load_newest(0, collect).unwrap(), None);
 }
 
 #[test]
@@ -195,5 +200,40 @@ fn saving_fails_if_only_reserved_space_is_free() {
     assert_eq!(names(&dir), ["0000000000000005"]);
     checkpoints.set_reserve_bytes(0);
     checkpoints.save(at(9, 1), state(at(9, 1), 3).into_iter()).unwrap();
-    assert_eq!(checkpoints.load_newest(0).unwrap().unwrap().at, at(9, 1));
+    assert_eq!(checkpoints.load_newest(0, collect).unwrap().unwrap().at, at(9, 1));
+}
+
+/// With a tree for every few items, the size would grow quadratically.
+#[test]
+fn a_checkpoint_has_one_tree_and_contains_its_records_once() {
+    let (dir, checkpoints) = saved(&[]);
+    let node = Node { value: vec![9; 1 << 20].into(), ..Node::default() };
+    let pages = std::iter::repeat_n(Record { body: Some(Body::Page(Page { nodes: vec![node] })) }, 32);
+    checkpoints.save(at(5, 1), state(at(5, 1), 0).into_iter().chain(pages)).unwrap();
+    let bytes: usize = content(dir.path()).iter().map(|(_, bytes)| bytes.len()).sum();
+    assert!(bytes < 36 << 20, "{bytes}");
+    // All releases expect a name of eight bytes, and items that are numbered without gaps.
+    let db = sled::open(dir.path().join("0000000000000005")).unwrap();
+    assert_eq!(db.tree_names().len(), 2, "with sled's default tree");
+    let keys: Vec<_> = db.open_tree([0; 8]).unwrap().iter().keys().map(Result::unwrap).collect();
+    assert!(!keys.is_empty() && (0_u64..).zip(keys).all(|(number, key)| *key == number.to_be_bytes()));
+}
+
+#[test]
+fn a_value_that_was_built_from_wrong_records_is_not_returned() {
+    type Damage = fn(&sled::Tree) -> sled::Result<Option<sled::IVec>>;
+    let damages: [Damage; 3] = [
+        |tree| tree.remove(1_u64.to_be_bytes()),
+        |tree| tree.insert(1_u64.to_be_bytes(), "other"),
+        |tree| tree.insert(tree.last()?.unwrap().0, "after the tail"),
+    ];
+    for damage in damages {
+        let (dir, _) = saved(&[(5, 1)]);
+        let (path, copy) = (dir.path().join("0000000000000005"), dir.path().join("copy"));
+        let db = sled::Config::new().path(&path).flush_every_ms(None).open().unwrap();
+        damage(&db.open_tree([0; 8]).unwrap()).unwrap();
+        db.flush().unwrap();
+        copy_dir(&path, &copy);
+        assert_eq!(damaged_path(crate::storage::database::read(&copy, |records| records.next())), copy);
+    }
 }

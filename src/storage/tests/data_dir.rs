@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::{damaged_path, flip};
-use crate::storage::{DataDir, Identity, PrivateKey, StorageError};
+use crate::storage::{DataDir, Identity, PrivateKey, StorageError, inspect};
 
 fn identity() -> Identity {
     Identity {
@@ -38,31 +38,43 @@ fn other_users_have_no_access_to_a_data_directory() {
     assert_eq!(mode(&path.join("member")), 0o700);
 }
 
+fn with_files(names: &[&str]) -> tempfile::TempDir {
+    let dir = tempfile::tempdir().unwrap();
+    for path in names.iter().map(|name| dir.path().join(name)) {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "content").unwrap();
+    }
+    dir
+}
+
 #[test]
-fn directories_of_other_programs_are_rejected_and_unchanged() {
-    type Fill = fn(&Path);
-    let cases: [(Fill, &str); 5] = [
-        (
-            |dir| fs::create_dir_all(dir.join("member/wal")).unwrap(),
-            "a data directory of etcd (it contains wal/",
-        ),
-        (
-            |dir| fs::create_dir_all(dir.join("member/snap")).unwrap(),
-            "a data directory of etcd (it contains snap/",
-        ),
-        (|dir| fs::write(dir.join("log"), "etcd 0.4").unwrap(), "files of another program (log)"),
-        (|dir| fs::write(dir.join("member"), "").unwrap(), "not a directory"),
-        (
-            |dir| {
-                fs::create_dir(dir.join("member")).unwrap();
-                fs::write(dir.join("member/photos"), "").unwrap();
-            },
-            "not created by this program",
-        ),
+fn unrelated_files_cause_one_warning_and_are_kept() {
+    for name in ["photo.jpg", "log", "line\nbreak", "member/photo.jpg"] {
+        let dir = with_files(&[name, "fixtures/peer/key.pem"]);
+        let warnings = inspect(dir.path(), None).unwrap();
+        let shown = format!("such as {:?}:", name.trim_start_matches("member/"));
+        assert!(warnings.len() == 1 && warnings[0].contains(&shown), "{warnings:?}");
+        DataDir::open(dir.path()).unwrap().open_storage(|_| ()).unwrap();
+        assert_eq!(fs::read(dir.path().join(name)).unwrap(), b"content");
+    }
+}
+
+#[test]
+fn data_of_an_etcd_or_at_the_wrong_level_is_rejected_and_unchanged() {
+    let cases: [(&[&str], &str); 10] = [
+        (&["member/wal/0.wal"], "a data directory of etcd (it contains wal/"),
+        (&["member/snap/db"], "a data directory of etcd (it contains snap/"),
+        (&["wal/0.wal"], "a data directory of etcd"),
+        (&["default/member/wal/0.wal"], "a data directory of etcd"),
+        (&["log", "conf"], "a data directory of etcd"),
+        (&["member"], "not a directory"),
+        (&["identity"], "the files of a member"),
+        (&["log/1.raftlog"], "the files of a member"),
+        (&["member/member/identity"], "the files of a member"),
+        (&["n1.etcd/member/identity"], "the files of a member"),
     ];
-    for (fill, expected) in cases {
-        let dir = tempfile::tempdir().unwrap();
-        fill(dir.path());
+    for (names, expected) in cases {
+        let dir = with_files(names);
         let before = super::content(dir.path());
         let error = DataDir::open(dir.path()).unwrap_err();
         assert!(matches!(error, StorageError::Unusable { .. }), "{error:?}");
@@ -80,13 +92,13 @@ fn directories_of_other_programs_are_rejected_and_unchanged() {
 #[test]
 fn lost_and_found_files_are_ignored_everywhere() {
     let dir = tempfile::tempdir().unwrap();
-    DataDir::open(dir.path()).unwrap().open_storage().unwrap();
+    DataDir::open(dir.path()).unwrap().open_storage(|_| ()).unwrap();
     for part in ["member", "member/log", "member/state"] {
         let found = dir.path().join(part).join("lost+found");
         fs::create_dir(&found).unwrap();
         std::os::unix::fs::symlink("/", found.join("#12")).unwrap();
     }
-    DataDir::open(dir.path()).unwrap().open_storage().unwrap();
+    DataDir::open(dir.path()).unwrap().open_storage(|_| ()).unwrap();
 }
 
 /// Environment variable with the data directory of a test that runs in a child process.
@@ -210,10 +222,10 @@ fn a_damaged_or_truncated_identity_is_detected() {
 fn a_newer_format_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let data_dir = DataDir::open(dir.path()).unwrap();
-    crate::storage::files::write_atomically(&data_dir.identity_path(), br#"{"format":2,"shape":"unknown"}"#)
+    crate::storage::files::write_atomically(&data_dir.identity_path(), br#"{"format":3,"shape":"unknown"}"#)
         .unwrap();
     let error = data_dir.identity().unwrap_err();
-    assert!(matches!(error, StorageError::NewerFormat { found: 2, supported: 1, .. }), "{error:?}");
+    assert!(matches!(error, StorageError::NewerFormat { found: 3, supported: 2, .. }), "{error:?}");
     assert!(error.to_string().contains("start the version that wrote it"), "{error}");
 }
 

@@ -3,11 +3,13 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
-use super::{at, content, copy_dir, damaged_path, entries, entry, flip, hard_state};
-use crate::storage::{Log, RecoveredLog, StorageError};
+use super::{
+    RecoveredLog, at, content, copy_dir, damaged_path, entries, entry, flip, hard_state, with_content,
+};
+use crate::storage::{Log, StorageError};
 
 fn reopen(dir: &Path) -> RecoveredLog {
-    Log::open(dir).unwrap().1
+    with_content(Log::open(dir).unwrap()).1
 }
 
 /// The only file of a small log.
@@ -22,7 +24,7 @@ fn log_file(dir: &Path) -> PathBuf {
 #[test]
 fn a_new_log_is_empty() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, found) = Log::open(&dir.path().join("log")).unwrap();
+    let (log, found) = Log::open(&dir.path().join("log")).map(with_content).unwrap();
     assert_eq!(found, RecoveredLog::default());
     drop(log);
     assert_eq!(reopen(&dir.path().join("log")), RecoveredLog::default());
@@ -31,7 +33,7 @@ fn a_new_log_is_empty() {
 #[test]
 fn entries_and_hard_state_are_recovered() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = Log::open(dir.path()).unwrap();
+    let log = Log::open(dir.path()).unwrap();
     log.append(&entries(1, 3, 1), Some(&hard_state(1, 7, 0)), true).unwrap();
     log.append(&[], Some(&hard_state(1, 7, 3)), false).unwrap();
     log.append(&entries(4, 5, 1), None, false).unwrap();
@@ -45,7 +47,7 @@ fn entries_and_hard_state_are_recovered() {
 #[test]
 fn an_append_replaces_a_conflicting_tail() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = Log::open(dir.path()).unwrap();
+    let log = Log::open(dir.path()).unwrap();
     log.append(&entries(1, 9, 1), Some(&hard_state(1, 1, 2)), true).unwrap();
     log.append(&entries(5, 6, 2), Some(&hard_state(2, 2, 2)), true).unwrap();
     drop(log);
@@ -57,12 +59,12 @@ fn an_append_replaces_a_conflicting_tail() {
 #[test]
 fn compaction_removes_entries_up_to_the_base() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = Log::open(dir.path()).unwrap();
+    let log = Log::open(dir.path()).unwrap();
     log.append(&entries(1, 9, 1), Some(&hard_state(1, 1, 9)), true).unwrap();
     log.compact(at(4, 1)).unwrap();
     log.compact(at(3, 1)).unwrap();
     drop(log);
-    let (log, found) = Log::open(dir.path()).unwrap();
+    let (log, found) = Log::open(dir.path()).map(with_content).unwrap();
     assert_eq!((found.base, &found.entries), (at(4, 1), &entries(5, 9, 1)));
     log.compact(at(9, 1)).unwrap();
     log.append(&entries(10, 11, 2), None, true).unwrap();
@@ -74,7 +76,7 @@ fn compaction_removes_entries_up_to_the_base() {
 fn a_reset_removes_all_entries() {
     for base in [at(5, 3), at(9, 3), at(50, 3)] {
         let dir = tempfile::tempdir().unwrap();
-        let (log, _) = Log::open(dir.path()).unwrap();
+        let log = Log::open(dir.path()).unwrap();
         log.append(&entries(1, 9, 1), Some(&hard_state(1, 1, 2)), true).unwrap();
         log.reset(base, &hard_state(3, 0, base.index)).unwrap();
         let crashed = tempfile::tempdir().unwrap();
@@ -93,7 +95,7 @@ fn a_reset_removes_all_entries() {
 #[test]
 fn invalid_calls_fail_and_change_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = Log::open(dir.path()).unwrap();
+    let log = Log::open(dir.path()).unwrap();
     log.append(&entries(1, 9, 2), Some(&hard_state(2, 1, 9)), true).unwrap();
     log.compact(at(4, 2)).unwrap();
     let gap = [entry(10, 2, b""), entry(12, 2, b"")];
@@ -120,14 +122,14 @@ struct Interrupted {
 
 fn interrupted() -> Interrupted {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = Log::open(dir.path()).unwrap();
+    let log = Log::open(dir.path()).unwrap();
     for index in 1..=5 {
         log.append(&entries(index, index, 1), Some(&hard_state(1, 1, index - 1)), true).unwrap();
     }
     drop(log);
     let acknowledged = fs::metadata(log_file(dir.path())).unwrap().len() as usize;
     let synced = fs::read(dir.path().join("synced")).unwrap();
-    let (log, _) = Log::open(dir.path()).unwrap();
+    let log = Log::open(dir.path()).unwrap();
     log.append(&entries(6, 7, 1), Some(&hard_state(1, 1, 6)), true).unwrap();
     drop(log);
     let end = fs::metadata(log_file(dir.path())).unwrap().len() as usize;
@@ -149,7 +151,7 @@ fn only_the_interrupted_write_is_removed() {
             bytes.resize(len + zeros, 0);
             fs::write(&path, bytes).unwrap();
             fs::write(crashed.path().join("synced"), &synced).unwrap();
-            let (log, found) = Log::open(crashed.path()).unwrap();
+            let (log, found) = Log::open(crashed.path()).map(with_content).unwrap();
             assert_eq!(found.entries, entries(1, 5, 1), "cut at {len}");
             assert_eq!(found.hard_state, hard_state(1, 1, 4), "cut at {len}");
             log.append(&entries(6, 6, 2), Some(&hard_state(2, 1, 4)), true).unwrap();
@@ -185,7 +187,7 @@ fn a_missing_acknowledged_write_is_detected_at_every_start() {
 #[test]
 fn flipped_bits_are_detected() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = Log::open(dir.path()).unwrap();
+    let log = Log::open(dir.path()).unwrap();
     for index in 1..=2 {
         log.append(&entries(index, index, 1), Some(&hard_state(1, 1, index - 1)), true).unwrap();
     }
@@ -198,7 +200,7 @@ fn flipped_bits_are_detected() {
         copy_dir(dir.path(), crashed.path());
         let path = log_file(crashed.path());
         flip(&path, offset);
-        match Log::open(crashed.path()) {
+        match Log::open(crashed.path()).map(with_content) {
             Ok((_, found)) => {
                 assert_eq!(found, expected, "offset {offset}");
                 undetected.push(offset);
@@ -214,7 +216,7 @@ fn flipped_bits_are_detected() {
 #[test]
 fn the_error_contains_the_damaged_file() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = Log::open_sized(dir.path(), 64 << 10).unwrap();
+    let log = Log::open_sized(dir.path(), 64 << 10).unwrap();
     for index in 1..=20 {
         log.append(&[entry(index, 1, &[7; 10_000])], Some(&hard_state(1, 1, 0)), true).unwrap();
     }
@@ -234,7 +236,7 @@ fn the_error_contains_the_damaged_file() {
 #[test]
 fn after_a_failed_fsync_every_call_fails_and_no_file_is_removed() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = Log::open_sized(dir.path(), 64 << 10).unwrap();
+    let log = Log::open_sized(dir.path(), 64 << 10).unwrap();
     for index in 1..=20 {
         log.append(&[entry(index, 1, &[7; 10_000])], Some(&hard_state(1, 1, 0)), true).unwrap();
     }
@@ -255,7 +257,7 @@ fn after_a_failed_fsync_every_call_fails_and_no_file_is_removed() {
 #[test]
 fn appends_succeed_again_after_the_disk_was_full() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = Log::open(dir.path()).unwrap();
+    let log = Log::open(dir.path()).unwrap();
     log.append(&entries(1, 3, 1), Some(&hard_state(1, 1, 0)), true).unwrap();
     log.health().faults.no_space.store(true, Ordering::Relaxed);
     for _ in 0..3 {
@@ -278,7 +280,7 @@ fn compaction_limits_the_disk_space() {
     const FILE_SIZE: u64 = 2 << 20;
     const WRITTEN: u64 = 300 << 20;
     let dir = tempfile::tempdir().unwrap();
-    let (log, _) = Log::open_sized(dir.path(), FILE_SIZE).unwrap();
+    let log = Log::open_sized(dir.path(), FILE_SIZE).unwrap();
     let data = vec![5; 64 << 10];
     let mut largest = 0;
     for index in 1..=WRITTEN / data.len() as u64 {
@@ -292,7 +294,7 @@ fn compaction_limits_the_disk_space() {
     }
     assert!(largest < 10 * FILE_SIZE, "{} MiB", largest >> 20);
     drop(log);
-    let (_, found) = Log::open_sized(dir.path(), FILE_SIZE).unwrap();
+    let (_, found) = Log::open_sized(dir.path(), FILE_SIZE).map(with_content).unwrap();
     assert_eq!(found.last(), at(WRITTEN / data.len() as u64, 1));
 }
 
@@ -306,7 +308,7 @@ fn the_space_after_the_log_is_filled_with_zeros() {
     };
     let mut next = 1;
     for _ in 0..2 {
-        let (log, _) = Log::open(dir.path()).unwrap();
+        let log = Log::open(dir.path()).unwrap();
         for _ in 0..20 {
             let added = [entry(next, 1, &vec![b'v'; 100_000])];
             log.append(&added, Some(&hard_state(1, 1, 0)), true).unwrap();
@@ -326,4 +328,13 @@ fn a_log_cannot_be_opened_twice() {
     let dir = tempfile::tempdir().unwrap();
     let _log = Log::open(dir.path()).unwrap();
     assert!(Log::open(dir.path()).is_err());
+}
+
+#[test]
+fn a_log_that_needs_several_reads_is_returned_whole() {
+    let dir = tempfile::tempdir().unwrap();
+    let sizes = [1 << 20, 5 << 20, 0, 3 << 20, 2 << 20, 1];
+    let written: Vec<_> = (1..).zip(sizes).map(|(index, size)| entry(index, 1, &vec![7; size])).collect();
+    Log::open(dir.path()).unwrap().append(&written, None, true).unwrap();
+    assert!(reopen(dir.path()).entries == written);
 }

@@ -5,8 +5,8 @@ use proptest::collection::vec;
 use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_assert_eq, prop_oneof, proptest};
 use raft::eraftpb::Entry;
 
-use super::{at, copy_dir, entry, hard_state};
-use crate::storage::{Log, RecoveredLog};
+use super::{RecoveredLog, at, copy_dir, entry, hard_state, with_content};
+use crate::storage::Log;
 
 /// Size of a log file in bytes; small, so that files are rotated, rewritten and removed.
 const FILE_SIZE: u64 = 16 << 10;
@@ -77,7 +77,7 @@ proptest! {
     #[test]
     fn the_log_behaves_like_the_model(steps in vec(step(), 1..40)) {
         let mut dir = tempfile::tempdir().unwrap();
-        let (mut log, mut model) = Log::open_sized(dir.path(), FILE_SIZE).unwrap();
+        let (mut log, mut model) = Log::open_sized(dir.path(), FILE_SIZE).map(with_content).unwrap();
         for step in steps.iter().chain([&Step::Restart { kill: false }]) {
             apply(&log, &mut model, step);
             if let Step::Restart { kill } = step {
@@ -89,7 +89,7 @@ proptest! {
                 } else {
                     drop(log);
                 }
-                let (opened, found) = Log::open_sized(dir.path(), FILE_SIZE).unwrap();
+                let (opened, found) = Log::open_sized(dir.path(), FILE_SIZE).map(with_content).unwrap();
                 log = opened;
                 prop_assert_eq!(&found, &model);
             }

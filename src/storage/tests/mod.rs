@@ -4,6 +4,7 @@ mod access;
 mod checkpoint;
 mod data_dir;
 mod log;
+mod log_dir;
 mod log_model;
 mod recovery;
 
@@ -12,9 +13,33 @@ use std::path::{Path, PathBuf};
 
 use raft::eraftpb::{Entry, HardState};
 
-use super::StorageError;
+use super::{Log, LogSummary, Records, StorageError};
 use crate::proto::state::{Head, History, Node, Page, Record, record::Body};
 use crate::replica::LogPosition;
+
+/// Everything in a log.
+#[derive(Debug, Clone, PartialEq, Default)]
+pub(super) struct RecoveredLog {
+    base: LogPosition,
+    entries: Vec<Entry>,
+    hard_state: HardState,
+}
+
+impl RecoveredLog {
+    fn last(&self) -> LogPosition {
+        self.entries.last().map_or(self.base, LogPosition::of)
+    }
+}
+
+pub(super) fn with_content(log: Log) -> (Log, RecoveredLog) {
+    let LogSummary { base, hard_state, .. } = log.summary();
+    let entries = log.entries().map(Result::unwrap).collect();
+    (log, RecoveredLog { base, entries, hard_state })
+}
+
+pub(super) fn collect(records: Records) -> Vec<Record> {
+    records.collect()
+}
 
 pub(super) fn entry(index: u64, term: u64, data: &[u8]) -> Entry {
     Entry { index, term, data: data.to_vec().into(), ..Entry::default() }

@@ -1,11 +1,14 @@
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::{CLUSTER_ID, at, copy_dir, entries, flip, hard_state, state};
+use raft::eraftpb::{Entry, HardState};
+
+use super::{CLUSTER_ID, at, collect, copy_dir, entries, flip, hard_state, state, with_content};
+use crate::proto::state::Record;
 use crate::replica::LogPosition;
-use crate::storage::{DataDir, Identity, PrivateKey, Recovered, Storage, StorageError, check};
+use crate::storage::{DataDir, Identity, PrivateKey, Storage, StorageError, check};
 
-fn identity(cluster_id: u64) -> Identity {
+pub(super) fn identity(cluster_id: u64) -> Identity {
     Identity {
         format: Identity::FORMAT,
         cluster_id,
@@ -21,16 +24,34 @@ fn save(storage: &Storage, position: LogPosition) {
     storage.checkpoints.save(position, state(position, 2).into_iter()).unwrap();
 }
 
+/// Everything that a member reads when it starts.
+#[derive(Debug, Clone, PartialEq)]
+struct Recovered {
+    checkpoint: Option<(LogPosition, Vec<Record>)>,
+    base: LogPosition,
+    entries: Vec<Entry>,
+    hard_state: HardState,
+    damaged: Vec<PathBuf>,
+}
+
 fn recovered(dir: &Path) -> Result<Recovered, StorageError> {
-    Ok(DataDir::open(dir)?.open_storage()?.recovered)
+    let (storage, found) = DataDir::open(dir)?.open_storage(collect)?;
+    let (found, (_, log)) = (found.unwrap(), with_content(storage.log));
+    Ok(Recovered {
+        checkpoint: Some((found.checkpoint.at, found.checkpoint.content)),
+        base: log.base,
+        entries: log.entries,
+        hard_state: found.hard_state,
+        damaged: found.checkpoint.damaged,
+    })
 }
 
 /// A member with checkpoints at 10 and 20, and the entries 11 to 30 of term 2.
 fn member(dir: &Path) -> Storage {
     let data_dir = DataDir::open(dir).unwrap();
     data_dir.create_identity(&identity(CLUSTER_ID)).unwrap();
-    let storage = data_dir.open_storage().unwrap();
-    assert_eq!(storage.recovered, Recovered::default());
+    let (storage, found) = data_dir.open_storage(collect).unwrap();
+    assert_eq!(found, None);
     save(&storage, at(10, 1));
     storage.log.reset(at(10, 1), &hard_state(1, 7, 10)).unwrap();
     storage.log.append(&entries(11, 30, 2), Some(&hard_state(2, 7, 25)), true).unwrap();
@@ -83,7 +104,7 @@ fn the_older_checkpoint_is_used_if_the_newest_is_damaged() {
 #[test]
 fn recovery_after_a_crash_between_the_first_checkpoint_and_the_first_entry() {
     let dir = tempfile::tempdir().unwrap();
-    let storage = DataDir::open(dir.path()).unwrap().open_storage().unwrap();
+    let storage = DataDir::open(dir.path()).unwrap().open_storage(collect).unwrap().0;
     save(&storage, at(1, 1));
     let found = crash(dir.path()).unwrap();
     assert_eq!((found.base, found.hard_state), (at(1, 1), hard_state(1, 0, 1)));

@@ -14,11 +14,15 @@ const HISTORY: HistoryLimits = HistoryLimits { events: 0, bytes: 0 };
 
 /// Saves the state that the member would have if it was the leader: its whole log is applied.
 pub(super) fn save_stopped(data_dir: &Path, out: &Path) -> Result<Contents, BackupError> {
-    let recovered = read_stopped(data_dir)?;
+    let stopped = read_stopped(data_dir, |records| State::from_stream(records.map(Ok), HISTORY, None))?;
     let problem = |reason: String| BackupError::State { path: data_dir.to_owned(), reason };
-    let (_, records) = recovered.checkpoint.ok_or_else(|| problem("it contains no state yet".into()))?;
-    let mut state = State::from_records(&records, HISTORY).map_err(problem)?;
-    state.replay(&recovered.entries).map_err(problem)?;
+    let state = stopped.content.ok_or_else(|| problem("it contains no state yet".into()))?;
+    let mut state = state.map_err(problem)?;
+    // Checks the version of the state, also if the log is empty.
+    state.replay(&[]).map_err(problem)?;
+    for entry in stopped.log.entries() {
+        state.replay(&[entry?]).map_err(problem)?;
+    }
     if state.is_migrating() {
         return Err(problem("this cluster copies the keys of an etcd; back it up after the cut-over".into()));
     }

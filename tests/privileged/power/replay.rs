@@ -3,7 +3,9 @@
 
 use crate::power::disk::{Disk, Fate, Mark, Op};
 use crate::power::record::{KEYS, Recording};
-use quorate::internals::replica::{CommandVersions, Effect, Input, Recovered, Replica, ReplicaConfig, State};
+use quorate::internals::replica::{
+    CommandVersions, Effect, Input, Recovered, Replay, Replica, ReplicaConfig, State,
+};
 use quorate::internals::storage::DataDir;
 use quorate::internals::store::{HistoryLimits, Key};
 use rand::SeedableRng as _;
@@ -165,17 +167,19 @@ fn write_files(disk: &Disk) -> TempDir {
 fn recover(path: &Path, expected: Expected) -> Result<(), String> {
     let dir = DataDir::open(path).map_err(|e| e.to_string())?;
     let identity = dir.identity().map_err(|e| e.to_string())?;
-    let storage = dir.open_storage().map_err(|e| e.to_string())?;
+    let limits = HistoryLimits { events: 20, bytes: 1 << 20 };
+    let (storage, found) = dir
+        .open_storage(|records| State::from_stream(records.map(Ok), limits, None))
+        .map_err(|e| e.to_string())?;
     let Some(identity) = identity else {
         // The cluster had not formed yet. The member forms it again.
         let nothing = expected.acknowledged == 0 && expected.applied == 0;
         return if nothing { Ok(()) } else { Err(format!("there is no identity, but {expected:?}")) };
     };
-    let found = storage.recovered;
-    let (_, records) = found.checkpoint.ok_or("there is an identity, but no checkpoint")?;
-    let limits = HistoryLimits { events: 20, bytes: 1 << 20 };
-    let state = State::from_records(&records, limits)?;
-    let last = found.entries.last().map_or(found.base.index, |entry| entry.index);
+    let found = found.ok_or("there is an identity, but no checkpoint")?;
+    let state = found.checkpoint.content?;
+    let log = storage.log.summary();
+    let last = log.last.index;
     if found.hard_state.commit > last || state.applied.index > found.hard_state.commit {
         return Err(format!("applied {}, {:?}, last {last}", state.applied, found.hard_state));
     }
@@ -183,13 +187,13 @@ fn recover(path: &Path, expected: Expected) -> Result<(), String> {
         return Err(format!("the log ends at {last}, but {expected:?}"));
     }
     let is_single = state.members.len() == 1;
+    let mut replay = Replay::new(identity.member_id, state, log.base, found.hard_state, 1000);
+    for entry in storage.log.entries() {
+        replay.push(entry.map_err(|e| e.to_string())?)?;
+    }
     let recovered = Recovered {
-        state,
-        base: found.base,
-        entries: found.entries,
-        hard_state: found.hard_state,
         clock: dir.load_clock().map(|(term, ms)| (term, quorate::internals::store::ClusterTime(ms))),
-        lost_entries: false,
+        ..replay.finish()
     };
     let replica_config = ReplicaConfig {
         quota_bytes: 0,

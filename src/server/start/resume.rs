@@ -1,0 +1,72 @@
+//! Recovers a member from its newest checkpoint and its log.
+//!
+//! Both are applied while they are read, so a start needs no more memory than the running member.
+
+use super::member::RecoveredMember;
+use super::{keyless, notes};
+use crate::proto::state::record::Body;
+use crate::replica::{COMMAND_VERSION, CommandVersions, Recovered, Replay, State};
+use crate::server::StartError;
+use crate::server::memory::LOG_HELD_BYTES;
+use crate::storage::{DataDir, Identity, Records};
+use crate::store::{ClusterTime, HistoryLimits};
+
+/// Recovers the member to which the directory belongs.
+pub(super) fn resume(
+    dir: &DataDir,
+    mut identity: Identity,
+    limits: HistoryLimits,
+) -> Result<RecoveredMember, StartError> {
+    let (storage, found) = dir.open_storage(|records| build_state(records, limits))?;
+    let found =
+        found.ok_or_else(|| StartError::Damaged("it contains an identity but no checkpoint".into()))?;
+    for path in &found.checkpoint.damaged {
+        tracing::error!(path = %path.display(), "renamed a damaged checkpoint; using another one");
+    }
+    let mut state = found.checkpoint.content?;
+    let was_keyless = identity.format != Identity::FORMAT;
+    if was_keyless {
+        keyless::convert_state(&mut state);
+    }
+    let base = storage.log.summary().base;
+    let mut replay = Replay::new(identity.member_id, state, base, found.hard_state, LOG_HELD_BYTES);
+    for entry in storage.log.entries() {
+        let mut entry = entry?;
+        CommandVersions::default().check(&entry).map_err(|error| {
+            StartError::Newer(format!(
+                "this program cannot read entry {} of the log: {}",
+                error.index, error.reason
+            ))
+        })?;
+        if was_keyless {
+            keyless::convert_entry(&mut entry);
+        }
+        replay.push(entry).map_err(StartError::Damaged)?;
+    }
+    let mut recovered = Recovered {
+        clock: dir.load_clock().map(|(term, ms)| (term, ClusterTime(ms))),
+        lost_entries: notes::are_entries_missing(dir)?,
+        ..replay.finish()
+    };
+    CommandVersions::default().check_all(&recovered.state, &[]).map_err(StartError::Newer)?;
+    if was_keyless {
+        keyless::forget_first_entry(&mut recovered);
+        keyless::convert_identity(dir, &mut identity)?;
+    }
+    Ok(RecoveredMember { identity, storage, recovered })
+}
+
+fn build_state(records: Records, limits: HistoryLimits) -> Result<State, StartError> {
+    let mut records = records.peekable();
+    // A newer state may contain unknown records, which must not be reported as damage.
+    if let Some(Body::Head(head)) = records.peek().and_then(|record| record.body.as_ref())
+        && head.command_version > COMMAND_VERSION
+    {
+        return Err(StartError::Newer(format!(
+            "the state needs command version {}, but this program supports only {COMMAND_VERSION}",
+            head.command_version
+        )));
+    }
+    State::from_stream(records.map(Ok), limits, None)
+        .map_err(|error| StartError::Damaged(format!("its newest checkpoint is invalid: {error}")))
+}

@@ -1,0 +1,119 @@
+//! Decides whether a member can use a directory, without changing it.
+//!
+//! Unrelated files only cause a warning. Data of an etcd or of a member in the wrong place is
+//! refused, because the member would start empty, and its clients would not find their keys.
+
+use std::path::Path;
+
+use super::error::StorageError;
+use super::identity::Identity;
+use super::log_damage::files_with_suffix;
+use super::log_dir::{self, LogDir};
+use super::{access, files};
+
+/// The names in a data directory. `fixtures` contains the certificates of `-auto-tls`.
+const DATA_DIR_NAMES: [&str; 2] = ["member", "fixtures"];
+
+/// The names in `member/`, except temporary files.
+const MEMBER_NAMES: [&str; 6] = ["lock", "identity", "clock", "notes", "log", "state"];
+
+/// Returns whether a data directory belongs to a member that has created or joined a cluster.
+pub fn has_member(data_dir: &Path) -> bool {
+    data_dir.join("member/identity").exists()
+}
+
+/// Returns warnings about the directories of a member, each with a remedy. The member may be running.
+///
+/// # Errors
+///
+/// Fails if the member could not write there, or would ignore data, or has lost its log, or if there
+/// are links among its files.
+pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Vec<String>, StorageError> {
+    let member = data_dir.join("member");
+    access::check_writable(&member)?;
+    check_no_hidden_data(data_dir, wal_dir)?;
+    access::check_no_links(&member)?;
+    Identity::read(&member.join("identity"))?;
+    let log = LogDir::find(&member, wal_dir)?;
+    log_dir::check_exists(&member, &log.path)?;
+    access::check_writable(&log.path)?;
+    access::check_no_links(&log.path)?;
+    let warnings = [
+        access::warning(data_dir).or_else(|| access::warning(&member)),
+        wal_dir.filter(|dir| *dir != data_dir).and_then(access::warning),
+        unrelated_files(data_dir, &DATA_DIR_NAMES, &log.path),
+        unrelated_files(&member, &MEMBER_NAMES, &log.path),
+        log.warning,
+    ];
+    Ok(warnings.into_iter().flatten().collect())
+}
+
+/// Fails if the directories contain data that a member would not use.
+pub(super) fn check_no_hidden_data(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
+    let member = data_dir.join("member");
+    // `member/wal` is a common value of `-wal-dir`.
+    let may_own_wal = wal_dir.is_some() || member.join("log").is_file();
+    let is_of_etcd = |name: &&str| member.join(name).exists() && !(*name == "wal" && may_own_wal);
+    if let Some(name) = ["wal", "snap"].into_iter().find(is_of_etcd) {
+        return Err(etcd_error(&member, &format!("{name}/")));
+    }
+    if has_member(data_dir) {
+        return Ok(());
+    }
+    if let Some(dir) = wal_dir.filter(|dir| has_etcd_log(dir)) {
+        return Err(etcd_error(dir, "*.wal"));
+    }
+    if data_dir.join("log").is_file() && ["conf", "snapshot"].iter().any(|name| data_dir.join(name).exists())
+    {
+        return Err(etcd_error(data_dir, "the log of version 0.4"));
+    }
+    let children = files::names(data_dir).unwrap_or_default();
+    let too_deep = children.iter().map(|child| data_dir.join(child).join("member"));
+    for dir in too_deep.chain([data_dir.to_owned(), member.clone()]) {
+        if has_etcd_log(&dir.join("wal")) {
+            return Err(etcd_error(&dir, "wal/"));
+        }
+        let has_log = !files_with_suffix(&dir.join("log"), ".raftlog").is_empty();
+        if dir != member && (has_log || dir.join("identity").is_file()) {
+            let reason = format!(
+                "it contains the files of a member, which belong in {}; correct -data-dir, or move them there",
+                member.display()
+            );
+            return Err(StorageError::unusable(&dir, reason));
+        }
+    }
+    Ok(())
+}
+
+fn has_etcd_log(dir: &Path) -> bool {
+    !files_with_suffix(dir, ".wal").is_empty()
+}
+
+fn etcd_error(dir: &Path, found: &str) -> StorageError {
+    let reason = format!(
+        "it is a data directory of etcd (it contains {found}); use an empty or a new directory, and copy the keys \
+         with `quorate import`"
+    );
+    StorageError::unusable(dir, reason)
+}
+
+/// Returns a warning if `dir` contains more than the `known` names and the path to the `log`.
+fn unrelated_files(dir: &Path, known: &[&str], log: &Path) -> Option<String> {
+    let absolute = std::path::absolute(dir).ok()?;
+    let is_own = |name: &str| {
+        known.contains(&name)
+            || name == files::LOST_FOUND
+            || name.ends_with(files::TMP_SUFFIX)
+            || log.starts_with(absolute.join(name))
+    };
+    let names = files::names(dir).ok()?;
+    let examples: Vec<_> =
+        names.iter().filter(|name| !is_own(name)).take(3).map(|name| format!("{name:?}")).collect();
+    (!examples.is_empty()).then(|| {
+        format!(
+            "{} contains unrelated files, such as {}: check -data-dir, and move them away",
+            dir.display(),
+            examples.join(", ")
+        )
+    })
+}
