@@ -1,6 +1,8 @@
 //! This version opens data directories that earlier versions have written.
 //!
-//! Each release adds one: `cargo test --test programs upgrade::record -- --ignored`.
+//! Each release adds one; see `tests/recorded/README.md`.
+
+mod cluster;
 
 use crate::support::http::{Connection, Request, Response};
 use crate::support::single::{Product, Single};
@@ -77,6 +79,9 @@ fn this_version_opens_the_data_directories_of_all_earlier_ones() {
     let mut count = 0;
     for entry in std::fs::read_dir(recorded()).unwrap() {
         let archive = entry.unwrap().path();
+        if archive.extension().is_none_or(|extension| extension != "gz") {
+            continue;
+        }
         println!("{}", archive.display());
         let extract = |dir: &Path| tar(&["--extract", "--gzip", "--no-same-owner"], &archive, dir);
         let mut member = Single::start_with(Product::Quorate, &[CHECKPOINT], extract);

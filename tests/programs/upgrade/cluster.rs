@@ -1,0 +1,258 @@
+//! This version continues clusters of three members that earlier releases have written.
+//!
+//! Each archive also contains the responses of its release. See `tests/recorded/README.md`.
+
+use super::{CHECKPOINT, CREDENTIALS, PASSWORD, recorded, tar};
+use crate::support::http::{Connection, Request, Response};
+use crate::support::process::{Process, flags};
+use crate::support::single::{Product, Single};
+use rustix::process::Signal;
+use serde_json::{Value, json};
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+const KEYS: &str = "/v2/keys/?recursive=true&sorted=true&quorum=true";
+
+struct Cluster {
+    members: Vec<Process>,
+    /// The members keep their addresses, so each archive has its own network, such as `127.5.9`.
+    network: String,
+    dir: TempDir,
+}
+
+impl Cluster {
+    fn new(program: &str, network: &str, dir: TempDir) -> Self {
+        let url = |at: usize, port: u16| format!("http://{network}.{}:{port}", at + 1);
+        let all = [0, 1, 2].map(|at| format!("m{at}={}", url(at, 12701))).join(",");
+        let member = |at| {
+            let data = dir.path().join(format!("data/m{at}"));
+            let mut command = vec![program.to_owned(), CHECKPOINT.to_owned()];
+            command.extend(flags(&format!("m{at}"), &data, &url(at, 12401), &url(at, 12701), &all));
+            Process::new(command, dir.path().join(format!("m{at}.log")))
+        };
+        Self { members: (0..3).map(member).collect(), network: network.to_owned(), dir }
+    }
+
+    /// Returns the stopped cluster in an archive, and the responses of its release by target.
+    fn extract(archive: &Path) -> (Self, Value) {
+        let dir = TempDir::new().unwrap();
+        tar(&["--extract", "--gzip", "--no-same-owner"], archive, dir.path());
+        let read = |name| fs::read_to_string(dir.path().join("data").join(name)).unwrap();
+        let (network, responses) = (read("network"), read("responses.json"));
+        (Self::new(QUORATE, &network, dir), serde_json::from_str(&responses).unwrap())
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join("data").join(name)
+    }
+
+    fn address(&self, at: usize) -> SocketAddr {
+        format!("{}.{}:12401", self.network, at + 1).parse().unwrap()
+    }
+
+    fn wait(&mut self, what: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !is_done(self) {
+            let logs = || self.members.iter().map(Process::log_tail).collect::<Vec<_>>().join("\n\n");
+            assert!(Instant::now() < deadline, "waiting for {what}:\n{}", logs());
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    }
+
+    fn restart(&mut self, members: &[usize]) {
+        for &at in members {
+            self.members[at].kill();
+            self.members[at].start().unwrap();
+        }
+        for &at in members {
+            let read = Request::get(KEYS);
+            self.wait("a read", |cluster| {
+                send(cluster.address(at), &read).is_some_and(|found| found.status == 200)
+            });
+        }
+    }
+
+    fn request(&self, at: usize, request: &Request) -> Response {
+        let response = send(self.address(at), request).expect("the member responds");
+        assert!(response.status < 300, "{request:?}: {}", response.text());
+        response
+    }
+
+    fn put(&self, key: &str, form: &str) -> u64 {
+        self.request(0, &Request::put(&format!("/v2/keys/{key}"), form)).index().unwrap()
+    }
+
+    fn get(&self, at: usize, target: &str) -> Value {
+        comparable(self.request(at, &Request::get(target)).json())
+    }
+
+    fn etcdctl(&self, at: usize, arguments: &str) -> String {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        command.args([
+            "--no-sync",
+            "--timeout=30s",
+            "--total-timeout=30s",
+            "-u",
+            &format!("root:{PASSWORD}"),
+        ]);
+        run(command.arg(format!("--endpoints=http://{}", self.address(at))).args(arguments.split(' ')))
+    }
+}
+
+fn send(address: SocketAddr, request: &Request) -> Option<Response> {
+    Connection::new(address).request(&request.clone().header("Authorization", CREDENTIALS)).ok()
+}
+
+fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+/// Removes dates from a response, and rounds its TTLs to 1,000 seconds.
+fn comparable(response: Value) -> Value {
+    let field = |(name, value): (String, Value)| match name.as_str() {
+        "expiration" => None,
+        "ttl" => Some((name, json!((value.as_i64().unwrap() + 500) / 1000))),
+        _ => Some((name, comparable(value))),
+    };
+    match response {
+        Value::Object(fields) => fields.into_iter().filter_map(field).collect(),
+        Value::Array(values) => values.into_iter().map(comparable).collect(),
+        other => other,
+    }
+}
+
+/// Leaves a member that was killed, one that was stopped, and one that lags behind.
+#[test]
+#[ignore = "only for a release"]
+fn record() {
+    let variable = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
+    let (program, name) =
+        (variable("RECORD_PROGRAM", QUORATE), variable("RECORD_NAME", env!("CARGO_PKG_VERSION")));
+    let network = format!("127.{}.{}", rand::random_range(1..255), rand::random::<u8>());
+    let mut cluster = Cluster::new(&program, &network, TempDir::new().unwrap());
+    cluster.restart(&[0, 1, 2]);
+    let last = write_history(&mut cluster);
+    let mut targets = Vec::from([KEYS, "/v2/keys/_hidden/key", "/v2/members"].map(str::to_owned));
+    targets.extend((1..=last).map(|index| format!("/v2/keys/?wait=true&recursive=true&waitIndex={index}")));
+    // That release had no users and no backups.
+    if name != "bbf44a1" {
+        let root = json!({"user": "root", "password": PASSWORD});
+        cluster.request(0, &Request::new("PUT", "/v2/auth/users/root").json(&root));
+        cluster.request(0, &Request::new("PUT", "/v2/auth/enable").json(&json!({})));
+        fs::write(cluster.path("backup"), cluster.request(0, &Request::get("/v2/backup")).body).unwrap();
+        targets.extend(["/v2/auth/users", "/v2/auth/enable"].map(str::to_owned));
+    }
+    let responses: Value = targets.iter().map(|target| (target.clone(), cluster.get(1, target))).collect();
+    fs::write(cluster.path("responses.json"), responses.to_string()).unwrap();
+    fs::write(cluster.path("network"), network).unwrap();
+    cluster.members[0].kill();
+    cluster.members[1].signal(Signal::TERM);
+    cluster.wait("the stop", |cluster| !cluster.members[1].is_running());
+    let archive = recorded().join(format!("clusters/{name}.tar.gz"));
+    tar(&["--create", "--gzip", "--sparse", "--owner=0", "--group=0"], &archive, cluster.dir.path());
+}
+
+/// Returns the index of the last write.
+fn write_history(cluster: &mut Cluster) -> u64 {
+    cluster.put("a/deep/key", "value=first");
+    cluster.put("_hidden/key", "value=hidden");
+    cluster.put("empty", "dir=true&ttl=2000000");
+    cluster.put("expired", "value=soon&ttl=1");
+    cluster.get(0, "/v2/keys/expired?wait=true&waitIndex=5");
+    cluster.put("service", "value=10.0.0.1%3A80&ttl=5000");
+    cluster.put("service", "refresh=true&ttl=1000000");
+    cluster.put("large", &format!("value={}", "x".repeat(300_000)));
+    cluster.put("gone/key", "value=1");
+    cluster.request(0, &Request::new("DELETE", "/v2/keys/gone?recursive=true"));
+    for number in 0..50 {
+        cluster.put(&format!("many/{}", number % 20), &format!("value={number}"));
+        // Leaves time for the checkpoints.
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    let fourth = json!({"peerURLs": [format!("http://{}.4:12701", cluster.network)]});
+    let added = cluster.request(0, &Request::new("POST", "/v2/members").json(&fourth)).json();
+    Connection::new(cluster.address(0)).remove_member(added["id"].as_str().unwrap());
+    cluster.members[2].kill();
+    cluster.restart(&[0, 1]);
+    cluster.request(0, &Request::new("POST", "/v2/keys/queue").form("value=job&ttl=3000000"));
+    cluster.put("a/deep/key", "value=second&prevValue=first")
+}
+
+#[test]
+fn the_clusters_of_all_releases_continue() {
+    let archives: Vec<_> =
+        fs::read_dir(recorded().join("clusters")).unwrap().map(|file| file.unwrap().path()).collect();
+    assert!(archives.len() >= 2);
+    for archive in archives {
+        println!("{}", archive.display());
+        check_upgrade(&archive);
+        check_wiped_member(&archive);
+        check_backups(&archive);
+    }
+}
+
+fn check_upgrade(archive: &Path) {
+    let (mut cluster, responses) = Cluster::extract(archive);
+    // One member has crashed while it replaced its identity, and another one crashes after that.
+    fs::write(cluster.path("m0/member/identity.tmp"), "{\"form").unwrap();
+    cluster.members[1].start().unwrap();
+    cluster.wait("the start", |cluster| cluster.members[1].log_text().contains("continues with this state"));
+    let is_converted = cluster.members[1].log_text().contains("stop all of them");
+    assert_eq!(is_converted, archive.ends_with("bbf44a1.tar.gz"));
+    // In the second round, the members start from checkpoints of this version.
+    for _ in 0..2 {
+        cluster.restart(&[0, 1, 2]);
+        for (target, expected) in responses.as_object().unwrap() {
+            for at in 0..3 {
+                assert_eq!(cluster.get(at, target), *expected, "{target} of member {at}");
+            }
+        }
+        assert_eq!(cluster.etcdctl(0, "set --ttl 60 /_new value"), "value\n");
+        assert_eq!(cluster.etcdctl(1, "get /_new"), "value\n");
+        assert_eq!(cluster.etcdctl(2, "watch --after-index 1 /a/deep/key"), "second\n");
+        for _ in 0..45 {
+            cluster.put("_filler", "value=1");
+        }
+        cluster.etcdctl(0, "upgrade finish");
+    }
+}
+
+/// The other members recognize one that loses its data during the upgrade.
+fn check_wiped_member(archive: &Path) {
+    let (mut cluster, _) = Cluster::extract(archive);
+    fs::remove_dir_all(cluster.path("m2")).unwrap();
+    cluster.restart(&[0, 1]);
+    cluster.members[2].start().unwrap();
+    cluster
+        .wait("the refusal", |cluster| cluster.members[2].log_text().contains("with another data directory"));
+}
+
+/// Restores a new backup of an old directory, and the backup that the release has made.
+fn check_backups(archive: &Path) {
+    let (cluster, responses) = Cluster::extract(archive);
+    run(Command::new(QUORATE).arg("check").arg(cluster.path("m0")));
+    run(Command::new(QUORATE)
+        .args(["backup", "--data-dir"])
+        .arg(cluster.path("m0"))
+        .arg("--out")
+        .arg(cluster.path("new")));
+    let has_users = responses.get("/v2/auth/users").is_some();
+    for name in std::iter::once("new").chain(has_users.then_some("backup")) {
+        let member = Single::start_with(Product::Quorate, &[], |dir| {
+            run(Command::new(QUORATE)
+                .arg("restore")
+                .arg(cluster.path(name))
+                .arg("--data-dir")
+                .arg(dir.join("data")));
+        });
+        assert_eq!(comparable(send(member.address, &Request::get(KEYS)).unwrap().json()), responses[KEYS]);
+        assert_eq!(member.connect().get(KEYS).unwrap().status, if has_users { 401 } else { 200 });
+    }
+}
