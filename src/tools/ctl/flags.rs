@@ -12,6 +12,7 @@
 //! These are the rules of Go's `flag` package and of the library that etcd's tool uses. `clap`
 //! cannot be configured to follow all of them.
 
+use crate::text::parse_duration;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -226,39 +227,6 @@ fn parse_int(text: &str) -> Result<i64, &'static str> {
     i64::from_str_radix(&format!("{sign}{digits}"), radix).map_err(|_| "value out of range")
 }
 
-/// Parses a duration as Go does: `300ms`, `1.5h`, `2h45m`. Only `0` needs no unit.
-fn parse_duration(text: &str) -> Option<Duration> {
-    let (negative, mut rest) = match text.strip_prefix(['-', '+']) {
-        Some(rest) => (text.starts_with('-'), rest),
-        None => (false, text),
-    };
-    if rest == "0" {
-        return Some(Duration::ZERO);
-    }
-    if rest.is_empty() {
-        return None;
-    }
-    let mut nanos = 0.0;
-    while !rest.is_empty() {
-        let unit_at = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, after) = rest.split_at(unit_at);
-        let end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let (unit, next) = after.split_at(end);
-        let scale = match unit {
-            "ns" => 1.0,
-            "us" | "µs" | "μs" => 1e3,
-            "ms" => 1e6,
-            "s" => 1e9,
-            "m" => 60e9,
-            "h" => 3600e9,
-            _ => return None,
-        };
-        nanos += number.parse::<f64>().ok()? * scale;
-        rest = next;
-    }
-    if negative { Some(Duration::ZERO) } else { Duration::try_from_secs_f64(nanos / 1e9).ok() }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -330,23 +298,5 @@ mod tests {
         let parsed = parse_global(FLAGS, &line("-r set /k --ttl 5")).unwrap();
         assert_eq!(parsed.args, ["set", "/k", "--ttl", "5"]);
         assert_eq!(parsed.ttl(), None);
-    }
-
-    #[test]
-    fn numbers_and_durations_are_parsed_as_in_go() {
-        for (text, value) in [("0", 0), ("-5", -5), ("010", 8), ("0b11", 3), ("1_000", 1000), ("+7", 7)] {
-            assert_eq!(parse_int(text), Ok(value), "{text}");
-        }
-        for text in ["", "-", "0x", "1.5", "5s", "--1"] {
-            assert!(parse_int(text).is_err(), "{text}");
-        }
-        for (text, millis) in
-            [("2s", 2000), ("1h2m3.5s", 3_723_500), ("300ms", 300), ("0", 0), ("-1s", 0), (".5s", 500)]
-        {
-            assert_eq!(parse_duration(text), Some(Duration::from_millis(millis)), "{text}");
-        }
-        for text in ["", "1", "s", "1x", "1s2", "1.2.3s", "-"] {
-            assert_eq!(parse_duration(text), None, "{text}");
-        }
     }
 }
