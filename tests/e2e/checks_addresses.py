@@ -94,6 +94,36 @@ def ipv6(ctx):
     ctx.wait_healthy(members)
 
 
+def use_name_server(ctx, namespace, address):
+    # `ip netns exec` uses this file instead of /etc/resolv.conf.
+    settings = pathlib.Path("/etc/netns") / namespace
+    ctx.cleanups.append(lambda: shutil.rmtree(settings, ignore_errors=True))
+    settings.mkdir(parents=True)
+    (settings / "resolv.conf").write_text(f"nameserver {address}\nsearch example\n")
+
+
+@check("dns-certificate-names-the-domain")
+def dns_certificate(ctx):
+    """The records of two domains lead to a member whose certificate contains only one of them."""
+    machines, host = Hosts(ctx, 1), "n1.hosts.example"
+    services = {f"_etcd-client-ssl._tcp.{name}.example": [(host, 4443)] for name in ("named", "other")}
+    ctx.cleanups.append(NameServer(machines.bridge_address, {host: machines.address(1)}, services).close)
+    use_name_server(ctx, machines.names[0], machines.bridge_address)
+    ctx.run(ctx.programs["quorate"], "cert", "member", f"m1={host},named.example", "--dir", ctx.dir / "certs")
+    files = ctx.dir / "certs" / "m1"
+    member = ctx.member(
+        "m1", "--listen-client-urls", f"http://{{client}},https://{machines.address(1)}:4443",
+        "--advertise-client-urls", f"https://{host}:4443", "--cert-file", files / "server.crt", "--key-file", files / "server.key",
+        host=machines.address(1), ports=(4001, 7001), prefix=in_host(machines, 1),
+    )  # fmt: skip
+    ctx.wait_healthy([member.start()])
+    for tool in ("etcdctl", "real-etcdctl"):
+        command = [*in_host(machines, 1), ctx.programs[tool], "--ca-file", files / "ca.crt", "--discovery-srv"]
+        for options, works in [("named.example", True), ("other.example", False), ("other.example --insecure-discovery", True)]:
+            done = ctx.run(*command, *options.split(), "set", "/k", "v", env={"ETCDCTL_API": "2"})
+            expect_equal((done.returncode == 0, "x509" in done.stderr), (works, not works), f"{tool} {options}: {done.stderr}")
+
+
 @check("bootstrap-dns")
 def dns(ctx):
     """Three members find each other with SRV records. The fourth one joins later."""
@@ -112,11 +142,7 @@ def dns(ctx):
     ctx.cleanups.append(server.close)
     members = []
     for number, name in enumerate(machines.names, 1):
-        # `ip netns exec` uses this file instead of /etc/resolv.conf.
-        settings = pathlib.Path("/etc/netns") / name
-        ctx.cleanups.append(lambda settings=settings: shutil.rmtree(settings, ignore_errors=True))
-        settings.mkdir(parents=True)
-        (settings / "resolv.conf").write_text(f"nameserver {machines.bridge_address}\nsearch example\n")
+        use_name_server(ctx, name, machines.bridge_address)
         member = ctx.old_style(f"m{number}", host=machines.address(number), ports=(4001, 7001), prefix=in_host(machines, number))
         member.env |= {"ETCD_DISCOVERY_SRV": "cluster.example"}
         members.append(member)

@@ -48,7 +48,7 @@ def escapes(ctx):
         (["-o", "extended", "get", key], shown_key),
         (["-o", "json", "get", key], r"\u009b\u202e"),
         (["watch", "--recursive", "--after-index", "1", "/d"], f"{shown_key}\n{shown_value}"),
-        (["mk", key, "x"], r"Key already exists (/d/a\u{1b}[2J"),
+        (["mk", key, "x"], f"Key already exists ({shown_key})"),
     ]:
         _, output = on_terminal(tool, *arguments)
         expect(shown in output and not set(output) & set("\x1b\x9b\u202e"), f"{arguments}: {output!r}")

@@ -345,6 +345,6 @@ async fn no_quorum() {
         assert!(matches!(write, Err(Error::NoQuorum(_) | Error::MaybeApplied(_))), "{client:?}: {write:?}");
         assert_eq!(client.get("/k").allow_stale().await.unwrap().value, "1");
     }
-    let nobody = Client::new(["http://127.0.0.1:1"]).unwrap();
+    let nobody = Client::new([format!("http://127.0.0.1:{}", free_port())]).unwrap();
     assert!(matches!(nobody.set("/k", "1").await, Err(Error::Unavailable(_))));
 }

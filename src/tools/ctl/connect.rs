@@ -133,6 +133,12 @@ fn build(globals: &Parsed, env: Environment<'_>, endpoints: Vec<String>) -> Resu
             return Err(Failure::plain(BAD_ARGS, text));
         }
     };
+    if let Some(domain) = option(globals, "discovery-srv", "ETCDCTL_DISCOVERY_SRV", env)
+        && !trusts_dns(globals, env)
+    {
+        // A forged record could name any host that has a certificate for its own name.
+        builder = builder.server_name(domain.trim_end_matches('.'));
+    }
     if let Some(user) = option(globals, "username", "ETCDCTL_USERNAME", env) {
         let (user, password) = password::split(&user, "Password: ")?;
         builder = builder.credentials(user, password);

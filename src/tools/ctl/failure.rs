@@ -40,6 +40,9 @@ impl Failure {
 
     /// Prints `Error:  ERROR` and a line for each endpoint that failed.
     pub(super) fn client(exit_code: u8, error: &Error) -> Self {
+        if let Error::Api(error) = error {
+            return Self::error(exit_code, terminal::message_line(&error.to_string()));
+        }
         let mut failure = Self::error(exit_code, error);
         if let Error::Cluster(endpoints) = error {
             for (i, endpoint) in endpoints.iter().enumerate() {

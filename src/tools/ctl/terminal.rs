@@ -26,6 +26,11 @@ pub(super) fn message(text: &str) -> Cow<'_, str> {
     if io::stderr().is_terminal() { printable_lines(text).into() } else { text.into() }
 }
 
+/// Prepares text with a key for stderr. On a terminal, it stays on one line.
+pub(super) fn message_line(text: &str) -> Cow<'_, str> {
+    if io::stderr().is_terminal() { printable(text) } else { text.into() }
+}
+
 fn printable_lines(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
     for part in text.split_inclusive(['\n', '\t']) {

@@ -4,6 +4,7 @@ use crate::client::GetOptions;
 use crate::tools::ctl::command::{Command, Context, QUORUM};
 use crate::tools::ctl::failure::{BAD_ARGS, Failure};
 use crate::tools::ctl::flags::Flag;
+use crate::tools::ctl::terminal;
 
 pub(super) const COMMAND: Command =
     Command::new("get", "retrieve the value of a key", "<key>", |context| Box::pin(run(context)))
@@ -18,7 +19,10 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     };
     let response = context.client().await?.get(key, &options).await?;
     if response.node.dir {
-        return Err(Failure::plain(BAD_ARGS, format_args!("{}: is a directory", response.node.key)));
+        return Err(Failure::plain(
+            BAD_ARGS,
+            format_args!("{}: is a directory", terminal::message_line(&response.node.key)),
+        ));
     }
     context.print(&response)
 }

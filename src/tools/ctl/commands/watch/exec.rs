@@ -8,6 +8,7 @@ use crate::client::{Response, Watcher};
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::{BAD_ARGS, Failure, print_stderr};
 use crate::tools::ctl::flags::{Flag, Parsed};
+use crate::tools::ctl::terminal;
 use std::io;
 use std::process::Stdio;
 use tokio::process::{self, Child};
@@ -67,7 +68,7 @@ async fn follow(
             }
         };
         if event.node.dir {
-            print_stderr(format_args!("Ignored dir {} change", event.node.key));
+            print_stderr(format_args!("Ignored dir {} change", terminal::message_line(&event.node.key)));
             continue;
         }
         while running.len() >= MAX_RUNNING {
