@@ -58,7 +58,6 @@ mod crash;
 
 mod api;
 mod auth;
-mod client;
 mod discovery;
 mod embed;
 mod frontend;
@@ -77,6 +76,7 @@ mod tls;
 mod tools;
 mod transfer;
 mod transport;
+mod v2_client;
 
 /// The commit of the source, if this program was built from a git repository. It ends with `+` if the
 /// source may contain later changes.
@@ -95,6 +95,7 @@ pub use store::Action;
 #[allow(deprecated)]
 pub use legacy::{
     Backend, BackendError, Command, Consistency, Handle, Key, NodeWatch, StoreError, WatchItem, WatchRequest,
+    client,
 };
 
 /// The types of the fields of a [`Config`].
@@ -130,8 +131,8 @@ pub mod internals {
     pub mod auth {
         pub use crate::auth::*;
     }
-    pub mod client {
-        pub use crate::client::*;
+    pub mod v2_client {
+        pub use crate::v2_client::*;
     }
     pub mod discovery {
         pub use crate::discovery::*;

@@ -1,7 +1,7 @@
 //! The registrations of a discovery URL, and the next step of the local member. Contains no I/O.
 
 use super::error::DiscoveryError;
-use crate::client::Node;
+use crate::v2_client::Node;
 use std::collections::BTreeMap;
 
 /// The name and the peer URLs of a member.

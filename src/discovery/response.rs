@@ -1,6 +1,6 @@
 //! Decides what a response of a discovery service means, and whether a retry can help.
 
-use crate::client::{ApiError, Node};
+use crate::v2_client::{ApiError, Node};
 use serde::Deserialize;
 
 /// A complete HTTP response.

@@ -4,9 +4,9 @@ use super::error::DiscoveryError;
 use super::redact::redact;
 use super::registry::{Registry, parse_size};
 use super::response::{Failure, HttpResponse, Reply};
-use crate::client;
 use crate::text::error_chain;
 use crate::tls::{TlsFiles, discovery_client, explain};
+use crate::v2_client;
 use reqwest::{Client, Method, RequestBuilder, Url};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -211,7 +211,7 @@ impl Service {
         let mut request: RequestBuilder =
             self.client.request(method, format!("{}{path}", self.url)).timeout(timeout);
         if let Some(value) = form {
-            let body = client::form([("value", value)]);
+            let body = v2_client::form([("value", value)]);
             request = request.header("Content-Type", "application/x-www-form-urlencoded").body(body);
         }
         let mut response = request

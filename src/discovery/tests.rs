@@ -5,8 +5,8 @@ use super::registry::{LocalMember, Progress, Registry, parse_size, registration_
 use super::response::{Failure, HttpResponse, Reply};
 use super::service::{Service, Timing};
 use super::*;
-use crate::client::Node;
 use crate::tls::TlsFiles;
+use crate::v2_client::Node;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

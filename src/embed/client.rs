@@ -1,8 +1,8 @@
 //! The client.
 
 use super::error::Error;
-use crate::client;
 use crate::server::{Handle, Server};
+use crate::v2_client;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -51,7 +51,7 @@ pub(super) enum Connection {
     /// An embedded member.
     Member(Handle),
     /// A cluster elsewhere.
-    Http(client::Client),
+    Http(v2_client::Client),
 }
 
 impl Client {
@@ -71,7 +71,7 @@ impl Client {
     }
 
     /// The same API for a client that the programs have configured.
-    pub(crate) fn over_http(client: client::Client) -> Self {
+    pub(crate) fn over_http(client: v2_client::Client) -> Self {
         Self { connection: Connection::Http(client), member_sync: None }
     }
 
@@ -121,7 +121,7 @@ impl fmt::Debug for Client {
 /// ```
 #[derive(Clone, Default)]
 pub struct ClientBuilder {
-    settings: client::ClientBuilder,
+    settings: v2_client::ClientBuilder,
     fixed_endpoints: bool,
 }
 

@@ -1,9 +1,9 @@
 //! The error of a request.
 
 use crate::api::{BackendError, MembersError};
-use crate::client::{self, ApiError, EndpointError, FailureKind};
 use crate::replica::ChangeError;
 use crate::store::{ErrorCode, StoreError};
+use crate::v2_client::{self, ApiError, EndpointError, FailureKind};
 
 /// What does not exist, if a request names an unknown member.
 const MEMBER: &str = "the member";
@@ -105,30 +105,30 @@ impl Error {
     }
 
     /// The error of a request over HTTP.
-    pub(super) fn from_http(error: client::Error, is_write: bool) -> Self {
+    pub(super) fn from_http(error: v2_client::Error, is_write: bool) -> Self {
         match error {
-            client::Error::Api(ApiError { code, message, cause, .. }) => {
+            v2_client::Error::Api(ApiError { code, message, cause, .. }) => {
                 Self::from_code(code, &message, cause)
             }
-            client::Error::Refused { status: 401 | 403, message } => Self::PermissionDenied(message),
-            client::Error::Refused { status: 404 | 410, .. } => Self::NotFound(MEMBER.to_owned()),
-            client::Error::Refused { message, .. } if message.contains("not enough started members") => {
+            v2_client::Error::Refused { status: 401 | 403, message } => Self::PermissionDenied(message),
+            v2_client::Error::Refused { status: 404 | 410, .. } => Self::NotFound(MEMBER.to_owned()),
+            v2_client::Error::Refused { message, .. } if message.contains("not enough started members") => {
                 Self::NoQuorum(message)
             }
-            client::Error::Refused { message, .. } => Self::Invalid(message),
-            client::Error::Cluster(failures) => {
+            v2_client::Error::Refused { message, .. } => Self::Invalid(message),
+            v2_client::Error::Cluster(failures) => {
                 let errors = failures.into_iter().map(|failure| Self::from_endpoint(failure, is_write));
                 errors.max_by_key(Self::priority).unwrap_or_else(|| Self::Unavailable("no endpoints".into()))
             }
-            client::Error::Uncertain(failure) => Self::from_endpoint(failure, is_write),
-            error @ (client::Error::Timeout | client::Error::InvalidResponse { .. }) if is_write => {
+            v2_client::Error::Uncertain(failure) => Self::from_endpoint(failure, is_write),
+            error @ (v2_client::Error::Timeout | v2_client::Error::InvalidResponse { .. }) if is_write => {
                 Self::MaybeApplied(error.to_string())
             }
-            client::Error::Timeout => Self::NoQuorum("request timed out".into()),
-            error @ client::Error::InvalidResponse { .. } => Self::Unavailable(error.to_string()),
-            error @ (client::Error::NoEndpoints
-            | client::Error::InvalidEndpoint { .. }
-            | client::Error::InvalidConfig(_)) => Self::Invalid(error.to_string()),
+            v2_client::Error::Timeout => Self::NoQuorum("request timed out".into()),
+            error @ v2_client::Error::InvalidResponse { .. } => Self::Unavailable(error.to_string()),
+            error @ (v2_client::Error::NoEndpoints
+            | v2_client::Error::InvalidEndpoint { .. }
+            | v2_client::Error::InvalidConfig(_)) => Self::Invalid(error.to_string()),
         }
     }
 

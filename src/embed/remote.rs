@@ -4,8 +4,8 @@ use super::error::Error;
 use super::operations::{Condition, Depth, Read, Write};
 use super::types::{Event, Node};
 use crate::api::Member;
-use crate::client::{self, Client, DeleteOptions, GetOptions, Response, SetOptions};
 use crate::store::{Action, ErrorCode};
+use crate::v2_client::{self, Client, DeleteOptions, GetOptions, Response, SetOptions};
 use futures_util::stream::{BoxStream, StreamExt as _};
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ pub(super) async fn read(client: &Client, key: &str, stale: bool, depth: Depth) 
 }
 
 /// Appends these nodes, each directory before its contents.
-fn flatten(tree: Vec<client::Node>, nodes: &mut Vec<Node>) {
+fn flatten(tree: Vec<v2_client::Node>, nodes: &mut Vec<Node>) {
     for mut node in tree {
         let children = std::mem::take(&mut node.nodes);
         nodes.push(node.into());
@@ -87,7 +87,7 @@ async fn current_index(client: &Client, key: &str) -> Result<u64, Error> {
     let options = GetOptions { quorum: Some(true), ..GetOptions::default() };
     match client.get(key, &options).await {
         Ok(response) => Ok(response.etcd_index),
-        Err(client::Error::Api(error)) if error.code == ErrorCode::KeyNotFound.number() => Ok(error.index),
+        Err(v2_client::Error::Api(error)) if error.code == ErrorCode::KeyNotFound.number() => Ok(error.index),
         Err(error) => Err(Error::from_http(error, false)),
     }
 }
@@ -116,15 +116,15 @@ pub(super) async fn update_member(client: &Client, id: u64, peer_urls: &[String]
 pub(super) async fn finish_upgrade(client: &Client) -> Result<bool, Error> {
     match client.finish_upgrade().await {
         Ok(versions) => Ok(versions.enabled >= versions.newest),
-        Err(client::Error::Refused { status: 404, .. }) => {
+        Err(v2_client::Error::Refused { status: 404, .. }) => {
             Err(Error::Invalid("this server has no upgrades to finish".into()))
         }
         Err(error) => Err(Error::from_http(error, true)),
     }
 }
 
-fn member(member: client::Member) -> Result<Member, Error> {
-    let client::Member { id, name, peer_urls, client_urls, is_learner } = member;
+fn member(member: v2_client::Member) -> Result<Member, Error> {
+    let v2_client::Member { id, name, peer_urls, client_urls, is_learner } = member;
     let id =
         u64::from_str_radix(&id, 16).map_err(|_| Error::Unavailable(format!("invalid member ID {id:?}")))?;
     Ok(Member { id, name, peer_urls, client_urls, learner: is_learner })
@@ -136,8 +136,8 @@ fn convert_event(response: Response) -> Result<Event, Error> {
     Ok(Event { action, node: response.node.into(), prev_node: response.prev_node.map(Node::from) })
 }
 
-impl From<client::Node> for Node {
-    fn from(node: client::Node) -> Self {
+impl From<v2_client::Node> for Node {
+    fn from(node: v2_client::Node) -> Self {
         Self {
             // The server omits the key of the root.
             key: if node.key.is_empty() { "/".to_owned() } else { node.key },

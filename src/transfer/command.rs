@@ -3,8 +3,8 @@
 use super::backup::{ExportError, copy_to_etcd};
 use super::import::{DirArgs, ImportError, import_dir};
 use super::migration::{Cluster, Failure, abort, cut_over, start};
-use crate::client::{Client, SecurityArgs};
 use crate::text::printable;
+use crate::v2_client::{Client, SecurityArgs};
 use clap::{ArgGroup, Parser};
 use std::process::ExitCode;
 
@@ -71,7 +71,7 @@ enum CommandError {
     #[error(transparent)]
     Export(#[from] ExportError),
     #[error(transparent)]
-    Client(#[from] crate::client::Error),
+    Client(#[from] crate::v2_client::Error),
     #[error("{0}")]
     Other(String),
 }

@@ -55,7 +55,7 @@ fn depth(json: &[u8]) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::Node;
+    use crate::v2_client::Node;
 
     #[test]
     fn nesting_is_limited_instead_of_overflowing_the_stack() {

@@ -1,6 +1,6 @@
 //! The errors of the HTTP client.
 
-use crate::client::{self as current, ApiError, list_failures};
+use crate::v2_client::{self as current, ApiError, list_failures};
 
 /// The reason why an endpoint returned no usable response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

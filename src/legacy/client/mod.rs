@@ -2,13 +2,13 @@
 
 mod error;
 
-pub use crate::client::{
+pub use crate::v2_client::{
     ApiError, Condition, DeleteOptions, GetOptions, Member, Node, Response, SetOptions,
     TracedRequest as Outgoing, Version, WatchOptions,
 };
 pub use error::{EndpointError, Error, FailureKind};
 
-use crate::client as current;
+use crate::v2_client as current;
 use futures_util::{Stream, TryStreamExt as _};
 use std::time::Duration;
 

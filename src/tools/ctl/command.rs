@@ -4,7 +4,7 @@ use super::connect::{self, Environment};
 use super::failure::{BAD_ARGS, Failure};
 use super::flags::{Flag, Parsed};
 use super::output;
-use crate::client::{Client, Response};
+use crate::v2_client::{Client, Response};
 use futures_util::future::LocalBoxFuture;
 use std::io::Read as _;
 

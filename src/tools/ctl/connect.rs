@@ -3,9 +3,9 @@
 use super::failure::{BAD_ARGS, BAD_CONNECTION, Failure, SERVER_ERROR, print_stderr};
 use super::flags::{Flag, Kind, Parsed};
 use super::password;
-use crate::client::{Client, Error, TracedRequest, go_text};
 use crate::discovery::dns;
 use crate::tls::{self, TlsError};
+use crate::v2_client::{Client, Error, TracedRequest, go_text};
 use std::time::Duration;
 
 /// Looks up an environment variable.

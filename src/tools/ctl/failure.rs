@@ -1,7 +1,7 @@
 //! A failed command: its exit code and its message on stderr.
 
 use super::terminal;
-use crate::client::Error;
+use crate::v2_client::Error;
 use std::fmt::Write as _;
 use std::io::Write as _;
 
@@ -80,7 +80,7 @@ impl From<std::io::Error> for Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::{ApiError, EndpointError, FailureKind};
+    use crate::v2_client::{ApiError, EndpointError, FailureKind};
 
     #[test]
     fn an_api_error_is_printed_with_two_spaces_and_its_index() {

@@ -2,8 +2,8 @@
 
 use super::failure::print_stderr;
 use super::terminal;
-use crate::client::{Node, Response};
 use crate::text::is_unprintable;
+use crate::v2_client::{Node, Response};
 use serde::Serialize;
 use serde_json::ser::{CharEscape, CompactFormatter, Formatter};
 use std::borrow::Cow;

@@ -1,7 +1,7 @@
 //! Sends requests to the members. Failed requests are retried at the next member.
 
 use super::error::Failure;
-use crate::client::{Client, GetOptions, Response, SetOptions, plain_client};
+use crate::v2_client::{Client, GetOptions, Response, SetOptions, plain_client};
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

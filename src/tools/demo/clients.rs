@@ -5,7 +5,7 @@
 
 use super::api::{Api, MAX_RESPONSE, Request};
 use super::state::{RequestStats, ServiceState, SharedState, State};
-use crate::client::{GetOptions, Node, Response, SetOptions};
+use crate::v2_client::{GetOptions, Node, Response, SetOptions};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;

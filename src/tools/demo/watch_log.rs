@@ -3,7 +3,7 @@
 //! Each event contains the previous node of its key. If the watcher did not receive the event of
 //! this node, there is a gap.
 
-use crate::client::Response;
+use crate::v2_client::Response;
 use std::collections::{HashMap, VecDeque};
 use std::time::Instant;
 
@@ -84,7 +84,7 @@ fn display(index: Option<u64>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::Node;
+    use crate::v2_client::Node;
 
     fn event(action: &str, key: &str, index: u64, previous: Option<u64>) -> Response {
         let node = |index| Node { key: key.to_owned(), modified_index: index, ..Node::default() };

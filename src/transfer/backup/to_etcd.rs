@@ -3,9 +3,9 @@
 use super::download::Source;
 use super::error::BackupError;
 use super::read::BackupReader;
-use crate::client::{Client, Error, GetOptions, SetOptions};
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Node};
+use crate::v2_client::{Client, Error, GetOptions, SetOptions};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use std::path::Path;
 

@@ -1,10 +1,10 @@
 //! The commands of `quorate import` for a migration: start, cut over, abort.
 
 use super::etcd::split_credentials;
-use crate::client::{Client, Error, SecurityArgs};
 use crate::store::Key;
 use crate::text::printable;
 use crate::transfer::report::{self, NAMES_SHOWN, warn};
+use crate::v2_client::{Client, Error, SecurityArgs};
 use reqwest::Method;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -77,7 +77,7 @@ pub(in crate::transfer) async fn start(
     }
     if status.phase == "none" {
         let parameters = from.iter().map(|url| ("from", url)).chain(also.iter().map(|key| ("also", key)));
-        cluster.send(Method::PUT, &crate::client::form(parameters)).await?;
+        cluster.send(Method::PUT, &crate::v2_client::form(parameters)).await?;
     } else if !from
         .iter()
         .filter_map(|url| split_credentials(url))

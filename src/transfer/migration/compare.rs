@@ -1,9 +1,9 @@
 //! Compares the copy with a listing of the etcd.
 
 use super::etcd::Listing;
-use crate::client;
 use crate::replica::{ImportedEvent, ImportedNode};
 use crate::store::{Key, Node, Store};
+use crate::v2_client;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The keys of etcd's own discovery service are not copied: they belong to one cluster.
@@ -90,7 +90,7 @@ pub(super) fn compare(store: &Store, path: &Key, listing: &Listing, ttls: bool) 
 
 /// Converts a node to the form in which the log contains it. The TTL is in whole seconds, rounded
 /// up by the etcd.
-fn imported_node(node: &client::Node) -> ImportedNode {
+fn imported_node(node: &v2_client::Node) -> ImportedNode {
     let ttl = node.ttl.unwrap_or(0).max(0).unsigned_abs().saturating_mul(1000);
     ImportedNode {
         key: node.key.clone().into(),
@@ -103,7 +103,7 @@ fn imported_node(node: &client::Node) -> ImportedNode {
 }
 
 /// Converts an event to the form in which the log contains it.
-pub(super) fn imported_event(event: &client::Response) -> ImportedEvent {
+pub(super) fn imported_event(event: &v2_client::Response) -> ImportedEvent {
     let mut node = imported_node(&event.node);
     let prev_node = event.prev_node.as_ref().map(imported_node);
     // etcd 2.x does not mark the node of an expired directory.
@@ -117,7 +117,7 @@ mod tests {
     use crate::store::{ClusterTime, HistoryLimits};
 
     fn listing(json: &str) -> Listing {
-        let response: client::Response = serde_json::from_str(json).unwrap();
+        let response: v2_client::Response = serde_json::from_str(json).unwrap();
         Listing { index: 9, nodes: super::super::etcd::flatten(response) }
     }
 

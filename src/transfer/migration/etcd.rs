@@ -1,9 +1,9 @@
 //! Sends requests to the members of the etcd.
 
-use crate::client::{self, ApiError, Failover, Node, Response};
 use crate::text::root_cause;
 use crate::tls::{self, TlsError, TlsFiles};
 use crate::transfer::deep_json;
+use crate::v2_client::{self, ApiError, Failover, Node, Response};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use bytes::Bytes;
@@ -127,7 +127,7 @@ impl Etcd {
     /// # Errors
     /// A certificate cannot be read.
     pub(crate) fn new(urls: &[String], authorization: &str, tls: &TlsFiles) -> Result<Self, EtcdError> {
-        let client = tls::http_client(tls, client::configure).map_err(Arc::new)?;
+        let client = tls::http_client(tls, v2_client::configure).map_err(Arc::new)?;
         let authorization = HeaderValue::from_str(authorization).ok().filter(|value| !value.is_empty());
         Ok(Self {
             urls: urls.to_vec(),
@@ -224,7 +224,7 @@ impl Etcd {
 
     /// Starts to read a key. `query` contains the parameters.
     pub(crate) async fn get(&self, key: &str, query: &str) -> Result<reqwest::Response, EtcdError> {
-        self.get_path(format!("{}?{query}", client::key_url_path(key))).await
+        self.get_path(format!("{}?{query}", v2_client::key_url_path(key))).await
     }
 
     async fn get_path(&self, path_and_query: String) -> Result<reqwest::Response, EtcdError> {

@@ -14,8 +14,8 @@
 //! Indexes without an event are refreshed TTLs and internal writes of etcd.
 
 use super::etcd::{Etcd, EtcdError, RESPONSE_TIMEOUT, index_of};
-use crate::client::{ApiError, Response};
 use crate::text::root_cause;
+use crate::v2_client::{ApiError, Response};
 use futures_util::StreamExt as _;
 use std::time::Duration;
 use tokio::sync::mpsc::Sender;

@@ -32,9 +32,9 @@ fn embedded_member() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 mod announce {
-    use quorate::legacy::client::{Client, GetOptions, SetOptions, WatchOptions};
+    use quorate::client::{Client, GetOptions, SetOptions, WatchOptions};
 
-    pub async fn example(endpoints: [&str; 1]) -> Result<(), quorate::legacy::client::Error> {
+    pub async fn example(endpoints: [&str; 1]) -> Result<(), quorate::client::Error> {
         let client = Client::new(endpoints)?;
 
         // Announce a service for a minute.
@@ -56,7 +56,7 @@ mod announce {
 }
 
 mod lock {
-    use quorate::legacy::client::{Client, Condition, Error};
+    use quorate::client::{Client, Condition, Error};
 
     pub async fn example(client: Client) -> Result<(), Error> {
         match client.create("/lock", "me", Some(30)).await {
@@ -72,7 +72,7 @@ mod lock {
 }
 
 mod settings {
-    use quorate::legacy::client::{Client, Error};
+    use quorate::client::{Client, Error};
     use std::time::Duration;
 
     #[test]
@@ -90,7 +90,7 @@ async fn http_client() {
         ended = announce::example([&server.client_url]) => panic!("{ended:?}"),
         event = events.next() => assert_eq!(event.unwrap().unwrap().node.key, "/announce/services/apache80"),
     }
-    lock::example(quorate::legacy::client::Client::new([&server.client_url]).unwrap()).await.unwrap();
+    lock::example(quorate::client::Client::new([&server.client_url]).unwrap()).await.unwrap();
     for action in [quorate::Action::Create, quorate::Action::CompareAndDelete] {
         assert_eq!(events.next().await.unwrap().unwrap().action, action);
     }

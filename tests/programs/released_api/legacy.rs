@@ -2,7 +2,7 @@
 
 use crate::support::process::free_port;
 use futures_util::StreamExt as _;
-use quorate::legacy::client::{self, EndpointError, FailureKind, GetOptions, WatchOptions};
+use quorate::client::{self, EndpointError, FailureKind, GetOptions, WatchOptions};
 use quorate::legacy::{Client, Config, InitialMember, Node, StartError, Watch as _};
 use quorate::{
     Action, Backend as _, BackendError, Command, Consistency, Handle, Key, NodeWatch, StoreError, WatchItem,

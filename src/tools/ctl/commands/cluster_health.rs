@@ -1,11 +1,11 @@
 //! `cluster-health`: checks the health of every member at its announced client URLs, and that all
 //! of them are one cluster.
 
-use crate::client::{Client, Error, Member};
 use crate::text::printable;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::{Failure, NOT_HEALTHY, SERVER_ERROR};
 use crate::tools::ctl::flags::Flag;
+use crate::v2_client::{Client, Error, Member};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};

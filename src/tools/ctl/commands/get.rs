@@ -1,10 +1,10 @@
 //! `get`: prints the value of a key.
 
-use crate::client::GetOptions;
 use crate::tools::ctl::command::{Command, Context, QUORUM};
 use crate::tools::ctl::failure::{BAD_ARGS, Failure};
 use crate::tools::ctl::flags::Flag;
 use crate::tools::ctl::terminal;
+use crate::v2_client::GetOptions;
 
 pub(super) const COMMAND: Command =
     Command::new("get", "retrieve the value of a key", "<key>", |context| Box::pin(run(context)))

@@ -1,9 +1,9 @@
 //! `rm`: removes a key; with `--dir` or `--recursive`, also a directory.
 
-use crate::client::DeleteOptions;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::Failure;
 use crate::tools::ctl::flags::Flag;
+use crate::v2_client::DeleteOptions;
 
 pub(super) const COMMAND: Command =
     Command::new("rm", "remove a key or a directory", "<key>", |context| Box::pin(run(context))).flags(&[

@@ -1,10 +1,10 @@
 //! `set`: sets the value of a key, unconditionally or only if the key has the expected value or
 //! index.
 
-use crate::client::SetOptions;
 use crate::tools::ctl::command::{Command, Context, TTL};
 use crate::tools::ctl::failure::Failure;
 use crate::tools::ctl::flags::Flag;
+use crate::v2_client::SetOptions;
 
 pub(super) const COMMAND: Command =
     Command::new("set", "set the value of a key", "<key> <value>", |context| Box::pin(run(context)))

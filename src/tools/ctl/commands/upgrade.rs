@@ -1,8 +1,8 @@
 //! `upgrade status` and `upgrade finish`.
 
-use crate::client::CommandVersions;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::{BAD_ARGS, Failure};
+use crate::v2_client::CommandVersions;
 use std::io::{self, Write as _};
 
 pub(super) const COMMAND: Command =

@@ -4,10 +4,10 @@
 pub(super) mod role;
 pub(super) mod user;
 
-use crate::client::{Client, Error};
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::connect;
 use crate::tools::ctl::failure::{BAD_ARGS, Failure};
+use crate::v2_client::{Client, Error};
 use std::io::{self, Write as _};
 
 pub(super) const COMMAND: Command = Command::group("auth", "overall auth controls", SUBCOMMANDS);

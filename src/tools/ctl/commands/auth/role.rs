@@ -1,11 +1,11 @@
 //! `role add`, `get`, `list`, `remove`, `grant` and `revoke`.
 
 use super::{client, failure, no_arguments, report};
-use crate::client::Role;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::Failure;
 use crate::tools::ctl::flags::Flag;
 use crate::tools::ctl::terminal;
+use crate::v2_client::Role;
 use std::io::{self, Write as _};
 
 pub(in crate::tools::ctl::commands) const COMMAND: Command =

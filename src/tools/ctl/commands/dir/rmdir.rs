@@ -1,8 +1,8 @@
 //! `rmdir`: removes an empty directory or a key.
 
-use crate::client::DeleteOptions;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::Failure;
+use crate::v2_client::DeleteOptions;
 
 pub(in crate::tools::ctl) const COMMAND: Command = Command::new(
     "rmdir",

@@ -1,9 +1,9 @@
 //! `setdir`: creates a directory, and replaces an existing key. If the directory exists, the server
 //! returns error 102. The help text is from etcd, and is wrong about this.
 
-use crate::client::SetOptions;
 use crate::tools::ctl::command::{Command, Context, TTL};
 use crate::tools::ctl::failure::Failure;
+use crate::v2_client::SetOptions;
 
 pub(in crate::tools::ctl) const COMMAND: Command = Command::new(
     "setdir",

@@ -1,8 +1,8 @@
 //! `updatedir`: sets the TTL of a directory that must exist.
 
-use crate::client::SetOptions;
 use crate::tools::ctl::command::{Command, Context, TTL};
 use crate::tools::ctl::failure::Failure;
+use crate::v2_client::SetOptions;
 
 pub(in crate::tools::ctl) const COMMAND: Command =
     Command::new("updatedir", "update an existing directory", "<key> <value>", |context| {

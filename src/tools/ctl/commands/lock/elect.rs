@@ -3,10 +3,10 @@
 use super::hold::hold;
 use super::retry::{RETRY, TTL, connect, report_retry, ttl};
 use super::signals::{Signals, interrupted};
-use crate::client::{Node, Response};
 use crate::embed::{Client, Error, Lease};
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::{BAD_ARGS, Failure, SERVER_ERROR};
+use crate::v2_client::{Node, Response};
 use std::time::{Duration, SystemTime};
 
 pub(in crate::tools::ctl::commands) const COMMAND: Command = Command::new(

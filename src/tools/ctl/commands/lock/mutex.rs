@@ -5,13 +5,13 @@
 use super::hold::{hold, release};
 use super::retry::{KEY_NOT_FOUND, TTL, connect, retry, ttl};
 use super::signals::{Signals, interrupted};
-use crate::client::{Client, DeleteOptions, Error, GetOptions, Response};
 use crate::embed::{self, Lease};
 use crate::text::printable;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::{BAD_ARGS, Failure, print_stderr};
 use crate::tools::ctl::flags::{Flag, Kind};
 use crate::tools::ctl::terminal;
+use crate::v2_client::{Client, DeleteOptions, Error, GetOptions, Response};
 use std::io::Write as _;
 use std::time::{Duration, Instant};
 

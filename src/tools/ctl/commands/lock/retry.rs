@@ -1,10 +1,10 @@
 //! The connection to the cluster, and repeated attempts.
 
-use crate::client::{Client, Error};
 use crate::text::printable;
 use crate::tools::ctl::command::Context;
 use crate::tools::ctl::failure::{BAD_ARGS, BAD_CONNECTION, Failure, print_stderr};
 use crate::tools::ctl::flags::{Flag, Kind};
+use crate::v2_client::{Client, Error};
 use std::time::Duration;
 
 /// Default of `--ttl`, in seconds.

@@ -4,11 +4,11 @@
 //! the watch ends, the running commands are killed.
 
 use super::{AFTER_INDEX, watch_options};
-use crate::client::{Response, Watcher};
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::{BAD_ARGS, Failure, print_stderr};
 use crate::tools::ctl::flags::{Flag, Parsed};
 use crate::tools::ctl::terminal;
+use crate::v2_client::{Response, Watcher};
 use std::io;
 use std::process::Stdio;
 use tokio::process::{self, Child};

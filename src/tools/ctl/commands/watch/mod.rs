@@ -3,11 +3,11 @@
 
 pub(super) mod exec;
 
-use crate::client::{WatchOptions, Watcher};
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::Failure;
 use crate::tools::ctl::flags::Flag;
 use crate::tools::ctl::terminal;
+use crate::v2_client::{WatchOptions, Watcher};
 use std::io::Write as _;
 
 const AFTER_INDEX: Flag = Flag::int(&["after-index"], "watch after the given index");
