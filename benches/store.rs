@@ -9,7 +9,7 @@ use std::hint::black_box;
 
 /// Small enough to be full before the measurement. A growing history would allocate memory for each
 /// write.
-const LIMITS: HistoryLimits = HistoryLimits { events: 10_000, bytes: 64 << 20 };
+const LIMITS: HistoryLimits = HistoryLimits { events: 10_000, bytes: 64 << 20, v3_bytes: 64 << 20 };
 /// Number of writes that the driver applies, under load, before it publishes a clone to readers.
 const WRITES_PER_CLONE: u64 = 64;
 const VALUE_BYTES: usize = 64;

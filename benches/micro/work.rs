@@ -15,7 +15,8 @@ use std::hint::black_box;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) const LIMITS: HistoryLimits = HistoryLimits { events: 100_000, bytes: 64 << 20 };
+pub(crate) const LIMITS: HistoryLimits =
+    HistoryLimits { events: 100_000, bytes: 64 << 20, v3_bytes: 64 << 20 };
 const VALUE_BYTES: usize = 256;
 pub(crate) fn key(number: u64) -> Key {
     Key::parse(format!("/service/region-{}/node-{number:08}", number % 10).as_bytes())

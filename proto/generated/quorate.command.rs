@@ -26,6 +26,9 @@ pub struct Entry {
     /// disk was restored from an older copy uses it to detect that it has lost entries.
     #[prost(message, repeated, tag = "6")]
     pub acknowledged: ::prost::alloc::vec::Vec<Acknowledged>,
+    /// Turns the v3 API on before anything else is applied. Needs version 2.
+    #[prost(bool, tag = "7")]
+    pub start_v3: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Acknowledged {
@@ -55,7 +58,7 @@ pub struct Request {
     /// Ascending within the session. A request that is sent more than once is applied only once.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    #[prost(oneof = "request::Body", tags = "2, 3, 4, 5, 6, 10, 7, 8")]
+    #[prost(oneof = "request::Body", tags = "2, 3, 4, 5, 6, 10, 7, 8, 9")]
     pub body: ::core::option::Option<request::Body>,
 }
 /// Nested message and enum types in `Request`.
@@ -82,6 +85,9 @@ pub mod request {
         Migration(super::MigrationStep),
         #[prost(message, tag = "8")]
         EnableVersion(super::EnableVersion),
+        /// Needs version 2.
+        #[prost(message, tag = "9")]
+        WriteV3(super::WriteV3),
     }
 }
 /// A change to the keyspace; see `store::Command`.
@@ -114,6 +120,151 @@ pub struct Write {
     /// The write comes from a program that embeds a member, and needs no rights.
     #[prost(bool, tag = "11")]
     pub embedded: bool,
+}
+/// A command of the v3 API; see `store::v3::Write`.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct WriteV3 {
+    /// As in `Write`. Missing if the command needs no rights.
+    #[prost(uint64, optional, tag = "6")]
+    pub auth_revision: ::core::option::Option<u64>,
+    /// The keys that the user may write. Missing for all keys.
+    #[prost(message, optional, tag = "7")]
+    pub writable: ::core::option::Option<KeyRanges>,
+    /// The revisions that the member of the client can read.
+    #[prost(int64, tag = "8")]
+    pub oldest_readable: i64,
+    #[prost(int64, tag = "9")]
+    pub newest_readable: i64,
+    #[prost(oneof = "write_v3::Command", tags = "1, 2, 3, 4, 5")]
+    pub command: ::core::option::Option<write_v3::Command>,
+}
+/// Nested message and enum types in `WriteV3`.
+pub mod write_v3 {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Command {
+        #[prost(message, tag = "1")]
+        Txn(super::Txn),
+        /// A revision.
+        #[prost(int64, tag = "2")]
+        Compact(i64),
+        #[prost(message, tag = "3")]
+        Grant(super::Grant),
+        /// Ids of leases.
+        #[prost(sfixed64, tag = "4")]
+        Revoke(i64),
+        #[prost(sfixed64, tag = "5")]
+        KeepAlive(i64),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Grant {
+    #[prost(sfixed64, tag = "1")]
+    pub id: i64,
+    /// In seconds.
+    #[prost(int64, tag = "2")]
+    pub ttl: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyRange {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub start: ::prost::bytes::Bytes,
+    /// Exclusive. Empty for the key `start` alone, and one zero byte for no end.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub end: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyRanges {
+    #[prost(message, repeated, tag = "1")]
+    pub ranges: ::prost::alloc::vec::Vec<KeyRange>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Txn {
+    #[prost(message, repeated, tag = "1")]
+    pub compare: ::prost::alloc::vec::Vec<Comparison>,
+    #[prost(message, repeated, tag = "2")]
+    pub success: ::prost::alloc::vec::Vec<TxnOp>,
+    #[prost(message, repeated, tag = "3")]
+    pub failure: ::prost::alloc::vec::Vec<TxnOp>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Comparison {
+    #[prost(message, optional, tag = "1")]
+    pub keys: ::core::option::Option<KeyRange>,
+    #[prost(enumeration = "Relation", tag = "2")]
+    pub relation: i32,
+    #[prost(oneof = "comparison::Target", tags = "3, 4, 5, 6, 7")]
+    pub target: ::core::option::Option<comparison::Target>,
+}
+/// Nested message and enum types in `Comparison`.
+pub mod comparison {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Target {
+        #[prost(int64, tag = "3")]
+        Version(i64),
+        #[prost(int64, tag = "4")]
+        CreateRevision(i64),
+        #[prost(int64, tag = "5")]
+        ModRevision(i64),
+        #[prost(bytes, tag = "6")]
+        Value(::prost::bytes::Bytes),
+        #[prost(sfixed64, tag = "7")]
+        Lease(i64),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TxnOp {
+    #[prost(oneof = "txn_op::Op", tags = "1, 2, 3, 4")]
+    pub op: ::core::option::Option<txn_op::Op>,
+}
+/// Nested message and enum types in `TxnOp`.
+pub mod txn_op {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Op {
+        #[prost(message, tag = "1")]
+        Range(super::Range),
+        #[prost(message, tag = "2")]
+        Put(super::Put),
+        #[prost(message, tag = "3")]
+        Delete(super::KeyRange),
+        #[prost(message, tag = "4")]
+        Txn(super::Txn),
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Range {
+    #[prost(message, optional, tag = "1")]
+    pub keys: ::core::option::Option<KeyRange>,
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    #[prost(int64, tag = "3")]
+    pub limit: i64,
+    #[prost(enumeration = "SortBy", tag = "4")]
+    pub sort_by: i32,
+    #[prost(bool, tag = "5")]
+    pub descending: bool,
+    #[prost(bool, tag = "6")]
+    pub count_only: bool,
+    #[prost(int64, tag = "7")]
+    pub min_mod_revision: i64,
+    #[prost(int64, tag = "8")]
+    pub max_mod_revision: i64,
+    #[prost(int64, tag = "9")]
+    pub min_create_revision: i64,
+    #[prost(int64, tag = "10")]
+    pub max_create_revision: i64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Put {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub value: ::prost::bytes::Bytes,
+    #[prost(sfixed64, tag = "3")]
+    pub lease: i64,
+    #[prost(bool, tag = "4")]
+    pub ignore_value: bool,
+    #[prost(bool, tag = "5")]
+    pub ignore_lease: bool,
 }
 /// Users, roles, and whether authentication is enabled. See `auth::Auth`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -360,6 +511,73 @@ pub struct Refusal {
     pub voters: u32,
     #[prost(uint32, tag = "3")]
     pub in_reach: u32,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Relation {
+    Equal = 0,
+    Greater = 1,
+    Less = 2,
+    NotEqual = 3,
+}
+impl Relation {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Equal => "RELATION_EQUAL",
+            Self::Greater => "RELATION_GREATER",
+            Self::Less => "RELATION_LESS",
+            Self::NotEqual => "RELATION_NOT_EQUAL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RELATION_EQUAL" => Some(Self::Equal),
+            "RELATION_GREATER" => Some(Self::Greater),
+            "RELATION_LESS" => Some(Self::Less),
+            "RELATION_NOT_EQUAL" => Some(Self::NotEqual),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SortBy {
+    Key = 0,
+    Version = 1,
+    Create = 2,
+    Mod = 3,
+    Value = 4,
+}
+impl SortBy {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Key => "SORT_BY_KEY",
+            Self::Version => "SORT_BY_VERSION",
+            Self::Create => "SORT_BY_CREATE",
+            Self::Mod => "SORT_BY_MOD",
+            Self::Value => "SORT_BY_VALUE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SORT_BY_KEY" => Some(Self::Key),
+            "SORT_BY_VERSION" => Some(Self::Version),
+            "SORT_BY_CREATE" => Some(Self::Create),
+            "SORT_BY_MOD" => Some(Self::Mod),
+            "SORT_BY_VALUE" => Some(Self::Value),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -1,7 +1,7 @@
 //! Errors of a member. Responses to clients contain their texts.
 
 use crate::replica::ChangeError;
-use crate::store::StoreError;
+use crate::store::{StoreError, v3};
 
 /// Why a member did not serve a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -65,6 +65,17 @@ impl BackendError {
         ];
         ALL.into_iter().find(|error| error.to_string() == text)
     }
+}
+
+/// Why a request of the v3 API failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum V3Error {
+    /// The store rejected the request.
+    #[error(transparent)]
+    Store(#[from] v3::Error),
+    /// The member did not serve the request.
+    #[error(transparent)]
+    Backend(#[from] BackendError),
 }
 
 /// Why a change of the members failed.

@@ -6,19 +6,21 @@
 
 mod error;
 mod metrics;
+mod range_watch;
 mod status;
 mod view;
 mod watch;
 
-pub use error::{BackendError, MembersError};
+pub use error::{BackendError, MembersError, V3Error};
 pub use metrics::{DurationCounts, Durations, Labels, Metrics};
+pub use range_watch::{RangeWatches, WatchStream};
 pub use status::{Alarm, Appends, Latency, PeerTraffic, Status, Traffic};
 pub use view::{ClockReading, Consistency, Member, Summary, View, WatchRequest};
 pub use watch::{QUEUED_BYTES_MAX, Watch, WatchEvent, WatchItem};
 
 use crate::auth::{Auth, TokenChange};
 use crate::replica::{MemberChange, MigrationStep};
-use crate::store::{Command, Event, Key, StoreError};
+use crate::store::{Command, Event, Key, StoreError, v3};
 use std::future::Future;
 use std::sync::Arc;
 
@@ -98,6 +100,18 @@ pub trait Backend: Clone + Send + Sync + 'static {
     /// Registers a watcher. It gets past events from the history, and then new events, without gaps
     /// or duplicates.
     fn watch(&self, request: WatchRequest) -> Result<Self::Watch, StoreError>;
+    /// Like [`Self::read`], but fails while the v3 API is off.
+    fn read_v3(&self, _consistency: Consistency) -> impl Future<Output = Result<Arc<View>, V3Error>> + Send {
+        std::future::ready(Err(v3::Error::NotStarted.into()))
+    }
+    /// Replicates a v3 command. Returns its complete result when this member has applied it.
+    fn write_v3(&self, _write: v3::Write) -> impl Future<Output = Result<v3::Applied, V3Error>> + Send {
+        std::future::ready(Err(v3::Error::NotStarted.into()))
+    }
+    /// Opens a stream for v3 watches.
+    fn watch_v3(&self) -> WatchStream {
+        WatchStream::default()
+    }
     /// Reads the cluster time and the wall clock.
     fn clock(&self) -> ClockReading;
     /// Returns the member's view of the cluster.

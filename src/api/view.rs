@@ -49,6 +49,18 @@ pub struct Summary {
     pub bytes: u64,
     /// See [`Store::replaced_bytes`].
     pub replaced_bytes: u64,
+    /// See [`Store::memory_bytes`].
+    pub memory_bytes: u64,
+    /// The present revision; 0 while the v3 API is off.
+    pub revision: i64,
+    /// See [`Store::compacted`].
+    pub compacted: i64,
+    /// See [`Store::oldest_revision`].
+    pub oldest_revision: i64,
+    /// Number of leases.
+    pub leases: usize,
+    /// See [`Store::pair_count`].
+    pub pairs: usize,
     /// The applied log index (X-Raft-Index).
     pub raft_index: u64,
     /// The member's current Raft term (X-Raft-Term).
@@ -81,6 +93,12 @@ impl Summary {
             ttl_nodes: store.ttl_count(),
             bytes: store.byte_count(),
             replaced_bytes: store.replaced_bytes(),
+            memory_bytes: store.memory_bytes(),
+            revision: store.revision(),
+            compacted: store.compacted(),
+            oldest_revision: store.oldest_revision(),
+            leases: store.lease_count(),
+            pairs: store.pair_count(),
             raft_index,
             raft_term,
             members,

@@ -29,7 +29,7 @@ const STEP_MILLIS: u64 = 700;
 /// Sends requests to a new store. Each line of `data` is a request: `METHOD TARGET`, optionally
 /// followed by a tab and a form, and another tab and its content type.
 pub(crate) fn run(data: &[u8]) {
-    let mut store = Store::new(HistoryLimits { events: 20, bytes: 4096 });
+    let mut store = Store::new(HistoryLimits { events: 20, bytes: 4096, v3_bytes: 4096 });
     for (at, line) in data.split(|&byte| byte == b'\n').take(REQUESTS_MAX).enumerate() {
         let time = ClusterTime(at as u64 * STEP_MILLIS);
         let clock =

@@ -11,7 +11,7 @@ use crate::replica::requests::capacity::LowSpace;
 use crate::replica::state::State;
 use crate::replica::state::members::{ChangeError, MemberChange, MemberInfo};
 use crate::replica::state::version::Unreadable;
-use crate::store::{Command, Event, Outcome, StoreError};
+use crate::store::{Command, Event, Outcome, StoreError, v3};
 use raft::eraftpb::{Entry, HardState, Message};
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,6 +42,13 @@ pub enum Input {
         /// disabled. The write fails with [`ErrorCode::Unauthorized`](crate::store::ErrorCode) if
         /// another revision is in force when it is applied.
         auth_revision: u64,
+    },
+    /// A local client sends a command of the v3 API.
+    WriteV3 {
+        /// Identifies the request in [`Reply::WriteV3`].
+        token: Token,
+        /// What to apply. It must pass [`v3::Write::check_size`].
+        write: v3::Write,
     },
     /// Replaces the users and roles.
     ChangeAuth {
@@ -239,6 +246,13 @@ pub enum Reply {
         /// The event, or the error of the store.
         result: Result<Arc<Event>, StoreError>,
     },
+    /// A v3 command was applied on this member, or refused by the store.
+    WriteV3 {
+        /// The request.
+        token: Token,
+        /// The result.
+        result: Result<v3::Applied, v3::Error>,
+    },
     /// The member's name and URLs, the enabled version, or a step of a migration are in the replicated
     /// state.
     Announced {
@@ -335,6 +349,8 @@ pub struct Effects {
     pub(super) replies: Vec<Reply>,
     pub(super) snapshots: Vec<SnapshotToSend>,
     pub(super) compact: Option<LogPosition>,
+    /// The new revisions, for v3 watchers. Deliver them after the other effects.
+    pub revisions: Vec<Arc<v3::Revision>>,
     /// When the core must run again even if nothing happens, by the monotonic clock.
     pub wake_at: Option<Duration>,
     /// How many new requests should wake the core before that.

@@ -60,4 +60,6 @@ pub use state::State;
 pub(crate) use state::auth::encode as auth_record;
 pub use state::members::{ChangeError, MemberChange, MemberInfo, Refused, Roster};
 pub(crate) use state::records::{membership as membership_record, node_pages};
+pub(crate) use state::records_v3::head as v3_head;
+pub use state::v3::V3_VERSION;
 pub use state::version::{COMMAND_VERSION, CommandVersions, Unreadable};

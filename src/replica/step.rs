@@ -9,6 +9,7 @@ use crate::replica::participation::verdict::{Participation, SplitSign};
 use crate::replica::requests::pending;
 use crate::replica::state::auth;
 use crate::replica::state::codec;
+use crate::replica::state::codec_v3;
 use crate::replica::state::conf_change;
 use raft::SnapshotStatus;
 use std::time::Duration;
@@ -28,6 +29,9 @@ impl Replica {
             Input::ClientWrite { token, command, auth_revision } => {
                 let write = Write { auth_revision, ..codec::encode(command) };
                 self.add_request(now, token, Body::Write(write));
+            }
+            Input::WriteV3 { token, write } => {
+                self.add_request(now, token, Body::WriteV3(codec_v3::encode(write)));
             }
             Input::ChangeAuth { token, auth } => {
                 self.add_request(now, token, Body::Auth(auth::encode(&auth)));
@@ -135,6 +139,7 @@ impl Replica {
         match input {
             Input::Write { token, .. }
             | Input::ClientWrite { token, .. }
+            | Input::WriteV3 { token, .. }
             | Input::ChangeAuth { token, .. }
             | Input::ChangeTokens { token, .. }
             | Input::Read { token }

@@ -10,15 +10,15 @@ use super::core::slow_requests::SlowReads;
 use super::disk::monitor::FreeSpace;
 use super::peers::connections::Peers;
 use super::start::ids;
-use super::stats::{ServerStats, write_alarms};
+use super::stats::{ServerStats, write_alarms, write_v3_metrics};
 use super::watch::{ServerWatch, WatchDispatcher};
 use crate::api::{
     Alarm, Backend, BackendError, ClockReading, Consistency, Member, MembersError, Metrics, Status, Summary,
-    Traffic, View, WatchRequest, Written,
+    Traffic, V3Error, View, WatchRequest, WatchStream, Written,
 };
 use crate::auth::{Auth, TokenChange};
-use crate::replica::{Input, MemberChange, MigrationStep};
-use crate::store::{Command, Event, Key, Node, StoreError};
+use crate::replica::{Input, MemberChange, MigrationStep, V3_VERSION};
+use crate::store::{Command, Event, Key, Node, StoreError, v3};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use std::sync::Arc;
@@ -26,6 +26,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::sync::{oneshot, watch};
+
+/// How long a request waits for the v3 API if that is about to start, and how often it checks.
+const V3_START_WAIT: Duration = Duration::from_secs(2);
+const V3_START_POLL: Duration = Duration::from_millis(20);
 
 /// Sends requests to a running member. Clones are cheap and refer to the same member.
 #[derive(Clone)]
@@ -79,6 +83,26 @@ impl Handle {
         let (reply, answer) = oneshot::channel();
         self.0.requests.submit(Request::Read { reply, fail_fast: consistency == Consistency::FailFast })?;
         answer.await.unwrap_or(Err(BackendError::Stopped))
+    }
+
+    /// Waits for the entry that starts v3. It follows the end of an upgrade or a migration, or the start of
+    /// the last member of a new cluster.
+    async fn await_v3(&self, consistency: Consistency) -> Result<Arc<View>, V3Error> {
+        let deadline = Instant::now() + V3_START_WAIT;
+        loop {
+            let view = self.read(consistency).await?;
+            let summary = &view.summary;
+            if summary.revision > 0 {
+                return Ok(view);
+            }
+            let is_founding = summary.members.values().any(|member| member.client_urls.is_empty());
+            let is_migrating = summary.migration.as_ref().is_some_and(|migration| !migration.is_finished());
+            let may_start = (is_founding || summary.enabled_version >= V3_VERSION) && !is_migrating;
+            if !may_start || Instant::now() >= deadline {
+                return Err(v3::Error::NotStarted.into());
+            }
+            tokio::time::sleep(V3_START_POLL).await;
+        }
     }
 
     /// Sets a key, optionally with a time to live. Returns when a quorum has the write on disk.
@@ -218,6 +242,33 @@ impl Backend for Handle {
         answer.map(|(view, _)| view)
     }
 
+    async fn read_v3(&self, consistency: Consistency) -> Result<Arc<View>, V3Error> {
+        let view = self.read(consistency).await?;
+        if view.summary.revision > 0 { Ok(view) } else { Box::pin(self.await_v3(consistency)).await }
+    }
+
+    async fn write_v3(&self, mut write: v3::Write) -> Result<v3::Applied, V3Error> {
+        write.check_size()?;
+        let mut history = None;
+        if write.reads_history() || self.summary().revision == 0 {
+            let view = self.read_v3(Consistency::Linearizable).await?;
+            write.readable = (view.store.oldest_revision(), view.store.revision());
+            history = Some(view);
+        }
+        let (reply, answer) = oneshot::channel();
+        self.0.requests.submit(Request::WriteV3 { write, submitted: Instant::now(), reply })?;
+        let mut applied = answer.await.map_err(|_| BackendError::Stopped)??;
+        if applied.is_complete() {
+            return Ok(applied);
+        }
+        let complete = move || applied.complete(history.as_ref().map(|view| &view.store)).map(|()| applied);
+        Ok(tokio::task::spawn_blocking(complete).await.map_err(|_| BackendError::Stopped)??)
+    }
+
+    fn watch_v3(&self) -> WatchStream {
+        self.0.watches.ranges.open()
+    }
+
     fn summary(&self) -> Arc<Summary> {
         self.0.published.summary()
     }
@@ -267,6 +318,7 @@ impl Backend for Handle {
     fn metrics(&self, metrics: &mut Metrics) {
         let (peers, space) = (self.0.peers.connected() as f64, &self.0.space);
         self.0.stats.write_metrics(metrics);
+        write_v3_metrics(metrics, &self.summary(), &self.0.watches.ranges);
         for (name, help, value) in [
             ("quorate_peers_connected", "Number of members that this one has a connection to.", peers),
             (

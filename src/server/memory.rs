@@ -13,6 +13,11 @@ pub(super) fn client_memory_bytes() -> usize {
     usize::try_from(available() / 8).unwrap_or(usize::MAX)
 }
 
+/// Converts `-v3-history-bytes` to a limit, in bytes.
+pub(super) fn v3_history_bytes(configured: usize) -> usize {
+    if configured == 0 { (available() / 16).min(256 << 20) as usize } else { configured }
+}
+
 /// Returns the memory of the machine, or the limit of the control group if that is less, in bytes.
 pub(super) fn available() -> u64 {
     machine().min(group_limit(&|path| fs::read_to_string(path).ok()))

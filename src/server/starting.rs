@@ -11,11 +11,11 @@ use super::tls::TlsPorts;
 use super::watch::ServerWatch;
 use crate::api::{
     Backend, BackendError, ClockReading, Consistency, Member, MembersError, Metrics, Status, Summary,
-    Traffic, View, WatchRequest, Written,
+    Traffic, V3Error, View, WatchRequest, WatchStream, Written,
 };
 use crate::auth::{Auth, TokenChange};
 use crate::replica::{MemberChange, MigrationStep};
-use crate::store::{ClusterTime, Command, ErrorCode, Key, StoreError};
+use crate::store::{ClusterTime, Command, ErrorCode, Key, StoreError, v3};
 use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::sync::{SetOnce, watch};
@@ -101,6 +101,18 @@ impl Backend for Frontend {
 
     async fn read_for_client(&self, consistency: Consistency, key: &Key) -> Result<Arc<View>, BackendError> {
         self.started()?.read_for_client(consistency, key).await
+    }
+
+    async fn read_v3(&self, consistency: Consistency) -> Result<Arc<View>, V3Error> {
+        self.started()?.read_v3(consistency).await
+    }
+
+    async fn write_v3(&self, write: v3::Write) -> Result<v3::Applied, V3Error> {
+        self.started()?.write_v3(write).await
+    }
+
+    fn watch_v3(&self) -> WatchStream {
+        self.started().map(Handle::watch_v3).unwrap_or_default()
     }
 
     fn summary(&self) -> Arc<Summary> {

@@ -1,6 +1,6 @@
 //! Statistics of the core and the disk, for `/metrics`.
 
-use crate::api::{Alarm, Durations, Metrics};
+use crate::api::{Alarm, Durations, Metrics, RangeWatches, Summary};
 use crate::replica::Replica;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,6 +18,9 @@ pub(crate) struct ServerStats {
     pending_writes: AtomicU64,
     /// Memory that the keys need, as the quota counts it.
     memory_bytes: AtomicU64,
+    /// Memory of the v3 history, and the cluster time that it covers.
+    v3_history_bytes: AtomicU64,
+    v3_history_ms: AtomicU64,
     /// On the leader, how many committed log entries each follower lacks.
     lag: Mutex<BTreeMap<u64, u64>>,
     /// See `-quota-backend-bytes`. 0 means no limit.
@@ -36,6 +39,11 @@ impl ServerStats {
         let lag = progress.map(|(id, matched)| (id, commit.saturating_sub(matched))).collect();
         *self.lag.lock().unwrap_or_else(PoisonError::into_inner) = lag;
         self.memory_bytes.store(replica.state().store.memory_bytes(), Ordering::Relaxed);
+        let (history, time) = (replica.state().store.revisions(), replica.state().time);
+        let oldest = history.iter_from(history.counters().oldest).next();
+        self.v3_history_bytes.store(history.memory_bytes(), Ordering::Relaxed);
+        self.v3_history_ms
+            .store(oldest.map_or(0, |oldest| time.0.saturating_sub(oldest.time.0)), Ordering::Relaxed);
         self.pending_writes.store(replica.pending_writes() as u64, Ordering::Relaxed);
     }
 
@@ -71,12 +79,59 @@ impl ServerStats {
             "Maximum memory for the keys; 0 means no limit.",
             self.quota_bytes as f64,
         );
+        metrics.gauge(
+            "quorate_v3_history_bytes",
+            "Memory that old revisions need.",
+            load(&self.v3_history_bytes),
+        );
+        metrics.gauge(
+            "quorate_v3_history_seconds",
+            "Time from the oldest revision that this member keeps to the last log entry.",
+            load(&self.v3_history_ms) / 1000.0,
+        );
         let lag = self.lag.lock().unwrap_or_else(PoisonError::into_inner).clone();
         metrics.gauges(
             "quorate_follower_lag_entries",
             "Committed log entries that a member lacks. Only the leader has this metric.",
             lag.into_iter().map(|(id, entries)| (vec![("To", format!("{id:x}"))], entries as f64)),
         );
+    }
+}
+
+/// Writes the numbers of revisions, keys, leases and watches of the v3 API.
+pub(crate) fn write_v3_metrics(metrics: &mut Metrics, summary: &Summary, watches: &RangeWatches) {
+    let (streams, watches) = watches.counts();
+    for (name, help, value) in [
+        (
+            "etcd_debugging_mvcc_current_revision",
+            "The present revision; 0 while the v3 API is off.",
+            summary.revision as f64,
+        ),
+        (
+            "etcd_debugging_mvcc_compact_revision",
+            "The revision of the last compaction.",
+            summary.compacted as f64,
+        ),
+        (
+            "quorate_v3_history_oldest_revision",
+            "The oldest revision that this member keeps.",
+            summary.oldest_revision as f64,
+        ),
+        (
+            "etcd_debugging_mvcc_keys_total",
+            "Keys, without hidden ones and directories.",
+            summary.pairs as f64,
+        ),
+        (
+            "etcd_mvcc_db_total_size_in_use_in_bytes",
+            "Memory that the keys need; there is nothing to defragment.",
+            summary.memory_bytes as f64,
+        ),
+        ("etcd_debugging_mvcc_watch_stream_total", "Streams of v3 watches.", streams as f64),
+        ("etcd_debugging_mvcc_watcher_total", "Watches of the v3 API.", watches as f64),
+        ("quorate_leases", "Number of leases.", summary.leases as f64),
+    ] {
+        metrics.gauge(name, help, value);
     }
 }
 

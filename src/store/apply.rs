@@ -1,14 +1,15 @@
 //! Applies commands, with one function for each operation of the v2 API.
 //!
 //! A command that fails changes nothing. A command that succeeds adds exactly one event and
-//! advances the index by one.
+//! advances the index by one. If it changes a key that v3 sees, it also adds one revision.
 
 use super::command::{Command, Compare};
 use super::digest;
 use super::error::{ErrorCode, StoreError};
-use super::event::{Action, Event, Node};
+use super::event::{Action, Event, Fields, Node, is_reserved};
 use super::key::Key;
 use super::keyspace::Missing;
+use super::revisions::{Change, ChangeList, Revision};
 use super::state_machine::{Outcome, Store};
 use super::time::ClusterTime;
 use bytes::Bytes;
@@ -63,19 +64,6 @@ impl Store {
         }
     }
 
-    /// Removes at most `limit` nodes whose deadline is at or before `time`, earliest deadline
-    /// first. A directory is removed with all its descendants, and counts as one node.
-    pub fn expire(&mut self, time: ClusterTime, limit: usize) -> Vec<Outcome> {
-        let mut outcomes = Vec::new();
-        while outcomes.len() < limit {
-            let next = self.nodes.next_to_expire();
-            let expired = next.filter(|node| node.deadline.is_some_and(|deadline| deadline <= time));
-            let Some(node) = expired.cloned() else { break };
-            outcomes.push(self.remove(time, &node, Action::Expire));
-        }
-        outcomes
-    }
-
     fn set(&mut self, key: &Key, value: Option<&Bytes>, timing: Timing) -> Result<Outcome, StoreError> {
         self.check_not_root(key)?;
         let old = match self.nodes.find(key) {
@@ -95,6 +83,10 @@ impl Store {
         self.check_not_root(key)?;
         match self.nodes.find(key) {
             Ok(_) => Err(self.error(ErrorCode::NodeExist, key)),
+            // A lock must have one owner, whichever API has created it.
+            Err(Missing::At(_)) if value.is_some() && self.nodes.get_flat(key.as_bytes()).is_some() => {
+                Err(self.error(ErrorCode::NodeExist, key))
+            }
             Err(Missing::At(_)) => Ok(self.put(key, value.map(copy), None, Action::Create, timing)),
             Err(missing) => Err(self.missing_error(&missing)),
         }
@@ -113,7 +105,7 @@ impl Store {
         if !value.is_empty() {
             return Err(self.error(ErrorCode::NotFile, key));
         }
-        let stored = Node { deadline: timing.deadline, ..Node::clone(&old) };
+        let stored = Node { deadline: timing.deadline, v3: Fields::default(), ..Node::clone(&old) };
         self.nodes.insert(Arc::new(stored.clone()));
         let node = Arc::new(Node { modified: self.index + 1, ..stored });
         Ok(self.record(Action::Update, node, Some(old), timing))
@@ -192,24 +184,65 @@ impl Store {
         let index = self.index + 1;
         let key = old.map_or_else(|| key.compact(), |old| old.key.clone());
         if old.is_none() {
-            self.create_parents(&key, index);
+            self.create_parents(&key, index, false);
         }
         let dir = value.is_none();
-        let node = Node { key, value, dir, deadline: timing.deadline, created: index, modified: index };
+        // A file replaces the flat key with its name.
+        let flat = if old.is_none() && !dir { self.nodes.remove_flat(key.as_bytes()) } else { None };
+        let node = Node { value, dir, deadline: timing.deadline, ..Node::directory(key, index) };
+        let (node, revision) = self.insert(node, old.or(flat.as_ref()), timing);
+        Outcome { revision, ..self.record(action, node, old.cloned(), timing) }
+    }
+
+    /// Stores the node of a v2 write with its v3 fields. Also returns the revision, if v3 sees a change.
+    fn insert(
+        &mut self,
+        mut node: Node,
+        before: Option<&Arc<Node>>,
+        timing: Timing,
+    ) -> (Arc<Node>, Option<Arc<Revision>>) {
+        let is_seen = self.is_seen_by_v3(&node.key);
+        let refreshed = before.filter(|before| timing.refresh && before.lease() == 0);
+        if is_seen && !node.dir {
+            node.v3 = refreshed.map_or_else(|| self.next_fields(before), |before| before.fields());
+            self.digest = digest::after_fields(self.digest, &node.v3);
+        }
         let node = Arc::new(node);
         self.nodes.insert(Arc::clone(&node));
-        self.record(action, node, old.cloned(), timing)
+        let change = match refreshed {
+            _ if !is_seen => None,
+            _ if node.dir => before.cloned().map(Change::Delete),
+            Some(_) => None,
+            None => Some(Change::Put { before: before.cloned(), after: Arc::clone(&node) }),
+        };
+        (node, change.map(|change| self.add_revision(timing.now, ChangeList::One(change))))
+    }
+
+    fn is_seen_by_v3(&self, key: &Key) -> bool {
+        self.revisions.counters.current > 0 && !is_reserved(key.as_bytes())
+    }
+
+    /// The fields of a key without a lease that is written in the next revision.
+    pub(super) fn next_fields(&self, before: Option<&Arc<Node>>) -> Fields {
+        let revision = self.revisions.counters.current + 1;
+        let before =
+            before.map_or(Fields { create_revision: revision, ..Fields::default() }, |node| node.fields());
+        Fields { mod_revision: revision, version: before.version.saturating_add(1), lease: 0, ..before }
+    }
+
+    pub(super) fn add_revision(&mut self, time: ClusterTime, changes: ChangeList) -> Arc<Revision> {
+        self.revisions.push(time, changes, self.history.limits())
     }
 
     /// Creates the missing directories above a key.
-    fn create_parents(&mut self, key: &Key, index: u64) {
+    pub(super) fn create_parents(&mut self, key: &Key, index: u64, by_v3: bool) {
         let missing: Vec<Key> = key
             .ancestors()
             .rev()
             .take_while(|ancestor| !ancestor.is_root() && self.nodes.get(ancestor).is_none())
             .collect();
         for key in missing.into_iter().rev() {
-            let dir = Node { key, value: None, dir: true, deadline: None, created: index, modified: index };
+            let dir = Node { v3: Fields { by_v3, ..Fields::default() }, ..Node::directory(key, index) };
             self.nodes.insert(Arc::new(dir));
         }
     }
@@ -218,23 +251,33 @@ impl Store {
     fn modify(&mut self, old: &Arc<Node>, value: &Bytes, action: Action, timing: Timing) -> Outcome {
         let value = if timing.refresh { old.value.clone() } else { Some(copy(value)) };
         let modified = self.index + 1;
-        let node = Arc::new(Node { value, deadline: timing.deadline, modified, ..Node::clone(old) });
-        self.nodes.insert(Arc::clone(&node));
-        self.record(action, node, Some(Arc::clone(old)), timing)
+        let node = Node { value, deadline: timing.deadline, modified, ..Node::clone(old) };
+        let (node, revision) = self.insert(node, Some(old), timing);
+        Outcome { revision, ..self.record(action, node, Some(Arc::clone(old)), timing) }
     }
 
     /// Removes a node and all its descendants.
-    fn remove(&mut self, time: ClusterTime, old: &Arc<Node>, action: Action) -> Outcome {
-        let mut before_removal = None;
+    pub(super) fn remove(&mut self, time: ClusterTime, old: &Arc<Node>, action: Action) -> Outcome {
+        let (mut before_removal, mut removed) = (None, None);
         if old.dir && !self.nodes.is_empty_dir(&old.key) {
             before_removal = Some(Box::new(self.clone()));
-            self.nodes.remove_below(&old.key);
+            removed = Some(Arc::new(self.nodes.remove_below(&old.key)));
         }
+        let change = match &removed {
+            _ if !self.is_seen_by_v3(&old.key) => None,
+            Some(removed) if !removed.is_empty() => Some(Change::DeleteMany(Arc::clone(removed))),
+            _ => (!old.dir).then(|| Change::Delete(Arc::clone(old))),
+        };
+        let revision = change.map(|change| self.add_revision(time, ChangeList::One(change)));
+        Outcome { before_removal, removed, revision, ..self.remove_one(time, old, action) }
+    }
+
+    /// Removes a node without children. Adds an event, but no revision.
+    pub(super) fn remove_one(&mut self, time: ClusterTime, old: &Arc<Node>, action: Action) -> Outcome {
         self.nodes.remove(&old.key);
-        let modified = self.index + 1;
-        let node = Arc::new(Node { value: None, deadline: None, modified, ..Node::clone(old) });
-        let outcome = self.record(action, node, Some(Arc::clone(old)), Timing::new(time, None, false));
-        Outcome { before_removal, ..outcome }
+        let node =
+            Node { dir: old.dir, created: old.created, ..Node::directory(old.key.clone(), self.index + 1) };
+        self.record(action, Arc::new(node), Some(Arc::clone(old)), Timing::new(time, None, false))
     }
 
     /// Adds the next event, and advances index and digest.
@@ -248,15 +291,15 @@ impl Store {
         let event = Arc::new(Event {
             index: self.index + 1,
             action,
-            node,
-            prev_node,
+            node: self.shared_for_v2(node),
+            prev_node: prev_node.map(|node| self.shared_for_v2(node)),
             refresh: timing.refresh,
             time: timing.now,
         });
         self.index = event.index;
         self.digest = digest::after(self.digest, &event);
         self.history.push(event.clone());
-        Outcome { event, before_removal: None }
+        Outcome { event, before_removal: None, removed: None, revision: None }
     }
 }
 

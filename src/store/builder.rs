@@ -3,11 +3,18 @@
 use super::event::{Event, Node};
 use super::history::{EventHistory, HistoryLimits};
 use super::key::Key;
+use super::key_range::KeyRange;
 use super::keyspace::Keyspace;
+use super::leases::{Lease, Leases};
+use super::revisions::Counters;
+use super::revisions_builder::RevisionsBuilder;
 use super::state_machine::Store;
+use super::time::ClusterTime;
+use bytes::Bytes;
 use std::sync::Arc;
 
-/// Builds a [`Store`]. Add all nodes in key order first, then the events in index order.
+/// Builds a [`Store`]. Add the leases, all nodes in key order and the flat keys, then the events in
+/// index order, and then the changes.
 #[derive(Debug)]
 pub struct StoreBuilder {
     index: u64,
@@ -17,6 +24,8 @@ pub struct StoreBuilder {
     chain: Vec<Node>,
     last_key: Key,
     history: EventHistory,
+    leases: Leases,
+    revisions: RevisionsBuilder,
     /// An older store. Its nodes and events are reused if they are equal.
     older: Option<Store>,
 }
@@ -33,6 +42,8 @@ impl StoreBuilder {
             chain: Vec::new(),
             last_key: Key::root(),
             history: EventHistory::new(limits, first_event),
+            leases: Leases::default(),
+            revisions: RevisionsBuilder::new(Counters::default(), limits),
             older: None,
         }
     }
@@ -44,6 +55,97 @@ impl StoreBuilder {
     pub fn reuse_from(mut self, older: Option<Store>) -> Self {
         self.older = older;
         self
+    }
+
+    /// Turns v3 on.
+    ///
+    /// # Errors
+    ///
+    /// The counters contradict each other, or could overflow.
+    pub fn start_v3(&mut self, counters: Counters) -> Result<(), String> {
+        const REVISION_MAX: i64 = i64::MAX / 4 * 3;
+        let Counters { current, compacted, oldest, .. } = counters;
+        if ![compacted.max(1), oldest, current, REVISION_MAX].is_sorted() {
+            return Err(format!("the revisions are invalid: {counters:?}"));
+        }
+        self.revisions = RevisionsBuilder::new(counters, self.history.limits());
+        Ok(())
+    }
+
+    /// Adds a lease.
+    ///
+    /// # Errors
+    ///
+    /// The lease is invalid, or v3 is off.
+    pub fn add_lease(&mut self, lease: Lease) -> Result<(), String> {
+        if lease.id == 0 || self.revisions.stored.current == 0 {
+            return Err(format!("lease {:x} is invalid", lease.id));
+        }
+        self.leases.insert(lease);
+        Ok(())
+    }
+
+    /// Adds a flat key, or the equal one of the older store.
+    ///
+    /// # Errors
+    ///
+    /// Returns a description of the invariant that the key breaks.
+    pub fn add_flat(&mut self, node: Node) -> Result<(), String> {
+        let name = node.key.as_bytes();
+        let is_valid = node.is_flat() && node.is_pair() && node.v3.by_v3 && node.deadline.is_none();
+        if !is_valid || name.is_empty() || self.revisions.stored.current == 0 {
+            return Err(format!("flat key {} is invalid", node.key));
+        }
+        self.check_fields(&node)?;
+        let older = self.older.as_ref().and_then(|older| older.nodes.get_flat(name));
+        self.nodes.insert(older.filter(|older| ***older == node).map_or_else(|| Arc::new(node), Arc::clone));
+        Ok(())
+    }
+
+    fn check_fields(&self, node: &Node) -> Result<(), String> {
+        let (key, revision) = (&node.key, self.revisions.stored.current);
+        if node.lease() != 0
+            && (self.leases.get(node.lease()).is_none() || node.deadline.is_some() || !node.is_pair())
+        {
+            return Err(format!("node {key} cannot have lease {:x}", node.lease()));
+        }
+        if revision > 0
+            && node.is_pair()
+            && ![1, node.create_revision(), node.mod_revision(), revision].is_sorted()
+        {
+            return Err(format!(
+                "node {key} has {:?}, but the store is at revision {revision}",
+                node.fields()
+            ));
+        }
+        Ok(())
+    }
+
+    /// Adds the change that precedes those added so far, with its revision and time.
+    ///
+    /// # Errors
+    ///
+    /// The change does not fit the later ones.
+    pub fn add_change(
+        &mut self,
+        at: (i64, ClusterTime),
+        key: &[u8],
+        before: Option<Arc<Node>>,
+    ) -> Result<(), String> {
+        self.insert_chain();
+        let before = before.map(|node| self.older_version(at.0, &node).unwrap_or(node));
+        self.revisions.add(&self.nodes, at, key, before)
+    }
+
+    /// Finds a node that `revision` has replaced in the older store.
+    fn older_version(&self, revision: i64, node: &Node) -> Option<Arc<Node>> {
+        let older = self.older.as_ref()?;
+        let key = KeyRange::single(Bytes::copy_from_slice(node.key.as_bytes()));
+        let found = match older.revisions.get(revision) {
+            Some(revision) => revision.events(&key).next()?.before,
+            None => older.nodes.pair(key.start()),
+        };
+        found.filter(|found| ***found == *node).cloned()
     }
 
     /// Adds a copy of the next node, or the equal node of the older store.
@@ -65,6 +167,7 @@ impl StoreBuilder {
                 "node {key} was created at {created} and modified at {modified}, but the store is at {index}"
             ));
         }
+        self.check_fields(node)?;
         let parent = key.parent().unwrap_or_else(Key::root);
         if self.chain.last().is_none_or(|last| last.key != parent) {
             self.insert_chain();
@@ -147,12 +250,17 @@ impl StoreBuilder {
         if let Some(older) = &self.older {
             self.nodes.count_replaced(&older.nodes);
         }
-        let Self { index, digest, nodes, mut history, .. } = self;
+        let Self { index, digest, nodes, mut history, leases, revisions, .. } = self;
+        if let Some(flat) =
+            nodes.flat_after(&[]).find(|flat| nodes.get(&flat.key).is_some_and(|node| !node.dir))
+        {
+            return Err(format!("{} is a file and a flat key", flat.key));
+        }
         history.advance_to(index);
         if history.last_index() != index {
             let first = history.first_index();
             return Err(format!("the history begins at event {first}, but the store is at {index}"));
         }
-        Ok(Store { nodes, history, index, digest })
+        Ok(Store { nodes, history, index, digest, leases, revisions: revisions.build() })
     }
 }

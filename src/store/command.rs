@@ -10,7 +10,9 @@ pub const COMMAND_BYTES_MAX: usize = 32 << 20;
 
 /// Maximum size of the paths of all directories above the key of a command, in bytes. Every directory
 /// is a node with its whole path, so a small command could create megabytes.
-const DIRECTORY_BYTES_MAX: usize = 256 * 1024;
+///
+/// It must never change, because it decides whether a v3 put creates a flat key.
+pub(super) const DIRECTORY_BYTES_MAX: usize = 256 * 1024;
 
 /// The condition of a compare-and-swap or compare-and-delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

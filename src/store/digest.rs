@@ -1,11 +1,23 @@
 //! The rolling digest: members that applied the same events have the same digest.
 
-use super::event::Event;
+use super::event::{Event, Fields};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Returns the digest after a change outside the keyspace, given the digest before it.
 pub(super) fn after_other(digest: u64, change: &[u8]) -> u64 {
     xxh3_64_with_seed(change, digest)
+}
+
+/// Returns the digest after a change that only the v3 API sees. Like [`after`], its callers must
+/// never change what they pass.
+pub(super) fn after_numbers<const N: usize>(digest: u64, numbers: [i64; N]) -> u64 {
+    after_other(digest, numbers.map(i64::to_le_bytes).as_flattened())
+}
+
+/// Returns the digest after a key got these v3 fields.
+pub(super) fn after_fields(digest: u64, fields: &Fields) -> u64 {
+    let Fields { create_revision, mod_revision, version, lease, by_v3 } = *fields;
+    after_numbers(digest, [create_revision, mod_revision, version, lease, by_v3.into()])
 }
 
 /// Returns the digest after `event`, given the digest before it.

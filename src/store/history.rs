@@ -23,6 +23,9 @@ pub struct HistoryLimits {
     /// Upper bound of the size of all keys and values in the events, in bytes. The memory use is
     /// higher.
     pub bytes: usize,
+    /// Upper bound of the memory for old revisions, in bytes. Until a v3 client has written, the other
+    /// two limits apply to the revisions too.
+    pub v3_bytes: usize,
 }
 
 /// The most recent events. A clone costs O(1).

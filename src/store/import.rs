@@ -100,7 +100,7 @@ impl Store {
         let created = node.created.clamp(1, modified);
         for key in missing {
             let key = key.compact();
-            let dir = Node { key, value: None, dir: true, deadline: None, created, modified: created };
+            let dir = Node::directory(key, created);
             self.nodes.insert(Arc::new(dir));
         }
         if !node.dir {

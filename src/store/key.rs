@@ -44,6 +44,11 @@ impl Key {
         clean.then_some(Self(path))
     }
 
+    /// The name of a flat key, which need not be a path. Only its bytes have a meaning.
+    pub(crate) fn flat(name: &[u8]) -> Self {
+        Self(Bytes::copy_from_slice(name))
+    }
+
     /// `/`.
     #[must_use]
     pub fn root() -> Self {
@@ -207,6 +212,17 @@ pub(super) fn compare(left: &[u8], right: &[u8]) -> (Ordering, usize) {
     (order, common)
 }
 
+/// The first string in the order of keys that follows all strings with this prefix.
+pub(super) fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
+    let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
+    let next = match prefix[last] {
+        b'/' => 0,
+        b'.' => b'0',
+        byte => byte + 1,
+    };
+    Some([&prefix[..last], &[next]].concat())
+}
+
 /// Abbreviates a path, or the end of one, to a number made of its first eight bytes.
 ///
 /// Preserves the order of keys: if `a <= b`, then `abbreviate(a) <= abbreviate(b)`. `/` and missing
@@ -228,7 +244,7 @@ pub(super) fn abbreviate(path: &[u8]) -> u64 {
 /// Every search of the tree compares keys with long common prefixes. This function therefore
 /// compares blocks first, then words, then bytes. It compares nothing if both slices start at the
 /// same address, such as those of a path and its ancestor.
-fn common_prefix_len(left: &[u8], right: &[u8]) -> usize {
+pub(super) fn common_prefix_len(left: &[u8], right: &[u8]) -> usize {
     const BLOCK: usize = 32;
     const WORD: usize = size_of::<u64>();
     let len = left.len().min(right.len());

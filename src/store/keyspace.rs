@@ -1,90 +1,18 @@
-//! The nodes of the store, indexed by key and by deadline.
+//! The nodes of the store, indexed by key, by deadline and by lease.
 //!
 //! One ordered set contains the nodes of all directories. Because of the sort order of [`Key`],
 //! every subtree is a contiguous range, so no function recurses into directories. The root is not
-//! stored.
+//! stored. A second set contains the flat keys. A flat key never has the name of a file.
 
-use super::btree::{Iter, Order, Tree};
-use super::event::Node;
+use super::btree::{Iter, Order, Run, Span, Tree};
+use super::byte_order;
+use super::event::{NODE_BYTES, Node};
 use super::key::{self, Key};
-use std::cmp::Ordering;
+use super::key_range::KeyRange;
+use super::orders::{ByBytes, ByDeadline, ByKey, ByLease};
+use super::removed::{Removed, Totals};
 use std::ops::Bound;
 use std::sync::Arc;
-
-/// Sorts nodes by key.
-#[derive(Clone, Copy, Debug)]
-enum ByKey {}
-
-impl Order for ByKey {
-    type Key<'a> = &'a [u8];
-    type Separator = Arc<[u8]>;
-
-    fn key(node: &Node) -> &[u8] {
-        node.key.as_bytes()
-    }
-
-    fn separator_key(separator: &Arc<[u8]>) -> &[u8] {
-        separator
-    }
-
-    /// The shortest prefix of `right` that is greater than `left`.
-    fn separator(left: &[u8], right: &[u8]) -> Arc<[u8]> {
-        let (_, common) = key::compare(left, right);
-        right[..=common].into()
-    }
-
-    fn compare(left: &[u8], right: &[u8]) -> (Ordering, usize) {
-        key::compare(left, right)
-    }
-
-    fn bytes(key: Self::Key<'_>) -> &[u8] {
-        key
-    }
-
-    fn abbreviate(key: &[u8], skip: usize) -> u64 {
-        key::abbreviate(key.get(skip..).unwrap_or_default())
-    }
-}
-
-/// Sorts nodes that have a deadline: by deadline, then by the index of their last change, then by
-/// key. Nodes with the same deadline therefore expire in the order in which they were written.
-#[derive(Clone, Copy, Debug)]
-enum ByDeadline {}
-
-impl Order for ByDeadline {
-    type Key<'a> = (u64, u64, &'a [u8]);
-    type Separator = (u64, u64, Arc<[u8]>);
-
-    fn key(node: &Node) -> Self::Key<'_> {
-        let deadline = node.deadline.expect("only nodes with a deadline are in this tree");
-        (deadline.0, node.modified, node.key.as_bytes())
-    }
-
-    fn separator_key((deadline, modified, key): &Self::Separator) -> Self::Key<'_> {
-        (*deadline, *modified, key)
-    }
-
-    fn separator(_: Self::Key<'_>, (deadline, modified, key): Self::Key<'_>) -> Self::Separator {
-        (deadline, modified, key.into())
-    }
-
-    fn compare(left: Self::Key<'_>, right: Self::Key<'_>) -> (Ordering, usize) {
-        let order = (left.0, left.1).cmp(&(right.0, right.1));
-        (order.then_with(|| key::compare(left.2, right.2).0), 0)
-    }
-
-    fn bytes(_: Self::Key<'_>) -> &[u8] {
-        &[]
-    }
-
-    fn abbreviate(key: Self::Key<'_>, _: usize) -> u64 {
-        key.0
-    }
-}
-
-/// Estimated memory that a node needs besides its key and its value, in bytes: the node itself, its
-/// allocations and its places in the trees.
-const NODE_BYTES: u64 = 200;
 
 /// Why there is no node at a key.
 #[derive(Debug, PartialEq, Eq)]
@@ -101,6 +29,9 @@ pub(super) struct Keyspace {
     nodes: Tree<ByKey>,
     /// The subset of `nodes` that have a deadline.
     expiring: Tree<ByDeadline>,
+    flat: Tree<ByBytes>,
+    /// The subset of `nodes` and `flat` that have a lease. These have no deadline.
+    leased: Tree<ByLease>,
     /// Size of all keys and values, in bytes.
     bytes: u64,
     /// See [`Store::replaced_bytes`](super::Store::replaced_bytes).
@@ -128,7 +59,7 @@ impl Keyspace {
 
     /// Estimated memory that the nodes need, in bytes.
     pub(super) fn memory_bytes(&self) -> u64 {
-        self.bytes + self.len() as u64 * NODE_BYTES
+        self.bytes + (self.len() + self.flat.len()) as u64 * NODE_BYTES
     }
 
     /// The number of nodes that have a deadline.
@@ -169,14 +100,17 @@ impl Keyspace {
         }
     }
 
-    /// Inserts a node, or replaces the one at its key.
+    /// Inserts a node, or replaces the one with its key in the same tree.
     pub(super) fn insert(&mut self, node: Arc<Node>) {
-        if let Some(old) = self.nodes.insert(Arc::clone(&node)) {
+        let new = Arc::clone(&node);
+        if let Some(old) = if node.is_flat() { self.flat.insert(new) } else { self.nodes.insert(new) } {
             self.on_removed(&old);
         }
-        self.bytes += size(&node);
+        self.bytes += node.size();
         if node.deadline.is_some() {
             self.expiring.insert(node);
+        } else if node.lease() != 0 {
+            self.leased.insert(node);
         }
     }
 
@@ -187,22 +121,117 @@ impl Keyspace {
         }
     }
 
+    /// Removes a flat key and returns it.
+    pub(super) fn remove_flat(&mut self, key: &[u8]) -> Option<Arc<Node>> {
+        self.flat.remove(key).inspect(|old| self.on_removed(old))
+    }
+
     /// Removes all nodes below a directory, but not the directory itself.
-    pub(super) fn remove_below(&mut self, dir: &Key) {
-        let removed: Vec<Arc<Node>> = self.descendants(dir).cloned().collect();
-        if removed.len() <= self.nodes.len() / 2 {
-            for node in removed {
-                self.remove(&node.key);
-            }
-            return;
+    pub(super) fn remove_below(&mut self, dir: &Key) -> Removed {
+        let (start, end) = ([dir.stem(), b"/"].concat(), dir.after_subtree());
+        let mut totals = Totals::default();
+        let runs = self.nodes.prune((Some(&start), Some(end.as_bytes())), |node| totals.add_if(true, node));
+        self.on_pruned(runs, totals, |node| !node.is_flat() && node.key.as_bytes().starts_with(&start))
+    }
+
+    /// Removes the pairs within `keys` that `select` chooses, and the directories that only existed
+    /// for them. For many keys, this is much faster than removing them one by one.
+    pub(super) fn remove_pairs(&mut self, keys: &KeyRange, select: impl Fn(&Node) -> bool) -> Removed {
+        let mut totals = Totals::default();
+        let (prefix, tree) = (keys.common_prefix(), self.nodes.clone());
+        // The walk goes backwards, so it reaches a directory right after its descendants.
+        let (mut kept, mut removed): (Option<&Node>, Option<&Node>) = (None, None);
+        let (rest, mut runs) = tree.without((Some(prefix), key::after_prefix(prefix).as_deref()), |node| {
+            let holds = |last: Option<&Node>| last.is_some_and(|last| node.key.contains(&last.key));
+            let selected =
+                if node.dir { node.v3.by_v3 && holds(removed) && !holds(kept) } else { select(node) };
+            *(if selected { &mut removed } else { &mut kept }) = Some(node);
+            totals.add_if(selected, node)
+        });
+        self.nodes = rest;
+        if let Some(first) = removed {
+            self.remove_empty_parents(&first.key);
         }
-        // If most nodes are removed, it is faster to build new trees from the remaining ones.
-        let kept = |node: &Node| !dir.contains(&node.key) || node.key == *dir;
-        self.nodes = self.nodes.iter().filter(|node| kept(node)).cloned().collect();
-        self.expiring = self.expiring.iter().filter(|node| kept(node)).cloned().collect();
-        let bytes = removed.iter().map(|node| size(node)).sum::<u64>();
-        self.bytes -= bytes;
-        self.replaced_bytes += bytes + removed.len() as u64 * NODE_BYTES;
+        let span = (Some(&keys.start()[..]), keys.end().map(|end| &end[..]));
+        runs.extend(self.flat.prune(span, |node| totals.add_if(select(node), node)));
+        self.on_pruned(runs, totals, select)
+    }
+
+    /// Removes the directories above a removed key that v3 created and that are empty now.
+    pub(super) fn remove_empty_parents(&mut self, key: &Key) {
+        for dir in key.ancestors().rev() {
+            if !self.get(&dir).is_some_and(|node| node.v3.by_v3) || !self.is_empty_dir(&dir) {
+                break;
+            }
+            self.remove(&dir);
+        }
+    }
+
+    /// Updates the size and the indexes after many nodes were removed. `is_removed` recognizes them.
+    fn on_pruned(&mut self, runs: Vec<Run>, totals: Totals, is_removed: impl Fn(&Node) -> bool) -> Removed {
+        self.bytes -= totals.bytes;
+        self.replaced_bytes += totals.memory_bytes();
+        let nodes = || runs.iter().flat_map(|run| run.nodes());
+        let expiring = nodes().filter(|node| node.deadline.is_some());
+        let mut pages = remove_from_index(&mut self.expiring, totals.expiring, expiring, &is_removed);
+        let leased = nodes().filter(|node| node.lease() != 0);
+        pages.extend(remove_from_index(&mut self.leased, totals.leased, leased, &is_removed));
+        Removed::new(runs, pages, totals)
+    }
+
+    /// The flat key with this name.
+    pub(super) fn get_flat(&self, key: &[u8]) -> Option<&Arc<Node>> {
+        self.flat.get(key)
+    }
+
+    /// The flat keys after `key`, in byte order.
+    pub(super) fn flat_after(&self, key: &[u8]) -> impl Iterator<Item = &Arc<Node>> + use<'_> {
+        self.flat.range(Bound::Excluded(key))
+    }
+
+    /// The file or flat key that a v3 client finds under this name.
+    pub(super) fn pair(&self, key: &[u8]) -> Option<&Arc<Node>> {
+        self.nodes.get(key).filter(|node| node.is_pair()).or_else(|| self.flat.get(key))
+    }
+
+    /// The pairs that a range shows, in byte order.
+    pub(super) fn pairs<'a>(
+        &'a self,
+        keys: &'a KeyRange,
+    ) -> Box<dyn Iterator<Item = &'a Arc<Node>> + Send + 'a> {
+        if keys.is_single() {
+            return Box::new(self.pair(keys.start()).into_iter());
+        }
+        let tree = byte_order::Cursor::new(&self.nodes, keys.start());
+        let all = byte_order::merge(tree, self.flat.range(Bound::Included(keys.start())));
+        Box::new(all.take_while(|node| keys.ends_after(node.key.as_bytes())).filter(|node| keys.shows(node)))
+    }
+
+    /// The number of [`Self::pairs`]. Visits them only if they are below a hidden segment.
+    pub(super) fn count(&self, keys: &KeyRange) -> usize {
+        if keys.is_single() || keys.is_empty() || keys.may_show_hidden() {
+            return self.pairs(keys).count();
+        }
+        let from = |key: &[u8]| {
+            byte_order::count_from(&self.nodes, key) + self.flat.len() - self.flat.rank(Some(key))
+        };
+        from(keys.start()) - keys.end().map_or(0, |end| from(end))
+    }
+
+    /// The number of pairs that are not hidden.
+    pub(super) fn pair_count(&self) -> usize {
+        self.nodes.rank(None) + self.flat.len()
+    }
+
+    /// The keys of a lease from `start` on, in byte order.
+    pub(super) fn leased(&self, lease: i64, start: &[u8]) -> impl Iterator<Item = &Arc<Node>> + use<'_> {
+        self.leased.range(Bound::Included((lease, start))).take_while(move |node| node.lease() == lease)
+    }
+
+    /// The number of keys of a lease.
+    pub(super) fn leased_count(&self, lease: i64) -> usize {
+        let before = |lease: Option<i64>| self.leased.rank(lease.map(|lease| (lease, &[][..])));
+        before(lease.checked_add(1)) - before(Some(lease))
     }
 
     /// Whether a directory has no children, not even hidden ones.
@@ -244,20 +273,27 @@ impl Keyspace {
         Children { nodes: &self.nodes, dir: dir.clone(), rest: Some(rest) }
     }
 
-    /// Updates the size and the deadlines after `node` was removed from `nodes`.
+    /// Updates the size and the indexes after `node` was removed from its tree.
     fn on_removed(&mut self, node: &Node) {
-        self.bytes -= size(node);
-        self.replaced_bytes += size(node) + NODE_BYTES;
+        self.bytes -= node.size();
+        self.replaced_bytes += node.size() + NODE_BYTES;
         if node.deadline.is_some() {
             self.expiring.remove(ByDeadline::key(node));
+        } else if node.lease() != 0 {
+            self.leased.remove(ByLease::key(node));
         }
     }
 
-    /// Asserts the invariants of both trees.
+    /// Asserts the invariants of all trees.
     #[cfg(test)]
     pub(super) fn check(&self) {
         self.nodes.check();
         self.expiring.check();
+        self.flat.check();
+        self.leased.check();
+        let leased = self.nodes.iter().chain(self.flat.iter()).filter(|node| node.lease() != 0);
+        let leased = leased.inspect(|node| assert_eq!(self.leased.get(ByLease::key(node)), Some(*node)));
+        assert_eq!(leased.count(), self.leased.len());
     }
 
     /// Deadlines and keys of the expiring nodes, in the order of expiry.
@@ -267,10 +303,23 @@ impl Keyspace {
     }
 }
 
-/// Size of a node's key and value, in bytes.
-fn size(node: &Node) -> u64 {
-    let value = node.value.as_ref().map_or(0, bytes::Bytes::len);
-    (node.key.as_bytes().len() + value) as u64
+/// Removes `count` nodes from an index. Returns the pages that it has detached.
+fn remove_from_index<'a, O: Order>(
+    index: &mut Tree<O>,
+    count: usize,
+    nodes: impl Iterator<Item = &'a Arc<Node>>,
+    is_removed: impl Fn(&Node) -> bool,
+) -> Vec<Run> {
+    /// A walk visits about this many nodes in the time of one search.
+    const VISITS_PER_SEARCH: usize = 32;
+    if count * VISITS_PER_SEARCH > index.len() {
+        let all = count == index.len();
+        return index.prune(Span::default(), |node| all || is_removed(node));
+    }
+    for node in nodes.take(count) {
+        index.remove(O::key(node));
+    }
+    Vec::new()
 }
 
 /// Iterates over the direct children of a directory, and skips their descendants.

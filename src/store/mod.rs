@@ -1,6 +1,6 @@
 //! The state machine: a tree of keys with values and TTLs, its event history, and watch matching.
 //!
-//! [`Store::apply`] and [`Store::expire`] are deterministic: they use no clock, thread, socket,
+//! [`Store::apply`] and [`Store::expire`] are deterministic: they use no clock, socket,
 //! file or random number. Members that apply the same log therefore have equal stores. They compare
 //! [`Store::digest`] to verify this.
 //!
@@ -13,23 +13,34 @@
 //! - the deadline index contains exactly the nodes that have a deadline;
 //! - the history contains all events in `history.first_index()..=index`, in order.
 //!
+//! [`v3`] offers the same keys through the v3 API; `README.md` in this folder explains how.
+//!
 //! The callers decide when keys expire, deliver events to watchers, and format responses.
 
 mod apply;
 mod btree;
 mod builder;
+mod byte_order;
 mod command;
 mod digest;
 mod error;
 mod event;
+mod expire;
 mod history;
 mod import;
 mod key;
+mod key_range;
 mod keyspace;
+mod leases;
+mod orders;
+mod removed;
+mod revisions;
+mod revisions_builder;
 mod state_machine;
 #[cfg(test)]
 mod tests;
 mod time;
+pub mod v3;
 mod watch;
 
 pub use builder::StoreBuilder;

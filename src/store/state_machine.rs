@@ -7,8 +7,12 @@ use super::event::{Event, Node};
 use super::history::{EventHistory, HistoryLimits};
 use super::key::Key;
 use super::keyspace::{Keyspace, Missing};
+use super::leases::Leases;
+use super::removed::Removed;
+use super::revisions::{Revision, Revisions};
 use super::time::ClusterTime;
 use bytes::Bytes;
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The result of a successful command or an expiry.
@@ -21,6 +25,29 @@ pub struct Outcome {
     /// [`WatcherHub`](super::WatcherHub) uses it to find out which watched keys were removed. It
     /// keeps the removed nodes in memory, so drop it after the watchers were notified.
     pub before_removal: Option<Box<Store>>,
+    /// The nodes below that directory. Dropped after `before_removal`, so that it frees them.
+    pub removed: Option<Arc<Removed>>,
+    /// The revision that a v2 command or an expiry has created.
+    pub revision: Option<Arc<Revision>>,
+}
+
+/// Collects what watchers must get.
+#[derive(Debug, Default)]
+pub struct Changes {
+    /// For v2 watchers, in the order of their indexes.
+    pub events: Vec<Outcome>,
+    /// For v3 watchers, in order.
+    pub revisions: Vec<Arc<Revision>>,
+    /// Keys have changed without v2 events, so the v2 history begins again.
+    pub cleared: bool,
+}
+
+impl Changes {
+    /// Adds the result of a v2 command or an expiry.
+    pub fn push(&mut self, mut outcome: Outcome) {
+        self.revisions.extend(outcome.revision.take());
+        self.events.push(outcome);
+    }
 }
 
 /// The keyspace with its event history and digest. A clone costs O(1).
@@ -30,13 +57,22 @@ pub struct Store {
     pub(super) history: EventHistory,
     pub(super) index: u64,
     pub(super) digest: u64,
+    pub(super) leases: Leases,
+    pub(super) revisions: Revisions,
 }
 
 impl Store {
     /// An empty store at index 0.
     #[must_use]
     pub fn new(limits: HistoryLimits) -> Self {
-        Self { nodes: Keyspace::default(), history: EventHistory::new(limits, 1), index: 0, digest: 0 }
+        Self {
+            nodes: Keyspace::default(),
+            history: EventHistory::new(limits, 1),
+            index: 0,
+            digest: 0,
+            leases: Leases::default(),
+            revisions: Revisions::default(),
+        }
     }
 
     /// Advances the index without an event, so that the history gets a gap. Does nothing if the
@@ -48,10 +84,12 @@ impl Store {
         self.history.advance_to(index);
     }
 
-    /// The earliest deadline of any node.
+    /// The earliest deadline of any node or lease.
     #[must_use]
     pub fn next_deadline(&self) -> Option<ClusterTime> {
-        self.nodes.next_to_expire().and_then(|node| node.deadline)
+        let node = self.nodes.next_to_expire().and_then(|node| node.deadline);
+        let Some((lease, _)) = self.leases.next_to_expire() else { return node };
+        Some(node.map_or(lease, |node| node.min(lease)))
     }
 
     /// The nodes that have a deadline, in the order in which they expire.
@@ -90,10 +128,25 @@ impl Store {
     /// [`ErrorCode::KeyNotFound`]; the cause is the first key on the path that does not exist.
     pub fn get(&self, key: &Key) -> Result<Arc<Node>, StoreError> {
         if key.is_root() {
-            let (key, deadline) = (Key::root(), None);
-            return Ok(Arc::new(Node { key, value: None, dir: true, deadline, created: 0, modified: 0 }));
+            return Ok(Arc::new(Node::directory(Key::root(), 0)));
         }
-        self.find(key).cloned()
+        self.find(key).map(|node| self.shared_for_v2(Arc::clone(node)))
+    }
+
+    /// A node as v2 clients see it: with the deadline of its lease.
+    fn for_v2<'a>(&self, node: &'a Node) -> Cow<'a, Node> {
+        if node.lease() == 0 {
+            return Cow::Borrowed(node);
+        }
+        Cow::Owned(Node {
+            deadline: self.leases.get(node.lease()).map(|lease| lease.deadline),
+            ..node.clone()
+        })
+    }
+
+    /// See [`Self::for_v2`].
+    pub(super) fn shared_for_v2(&self, node: Arc<Node>) -> Arc<Node> {
+        if node.lease() == 0 { node } else { Arc::new(self.for_v2(&node).into_owned()) }
     }
 
     /// Whether there is a node at `key`.
@@ -107,12 +160,12 @@ impl Store {
     /// Empty if `dir` is not a directory. The cost does not depend on the number of nodes below the
     /// children.
     pub fn children<'a>(&'a self, dir: &Key) -> impl Iterator<Item = Node> + use<'a> {
-        self.nodes.children(dir).map(|node| Node::clone(node))
+        self.nodes.children(dir).map(|node| self.for_v2(node).into_owned())
     }
 
     /// All nodes below a directory in key order, including hidden ones.
     pub fn descendants<'a>(&'a self, dir: &Key) -> impl Iterator<Item = Node> + use<'a> {
-        self.nodes.descendants(dir).map(|node| Node::clone(node))
+        self.nodes.descendants(dir).map(|node| self.for_v2(node).into_owned())
     }
 
     /// The nodes below a directory whose keys are at or after `start`, in key order.
@@ -120,8 +173,8 @@ impl Store {
         &'a self,
         dir: &Key,
         start: &Key,
-    ) -> impl Iterator<Item = &'a Node> + use<'a> {
-        self.nodes.descendants_from(dir, start).map(|node| &**node)
+    ) -> impl Iterator<Item = Cow<'a, Node>> + use<'a> {
+        self.nodes.descendants_from(dir, start).map(|node| self.for_v2(node))
     }
 
     /// All nodes except the root, in key order.
@@ -152,10 +205,10 @@ impl Store {
         self.nodes.bytes()
     }
 
-    /// Estimated memory that the nodes need, in bytes.
+    /// Estimated memory that the nodes and leases need, in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> u64 {
-        self.nodes.memory_bytes()
+        self.nodes.memory_bytes() + self.leases.memory_bytes()
     }
 
     /// Estimated memory of all nodes that have been replaced or removed since the member started, in

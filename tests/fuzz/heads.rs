@@ -20,7 +20,7 @@ fn start() -> (Runtime, SocketAddr) {
     let address = listener.local_addr().expect("an address");
     let guard = runtime.enter();
     let member =
-        SingleMember::start(&format!("http://{address}"), HistoryLimits { events: 100, bytes: 1 << 20 });
+        SingleMember::start(&format!("http://{address}"), HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 });
     runtime.spawn(serve(vec![listener.into()], member, ServeConfig::default(), std::future::pending()));
     drop(guard);
     (runtime, address)

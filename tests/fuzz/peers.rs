@@ -19,7 +19,7 @@ const MEMBER: u64 = 1;
 const PEER: u64 = 2;
 
 fn member() -> Replica {
-    let limits = HistoryLimits { events: 100, bytes: 1 << 16 };
+    let limits = HistoryLimits { events: 100, bytes: 1 << 16, v3_bytes: 1 << 16 };
     let members = (1..=3).map(|id| (id, MemberInfo::default())).collect();
     let config = ReplicaConfig {
         id: MEMBER,

@@ -24,7 +24,7 @@ use std::fs;
 use std::path::Path;
 use tempfile::TempDir;
 
-const LIMITS: HistoryLimits = HistoryLimits { events: 5, bytes: 1 << 16 };
+const LIMITS: HistoryLimits = HistoryLimits { events: 5, bytes: 1 << 16, v3_bytes: 1 << 16 };
 
 trait MemberDisk {
     /// Creates the disk of a founding member.

@@ -280,7 +280,7 @@ impl World {
 }
 
 fn history_limits(options: &Options) -> HistoryLimits {
-    HistoryLimits { events: options.history, bytes: 1 << 20 }
+    HistoryLimits { events: options.history, bytes: 1 << 20, v3_bytes: 1 << 20 }
 }
 
 /// Maximum time after its deadline at which a key may expire. A leader that is paused or cannot

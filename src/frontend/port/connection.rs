@@ -266,7 +266,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_watch_is_not_detached_before_its_head_is_sent() {
-        let member = SingleMember::start("http://m", HistoryLimits { events: 10, bytes: 1 << 20 });
+        let member =
+            SingleMember::start("http://m", HistoryLimits { events: 10, bytes: 1 << 20, v3_bytes: 1 << 20 });
         let app = Arc::new(App::new(member.clone(), ServeConfig::default()));
         let (running, mut server) = watch::channel(ServerState::Running);
         let (mut client, socket) = tokio::io::duplex(64); // less than a head

@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn the_number_of_snapshots_is_bounded() {
-        let mut store = Store::new(HistoryLimits { events: 1000, bytes: 1 << 20 });
+        let mut store = Store::new(HistoryLimits { events: 1000, bytes: 1 << 20, v3_bytes: 1 << 20 });
         let clock = ClockReading { cluster: ClusterTime(0), wall: SystemTime::UNIX_EPOCH };
         let (snapshots, dir) = (Snapshots::new(7000), Key::parse(b"/d"));
         for index in 1..=2 * SNAPSHOTS_MAX as u64 {
@@ -302,7 +302,7 @@ mod tests {
 
     #[test]
     fn a_view_is_dropped_when_it_needs_too_much_memory() {
-        let mut store = Store::new(HistoryLimits { events: 10, bytes: 1 << 20 });
+        let mut store = Store::new(HistoryLimits { events: 10, bytes: 1 << 20, v3_bytes: 1 << 20 });
         let snapshots = Snapshots::new(5000);
         set(&mut store, "/a");
         let (old, finished) = (ReadView::new(view(&store)), ReadView::new(view(&store)));
@@ -330,7 +330,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_an_unchanged_directory_can_be_read_from_the_current_state() {
-        let mut store = Store::new(HistoryLimits { events: 6, bytes: 1 << 20 });
+        let mut store = Store::new(HistoryLimits { events: 6, bytes: 1 << 20, v3_bytes: 1 << 20 });
         set(&mut store, "/d/a");
         for _ in 0..3 {
             set(&mut store, "/e/a");

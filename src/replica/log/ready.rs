@@ -69,9 +69,12 @@ impl Replica {
         for (token, body) in self.pending.take_applied(|number| sessions.has_applied(session, number)) {
             self.effects.replies.push(match body {
                 Body::Announce(_) | Body::EnableVersion(_) | Body::Migration(_) => Reply::Announced { token },
-                Body::Write(_) | Body::Change(_) | Body::Refusal(_) | Body::Auth(_) | Body::Tokens(_) => {
-                    Reply::Failed { token, reason: Failure::Timeout }
-                }
+                Body::Write(_)
+                | Body::WriteV3(_)
+                | Body::Change(_)
+                | Body::Refusal(_)
+                | Body::Auth(_)
+                | Body::Tokens(_) => Reply::Failed { token, reason: Failure::Timeout },
             });
         }
     }
@@ -111,13 +114,18 @@ impl Replica {
 
     /// Answers the requests in an entry that was applied.
     pub(crate) fn answer(&mut self, outcome: EntryOutcome) {
-        self.effects.events.extend(outcome.events);
-        self.effects.watchers_cleared |= outcome.cleared;
+        self.effects.events.extend(outcome.changes.events);
+        self.effects.revisions.extend(outcome.changes.revisions);
+        self.effects.watchers_cleared |= outcome.changes.cleared;
         let session = self.pending.session();
         for applied in outcome.writes.into_iter().filter(|applied| applied.session == session) {
             if let Some(token) = self.pending.remove(applied.number) {
-                let result = applied.result.map(|outcome| outcome.event);
-                self.effects.replies.push(Reply::Write { token, result });
+                self.effects.replies.push(Reply::Write { token, result: applied.result });
+            }
+        }
+        for (_, number, result) in outcome.writes_v3.into_iter().filter(|(from, ..)| *from == session) {
+            if let Some(token) = self.pending.remove(number) {
+                self.effects.replies.push(Reply::WriteV3 { token, result });
             }
         }
         for (_, number) in outcome.announced.into_iter().filter(|(from, _)| *from == session) {

@@ -7,7 +7,7 @@
 //! Each request also has a maximum wait.
 //!
 //! Renewals are writes that usually only renew the TTL of a key: `refresh=true`, or a set with a
-//! TTL.
+//! TTL. Keep-alives of leases are renewals too.
 //! A service registry receives thousands of them per second, and a delay of a few milliseconds is
 //! harmless. So entries with only renewals are at least [`RENEWAL_INTERVAL`] apart. Followers
 //! send their renewals to the leader shortly before the next entry is due, so that a renewal
@@ -21,7 +21,7 @@
 //! Any other write is sent at once, together with the waiting renewals.
 
 use crate::proto::command::request::Body;
-use crate::proto::command::{Operation, Request};
+use crate::proto::command::{Operation, Request, write_v3};
 use crate::store::Command;
 use std::time::Duration;
 
@@ -95,8 +95,13 @@ pub(crate) fn are_renewals(requests: &[Request]) -> bool {
 
 /// Whether a request in the log is a renewal.
 pub(crate) fn is_renewal_write(body: &Body) -> bool {
-    let Body::Write(write) = body else { return false };
-    renews(write.operation() == Operation::Set, write.ttl_plus_one > 0, write.refresh)
+    match body {
+        Body::Write(write) => {
+            renews(write.operation() == Operation::Set, write.ttl_plus_one > 0, write.refresh)
+        }
+        Body::WriteV3(write) => matches!(write.command, Some(write_v3::Command::KeepAlive(_))),
+        _ => false,
+    }
 }
 
 /// Whether a command is a renewal: `refresh=true`, or a set with a TTL.

@@ -23,8 +23,9 @@
 use crate::proto::command::migration_step::Step;
 use crate::proto::command::request::Body;
 use crate::proto::command::{MigrationStep, Operation};
-use crate::replica::state::codec;
+use crate::replica::state::{codec, codec_v3};
 use crate::store::Store;
+use crate::store::v3::{Command, Op};
 use std::collections::BTreeMap;
 
 /// Why the leader refuses writes that need space.
@@ -53,6 +54,10 @@ pub(crate) struct Capacity {
 pub(crate) fn is_allowed(body: &Body, low_space: LowSpace, store: &Store) -> bool {
     let write = match body {
         Body::Write(write) => write,
+        Body::WriteV3(write) => {
+            return codec_v3::decode(write.clone())
+                .is_none_or(|write| is_allowed_v3(&write.command, low_space, store));
+        }
         Body::Migration(MigrationStep { step: Some(Step::Import(_)) }) => return false,
         Body::Announce(_)
         | Body::Change(_)
@@ -65,5 +70,15 @@ pub(crate) fn is_allowed(body: &Body, low_space: LowSpace, store: &Store) -> boo
     match low_space {
         LowSpace::Disk => matches!(write.operation(), Operation::Delete | Operation::CompareAndDelete),
         LowSpace::Quota => codec::decode(write).is_none_or(|command| !store.is_increased_by(&command)),
+    }
+}
+
+/// A transaction counts as its worst branch.
+fn is_allowed_v3(command: &Command, low_space: LowSpace, store: &Store) -> bool {
+    match (low_space, command) {
+        (LowSpace::Quota, _) => !store.is_increased_by_v3(command),
+        (LowSpace::Disk, Command::Txn(txn)) => !txn.any(&|op| matches!(op, Op::Put(_))),
+        (LowSpace::Disk, Command::Compact(_) | Command::Revoke(_)) => true,
+        (LowSpace::Disk, Command::Grant { .. } | Command::KeepAlive(_)) => false,
     }
 }

@@ -3,6 +3,7 @@
 use crate::proto::command::{Batch, Entry as CommandEntry};
 use crate::replica::core::Replica;
 use crate::replica::requests::proposal_queue::{ENTRY_BYTES_MAX, QUEUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
+use crate::replica::state::v3::V3_VERSION;
 use prost::Message as _;
 use std::time::Duration;
 
@@ -64,8 +65,10 @@ impl Replica {
             return;
         }
         let time = self.clock.stamp(now);
-        let expiry_due =
-            !self.expiry_proposed && self.state.next_deadline().is_some_and(|deadline| deadline < time);
+        let start_v3 = self.state.awaits_v3() && self.config.versions.newest >= V3_VERSION;
+        // Like an expiry, the start of v3 needs an entry even if there are no requests.
+        let expiry_due = !self.expiry_proposed
+            && (start_v3 || self.state.next_deadline().is_some_and(|deadline| deadline < time));
         let disk_busy = self.writes.in_progress();
         if disk_busy && self.queue.bytes() < ENTRY_BYTES_MAX && !expiry_due {
             return;
@@ -79,7 +82,13 @@ impl Replica {
             let entry = CommandEntry {
                 time_ms: time.0,
                 expire_limit: EXPIRE_LIMIT,
-                version: batches.iter().map(|batch| batch.version).max().unwrap_or_default(),
+                version: batches
+                    .iter()
+                    .map(|batch| batch.version)
+                    .chain(start_v3.then_some(V3_VERSION))
+                    .max()
+                    .unwrap_or_default(),
+                start_v3,
                 batches,
                 applied: self.state.applied.index,
                 acknowledged: self.record_acknowledged(now),

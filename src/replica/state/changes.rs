@@ -94,6 +94,7 @@ impl State {
             Body::Change(_) => Some(Err(ChangeError::NotFound)),
             Body::Refusal(refusal) => Some(Err(reason(refusal))),
             Body::Write(_)
+            | Body::WriteV3(_)
             | Body::Announce(_)
             | Body::Auth(_)
             | Body::Tokens(_)

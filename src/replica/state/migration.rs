@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A migration begins in an empty cluster. Until it is finished, the store contains a copy of the
-//! etcd's keys with their indexes: clients cannot write, and no key expires.
+//! etcd's keys with their indexes: clients cannot write, no key expires, and the v3 API is off.
 //!
 //! The leader copies the keys (module `migration`). An old leader may still do so after another one
 //! was elected. So each copier first claims the migration with a random id, and the steps of
@@ -17,6 +17,7 @@ use super::{EntryOutcome, State};
 use crate::proto::command::migration_step::Step;
 use crate::proto::command::{Import, ImportedEvent, ImportedNode, MigrationSource, MigrationStep};
 use crate::proto::state::{Migration, MigrationPhase};
+use crate::store::v3::Fields;
 use crate::store::{Action, ClusterTime, ErrorCode, Key, Node, Outcome, Store, StoreError};
 use std::fmt;
 use std::sync::Arc;
@@ -78,7 +79,7 @@ impl State {
         let (Some(step), is_migrating) = (step.step, self.is_migrating()) else { return };
         let Some(migration) = &mut self.migration else {
             if let Step::Begin(source) = step
-                && self.store.index() == 0
+                && self.store.reset_if_unused()
             {
                 let migration = Migration {
                     from: source.urls,
@@ -123,7 +124,7 @@ impl State {
             Step::Abort(_) => {
                 self.migration = None;
                 self.store = Store::new(self.store.history().limits());
-                results.cleared = true;
+                results.changes.cleared = true;
             }
             Step::Begin(_) | Step::Import(_) | Step::Fail(_) | Step::Finish(_) => {}
         }
@@ -139,7 +140,7 @@ impl State {
     fn import(&mut self, import: &Import, results: &mut EntryOutcome) {
         self.restart_history(import.first_event, results);
         for event in &import.events {
-            results.events.extend(self.import_event(event));
+            results.changes.events.extend(self.import_event(event));
         }
         for key in &import.removed {
             self.store.remove_imported(&Key::parse(key));
@@ -154,7 +155,7 @@ impl State {
     fn restart_history(&mut self, first_event: u64, results: &mut EntryOutcome) {
         if first_event > 0 {
             self.store.restart_history(first_event.min(INDEX_MAX));
-            results.cleared = true;
+            results.changes.cleared = true;
         }
     }
 
@@ -174,6 +175,7 @@ fn node_from(node: &ImportedNode) -> Node {
         deadline: node.ttl_plus_one.checked_sub(1).map(ClusterTime),
         created: node.created_index,
         modified: node.modified_index.min(INDEX_MAX),
+        v3: Fields::default(),
     }
 }
 
@@ -185,7 +187,7 @@ mod tests {
     use crate::store::HistoryLimits;
     use std::collections::BTreeMap;
 
-    const LIMITS: HistoryLimits = HistoryLimits { events: 50, bytes: 1 << 20 };
+    const LIMITS: HistoryLimits = HistoryLimits { events: 50, bytes: 1 << 20, v3_bytes: 1 << 20 };
 
     fn step(state: &mut State, step: Step) -> EntryOutcome {
         let mut results = EntryOutcome::default();
@@ -227,8 +229,8 @@ mod tests {
         ];
         let import = Import { copier: 5, first_event: 40, events, index: 50, ..Import::default() };
         let results = step(&mut state, Step::Import(import.clone()));
-        assert_eq!((results.events.len(), results.cleared), (3, true));
-        assert_eq!(results.events[0].event.node.deadline, Some(ClusterTime(1500)), "for watchers");
+        assert_eq!((results.changes.events.len(), results.changes.cleared), (3, true));
+        assert_eq!(results.changes.events[0].event.node.deadline, Some(ClusterTime(1500)), "for watchers");
         let history = state.store.history();
         assert_eq!((state.store.index(), history.first_index(), history.len()), (50, 40, 3));
         assert_eq!(state.next_deadline(), None);
@@ -237,7 +239,10 @@ mod tests {
         let refreshed =
             Import { copier: 5, nodes: vec![node("/a/b", 42, 49, Some(300))], ..Import::default() };
         step(&mut state, Step::Import(refreshed));
-        assert!(step(&mut state, Step::Import(import)).events.is_empty(), "each event is applied once");
+        assert!(
+            step(&mut state, Step::Import(import)).changes.events.is_empty(),
+            "each event is applied once"
+        );
         let late = Import { copier: 4, removed: vec!["/a".into()], ..Import::default() };
         step(&mut state, Step::Import(late));
 
@@ -271,7 +276,7 @@ mod tests {
             ttl_min_ms: 60_000,
             ..MigrationFinish::default()
         };
-        assert!(step(&mut state, Step::Finish(finish)).cleared);
+        assert!(step(&mut state, Step::Finish(finish)).changes.cleared);
         let deadline = |key: &[u8]| state.store.get(&Key::parse(key)).unwrap().deadline;
         assert_eq!(deadline(b"/refreshed"), Some(ClusterTime(61_000)));
         assert_eq!(deadline(b"/long"), Some(ClusterTime(91_000)));

@@ -6,11 +6,15 @@
 pub(crate) mod auth;
 pub(crate) mod changes;
 pub(crate) mod codec;
+pub(crate) mod codec_v3;
 pub(crate) mod conf_change;
 pub(crate) mod members;
 pub(crate) mod migration;
+mod node_record;
 pub(crate) mod records;
+pub(crate) mod records_v3;
 pub(crate) mod sessions;
+pub(crate) mod v3;
 pub(crate) mod version;
 
 use crate::auth::{Auth, Tokens};
@@ -20,7 +24,8 @@ use crate::proto::state::Migration;
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::members::{Changed, MemberInfo, Roster};
 use crate::replica::state::sessions::Sessions;
-use crate::store::{ClusterTime, ErrorCode, HistoryLimits, Outcome, Store, StoreError};
+use crate::store::v3::{Applied as AppliedV3, Changes, Error as ErrorV3};
+use crate::store::{ClusterTime, ErrorCode, Event, HistoryLimits, Store, StoreError};
 use prost::Message as _;
 use raft::eraftpb;
 use raft::eraftpb::ConfState;
@@ -69,16 +74,18 @@ pub struct State {
 pub(crate) struct Applied {
     pub session: u64,
     pub number: u64,
-    pub result: Result<Outcome, StoreError>,
+    pub result: Result<Arc<Event>, StoreError>,
 }
 
 /// The results of one entry.
 #[derive(Debug, Default)]
 pub(crate) struct EntryOutcome {
-    /// Changes for watchers, in the order of their indexes.
-    pub events: Vec<Outcome>,
+    /// Changes for watchers.
+    pub changes: Changes,
     /// Results of writes.
     pub writes: Vec<Applied>,
+    /// Results of v3 commands, with session and number.
+    pub writes_v3: Vec<(u64, u64, Result<AppliedV3, ErrorV3>)>,
     /// Announcements, steps of a migration, and requests to enable a version that were applied: session
     /// and number.
     pub announced: Vec<(u64, u64)>,
@@ -89,8 +96,6 @@ pub(crate) struct EntryOutcome {
     /// The last index that the leader had applied when it proposed this entry; 0 for an empty
     /// entry.
     pub leader_applied: u64,
-    /// The history lost events that watchers may need.
-    pub cleared: bool,
 }
 
 impl State {
@@ -141,10 +146,13 @@ impl State {
             }
         }
         self.time = self.time.max(ClusterTime(entry.time_ms));
+        if entry.start_v3 && self.awaits_v3() {
+            self.store.start_v3();
+        }
         // All readings are rounded down to a full millisecond, and deadlines are computed from
         // them. So a deadline has certainly passed only when the reading is greater than it.
         if let Some(passed) = self.time.0.checked_sub(1).filter(|_| !self.is_migrating()) {
-            results.events = self.store.expire(ClusterTime(passed), entry.expire_limit as usize);
+            self.store.expire_into(ClusterTime(passed), entry.expire_limit as usize, &mut results.changes);
         }
         for batch in entry.batches {
             self.sessions.open(batch.session, batch.floor, index);
@@ -160,14 +168,20 @@ impl State {
                             Some(command) => self.store.apply(self.time, &command),
                             None => Err(self.unknown_operation()),
                         };
-                        if let Ok(outcome) = &result {
-                            results.events.push(outcome.clone());
-                        }
+                        let result = result.map(|outcome| {
+                            let event = Arc::clone(&outcome.event);
+                            results.changes.push(outcome);
+                            event
+                        });
                         results.writes.push(Applied {
                             session: batch.session,
                             number: request.number,
                             result,
                         });
+                    }
+                    Some(Body::WriteV3(write)) => {
+                        let result = self.write_v3(write, &mut results.changes);
+                        results.writes_v3.push((batch.session, request.number, result));
                     }
                     Some(Body::Announce(announce)) => {
                         self.announce(announce);

@@ -10,6 +10,8 @@ use crate::replica::log::position::LogPosition;
 use crate::replica::state::State;
 use crate::replica::state::auth;
 use crate::replica::state::members::MemberInfo;
+use crate::replica::state::node_record::{PAGE_BYTES, node_from, node_record};
+use crate::replica::state::records_v3;
 use crate::replica::state::sessions::Sessions;
 use crate::store::{Action, ClusterTime, Event, HistoryLimits, Key, Node, Store, StoreBuilder};
 use bytes::Bytes;
@@ -18,11 +20,13 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Size at which a record is complete, in bytes. A single value may be larger.
-const PAGE_BYTES: usize = 4096;
+/// Converts the leases, nodes and flat keys of a store to records.
+pub(crate) fn node_pages(store: Store) -> impl Iterator<Item = Record> + Send {
+    records_v3::leases(store.clone()).chain(tree_pages(store.clone())).chain(records_v3::flat_pages(store))
+}
 
 /// Converts the nodes of a store to records, in the order of their keys.
-pub(crate) fn node_pages(store: Store) -> impl Iterator<Item = Record> + Send {
+fn tree_pages(store: Store) -> impl Iterator<Item = Record> + Send {
     let mut next_key = Some(Key::root());
     std::iter::from_fn(move || {
         let from = next_key.take()?;
@@ -45,6 +49,7 @@ impl State {
     pub fn into_records(self) -> impl Iterator<Item = Record> + Send {
         let head = Record { body: Some(Body::Head(head(&self))) };
         let pages = node_pages(self.store.clone());
+        let changes = records_v3::changes(self.store.clone());
         let mut next_index = Some(0);
         let store = self.store;
         let history = std::iter::from_fn(move || {
@@ -62,7 +67,7 @@ impl State {
             }
             (!page.events.is_empty()).then_some(Record { body: Some(Body::History(page)) })
         });
-        std::iter::once(head).chain(pages).chain(history)
+        std::iter::once(head).chain(pages).chain(history).chain(changes)
     }
 
     /// Creates a state from its records.
@@ -91,6 +96,9 @@ impl State {
         let first_event = if head.first_event == 0 { head.store_index + 1 } else { head.first_event };
         let mut store =
             StoreBuilder::new(limits, head.store_index, head.digest, first_event).reuse_from(known);
+        if let Some(v3) = &head.v3 {
+            store.start_v3(records_v3::counters_from(v3))?;
+        }
         // All events, including those beyond the history's limits, because later events refer to
         // them.
         let mut events = Vec::new();
@@ -113,6 +121,11 @@ impl State {
                         events.push(event);
                     }
                 }
+                Some(Body::Leases(page)) => records_v3::add_leases(page, &mut store)?,
+                Some(Body::Flat(page)) => {
+                    page.nodes.iter().try_for_each(|node| store.add_flat(node_from(node)))?
+                }
+                Some(Body::Changes(page)) => records_v3::add_changes(page, &events, &mut store)?,
                 Some(Body::Tail(_)) => {}
                 Some(Body::Head(_)) | None => return Err("unexpected record type".into()),
             }
@@ -163,6 +176,7 @@ fn head(state: &State) -> Head {
         tokens: auth::encode_tokens(&state.tokens),
         auth: (state.auth.revision > 0).then(|| auth::encode(&state.auth)),
         migration: state.migration.as_deref().cloned(),
+        v3: records_v3::head(&state.store),
     }
 }
 
@@ -205,28 +219,6 @@ fn conf_state_from(membership: &Membership) -> ConfState {
     conf.set_learners_next(membership.learners_next.clone());
     conf.auto_leave = membership.auto_leave;
     conf
-}
-
-fn node_record(node: &Node, with_value: bool) -> state::Node {
-    state::Node {
-        key: node.key.to_bytes(),
-        value: node.value.as_ref().filter(|_| with_value).cloned().unwrap_or_default(),
-        directory: node.dir,
-        deadline_plus_one: node.deadline.map_or(0, |d| d.0.saturating_add(1)),
-        created_index: node.created,
-        modified_index: node.modified,
-    }
-}
-
-fn node_from(record: &state::Node) -> Node {
-    Node {
-        key: Key::parse(&record.key),
-        value: (!record.directory).then(|| Bytes::copy_from_slice(&record.value)),
-        dir: record.directory,
-        deadline: record.deadline_plus_one.checked_sub(1).map(ClusterTime),
-        created: record.created_index,
-        modified: record.modified_index,
-    }
 }
 
 const ACTIONS: [(Action, state::Action); 7] = [
@@ -315,7 +307,7 @@ mod tests {
     use super::*;
     use crate::store::{Command, Compare};
 
-    const LIMITS: HistoryLimits = HistoryLimits { events: 50, bytes: 1 << 20 };
+    const LIMITS: HistoryLimits = HistoryLimits { events: 50, bytes: 1 << 20, v3_bytes: 1 << 20 };
 
     fn set(key: &str, value: &'static [u8], dir: bool) -> Command {
         let value = Bytes::from_static(value);

@@ -12,6 +12,7 @@
 //! To add a command, increase [`COMMAND_VERSION`], and return the new version for it from
 //! [`CommandVersions::needed_by`].
 
+use super::v3::V3_VERSION;
 use super::{State, conf_change};
 use crate::proto::command::request::Body;
 use crate::proto::command::{Entry, Request};
@@ -20,7 +21,7 @@ use raft::eraftpb;
 use raft::eraftpb::EntryType;
 
 /// The newest command version that this program supports.
-pub const COMMAND_VERSION: u32 = 1;
+pub const COMMAND_VERSION: u32 = 2;
 
 /// The command versions of a program.
 #[derive(Clone, Copy, Debug)]
@@ -95,6 +96,7 @@ fn needed_by(body: &Body) -> u32 {
         | Body::Auth(_)
         | Body::EnableVersion(_)
         | Body::Migration(_) => 1,
+        Body::WriteV3(_) => V3_VERSION,
     }
 }
 

@@ -8,7 +8,7 @@ use crate::replica::requests::batcher::RENEWAL_INTERVAL;
 use crate::store::{Command, HistoryLimits, Key};
 use raft::eraftpb::{Entry, HardState, Message, MessageType};
 
-const LIMITS: HistoryLimits = HistoryLimits { events: 100, bytes: 1 << 20 };
+const LIMITS: HistoryLimits = HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 };
 const MS: Duration = Duration::from_millis(1);
 
 fn founding() -> State {

@@ -6,7 +6,7 @@ use crate::proto::command::Operation;
 use crate::store::{Command, HistoryLimits, Key};
 use raft::eraftpb::HardState;
 
-pub(super) const LIMITS: HistoryLimits = HistoryLimits { events: 100, bytes: 1 << 20 };
+pub(super) const LIMITS: HistoryLimits = HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 };
 pub(super) const TICK: Duration = Duration::from_millis(100);
 
 pub(super) const LOG_HELD_BYTES: u64 = 4 << 20;

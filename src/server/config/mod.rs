@@ -131,6 +131,9 @@ pub struct Config {
     pub history_events: usize,
     /// Maximum size of these events, in bytes.
     pub history_bytes: usize,
+    /// Maximum memory for old revisions of the v3 API, in bytes. 0 means 256 MiB, but at most a
+    /// sixteenth of the memory of the machine or container.
+    pub v3_history_bytes: usize,
     /// Maximum memory for the keyspace, in bytes: 200 for each key, and its name and value. 0 means
     /// nearly a quarter of the memory of the machine or container, and a negative number no limit.
     pub quota_backend_bytes: i64,
@@ -227,6 +230,7 @@ impl Default for Config {
             log_bytes_max: 128 << 20,
             history_events: 100_000,
             history_bytes: 32 << 20,
+            v3_history_bytes: 0,
             quota_backend_bytes: 0,
             disk_reserve_bytes: None,
             max_request_bytes: serve.max_body_bytes,

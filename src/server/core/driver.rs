@@ -20,6 +20,7 @@ use crate::server::disk::checkpoint_plan::CheckpointPlan;
 use crate::server::disk::log_thread::DiskJob;
 use crate::server::peers::participation;
 use crate::server::watch::AppliedBatch;
+use crate::store::v3::Revision;
 use crate::store::{Action, ClusterTime, Outcome};
 use crossbeam_channel::TrySendError;
 use std::sync::Arc;
@@ -45,6 +46,8 @@ pub(crate) struct Driver {
     unanswered_surveys: participation::UnansweredSurveys,
     /// The queue of the watch thread was full, so it lacks a batch of events.
     watch_batch_dropped: bool,
+    /// The last revision that the watch thread has got, or did not need.
+    notified_revision: i64,
     /// How many requests of clients must wait before they wake the driver.
     wake_thresholds: WakeThresholds,
 }
@@ -64,6 +67,7 @@ impl Driver {
             saved_time: (0, 0),
             unanswered_surveys: participation::UnansweredSurveys::default(),
             watch_batch_dropped: false,
+            notified_revision: 0,
             wake_thresholds: WakeThresholds::default(),
         }
     }
@@ -138,12 +142,16 @@ impl Driver {
     fn take_request(&mut self, now: Duration, taken: Instant, request: Request) {
         let input = match request {
             Request::Write { command, auth_revision, submitted, reply } => {
-                let timing = self.waiters.slow_writes.begin(&command, submitted);
+                let timing = self.waiters.slow_writes.begin(command.key().to_bytes(), submitted);
                 let token = self.waiters.add(Waiter::Write(reply, timing));
                 match auth_revision {
                     Some(auth_revision) => Input::ClientWrite { token, command, auth_revision },
                     None => Input::Write { token, command },
                 }
+            }
+            Request::WriteV3 { write, submitted, reply } => {
+                let timing = self.waiters.slow_writes.begin(write.first_key(), submitted);
+                Input::WriteV3 { token: self.waiters.add(Waiter::WriteV3(reply, timing)), write }
             }
             Request::Read { reply, fail_fast } => {
                 if fail_fast && self.replica.has_lost_leader() {
@@ -212,7 +220,8 @@ impl Driver {
     fn flush(&mut self) -> Result<Option<Duration>, String> {
         let now = self.context.clock.now();
         self.publisher.reclaim_view(&self.context);
-        let effects = self.replica.flush(now)?;
+        let mut effects = self.replica.flush(now)?;
+        let revisions = std::mem::take(&mut effects.revisions);
         let wake_at = effects.wake_at;
         self.wake_thresholds = effects.wake_thresholds;
         self.context.clock.set_offset(self.replica.clock_offset_micros());
@@ -229,6 +238,7 @@ impl Driver {
             }
         });
         result?;
+        self.notify_range_watchers(revisions);
         self.publisher.answer_readers(&self.replica, &self.context);
         self.checkpoint_if_due();
         Ok(wake_at)
@@ -278,10 +288,24 @@ impl Driver {
         let watches = &self.context.watches;
         if (gap && watches.has_live_watchers()) || watches.has_watcher_for(&outcomes) {
             let clock = self.context.clock.read();
-            let batch = AppliedBatch { outcomes, clock, gap, open: None };
+            let batch = AppliedBatch { outcomes, clock, gap, open: None, revisions: None };
             self.watch_batch_dropped =
                 matches!(self.context.watch_batches.try_send(batch), Err(TrySendError::Full(_)));
         }
+    }
+
+    /// Passes new revisions to the watch thread, if there are v3 watchers. If its queue is full, the next
+    /// call retries, and the watch thread finds the missing revisions in the history.
+    fn notify_range_watchers(&mut self, newest: Vec<Arc<Revision>>) {
+        let store = &self.replica.state().store;
+        if store.revision() != self.notified_revision && self.context.watches.ranges.has_streams() {
+            let (clock, revisions) = (self.context.clock.read(), Some((store.revisions().clone(), newest)));
+            let batch = AppliedBatch { outcomes: Vec::new(), clock, gap: false, open: None, revisions };
+            if self.context.watch_batches.try_send(batch).is_err() {
+                return;
+            }
+        }
+        self.notified_revision = store.revision();
     }
 
     /// Why the log thread ended. It sends the reason before it ends, unless it panicked.
@@ -312,13 +336,13 @@ impl Driver {
     }
 
     /// Saves the cluster time once a second, so that a restarted cluster continues from it. Only
-    /// needed while there are keys with a TTL.
+    /// needed while there are leases, or keys with a TTL.
     fn save_cluster_time(&mut self, now: Duration) {
         const INTERVAL_MS: u64 = 1_000;
         let (term, ClusterTime(ms)) = self.replica.known_time(now);
         let (saved_term, saved_ms) = self.saved_time;
         let due = term != saved_term || ms >= saved_ms.saturating_add(INTERVAL_MS);
-        if self.replica.state().store.ttl_count() > 0 && due {
+        if self.replica.state().store.next_deadline().is_some() && due {
             self.saved_time = (term, ms);
             let _ = self.context.saved_times.send((term, ms));
         }

@@ -10,10 +10,10 @@
 //! the timeout of the driver's sleep expires.
 
 use super::input::{DriverInput, QUEUE_MAX};
-use super::waiters::{TimedReadReply, WriteReply};
+use super::waiters::{TimedReadReply, WriteReply, WriteV3Reply};
 use crate::api::BackendError;
 use crate::replica::{WakeThresholds, is_renewal};
-use crate::store::Command;
+use crate::store::{Command, v3};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 use tokio::sync::mpsc;
@@ -31,6 +31,11 @@ pub(crate) enum Request {
         auth_revision: Option<u64>,
         submitted: Instant,
         reply: WriteReply,
+    },
+    WriteV3 {
+        write: v3::Write,
+        submitted: Instant,
+        reply: WriteV3Reply,
     },
     Read {
         reply: TimedReadReply,
@@ -88,6 +93,10 @@ impl RequestQueue {
         }
         match &request {
             Request::Read { .. } => waiting.count.reads += 1,
+            Request::WriteV3 { write, .. } => match write.command {
+                v3::Command::KeepAlive(_) => waiting.count.renewals += 1,
+                _ => waiting.count.writes += 1 + write.bytes() / BYTES_PER_WRITE,
+            },
             Request::Write { command, .. } => {
                 let count = &mut waiting.count;
                 let kind = if is_renewal(command) { &mut count.renewals } else { &mut count.writes };

@@ -2,7 +2,8 @@
 
 use crate::limits::LogLimit;
 use crate::server::stats::ServerStats;
-use crate::store::{Command, Key, REGISTRY};
+use crate::store::{Key, REGISTRY};
+use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -14,7 +15,7 @@ const LINES_PER_MINUTE: u32 = 10;
 
 /// What is known about a write before it is replicated.
 pub(crate) struct Timing {
-    key: Key,
+    key: Bytes,
     submitted: Instant,
     /// How long the write waited for the core thread.
     queued: Duration,
@@ -34,9 +35,9 @@ impl SlowWrites {
     }
 
     /// The core thread takes a write from the queue.
-    pub(crate) fn begin(&self, command: &Command, submitted: Instant) -> Timing {
+    pub(crate) fn begin(&self, key: Bytes, submitted: Instant) -> Timing {
         let (queued, synced) = (submitted.elapsed(), self.stats.log_syncs.sum());
-        Timing { key: command.key().clone(), submitted, queued, synced }
+        Timing { key, submitted, queued, synced }
     }
 
     /// The write has succeeded or failed.
@@ -75,7 +76,7 @@ impl SlowReads {
         }
         let queued = taken.map(|taken| taken.saturating_duration_since(submitted));
         tracing::warn!(
-            key = logged(key),
+            key = logged(key.as_bytes()),
             took_ms = millis(took),
             queue_ms = queued.map(millis),
             leader_ms = queued.map(|queued| millis(took.saturating_sub(queued))),
@@ -85,11 +86,11 @@ impl SlowReads {
 }
 
 /// Hides discovery tokens, which are secret.
-fn logged(key: &Key) -> String {
-    if key.as_bytes().starts_with(REGISTRY.as_bytes()) {
+fn logged(key: &[u8]) -> String {
+    if key.starts_with(REGISTRY.as_bytes()) {
         "a discovery token".to_owned()
     } else {
-        key.to_string()
+        String::from_utf8_lossy(key).into_owned()
     }
 }
 

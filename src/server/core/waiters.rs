@@ -2,17 +2,18 @@
 
 use super::slow_requests::{SlowWrites, Timing};
 use super::view::member;
-use crate::api::{BackendError, Member, MembersError, View, Written};
+use crate::api::{BackendError, Member, MembersError, V3Error, View, Written};
 use crate::replica::{ChangeError, MemberInfo, Replica, Reply, Token};
 use crate::server::alarms::error_of;
 use crate::server::stats::ServerStats;
-use crate::store::{Event, StoreError};
+use crate::store::{Event, StoreError, v3};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::oneshot;
 
 pub(crate) type WriteReply = oneshot::Sender<Result<Written, BackendError>>;
+pub(crate) type WriteV3Reply = oneshot::Sender<Result<v3::Applied, V3Error>>;
 pub(crate) type ChangeReply = oneshot::Sender<Result<Member, MembersError>>;
 pub(crate) type ChangeAuthReply = oneshot::Sender<Result<bool, BackendError>>;
 pub(crate) type MigrateReply = oneshot::Sender<Result<(), BackendError>>;
@@ -23,6 +24,7 @@ pub(crate) type TimedReadReply = oneshot::Sender<Result<(Arc<View>, Instant), Ba
 /// Where to send the result of a request.
 pub(crate) enum Waiter {
     Write(WriteReply, Timing),
+    WriteV3(WriteV3Reply, Timing),
     Read(TimedReadReply, Instant),
     /// A read with [`Consistency::FailFast`](crate::api::Consistency).
     ImpatientRead(TimedReadReply, Instant),
@@ -67,6 +69,12 @@ impl Waiters {
                     let _ = reply.send(written(result, replica));
                 }
             }
+            Reply::WriteV3 { token, result } => {
+                if let Some(Waiter::WriteV3(reply, timing)) = self.by_token.remove(&token) {
+                    self.slow_writes.end(&timing);
+                    let _ = reply.send(result.map_err(V3Error::Store));
+                }
+            }
             Reply::Read { token } => {
                 let waiter = self.by_token.remove(&token);
                 if let Some(Waiter::Read(reply, taken) | Waiter::ImpatientRead(reply, taken)) = waiter {
@@ -90,7 +98,7 @@ impl Waiters {
             }
             Reply::Failed { token, reason } => {
                 if let Some(waiter) = self.by_token.remove(&token) {
-                    if let Waiter::Write(_, timing) = &waiter {
+                    if let Waiter::Write(_, timing) | Waiter::WriteV3(_, timing) = &waiter {
                         self.slow_writes.end(timing);
                     }
                     waiter.fail(error_of(reason));
@@ -104,6 +112,7 @@ impl Waiter {
     fn fail(self, error: BackendError) {
         match self {
             Self::Write(reply, _) => drop(reply.send(Err(error))),
+            Self::WriteV3(reply, _) => drop(reply.send(Err(error.into()))),
             Self::Read(reply, _) | Self::ImpatientRead(reply, _) => drop(reply.send(Err(error))),
             Self::Announce(reply) => drop(reply.send(false)),
             Self::Migrate(reply) => drop(reply.send(Err(error))),

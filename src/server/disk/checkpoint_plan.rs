@@ -71,7 +71,8 @@ impl CheckpointPlan {
     pub(crate) fn begin_if_due(&mut self, state: &State, now: Duration) -> bool {
         let entries = state.applied.index.saturating_sub(self.last_index);
         let CheckpointPolicy { entries: entries_max, log_bytes_min, log_bytes_max } = self.policy;
-        let bytes_max = state.store.byte_count().min(log_bytes_max).max(log_bytes_min);
+        let state_bytes = state.store.byte_count() + state.store.revisions().memory_bytes();
+        let bytes_max = state_bytes.min(log_bytes_max).max(log_bytes_min);
         let due = entries >= self.staggered(state, entries_max)
             || self.bytes_since >= self.staggered(state, bytes_max)
             || self.low_space;
@@ -128,7 +129,8 @@ mod tests {
 
     fn state(applied: u64) -> State {
         let members = BTreeMap::from([(1, MemberInfo::default())]);
-        let mut state = State::founding(7, members, HistoryLimits { events: 10, bytes: 1000 });
+        let mut state =
+            State::founding(7, members, HistoryLimits { events: 10, bytes: 1000, v3_bytes: 1000 });
         state.applied.index = applied;
         state
     }

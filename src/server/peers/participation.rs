@@ -99,7 +99,8 @@ pub(crate) fn on_change(
         }
     }
     let open = Some(change.now == Participation::Full);
-    let batch = AppliedBatch { outcomes: Vec::new(), clock: context.clock.read(), gap: false, open };
+    let batch =
+        AppliedBatch { outcomes: Vec::new(), clock: context.clock.read(), gap: false, open, revisions: None };
     // Blocks if the queue is full, but not for long: the watch thread never waits for a watcher.
     let _ = context.watch_batches.send(batch);
     Ok(())

@@ -59,7 +59,11 @@ pub(crate) fn is_founding(config: &Config, dir: &DataDir) -> Result<bool, StartE
 }
 
 pub(crate) fn history_limits(config: &Config) -> HistoryLimits {
-    HistoryLimits { events: config.history_events, bytes: config.history_bytes }
+    HistoryLimits {
+        events: config.history_events,
+        bytes: config.history_bytes,
+        v3_bytes: crate::server::memory::v3_history_bytes(config.v3_history_bytes),
+    }
 }
 
 async fn create_member(

@@ -63,5 +63,6 @@ fn skip_indexes(state: &mut State) {
     // During a migration, the etcd assigns the indexes, and still has all writes.
     if !state.is_migrating() {
         state.store.restart_history(state.store.index().saturating_add(INDEX_MARGIN + 1));
+        state.store.skip_revisions(INDEX_MARGIN);
     }
 }

@@ -81,7 +81,8 @@ pub fn restore(file: &Path, config: &Config) -> Result<Restored, RestoreError> {
         Ok(record)
     });
     let saved = State::from_stream(records, history_limits(config), None);
-    let saved = saved.map_err(|reason| BackupError::Damaged { path: file.to_owned(), reason })?;
+    let mut saved = saved.map_err(|reason| BackupError::Damaged { path: file.to_owned(), reason })?;
+    saved.store.skip_revisions(INDEX_MARGIN);
     let token = format!("{token} restored from {:016x}", reader.checksum());
     let members = with_ids(members.iter().map(name_and_urls).collect(), &token);
     let FoundingMember { identity, members } =

@@ -1,8 +1,9 @@
 //! The live watchers, and the watch thread that sends events to them.
 
 use super::queue::{self, Queue, Sender};
-use crate::api::{ClockReading, WatchEvent};
+use crate::api::{ClockReading, RangeWatches, WatchEvent};
 use crate::server::core::published::Published;
+use crate::store::v3::{Revision, Revisions};
 use crate::store::{Event, Key, Outcome, WatcherHub, WatcherId};
 use crossbeam_channel::Receiver;
 use std::collections::HashMap;
@@ -26,6 +27,8 @@ pub(crate) struct AppliedBatch {
     pub gap: bool,
     /// After this batch, the member stops (`false`) or resumes (`true`) serving watches.
     pub open: Option<bool>,
+    /// For v3 watchers: the history, and its newest revisions.
+    pub revisions: Option<(Revisions, Vec<Arc<Revision>>)>,
 }
 
 pub(super) struct LiveWatcher {
@@ -56,6 +59,7 @@ impl Live {
 /// The live watchers of this member.
 pub(crate) struct WatchDispatcher {
     pub(super) published: Arc<Published>,
+    pub(crate) ranges: Arc<RangeWatches>,
     live: Mutex<Live>,
     /// Number of live watchers, including one that is registering.
     count: AtomicUsize,
@@ -67,6 +71,7 @@ impl WatchDispatcher {
     pub(crate) fn new(published: Arc<Published>) -> Arc<Self> {
         Arc::new(Self {
             published,
+            ranges: Arc::default(),
             live: Mutex::default(),
             count: AtomicUsize::new(0),
             searches: Semaphore::new(SEARCHES_MAX),
@@ -80,11 +85,14 @@ impl WatchDispatcher {
 
     /// Runs the watch thread: delivers batches until the driver is dropped, then ends all watches.
     pub(crate) fn run(&self, batches: &Receiver<AppliedBatch>) {
-        while let Ok(AppliedBatch { outcomes, clock, gap, open }) = batches.recv() {
+        while let Ok(AppliedBatch { outcomes, clock, gap, open, revisions }) = batches.recv() {
             if gap {
                 self.unregister_all();
             }
             self.deliver(&outcomes, clock);
+            if let Some((history, newest)) = revisions {
+                self.ranges.publish(&history, &newest);
+            }
             if let Some(open) = open {
                 self.set_open(open);
             }
@@ -167,6 +175,7 @@ impl WatchDispatcher {
 
     /// `false` ends all watches and rejects new ones; `true` accepts them again.
     pub(crate) fn set_open(&self, open: bool) {
+        self.ranges.set_open(open);
         let live = &mut *self.live();
         live.closed = !open;
         if !open {

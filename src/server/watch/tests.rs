@@ -17,7 +17,7 @@ fn set(store: &mut Store, key: &str) -> Outcome {
 /// The queue of a client that does not read contains one large event. The others are in the history.
 #[tokio::test]
 async fn large_events_wait_in_the_history() {
-    let mut store = Store::new(HistoryLimits { events: 100, bytes: 1 << 20 });
+    let mut store = Store::new(HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 });
     let view = published(&store);
     let watches = WatchDispatcher::new(Arc::clone(&view));
     let request = WatchRequest { key: Key::parse(b"/a"), recursive: false, stream: true, since: 0 };
@@ -60,7 +60,7 @@ fn publish(published: &Published, store: &Store) {
 /// `seen` includes events that do not match, but no matching event that was not received yet.
 #[tokio::test]
 async fn seen_advances_up_to_the_next_undelivered_event() {
-    let mut store = Store::new(HistoryLimits { events: 100, bytes: 1 << 20 });
+    let mut store = Store::new(HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 });
     let view = published(&store);
     let watches = WatchDispatcher::new(Arc::clone(&view));
     let request = |since| WatchRequest { key: Key::parse(b"/a"), recursive: false, stream: true, since };
@@ -97,7 +97,7 @@ async fn seen_advances_up_to_the_next_undelivered_event() {
 /// earlier event yet.
 #[tokio::test]
 async fn events_without_a_watcher_count_as_delivered() {
-    let mut store = Store::new(HistoryLimits { events: 100, bytes: 1 << 20 });
+    let mut store = Store::new(HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 });
     let view = published(&store);
     let watches = WatchDispatcher::new(Arc::clone(&view));
     let mut set_key = |key| {
@@ -126,7 +126,7 @@ async fn events_without_a_watcher_count_as_delivered() {
 
 #[tokio::test]
 async fn a_live_watcher_is_told_about_a_gap_after_a_snapshot() {
-    let mut store = Store::new(HistoryLimits { events: 3, bytes: 1 << 20 });
+    let mut store = Store::new(HistoryLimits { events: 3, bytes: 1 << 20, v3_bytes: 1 << 20 });
     let view = published(&store);
     let watches = WatchDispatcher::new(Arc::clone(&view));
     let key = Key::parse(b"/");
@@ -166,7 +166,7 @@ async fn a_live_watcher_is_told_about_a_gap_after_a_snapshot() {
 
 #[tokio::test]
 async fn watchers_take_turns_to_search_a_long_history() {
-    let mut store = Store::new(HistoryLimits { events: 10_000, bytes: 16 << 20 });
+    let mut store = Store::new(HistoryLimits { events: 10_000, bytes: 16 << 20, v3_bytes: 16 << 20 });
     for _ in 0..9_000 {
         set(&mut store, "/b");
     }

@@ -11,6 +11,7 @@
 //!
 //! Invariants, checked by `Tree::check` in tests:
 //! - nodes are in strictly ascending order of their keys;
+//! - each page knows how many nodes below it [count](Order::counts);
 //! - only the root may be empty, and all leaves have the same depth;
 //! - a separator is greater than every key on its left, and less than or equal to every key on its
 //!   right;
@@ -27,10 +28,12 @@ mod abbreviated_keys;
 mod iter;
 mod order;
 mod page;
+mod prune;
 #[cfg(test)]
 mod tests;
 mod tree;
 
 pub(super) use iter::Iter;
 pub(super) use order::Order;
+pub(super) use prune::{Run, Span};
 pub(super) use tree::Tree;

@@ -11,6 +11,16 @@ pub(in crate::store) trait Order: Copy + Debug + 'static {
     /// An owned key that separates two neighbouring pages.
     type Separator: Clone + Debug;
 
+    /// Whether [`Tree::rank`](super::Tree::rank) counts this node.
+    fn counts(_: &Node) -> bool {
+        true
+    }
+
+    /// Whether [`Self::counts`] may differ for two nodes with the same key.
+    fn may_count_differently(_: &Node, _: &Node) -> bool {
+        false
+    }
+
     /// The sort key of a node.
     fn key(node: &Node) -> Self::Key<'_>;
 

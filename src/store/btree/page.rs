@@ -28,6 +28,7 @@ pub(super) struct Leaf<O> {
     /// The abbreviated keys of `nodes`.
     keys: AbbreviatedKeys,
     pub(super) nodes: ArrayVec<Arc<Node>, SLOTS>,
+    counted: usize,
     order: PhantomData<fn() -> O>,
 }
 
@@ -36,8 +37,9 @@ pub(super) struct Branch<O: Order> {
     /// The abbreviated keys of `separators`.
     keys: AbbreviatedKeys,
     /// One separator between each pair of neighbouring children.
-    separators: ArrayVec<O::Separator, SLOTS>,
+    pub(super) separators: ArrayVec<O::Separator, SLOTS>,
     pub(super) children: ArrayVec<Page<O>, SLOTS>,
+    counted: usize,
 }
 
 impl<O: Order> Default for Leaf<O> {
@@ -47,9 +49,10 @@ impl<O: Order> Default for Leaf<O> {
 }
 
 impl<O: Order> Leaf<O> {
-    fn new(nodes: ArrayVec<Arc<Node>, SLOTS>) -> Self {
+    pub(super) fn new(nodes: ArrayVec<Arc<Node>, SLOTS>) -> Self {
         let keys = AbbreviatedKeys::new::<O>(nodes.len(), |slot| O::key(&nodes[slot]));
-        Self { keys, nodes, order: PhantomData }
+        let counted = nodes.iter().filter(|node| O::counts(node)).count();
+        Self { keys, nodes, counted, order: PhantomData }
     }
 
     /// Returns the slot of a key. The error is the slot where the key would be inserted.
@@ -57,7 +60,16 @@ impl<O: Order> Leaf<O> {
         self.keys.find::<O>(key, |slot| O::key(&self.nodes[slot]))
     }
 
+    fn replace(&mut self, slot: usize, node: Arc<Node>) -> Arc<Node> {
+        let old = &mut self.nodes[slot];
+        if O::may_count_differently(old, &node) {
+            self.counted = self.counted + usize::from(O::counts(&node)) - usize::from(O::counts(old));
+        }
+        std::mem::replace(old, node)
+    }
+
     fn insert(&mut self, slot: usize, node: Arc<Node>) {
+        self.counted += usize::from(O::counts(&node));
         self.nodes.insert(slot, node);
         self.keys.insert::<O>(slot, |slot| O::key(&self.nodes[slot]));
     }
@@ -84,9 +96,10 @@ impl<O: Order> Leaf<O> {
 }
 
 impl<O: Order> Branch<O> {
-    fn new(separators: ArrayVec<O::Separator, SLOTS>, children: ArrayVec<Page<O>, SLOTS>) -> Self {
+    pub(super) fn new(separators: ArrayVec<O::Separator, SLOTS>, children: ArrayVec<Page<O>, SLOTS>) -> Self {
         let keys = AbbreviatedKeys::new::<O>(separators.len(), |slot| O::separator_key(&separators[slot]));
-        Self { keys, separators, children }
+        let counted = children.iter().map(Page::counted).sum();
+        Self { keys, separators, children, counted }
     }
 
     /// The index of the child whose range includes a key.
@@ -101,6 +114,7 @@ impl<O: Order> Branch<O> {
     fn insert(&mut self, child: usize, separator: O::Separator, right: Page<O>) {
         self.separators.insert(child, separator);
         self.keys.insert::<O>(child, |slot| O::separator_key(&self.separators[slot]));
+        self.counted += right.counted();
         self.children.insert(child + 1, right);
     }
 
@@ -153,7 +167,15 @@ impl<O: Order> Branch<O> {
 }
 
 impl<O: Order> Page<O> {
-    fn len(&self) -> usize {
+    /// The number of nodes below this page that [count](Order::counts).
+    pub(super) fn counted(&self) -> usize {
+        match self {
+            Self::Leaf(leaf) => leaf.counted,
+            Self::Branch(branch) => branch.counted,
+        }
+    }
+
+    pub(super) fn len(&self) -> usize {
         match self {
             Self::Leaf(leaf) => leaf.nodes.len(),
             Self::Branch(branch) => branch.children.len(),
@@ -166,14 +188,17 @@ impl<O: Order> Page<O> {
             Self::Leaf(leaf) => {
                 let leaf = Arc::make_mut(leaf);
                 match leaf.find(O::key(&node)) {
-                    Ok(slot) => (Some(std::mem::replace(&mut leaf.nodes[slot], node)), None),
+                    Ok(slot) => (Some(leaf.replace(slot, node)), None),
                     Err(slot) => (None, leaf.insert_or_split(slot, node)),
                 }
             }
             Self::Branch(branch) => {
                 let branch = Arc::make_mut(branch);
                 let child = branch.child_of(O::key(&node));
-                let (old, split) = branch.children[child].insert(node);
+                let page = &mut branch.children[child];
+                branch.counted -= page.counted();
+                let (old, split) = page.insert(node);
+                branch.counted += page.counted();
                 (old, split.and_then(|(separator, right)| branch.insert_or_split(child, separator, right)))
             }
         }
@@ -186,12 +211,15 @@ impl<O: Order> Page<O> {
                 let leaf = Arc::make_mut(leaf);
                 let slot = leaf.find(key).expect("the node exists");
                 leaf.keys.remove(slot);
+                leaf.counted -= usize::from(O::counts(&leaf.nodes[slot]));
                 leaf.nodes.remove(slot)
             }
             Self::Branch(branch) => {
                 let branch = Arc::make_mut(branch);
                 let child = branch.child_of(key);
+                branch.counted -= branch.children[child].counted();
                 let old = branch.children[child].remove(key);
+                branch.counted += branch.children[child].counted();
                 if branch.children[child].len() < MERGE_BELOW {
                     branch.merge_child(child);
                 }
@@ -254,6 +282,7 @@ impl<O: Order> Page<O> {
         match self {
             Self::Leaf(leaf) => {
                 leaf_depths.insert(depth);
+                assert_eq!(leaf.counted, leaf.nodes.iter().filter(|node| O::counts(node)).count());
                 leaf.keys.check::<O>(leaf.nodes.len(), |slot| O::key(&leaf.nodes[slot]));
                 let keys: Vec<_> = leaf.nodes.iter().map(|node| O::key(node)).collect();
                 let less = |a, b| O::compare(a, b).0.is_lt();
@@ -264,6 +293,7 @@ impl<O: Order> Page<O> {
             }
             Self::Branch(branch) => {
                 let (separators, children) = (&branch.separators, &branch.children);
+                assert_eq!(branch.counted, children.iter().map(Self::counted).sum::<usize>());
                 assert_eq!(separators.len() + 1, children.len());
                 branch.keys.check::<O>(separators.len(), |slot| O::separator_key(&separators[slot]));
                 let separator = |slot: usize| separators.get(slot).map(O::separator_key);

@@ -45,7 +45,15 @@ impl Order for ByKey {
 type Model = BTreeMap<Key, u64>;
 
 fn node(key: &Key, modified: u64) -> Arc<Node> {
-    Arc::new(Node { key: key.clone(), value: None, dir: true, deadline: None, created: 1, modified })
+    Arc::new(Node {
+        key: key.clone(),
+        value: None,
+        dir: true,
+        deadline: None,
+        created: 1,
+        modified,
+        v3: crate::store::v3::Fields::default(),
+    })
 }
 
 fn content<'a>(nodes: impl Iterator<Item = &'a Arc<Node>>) -> Vec<(Key, u64)> {

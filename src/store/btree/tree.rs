@@ -3,6 +3,7 @@
 use super::iter::Iter;
 use super::order::Order;
 use super::page::{Leaf, Page};
+use super::prune::{Run, Span};
 use crate::store::event::Node;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -66,6 +67,52 @@ impl<O: Order> Tree<O> {
         Some(old)
     }
 
+    /// Removes the nodes within `span` that `select` chooses. It gets them in descending order.
+    ///
+    /// Returns the nodes in ascending order. For many nodes, this is much faster than [`Self::remove`].
+    pub(in crate::store) fn prune(
+        &mut self,
+        span: Span<O::Key<'_>>,
+        select: impl FnMut(&Node) -> bool,
+    ) -> Vec<Run> {
+        let (rest, runs) = self.without(span, select);
+        *self = rest;
+        runs
+    }
+
+    /// Like [`Self::prune`], but returns a new tree.
+    pub(in crate::store) fn without<'a>(
+        &'a self,
+        span: Span<O::Key<'_>>,
+        mut select: impl FnMut(&'a Node) -> bool,
+    ) -> (Self, Vec<Run>) {
+        let mut runs = Vec::new();
+        let mut root = self.root.without(span, &mut select, &mut runs).unwrap_or_else(|| self.root.clone());
+        root.shrink_root();
+        runs.reverse();
+        let removed: usize = runs.iter().map(|run| run.nodes().len()).sum();
+        (Self { root, len: self.len - removed }, runs)
+    }
+
+    /// The number of nodes before `end` that [count](Order::counts). `None` is after all nodes.
+    pub(in crate::store) fn rank(&self, end: Option<O::Key<'_>>) -> usize {
+        let Some(end) = end else { return self.root.counted() };
+        let (mut page, mut rank) = (&self.root, 0);
+        loop {
+            match page {
+                Page::Leaf(leaf) => {
+                    let slot = leaf.find(end).unwrap_or_else(|slot| slot);
+                    return rank + leaf.nodes[..slot].iter().filter(|node| O::counts(node)).count();
+                }
+                Page::Branch(branch) => {
+                    let child = branch.child_of(end);
+                    rank += branch.children[..child].iter().map(Page::counted).sum::<usize>();
+                    page = &branch.children[child];
+                }
+            }
+        }
+    }
+
     /// All nodes, in order.
     pub(in crate::store) fn iter(&self) -> Iter<'_, O> {
         self.range(Bound::Unbounded)
@@ -86,6 +133,7 @@ impl<O: Order> Tree<O> {
     }
 }
 
+#[cfg(test)]
 impl<O: Order> FromIterator<Arc<Node>> for Tree<O> {
     fn from_iter<I: IntoIterator<Item = Arc<Node>>>(nodes: I) -> Self {
         let mut tree = Self::default();

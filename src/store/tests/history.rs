@@ -38,9 +38,9 @@ fn a_scan_fails_before_the_oldest_event() {
 #[test]
 fn the_history_is_limited_in_bytes() {
     // The size of an event is that of its key `/k`, its value of one digit, and its previous value.
-    let store = filled(9, HistoryLimits { events: 100, bytes: 13 });
+    let store = filled(9, HistoryLimits { events: 100, bytes: 13, v3_bytes: 13 });
     assert_eq!((store.history().len(), store.history().bytes()), (3, 12));
-    let store = filled(9, HistoryLimits { events: 100, bytes: 0 });
+    let store = filled(9, HistoryLimits { events: 100, bytes: 0, v3_bytes: 0 });
     assert_eq!((store.history().first_index(), store.history().bytes()), (10, 0));
     assert_eq!(store.history().last_index(), 9);
 }

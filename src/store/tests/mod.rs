@@ -12,7 +12,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use std::sync::Arc;
 
-pub(super) const LIMITS: HistoryLimits = HistoryLimits { events: 1000, bytes: 1 << 20 };
+pub(super) const LIMITS: HistoryLimits = HistoryLimits { events: 1000, bytes: 1 << 20, v3_bytes: 1 << 20 };
 
 pub(super) fn key(path: &str) -> Key {
     Key::parse(path.as_bytes())

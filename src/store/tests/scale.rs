@@ -68,6 +68,7 @@ fn a_directory_may_contain_two_hundred_thousand_nodes() {
             deadline,
             created: 1,
             modified: 1,
+            v3: crate::store::v3::Fields::default(),
         };
         let below = (0..100).flat_map(|part| {
             let file = move |number: u64| {

@@ -126,7 +126,8 @@ pub(super) fn summarize(
                 return Err(BackupError::Newer(path.to_owned()));
             }
             Some(Body::Head(head)) => contents.head = head,
-            Some(Body::Page(page)) => contents.nodes += page.nodes.len(),
+            Some(Body::Page(page) | Body::Flat(page)) => contents.nodes += page.nodes.len(),
+            Some(Body::Leases(_)) => {}
             _ => return Err(BackupError::damaged(path, "it contains an unexpected record")),
         }
     }

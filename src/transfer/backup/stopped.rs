@@ -10,7 +10,7 @@ use crate::store::HistoryLimits;
 use std::path::Path;
 
 /// No events, because a backup does not contain them.
-const HISTORY: HistoryLimits = HistoryLimits { events: 0, bytes: 0 };
+const HISTORY: HistoryLimits = HistoryLimits { events: 0, bytes: 0, v3_bytes: 0 };
 
 /// Saves the state that the member would have if it was the leader: its whole log is applied.
 pub(super) fn save_stopped(data_dir: &Path, out: &Path) -> Result<Contents, BackupError> {

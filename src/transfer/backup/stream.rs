@@ -4,7 +4,7 @@ use super::MAGIC;
 use crate::api::{Status, View};
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Member, Membership, Record};
-use crate::replica::{State, auth_record, membership_record, node_pages};
+use crate::replica::{State, V3_VERSION, auth_record, membership_record, node_pages, v3_head};
 use crate::storage::Checksum;
 use crate::store::{ClusterTime, Store};
 use bytes::{BufMut as _, Bytes, BytesMut};
@@ -78,7 +78,9 @@ impl BackupStream {
     }
 
     pub(super) fn with_head(head: Head, store: Store) -> Self {
-        let head = Record { body: Some(Body::Head(head)) };
+        let v3 = v3_head(&store);
+        let command_version = head.command_version.max(v3.map_or(0, |_| V3_VERSION));
+        let head = Record { body: Some(Body::Head(Head { command_version, v3, ..head })) };
         Self {
             records: Box::new(std::iter::once(head).chain(node_pages(store))),
             checksum: Checksum::default(),

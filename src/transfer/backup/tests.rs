@@ -10,7 +10,7 @@ use std::fs;
 use std::path::Path;
 
 fn store() -> Store {
-    let mut store = Store::new(HistoryLimits { events: 0, bytes: 0 });
+    let mut store = Store::new(HistoryLimits { events: 0, bytes: 0, v3_bytes: 0 });
     for number in 0..5 {
         let key = Key::parse(format!("/dir/{number}").as_bytes());
         let set = Command::Set { key, value: "value".into(), dir: false, ttl: Some(number), refresh: false };

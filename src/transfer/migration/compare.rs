@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn a_listing_is_compared_with_the_copy() {
-        let mut store = Store::new(HistoryLimits { events: 10, bytes: 1000 });
+        let mut store = Store::new(HistoryLimits { events: 10, bytes: 1000, v3_bytes: 1000 });
         for (path, value, ttl, modified) in [
             ("/same", "v", None, 2),
             ("/refreshed", "v", Some(9), 3),
@@ -134,7 +134,15 @@ mod tests {
             let deadline = ttl.map(ClusterTime);
             let key = Key::parse(path.as_bytes());
             let value = Some(value.into());
-            store.import_node(&Node { key, value, dir: false, deadline, created: modified, modified });
+            store.import_node(&Node {
+                key,
+                value,
+                dir: false,
+                deadline,
+                created: modified,
+                modified,
+                v3: crate::store::v3::Fields::default(),
+            });
         }
         let listing = listing(
             r#"{"action":"get","node":{"dir":true,"nodes":[

@@ -120,8 +120,11 @@ async fn an_attacker_cannot_install_a_snapshot() {
     let (index, term) = cluster.position();
     let members =
         cluster.members.iter().map(|member| (member.id, quorate::internals::replica::MemberInfo::default()));
-    let mut state =
-        State::founding(cluster.id, members.collect(), HistoryLimits { events: 10, bytes: 1 << 20 });
+    let mut state = State::founding(
+        cluster.id,
+        members.collect(),
+        HistoryLimits { events: 10, bytes: 1 << 20, v3_bytes: 1 << 20 },
+    );
     let key = Key::parse(b"/k");
     let forged = Command::Set { key, value: "forged".into(), dir: false, ttl: None, refresh: false };
     state.store.apply(ClusterTime(1), &forged).unwrap();

@@ -37,7 +37,7 @@ impl Server {
     async fn start(config: ServeConfig) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let limits = HistoryLimits { events: 100, bytes: 1 << 20 };
+        let limits = HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 };
         let member = SingleMember::start(&format!("http://{address}"), limits);
         let (shutdown, stopped) = oneshot::channel();
         let serving =

@@ -44,7 +44,7 @@ impl Secure {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         let listener = Listener { socket, tls: Some(port(dir.path(), "server")) };
-        let limits = HistoryLimits { events: 100, bytes: 1 << 20 };
+        let limits = HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 };
         let member = SingleMember::start(&format!("https://{address}"), limits);
         tokio::spawn(serve(vec![listener], member.clone(), config, std::future::pending()));
         let client = port(dir.path(), "client").client_config().into();

@@ -167,7 +167,7 @@ fn write_files(disk: &Disk) -> TempDir {
 fn recover(path: &Path, expected: Expected) -> Result<(), String> {
     let dir = DataDir::open(path).map_err(|e| e.to_string())?;
     let identity = dir.identity().map_err(|e| e.to_string())?;
-    let limits = HistoryLimits { events: 20, bytes: 1 << 20 };
+    let limits = HistoryLimits { events: 20, bytes: 1 << 20, v3_bytes: 1 << 20 };
     let (storage, found) = dir
         .open_storage(|records| State::from_stream(records.map(Ok), limits, None))
         .map_err(|e| e.to_string())?;

@@ -232,7 +232,7 @@ impl World {
         let (token, outcome): (Token, _) = match reply {
             Reply::Write { token, result } => (token, Outcome::Written(result)),
             Reply::Read { token } => (token, Outcome::Read(view.clone())),
-            Reply::Announced { .. } | Reply::AuthChanged { .. } => return,
+            Reply::Announced { .. } | Reply::WriteV3 { .. } | Reply::AuthChanged { .. } => return,
             Reply::Changed { token, result } => return self.answer_operator(token, &result),
             Reply::Failed { token, reason } => (token, Outcome::Failed(reason)),
         };

@@ -163,7 +163,7 @@ impl Listing {
             // This loop breaks with the key after a skipped subtree, or with `None` at the end.
             let mut nodes = view.store.descendants_from(&self.dir, &from);
             self.next = loop {
-                let Some(node) = nodes.next() else { break None };
+                let Some(node) = &nodes.next() else { break None };
                 let is_full = self.page.is_none() && self.buffer.len() >= CHUNK_BYTES;
                 if visited == CHUNK_NODES || is_full {
                     self.next = Some(node.key.clone());
@@ -295,7 +295,7 @@ mod tests {
     proptest! {
         #[test]
         fn listings_are_complete(keys in proptest::collection::vec("(/[ab_]{1,2}){1,4}", 0..20), dirs in any::<u32>()) {
-            let mut store = Store::new(HistoryLimits { events: 10, bytes: 1000 });
+            let mut store = Store::new(HistoryLimits { events: 10, bytes: 1000, v3_bytes: 1000 });
             for (at, key) in keys.iter().enumerate() {
                 let (key, dir) = (Key::parse(key.as_bytes()), dirs >> at & 1 == 1);
                 let command = Command::Create { key, value: Bytes::from_static(b"v"), dir, ttl: None, refresh: false };
@@ -324,7 +324,7 @@ mod tests {
         /// All pages together contain the whole listing, and no page exceeds its limit.
         #[test]
         fn pages_contain_the_whole_listing(keys in proptest::collection::vec("(/[ab_]{1,2}){1,4}", 0..20), limit in 1..6_usize, recursive: bool) {
-            let mut store = Store::new(HistoryLimits { events: 10, bytes: 1000 });
+            let mut store = Store::new(HistoryLimits { events: 10, bytes: 1000, v3_bytes: 1000 });
             for key in keys {
                 let key = Key::parse(key.as_bytes());
                 let command = Command::Create { key, value: Bytes::from_static(b"v"), dir: false, ttl: None, refresh: false };
@@ -360,7 +360,7 @@ mod tests {
     /// at the next node.
     #[test]
     fn chunks_contain_the_whole_listing() {
-        let mut store = Store::new(HistoryLimits { events: 10, bytes: 1000 });
+        let mut store = Store::new(HistoryLimits { events: 10, bytes: 1000, v3_bytes: 1000 });
         for number in 0..3 * CHUNK_NODES {
             let hidden = if number < CHUNK_NODES + 10 { "_" } else { "" };
             let key = Key::parse(format!("/d/{hidden}{number:06}").as_bytes());

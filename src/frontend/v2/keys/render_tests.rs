@@ -13,7 +13,15 @@ fn clock() -> ClockReading {
 
 fn file(key: &str, value: &str, modified: u64, created: u64) -> Node {
     let value = Some(Bytes::copy_from_slice(value.as_bytes()));
-    Node { key: Key::parse(key.as_bytes()), value, dir: false, deadline: None, created, modified }
+    Node {
+        key: Key::parse(key.as_bytes()),
+        value,
+        dir: false,
+        deadline: None,
+        created,
+        modified,
+        v3: crate::store::v3::Fields::default(),
+    }
 }
 
 fn directory(key: &str, modified: u64, created: u64) -> Node {
@@ -130,8 +138,7 @@ proptest! {
             dir,
             deadline: deadline.map(ClusterTime),
             created: indexes.0,
-            modified: indexes.1,
-        };
+            modified: indexes.1, v3: crate::store::v3::Fields::default() };
         let read: serde_json::Value = serde_json::from_str(&node_text(&node)).unwrap();
         prop_assert_eq!(read["modifiedIndex"].as_u64().unwrap_or(0), node.modified);
         prop_assert_eq!(read["createdIndex"].as_u64().unwrap_or(0), node.created);

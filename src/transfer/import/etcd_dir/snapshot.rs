@@ -13,7 +13,7 @@ use std::collections::HashMap;
 use std::fmt;
 
 /// No events, because a backup does not contain them.
-pub(super) const HISTORY: HistoryLimits = HistoryLimits { events: 0, bytes: 0 };
+pub(super) const HISTORY: HistoryLimits = HistoryLimits { events: 0, bytes: 0, v3_bytes: 0 };
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
 
@@ -113,6 +113,7 @@ fn add_children(dir: SavedNode, nodes: &mut Vec<Node>, lost: &mut Vec<String>) -
             // etcd's own directories exist since index 0, which `StoreBuilder` rejects.
             created: child.created_index.max(1),
             modified: child.modified_index.max(1),
+            v3: crate::store::v3::Fields::default(),
         });
         add_children(child, nodes, lost)?;
     }

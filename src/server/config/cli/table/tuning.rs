@@ -95,6 +95,18 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
+    text(
+        Tuning,
+        "v3-history-bytes",
+        "BYTES",
+        "0",
+        "quorate",
+        "Maximum memory for old revisions of the v3 API; 0: 256 MiB, at most 1/16 of the memory",
+        |d, v| {
+            d.config.v3_history_bytes = number(v)?;
+            Ok(())
+        },
+    ),
     valued(
         Tuning,
         "quota-backend-bytes",

@@ -110,7 +110,7 @@ fn other_flags_set_the_config() {
     let config = config(
         "--name=n1 -data-dir n1 -snapshot-count 5 --heartbeat-interval 50 --election-timeout=500 \
          -cors http://a,http://b -host-whitelist a.example,b -force-new-cluster --strict-reconfig-check=false -history-events 7 \
-         -history-bytes 8 -quota-backend-bytes 6 -disk-reserve-bytes 2 -log-bytes-min 3 -log-bytes-max 4 -max-request-bytes 9 -max-connections-per-address 10 -debug -initial-cluster-token tok -name n2 -enable-v2=true",
+         -history-bytes 8 -v3-history-bytes 11 -quota-backend-bytes 6 -disk-reserve-bytes 2 -log-bytes-min 3 -log-bytes-max 4 -max-request-bytes 9 -max-connections-per-address 10 -debug -initial-cluster-token tok -name n2 -enable-v2=true",
     );
     let expected = Config {
         name: "n2".to_owned(),
@@ -124,6 +124,7 @@ fn other_flags_set_the_config() {
         strict_reconfig_check: false,
         history_events: 7,
         history_bytes: 8,
+        v3_history_bytes: 11,
         quota_backend_bytes: 6,
         disk_reserve_bytes: Some(2),
         log_bytes_min: 3,

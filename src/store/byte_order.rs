@@ -1,0 +1,138 @@
+//! Reads and counts the tree of paths in byte order.
+//!
+//! The tree sorts `/` before all other bytes. So the two orders differ only around a directory:
+//!
+//! ```text
+//!  tree:   /a   /a/x   /a-x   /a.x   /a0
+//!  bytes:  /a   /a-x   /a.x   /a/x   /a0
+//! ```
+//!
+//! The keys that continue the name of a directory with a byte below `/` are its *neighbours*. The
+//! cursor postpones the content of a directory until it has returned them.
+
+use super::btree::{Iter, Tree};
+use super::event::Node;
+use super::key;
+use super::orders::ByKey;
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// A part of the tree: its first key and its exclusive end, in the order of the tree.
+type Part = (Vec<u8>, Vec<u8>);
+
+/// Greater than all paths, in both orders.
+const END: &[u8] = b"0";
+
+fn content(dir: &[u8]) -> Part {
+    ([dir, b"/"].concat(), [dir, b"\0"].concat())
+}
+
+fn neighbours(dir: &[u8]) -> Part {
+    ([dir, b"\0"].concat(), [dir, b"0"].concat())
+}
+
+fn is_before(node: &Node, end: &[u8]) -> bool {
+    key::compare(node.key.as_bytes(), end).0.is_lt()
+}
+
+/// The parts that contain the nodes from `start` on in byte order. The last part comes first in
+/// byte order.
+fn parts_from(tree: &Tree<ByKey>, start: &[u8]) -> Vec<Part> {
+    let start = match start.first() {
+        Some(b'/') => skip_missing_directory(tree, start),
+        Some(b'0'..) => return Vec::new(),
+        _ => b"/".to_vec(),
+    };
+    let (mut parts, mut end) = (Vec::new(), END.to_vec());
+    let mut len = 2;
+    // Finds the directories that have `start` in their content or among their neighbours.
+    while let Some(at) = (len..start.len()).find(|at| start[*at] <= b'/') {
+        let dir = &start[..at];
+        let Some(next) = tree.range(Bound::Included(dir)).next() else { break };
+        let common = key::common_prefix_len(next.key.as_bytes(), &start);
+        if common < at {
+            break;
+        }
+        if next.dir && next.key.as_bytes() == dir {
+            let (after_content, after_neighbours) = neighbours(dir);
+            parts.push((after_neighbours.clone(), end));
+            end = if start[at] == b'/' {
+                after_content
+            } else {
+                parts.push(content(dir));
+                after_neighbours
+            };
+        }
+        // A shorter prefix of `start` would sort before `next`.
+        len = common.max(at + 1);
+    }
+    parts.push((start, end));
+    parts
+}
+
+/// If `start` is below a directory that does not exist, returns the first name after it.
+fn skip_missing_directory(tree: &Tree<ByKey>, start: &[u8]) -> Vec<u8> {
+    let mut dirs = (1..start.len()).filter(|at| start[*at] == b'/').map(|at| &start[..at]);
+    let missing = dirs.find(|dir| !tree.get(dir).is_some_and(|node| node.dir));
+    missing.map_or_else(|| start.to_vec(), |dir| neighbours(dir).1)
+}
+
+/// The number of files that are not hidden, from `start` on in byte order.
+pub(super) fn count_from(tree: &Tree<ByKey>, start: &[u8]) -> usize {
+    parts_from(tree, start).iter().map(|(start, end)| tree.rank(Some(end)) - tree.rank(Some(start))).sum()
+}
+
+/// Iterates over files and directories in byte order. Needs one search for each directory.
+pub(super) struct Cursor<'a> {
+    tree: &'a Tree<ByKey>,
+    /// The position in the current part, and its end.
+    current: Option<(Iter<'a, ByKey>, Vec<u8>)>,
+    postponed: Vec<Part>,
+}
+
+impl<'a> Cursor<'a> {
+    pub(super) fn new(tree: &'a Tree<ByKey>, start: &[u8]) -> Self {
+        Self { tree, current: None, postponed: parts_from(tree, start) }
+    }
+
+    fn visit_neighbours_first(&mut self, dir: &[u8]) {
+        let (first, after) = neighbours(dir);
+        if self.tree.range(Bound::Included(&first)).next().is_some_and(|node| is_before(node, &after))
+            && let Some((_, end)) = self.current.take()
+        {
+            self.postponed.extend([(after.clone(), end), content(dir), (first, after)]);
+        }
+    }
+}
+
+impl<'a> Iterator for Cursor<'a> {
+    type Item = &'a Arc<Node>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        loop {
+            if let Some((nodes, end)) = &mut self.current
+                && let Some(node) = nodes.next().filter(|node| is_before(node, end))
+            {
+                if node.dir {
+                    self.visit_neighbours_first(node.key.as_bytes());
+                }
+                return Some(node);
+            }
+            let (start, end) = self.postponed.pop()?;
+            self.current = Some((self.tree.range(Bound::Included(&start)), end));
+        }
+    }
+}
+
+/// Merges two sequences that are in byte order.
+pub(super) fn merge<'a>(
+    left: impl Iterator<Item = &'a Arc<Node>>,
+    right: impl Iterator<Item = &'a Arc<Node>>,
+) -> impl Iterator<Item = &'a Arc<Node>> {
+    let (mut left, mut right) = (left.peekable(), right.peekable());
+    std::iter::from_fn(move || {
+        let other = right.peek();
+        left.next_if(|node| other.is_none_or(|other| node.key.as_bytes() <= other.key.as_bytes()))
+            .or_else(|| right.next())
+    })
+}

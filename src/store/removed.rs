@@ -1,0 +1,107 @@
+//! The nodes that one command has removed.
+//!
+//! There may be millions. The thread that applies the log neither sorts nor frees them.
+
+use super::btree::Run;
+use super::event::{NODE_BYTES, Node};
+use super::key_range::KeyRange;
+use std::sync::{Arc, OnceLock};
+
+/// More nodes are freed by another thread. This many take a few milliseconds.
+const FREE_INLINE_MAX: usize = 10_000;
+
+/// Numbers of removed nodes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Totals {
+    pub nodes: usize,
+    pub files: usize,
+    pub flat: usize,
+    pub expiring: usize,
+    pub leased: usize,
+    /// Size of the keys and values.
+    pub bytes: u64,
+}
+
+impl Totals {
+    /// Counts a node if it is `selected`, and returns `selected`.
+    pub(super) fn add_if(&mut self, selected: bool, node: &Node) -> bool {
+        if selected {
+            self.nodes += 1;
+            self.files += usize::from(!node.dir && !node.is_flat());
+            self.flat += usize::from(node.is_flat());
+            self.expiring += usize::from(node.deadline.is_some());
+            self.leased += usize::from(node.lease() != 0);
+            self.bytes += node.size();
+        }
+        selected
+    }
+
+    pub(super) fn memory_bytes(&self) -> u64 {
+        self.bytes + self.nodes as u64 * NODE_BYTES
+    }
+}
+
+/// The nodes that one command has removed.
+#[derive(Debug)]
+pub struct Removed {
+    runs: Vec<Run>,
+    /// Detached pages of the indexes, which refer to the same nodes.
+    index_pages: Vec<Run>,
+    sorted: OnceLock<Vec<Arc<Node>>>,
+    pub(super) totals: Totals,
+}
+
+impl Removed {
+    pub(super) fn new(runs: Vec<Run>, index_pages: Vec<Run>, totals: Totals) -> Self {
+        Self { runs, index_pages, sorted: OnceLock::new(), totals }
+    }
+
+    /// `pairs` must be in byte order.
+    pub(super) fn from_sorted(pairs: Vec<Arc<Node>>) -> Self {
+        let mut totals = Totals::default();
+        for pair in &pairs {
+            totals.add_if(true, pair);
+        }
+        Self { runs: Vec::new(), index_pages: Vec::new(), sorted: pairs.into(), totals }
+    }
+
+    /// The number of keys, without directories.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.totals.files + self.totals.flat
+    }
+
+    /// Whether no key was removed.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// The keys in byte order. The first call may have to sort them.
+    pub fn pairs(&self) -> &[Arc<Node>] {
+        self.sorted.get_or_init(|| {
+            let nodes = self.runs.iter().flat_map(|run| run.nodes());
+            let mut pairs: Vec<_> = nodes.filter(|node| !node.dir).cloned().collect();
+            pairs.sort_by(|left, right| left.key.as_bytes().cmp(right.key.as_bytes()));
+            pairs
+        })
+    }
+
+    /// The part of [`Self::pairs`] that is within a range.
+    pub(super) fn within(&self, keys: &KeyRange) -> &[Arc<Node>] {
+        let pairs = self.pairs();
+        let rest = &pairs[pairs.partition_point(|node| *node.key.as_bytes() < keys.start()[..])..];
+        &rest[..rest.partition_point(|node| keys.ends_after(node.key.as_bytes()))]
+    }
+}
+
+impl Drop for Removed {
+    fn drop(&mut self) {
+        if self.totals.nodes > FREE_INLINE_MAX {
+            let nodes =
+                (std::mem::take(&mut self.runs), std::mem::take(&mut self.index_pages), self.sorted.take());
+            // If no thread can be started, this one frees the nodes.
+            let _ = std::thread::Builder::new().name("free".into()).spawn(move || drop(nodes));
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! The revision counter, and the changes of the most recent revisions.
+//!
+//! The counter and the compacted revision are replicated. How many revisions a member keeps is its
+//! own decision, so the result of a command must never depend on them.
+
+use super::event::{NODE_BYTES, Node};
+use super::history::HistoryLimits;
+use super::key_range::KeyRange;
+use super::removed::Removed;
+use super::time::ClusterTime;
+use imbl::Vector;
+use std::sync::Arc;
+
+/// Estimated memory of a change without its nodes, in bytes.
+const CHANGE_BYTES: u64 = 80;
+
+/// Maximum number of revisions that one command frees. The next commands free the others, so that a
+/// compaction does not delay writes.
+const FREED_MAX: usize = 256;
+
+/// What happened to one key.
+#[derive(Clone, Copy, Debug)]
+pub struct Event<'a> {
+    /// The revision of the change.
+    pub revision: i64,
+    /// `None` if the key was created.
+    pub before: Option<&'a Arc<Node>>,
+    /// `None` if the key was deleted.
+    pub after: Option<&'a Arc<Node>>,
+}
+
+impl<'a> Event<'a> {
+    /// The key after the change, or before it if it was deleted.
+    #[must_use]
+    pub fn node(&self) -> &'a Arc<Node> {
+        self.after.or(self.before).expect("a change has a node")
+    }
+}
+
+/// What one operation did.
+#[derive(Debug)]
+pub(super) enum Change {
+    Put { before: Option<Arc<Node>>, after: Arc<Node> },
+    Delete(Arc<Node>),
+    DeleteMany(Arc<Removed>),
+}
+
+impl Change {
+    /// The new node is not counted: it is in the keyspace, or a later change has replaced it.
+    fn memory_bytes(&self) -> u64 {
+        CHANGE_BYTES
+            + match self {
+                Self::Put { before: None, .. } => 0,
+                Self::Put { before: Some(node), .. } | Self::Delete(node) => node.size() + NODE_BYTES,
+                Self::DeleteMany(removed) => removed.totals.memory_bytes() + NODE_BYTES,
+            }
+    }
+}
+
+/// The changes of a revision. Most have only one, which needs no allocation.
+#[derive(Debug)]
+pub(super) enum ChangeList {
+    One(Change),
+    Many(Box<[Change]>),
+}
+
+impl From<Vec<Change>> for ChangeList {
+    fn from(changes: Vec<Change>) -> Self {
+        <[Change; 1]>::try_from(changes).map_or_else(|many| Self::Many(many.into()), |[one]| Self::One(one))
+    }
+}
+
+impl ChangeList {
+    fn as_slice(&self) -> &[Change] {
+        match self {
+            Self::One(change) => std::slice::from_ref(change),
+            Self::Many(changes) => changes,
+        }
+    }
+}
+
+/// The changes of one command or expiry.
+#[derive(Debug)]
+pub struct Revision {
+    /// The revision.
+    pub number: i64,
+    /// When it was applied.
+    pub time: ClusterTime,
+    memory_bytes: u64,
+    changes: ChangeList,
+}
+
+impl Revision {
+    pub(super) fn new(number: i64, time: ClusterTime, changes: ChangeList) -> Self {
+        Self {
+            number,
+            time,
+            memory_bytes: changes.as_slice().iter().map(Change::memory_bytes).sum(),
+            changes,
+        }
+    }
+
+    /// The events that a range shows, in the order of the changes.
+    pub fn events<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = Event<'a>> {
+        self.select(|removed| removed.within(keys)).filter(|event| keys.shows(event.node()))
+    }
+
+    /// All events, including those of hidden keys.
+    pub fn all_events(&self) -> impl DoubleEndedIterator<Item = Event<'_>> {
+        self.select(Removed::pairs)
+    }
+
+    fn select<'a>(
+        &'a self,
+        part: impl Fn(&'a Removed) -> &'a [Arc<Node>],
+    ) -> impl DoubleEndedIterator<Item = Event<'a>> {
+        let revision = self.number;
+        self.changes.as_slice().iter().flat_map(move |change| {
+            let (put, deleted) = match change {
+                Change::Put { before, after } => {
+                    (Some(Event { revision, before: before.as_ref(), after: Some(after) }), &[][..])
+                }
+                Change::Delete(node) => (None, std::slice::from_ref(node)),
+                Change::DeleteMany(removed) => (None, part(removed)),
+            };
+            put.into_iter().chain(deleted.iter().map(move |node| Event {
+                revision,
+                before: Some(node),
+                after: None,
+            }))
+        })
+    }
+
+    pub(super) fn event_count(&self) -> usize {
+        let count =
+            |change: &Change| if let Change::DeleteMany(removed) = change { removed.len() } else { 1 };
+        self.changes.as_slice().iter().map(count).sum()
+    }
+
+    /// Estimated memory of the nodes before and after the changes, in bytes.
+    pub(super) fn held_bytes(&self) -> u64 {
+        let new = |change: &Change| if let Change::Put { after, .. } = change { after.size() } else { 0 };
+        self.memory_bytes + self.changes.as_slice().iter().map(new).sum::<u64>()
+    }
+}
+
+/// The numbers that describe the revisions of a store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Counters {
+    /// The present revision; 0 while v3 is off.
+    pub current: i64,
+    /// The revision of the last compaction; -1 if there was none.
+    pub compacted: i64,
+    /// This member can read and watch from this revision on. Not replicated.
+    pub oldest: i64,
+    /// A v3 client has changed something.
+    pub used: bool,
+}
+
+/// The most recent revisions, without gaps. A clone costs O(1).
+#[derive(Clone, Debug, Default)]
+pub struct Revisions {
+    pub(super) counters: Counters,
+    /// Ends with the present revision. Revisions before the oldest one wait to be freed.
+    kept: Vector<Arc<Revision>>,
+    memory_bytes: u64,
+}
+
+impl Revisions {
+    /// A history that begins with the present revision.
+    pub(super) fn new(counters: Counters) -> Self {
+        Self { counters: Counters { oldest: counters.current, ..counters }, ..Self::default() }
+    }
+
+    /// The present, the compacted and the oldest revision.
+    #[must_use]
+    pub fn counters(&self) -> Counters {
+        self.counters
+    }
+
+    /// Estimated memory that only this history needs, in bytes.
+    #[must_use]
+    pub fn memory_bytes(&self) -> u64 {
+        self.memory_bytes
+    }
+
+    /// The changes of a revision, if they are kept.
+    #[must_use]
+    pub fn get(&self, number: i64) -> Option<&Arc<Revision>> {
+        self.kept.get(usize::try_from(number.checked_sub(self.first_kept())?).ok()?)
+    }
+
+    /// The kept revisions from `number` on.
+    pub fn iter_from(&self, number: i64) -> impl Iterator<Item = &Arc<Revision>> {
+        let skipped = usize::try_from(number.saturating_sub(self.first_kept())).unwrap_or(0);
+        (skipped < self.kept.len()).then(|| self.kept.focus().narrow(skipped..)).into_iter().flatten()
+    }
+
+    pub(super) fn first_kept(&self) -> i64 {
+        self.counters.current + 1 - (self.kept.len() as u64).cast_signed()
+    }
+
+    /// Adds the next revision.
+    pub(super) fn push(
+        &mut self,
+        time: ClusterTime,
+        changes: ChangeList,
+        limits: HistoryLimits,
+    ) -> Arc<Revision> {
+        self.counters.current += 1;
+        let revision = Arc::new(Revision::new(self.counters.current, time, changes));
+        self.memory_bytes += revision.memory_bytes;
+        self.kept.push_back(Arc::clone(&revision));
+        self.trim(limits);
+        revision
+    }
+
+    /// Adds the revision before the first kept one. Returns `false` if it exceeds the limits.
+    pub(super) fn prepend(&mut self, revision: Revision, limits: HistoryLimits) -> bool {
+        let number = revision.number;
+        self.counters.oldest = number;
+        self.memory_bytes += revision.memory_bytes;
+        self.kept.push_front(Arc::new(revision));
+        self.trim(limits);
+        self.counters.oldest == number
+    }
+
+    /// Keeps the changes of `revision` itself, because clients may watch from it.
+    pub(super) fn compact(&mut self, revision: i64, limits: HistoryLimits) {
+        self.counters.compacted = revision;
+        self.counters.oldest = self.counters.oldest.max(revision);
+        self.trim(limits);
+    }
+
+    /// Frees old revisions, but never the newest one.
+    fn trim(&mut self, limits: HistoryLimits) {
+        let (count_max, bytes_max) = if self.counters.used {
+            (usize::MAX, limits.v3_bytes)
+        } else {
+            (limits.events, limits.v3_bytes.min(limits.bytes))
+        };
+        for _ in 0..FREED_MAX.min(self.kept.len().saturating_sub(1)) {
+            let fits = self.kept.len() <= count_max && self.memory_bytes <= bytes_max as u64;
+            if fits && self.first_kept() >= self.counters.oldest {
+                break;
+            }
+            let Some(first) = self.kept.pop_front() else { break };
+            self.memory_bytes -= first.memory_bytes;
+            self.counters.oldest = self.counters.oldest.max(first.number + 1);
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! Builds the history of revisions from a checkpoint or snapshot.
+//!
+//! These store only the key before each change, newest change first. The key after a change is the
+//! one before its next change, or else the present one.
+
+use super::event::Node;
+use super::history::HistoryLimits;
+use super::keyspace::Keyspace;
+use super::removed::Removed;
+use super::revisions::{Change, Counters, Revision, Revisions};
+use super::time::ClusterTime;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+#[derive(Debug)]
+pub(super) struct RevisionsBuilder {
+    /// The counters of the member that stored the history.
+    pub(super) stored: Counters,
+    limits: HistoryLimits,
+    revisions: Revisions,
+    /// The changed keys, as they were before all changes that were added so far.
+    earlier: HashMap<Box<[u8]>, Option<Arc<Node>>>,
+    /// The time and the changes of the unfinished revision, last change first.
+    time: ClusterTime,
+    changes: Vec<Change>,
+    /// Deleted keys that precede `changes`, in descending order.
+    deleted: Vec<Arc<Node>>,
+    /// The limits are reached, so older changes are ignored.
+    is_full: bool,
+}
+
+impl RevisionsBuilder {
+    pub(super) fn new(stored: Counters, limits: HistoryLimits) -> Self {
+        Self {
+            stored,
+            limits,
+            revisions: Revisions::new(stored),
+            earlier: HashMap::new(),
+            time: ClusterTime::default(),
+            changes: Vec::new(),
+            deleted: Vec::new(),
+            is_full: false,
+        }
+    }
+
+    fn unfinished(&self) -> i64 {
+        self.revisions.first_kept() - 1
+    }
+
+    pub(super) fn add(
+        &mut self,
+        present: &Keyspace,
+        (revision, time): (i64, ClusterTime),
+        key: &[u8],
+        before: Option<Arc<Node>>,
+    ) -> Result<(), String> {
+        if revision != self.unfinished() {
+            self.finish_revision();
+        }
+        if self.is_full {
+            return Ok(());
+        }
+        if revision != self.unfinished() || revision < self.stored.oldest.max(1) {
+            return Err(format!("revision {revision} is out of order"));
+        }
+        self.time = time;
+        let after =
+            self.earlier.insert(key.into(), before.clone()).unwrap_or_else(|| present.pair(key).cloned());
+        match (before, after) {
+            (before, Some(after)) if after.mod_revision() == revision => {
+                self.finish_deletion();
+                self.changes.push(Change::Put { before, after });
+            }
+            (Some(before), None) => {
+                if self.deleted.last().is_some_and(|later| later.key.as_bytes() <= key) {
+                    self.finish_deletion();
+                }
+                self.deleted.push(before);
+            }
+            _ => return Err(format!("revision {revision} does not fit the later ones")),
+        }
+        Ok(())
+    }
+
+    fn finish_deletion(&mut self) {
+        if self.deleted.len() > 1 {
+            let pairs = self.deleted.drain(..).rev().collect();
+            self.changes.push(Change::DeleteMany(Arc::new(Removed::from_sorted(pairs))));
+        }
+        self.changes.extend(self.deleted.pop().map(Change::Delete));
+    }
+
+    fn finish_revision(&mut self) {
+        self.finish_deletion();
+        if !self.changes.is_empty() {
+            let changes: Vec<_> = self.changes.drain(..).rev().collect();
+            let revision = Revision::new(self.unfinished(), self.time, changes.into());
+            self.is_full = !self.revisions.prepend(revision, self.limits);
+        }
+    }
+
+    pub(super) fn build(mut self) -> Revisions {
+        self.finish_revision();
+        // The revision at which v3 started has no changes.
+        if !self.is_full && self.unfinished() == self.stored.oldest {
+            self.revisions.counters.oldest = self.stored.oldest;
+        }
+        self.revisions
+    }
+}

@@ -1,0 +1,259 @@
+//! The requests of the v3 API, and their errors.
+#![allow(missing_docs)] // most names are those of the v3 API
+
+use crate::store::command::COMMAND_BYTES_MAX;
+use crate::store::key_range::KeyRange;
+use bytes::Bytes;
+
+/// Maximum depth of nested transactions. Each level is two messages in a log entry, and `prost`
+/// decodes at most 100.
+const DEPTH_MAX: usize = 32;
+
+/// Upper bound of an encoded operation without its keys and values, in bytes.
+const OPERATION_BYTES: usize = 100;
+
+/// Why a request failed. It has changed nothing. Clients recognize errors by their text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Error {
+    #[error(
+        "etcdserver: the v3 API is off until all members have started and any upgrade or migration is finished: etcdctl upgrade finish"
+    )]
+    NotStarted,
+    #[error("etcdserver: mvcc: required revision has been compacted")]
+    Compacted,
+    #[error("etcdserver: mvcc: required revision is a future revision")]
+    FutureRevision,
+    #[error("etcdserver: key not found")]
+    KeyNotFound,
+    #[error("etcdserver: requested lease not found")]
+    LeaseNotFound,
+    #[error("etcdserver: lease already exists")]
+    LeaseExists,
+    #[error("etcdserver: permission denied")]
+    PermissionDenied,
+    /// The users or roles have changed since the rights were checked.
+    #[error("etcdserver: revision of auth store is old")]
+    RightsChanged,
+    #[error("etcdserver: key is not provided")]
+    EmptyKey,
+    /// A transaction is nested too deeply, or reads too many keys.
+    #[error("etcdserver: too many operations in txn request")]
+    TooManyOps,
+    #[error("etcdserver: request is too large")]
+    TooLarge,
+}
+
+/// A read. For all numbers, 0 means that there is no restriction.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Range {
+    pub keys: KeyRange,
+    pub revision: i64,
+    pub limit: i64,
+    pub sort_by: SortBy,
+    pub descending: bool,
+    pub count_only: bool,
+    pub min_mod_revision: i64,
+    pub max_mod_revision: i64,
+    pub min_create_revision: i64,
+    pub max_create_revision: i64,
+}
+
+impl Range {
+    /// Whether the read takes only microseconds, however large the store is.
+    #[must_use]
+    pub fn is_cheap(&self) -> bool {
+        self.keys.is_single() && self.revision <= 0
+    }
+
+    /// The maximum number of pairs in the result.
+    pub(super) fn pairs_max(&self) -> usize {
+        match usize::try_from(self.limit) {
+            _ if self.count_only => 0,
+            Ok(limit @ 1..) => limit,
+            _ => usize::MAX,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum SortBy {
+    #[default]
+    Key,
+    Version,
+    Create,
+    Mod,
+    Value,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Put {
+    pub key: Bytes,
+    pub value: Bytes,
+    pub lease: i64,
+    pub ignore_value: bool,
+    /// Keeps the lease, or the deadline that v2 has set.
+    pub ignore_lease: bool,
+}
+
+/// A condition that each key of a range must meet. An empty range counts as one missing key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Compare {
+    pub keys: KeyRange,
+    pub relation: Relation,
+    pub target: Target,
+}
+
+/// How the stored field relates to the given one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Relation {
+    Equal,
+    Greater,
+    Less,
+    NotEqual,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Target {
+    Version(i64),
+    Create(i64),
+    Mod(i64),
+    Value(Bytes),
+    Lease(i64),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Op {
+    Range(Range),
+    Put(Put),
+    Delete(KeyRange),
+    Txn(Txn),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Txn {
+    pub compare: Vec<Compare>,
+    pub success: Vec<Op>,
+    pub failure: Vec<Op>,
+}
+
+impl Txn {
+    /// A transaction with one operation and no condition.
+    #[must_use]
+    pub fn of(op: Op) -> Self {
+        Self { success: vec![op], ..Self::default() }
+    }
+
+    fn ops(&self) -> impl Iterator<Item = &Op> {
+        self.success.iter().chain(&self.failure)
+    }
+
+    /// Whether an operation in any branch, at any depth, passes the test.
+    pub fn any(&self, test: &impl Fn(&Op) -> bool) -> bool {
+        self.ops().any(|op| test(op) || matches!(op, Op::Txn(txn) if txn.any(test)))
+    }
+
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        !self.any(&|op| matches!(op, Op::Put(_) | Op::Delete(_)))
+    }
+
+    /// Whether all comparisons and reads are cheap; see [`Range::is_cheap`].
+    #[must_use]
+    pub fn is_cheap(&self) -> bool {
+        self.compare.iter().all(|compare| compare.keys.is_single())
+            && self.ops().all(|op| match op {
+                Op::Range(range) => range.is_cheap(),
+                Op::Txn(txn) => txn.is_cheap(),
+                Op::Put(_) | Op::Delete(_) => true,
+            })
+    }
+
+    fn is_deeper_than(&self, depth: usize) -> bool {
+        depth == 0 || self.ops().any(|op| matches!(op, Op::Txn(txn) if txn.is_deeper_than(depth - 1)))
+    }
+
+    fn bytes(&self) -> usize {
+        let compared = self.compare.iter().map(|compare| match &compare.target {
+            Target::Value(value) => range_bytes(&compare.keys) + value.len(),
+            _ => range_bytes(&compare.keys),
+        });
+        let ops = self.ops().map(|op| match op {
+            Op::Range(Range { keys, .. }) | Op::Delete(keys) => range_bytes(keys),
+            Op::Put(put) => OPERATION_BYTES + put.key.len() + put.value.len(),
+            Op::Txn(txn) => OPERATION_BYTES + txn.bytes(),
+        });
+        compared.chain(ops).sum()
+    }
+}
+
+fn range_bytes(keys: &KeyRange) -> usize {
+    OPERATION_BYTES + keys.start().len() + keys.end().map_or(0, Bytes::len)
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Command {
+    Txn(Txn),
+    Compact(i64),
+    /// `ttl` is in seconds.
+    Grant {
+        id: i64,
+        ttl: i64,
+    },
+    Revoke(i64),
+    KeepAlive(i64),
+}
+
+/// A command, and what the member of the client knew when it accepted it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Write {
+    pub command: Command,
+    /// The revision of the users and roles by which the client has the right to the command. `None` if
+    /// it needs no rights.
+    pub auth_revision: Option<u64>,
+    /// The keys that the user may write; `None` for all. To use a lease, they must include all its keys.
+    pub writable: Option<Vec<KeyRange>>,
+    /// The oldest and the newest revision that a range in the transaction may ask for. Members keep
+    /// different histories, so the member that must answer decides for all.
+    pub readable: (i64, i64),
+}
+
+impl Write {
+    /// A command that needs no rights.
+    #[must_use]
+    pub fn new(command: Command) -> Self {
+        Self { command, auth_revision: None, writable: None, readable: (0, i64::MAX) }
+    }
+
+    /// Whether the command contains a range at a given revision.
+    #[must_use]
+    pub fn reads_history(&self) -> bool {
+        matches!(&self.command, Command::Txn(txn) if txn.any(&|op| matches!(op, Op::Range(range) if range.revision > 0)))
+    }
+
+    /// The key of the first operation, for logs. Empty if there is none.
+    #[must_use]
+    pub fn first_key(&self) -> Bytes {
+        let Command::Txn(txn) = &self.command else { return Bytes::new() };
+        match txn.ops().next() {
+            Some(Op::Put(put)) => put.key.clone(),
+            Some(Op::Range(Range { keys, .. }) | Op::Delete(keys)) => keys.start().clone(),
+            Some(Op::Txn(_)) | None => Bytes::new(),
+        }
+    }
+
+    /// About the size in the log, in bytes, or more.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        let rights: usize = self.writable.iter().flatten().map(range_bytes).sum();
+        rights + if let Command::Txn(txn) = &self.command { txn.bytes() } else { 0 }
+    }
+
+    /// Checks that members can send and decode the command.
+    pub fn check_size(&self) -> Result<(), Error> {
+        match &self.command {
+            Command::Txn(txn) if txn.is_deeper_than(DEPTH_MAX) => Err(Error::TooManyOps),
+            _ if self.bytes() > COMMAND_BYTES_MAX => Err(Error::TooLarge),
+            _ => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,23 @@
+//! The v3 API of the store: ranges, transactions, leases and watches, on the same keys as v2.
+//!
+//! A key-value pair is a [`Node`](super::Node). The callers validate requests and check rights, but
+//! the store applies any command without breaking its invariants.
+
+mod command;
+mod plan;
+mod range_index;
+mod read;
+mod result;
+mod watch;
+mod write;
+
+pub use super::event::{Fields, is_reserved};
+pub use super::key_range::KeyRange;
+pub use super::leases::Lease;
+pub use super::removed::Removed;
+pub use super::revisions::{Counters, Event, Revision, Revisions};
+pub use super::state_machine::Changes;
+pub use command::{Command, Compare, Error, Op, Put, Range, Relation, SortBy, Target, Txn, Write};
+pub use result::{Applied, Deleted, OpResult, RangeResult, TxnResult};
+pub use watch::{Batch, Next, StreamId, WatchHub, WatchItem};
+pub use write::tree_key;

@@ -1,0 +1,141 @@
+//! Decides which branches of a transaction run, and checks them before anything changes.
+//!
+//! As in etcd, nested comparisons also see the state before the transaction.
+
+use super::command::{Compare, Error, Op, Put, Range, Relation, Target, Txn};
+use crate::store::event::{Node, is_reserved};
+use crate::store::key_range::KeyRange;
+use crate::store::state_machine::Store;
+
+/// Maximum number of keys that a transaction compares or returns. Comparisons delay all other writes,
+/// and results need memory. All members must use the same value.
+const KEYS_MAX: usize = 2_000_000;
+
+/// The operations that will run. None of them can fail.
+pub(super) struct Plan<'a> {
+    pub succeeded: bool,
+    pub steps: Vec<Step<'a>>,
+}
+
+pub(super) enum Step<'a> {
+    Range(&'a Range),
+    Put(&'a Put),
+    Delete(&'a KeyRange),
+    Txn(Plan<'a>),
+}
+
+pub(super) struct Planner<'a> {
+    store: &'a Store,
+    writable: Option<&'a [KeyRange]>,
+    readable: (i64, i64),
+    keys_left: usize,
+}
+
+impl<'a> Planner<'a> {
+    /// See [`Write`](super::Write) for the arguments.
+    pub(super) fn new(store: &'a Store, writable: Option<&'a [KeyRange]>, readable: (i64, i64)) -> Self {
+        Self { store, writable, readable, keys_left: KEYS_MAX }
+    }
+
+    pub(super) fn plan<'t>(&mut self, txn: &'t Txn) -> Result<Plan<'t>, Error> {
+        let mut succeeded = true;
+        for compare in &txn.compare {
+            succeeded = succeeded && self.holds(compare)?;
+        }
+        let steps = if succeeded { &txn.success } else { &txn.failure }.iter().map(|op| match op {
+            Op::Range(range) => self.check_range(range).map(|()| Step::Range(range)),
+            Op::Put(put) => self.check_put(put).map(|()| Step::Put(put)),
+            Op::Delete(keys) => Ok(Step::Delete(keys)),
+            Op::Txn(txn) => self.plan(txn).map(Step::Txn),
+        });
+        Ok(Plan { succeeded, steps: steps.collect::<Result<_, _>>()? })
+    }
+
+    fn spend(&mut self, keys: usize) -> Result<(), Error> {
+        self.keys_left = self.keys_left.checked_sub(keys).ok_or(Error::TooManyOps)?;
+        Ok(())
+    }
+
+    fn holds(&mut self, compare: &Compare) -> Result<bool, Error> {
+        let mut found = false;
+        for node in self.store.nodes.pairs(&compare.keys) {
+            self.spend(1)?;
+            if !meets(Some(node), compare) {
+                return Ok(false);
+            }
+            found = true;
+        }
+        Ok(found || meets(None, compare))
+    }
+
+    fn check_range(&mut self, range: &Range) -> Result<(), Error> {
+        let (oldest, newest) = self.readable;
+        check_revision(
+            range.revision,
+            oldest.max(self.store.compacted()),
+            newest.min(self.store.revision()),
+        )?;
+        let keys = if range.keys.is_single() { 1 } else { self.store.nodes.count(&range.keys) };
+        // Hidden keys are counted one by one.
+        self.spend(if range.keys.may_show_hidden() { keys } else { keys.min(range.pairs_max()) })
+    }
+
+    fn check_put(&self, put: &Put) -> Result<(), Error> {
+        if put.key.is_empty() {
+            return Err(Error::EmptyKey);
+        }
+        if is_reserved(&put.key) {
+            return Err(Error::PermissionDenied);
+        }
+        if put.lease != 0 {
+            self.check_lease(put.lease)?;
+        }
+        if (put.ignore_value || put.ignore_lease) && self.store.nodes.pair(&put.key).is_none() {
+            return Err(Error::KeyNotFound);
+        }
+        Ok(())
+    }
+
+    /// Checks that a lease exists, and that the user may write all its keys. Returns its TTL.
+    pub(super) fn check_lease(&self, id: i64) -> Result<i64, Error> {
+        let lease = self.store.leases.get(id).ok_or(Error::LeaseNotFound)?;
+        let Some(writable) = self.writable else { return Ok(lease.ttl) };
+        let mut unchecked = Some(&[][..]);
+        while let Some(node) = unchecked.and_then(|start| self.store.nodes.leased(id, start).next()) {
+            let right = writable.iter().find(|right| right.contains(node.key.as_bytes()));
+            unchecked = right.ok_or(Error::PermissionDenied)?.end().map(|end| &end[..]);
+        }
+        Ok(lease.ttl)
+    }
+}
+
+/// Checks the revision of a read. 0 and negative numbers mean the present.
+pub(super) fn check_revision(revision: i64, oldest: i64, newest: i64) -> Result<(), Error> {
+    match revision {
+        ..=0 => Ok(()),
+        _ if revision > newest => Err(Error::FutureRevision),
+        _ if revision < oldest => Err(Error::Compacted),
+        _ => Ok(()),
+    }
+}
+
+/// A missing key has the number 0 in all fields, and fails every comparison of its value.
+fn meets(node: Option<&Node>, compare: &Compare) -> bool {
+    let fields = node.map(Node::fields).unwrap_or_default();
+    let order = match &compare.target {
+        Target::Version(version) => fields.version.cmp(version),
+        Target::Create(revision) => fields.create_revision.cmp(revision),
+        Target::Mod(revision) => fields.mod_revision.cmp(revision),
+        Target::Lease(lease) => fields.lease.cmp(lease),
+        Target::Value(value) => match node.and_then(|node| node.value.as_ref()) {
+            Some(stored) => stored.cmp(value),
+            None => return false,
+        },
+    };
+    match compare.relation {
+        Relation::Equal => order.is_eq(),
+        Relation::Greater => order.is_gt(),
+        Relation::Less => order.is_lt(),
+        Relation::NotEqual => order.is_ne(),
+    }
+}

@@ -1,0 +1,180 @@
+//! Reads of keys and leases. A read at an old revision takes the present keys, and undoes the later
+//! changes.
+
+use super::command::{Error, Range, SortBy, Txn};
+use super::plan::{Plan, Planner, Step, check_revision};
+use super::result::{OpResult, RangeResult, TxnResult};
+use crate::store::byte_order::merge;
+use crate::store::event::Node;
+use crate::store::key_range::KeyRange;
+use crate::store::leases::Lease;
+use crate::store::revisions::Revisions;
+use crate::store::state_machine::Store;
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+impl Store {
+    /// The present revision; 0 while v3 is off.
+    #[must_use]
+    pub fn revision(&self) -> i64 {
+        self.revisions.counters.current
+    }
+
+    /// The revision of the last compaction; -1 if there was none.
+    #[must_use]
+    pub fn compacted(&self) -> i64 {
+        self.revisions.counters.compacted
+    }
+
+    /// The oldest revision that this member can read or watch from.
+    #[must_use]
+    pub fn oldest_revision(&self) -> i64 {
+        self.revisions.counters.oldest
+    }
+
+    /// The history of revisions.
+    #[must_use]
+    pub fn revisions(&self) -> &Revisions {
+        &self.revisions
+    }
+
+    /// The file or flat key with this name.
+    #[must_use]
+    pub fn pair(&self, key: &[u8]) -> Option<&Arc<Node>> {
+        self.nodes.pair(key)
+    }
+
+    /// The keys that a range shows, in byte order.
+    pub fn pairs<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = &'a Arc<Node>> {
+        self.nodes.pairs(keys)
+    }
+
+    /// The number of files and flat keys, without hidden ones.
+    #[must_use]
+    pub fn pair_count(&self) -> usize {
+        self.nodes.pair_count()
+    }
+
+    /// The flat keys after `key`, in byte order.
+    pub fn flat_after(&self, key: &[u8]) -> impl Iterator<Item = &Arc<Node>> + use<'_> {
+        self.nodes.flat_after(key)
+    }
+
+    /// The lease with this id.
+    #[must_use]
+    pub fn lease(&self, id: i64) -> Option<Lease> {
+        self.leases.get(id)
+    }
+
+    /// All leases, earliest deadline first.
+    pub fn leases(&self) -> impl Iterator<Item = Lease> {
+        self.leases.iter()
+    }
+
+    /// The number of leases.
+    #[must_use]
+    pub fn lease_count(&self) -> usize {
+        self.leases.len()
+    }
+
+    /// The keys of a lease in byte order, including hidden ones.
+    pub fn lease_keys(&self, id: i64) -> impl Iterator<Item = &Arc<Node>> {
+        self.nodes.leased(id, &[])
+    }
+
+    pub(super) fn check_started(&self) -> Result<(), Error> {
+        if self.revision() > 0 { Ok(()) } else { Err(Error::NotStarted) }
+    }
+
+    /// Reads a range. This may take long unless [`Range::is_cheap`].
+    pub fn range(&self, range: &Range) -> Result<RangeResult, Error> {
+        self.check_started()?;
+        check_revision(range.revision, self.oldest_revision(), self.revision())?;
+        Ok(if (1..self.revision()).contains(&range.revision) {
+            self.old_range(range)
+        } else {
+            self.present_range(range)
+        })
+    }
+
+    pub(super) fn present_range(&self, range: &Range) -> RangeResult {
+        if range.keys.is_single() {
+            let pair = self.pair(range.keys.start());
+            return self.select(range, pair.into_iter(), pair.iter().len());
+        }
+        self.select(range, self.pairs(&range.keys), self.nodes.count(&range.keys))
+    }
+
+    fn old_range(&self, range: &Range) -> RangeResult {
+        let is_old = |node: &&Arc<Node>| node.mod_revision() <= range.revision;
+        let (mut replaced, mut created, mut deleted) = (Vec::new(), 0, 0);
+        let later = self.revisions.iter_from(range.revision + 1);
+        for event in later.flat_map(|revision| revision.events(&range.keys)) {
+            // Only the first later change of a key has replaced an old version.
+            replaced.extend(event.before.filter(is_old));
+            created += usize::from(event.before.is_none());
+            deleted += usize::from(event.after.is_none());
+        }
+        replaced.sort_by(|left, right| left.key.as_bytes().cmp(right.key.as_bytes()));
+        // Filters after the merge, so that a page does not visit the new keys after its end.
+        let pairs = merge(self.pairs(&range.keys), replaced.into_iter()).filter(is_old);
+        self.select(range, pairs, (self.nodes.count(&range.keys) + deleted).saturating_sub(created))
+    }
+
+    /// Filters, sorts and limits the `count` keys of a range.
+    fn select<'a>(
+        &self,
+        range: &Range,
+        pairs: impl Iterator<Item = &'a Arc<Node>>,
+        count: usize,
+    ) -> RangeResult {
+        let count = (count as u64).cast_signed();
+        let mut result = RangeResult { revision: self.revision(), count, ..RangeResult::default() };
+        if range.count_only {
+            return result;
+        }
+        let mut pairs = pairs.filter(|node| passes_filters(node, range));
+        if range.sort_by == SortBy::Key && !range.descending {
+            result.pairs = pairs.by_ref().take(range.pairs_max()).cloned().collect();
+            result.more = result.pairs.len() == range.pairs_max() && pairs.next().is_some();
+        } else {
+            let mut sorted: Vec<_> = pairs.collect();
+            sorted.sort_by(|left, right| order(left, right, range));
+            result.more = sorted.len() > range.pairs_max();
+            result.pairs = sorted.into_iter().take(range.pairs_max()).cloned().collect();
+        }
+        result
+    }
+
+    /// Runs a transaction that is [read-only](Txn::is_read_only).
+    pub fn read_txn(&self, txn: &Txn) -> Result<TxnResult, Error> {
+        self.check_started()?;
+        self.read_plan(&Planner::new(self, None, (self.oldest_revision(), self.revision())).plan(txn)?)
+    }
+
+    fn read_plan(&self, plan: &Plan<'_>) -> Result<TxnResult, Error> {
+        let results = plan.steps.iter().map(|step| match step {
+            Step::Range(range) => self.range(range).map(OpResult::Range),
+            Step::Txn(plan) => self.read_plan(plan).map(OpResult::Txn),
+            Step::Put(_) | Step::Delete(_) => Err(Error::PermissionDenied),
+        });
+        Ok(TxnResult { succeeded: plan.succeeded, results: results.collect::<Result<_, _>>()? })
+    }
+}
+
+fn passes_filters(node: &Node, range: &Range) -> bool {
+    let within = |revision: i64, min: i64, max: i64| revision >= min && (max == 0 || revision <= max);
+    within(node.mod_revision(), range.min_mod_revision, range.max_mod_revision)
+        && within(node.create_revision(), range.min_create_revision, range.max_create_revision)
+}
+
+fn order(left: &Node, right: &Node, range: &Range) -> Ordering {
+    let order = match range.sort_by {
+        SortBy::Key => left.key.as_bytes().cmp(right.key.as_bytes()),
+        SortBy::Version => left.version().cmp(&right.version()),
+        SortBy::Create => left.create_revision().cmp(&right.create_revision()),
+        SortBy::Mod => left.mod_revision().cmp(&right.mod_revision()),
+        SortBy::Value => left.value.cmp(&right.value),
+    };
+    if range.descending { order.reverse() } else { order }
+}

@@ -1,0 +1,334 @@
+//! Applies v3 commands. A command that changes keys adds exactly one revision, and one v2 event for
+//! each changed file.
+
+use super::command::{Command, Error, Op, Put, Range, Write};
+use super::plan::{Plan, Planner, Step};
+use super::result::{Applied, DeferredRange, Deleted, OpResult, RangeResult, TxnResult};
+use crate::store::apply::Timing;
+use crate::store::command::DIRECTORY_BYTES_MAX;
+use crate::store::digest;
+use crate::store::event::{Action, Fields, Node};
+use crate::store::key::Key;
+use crate::store::key_range::KeyRange;
+use crate::store::keyspace::Missing;
+use crate::store::leases::Lease;
+use crate::store::removed::Removed;
+use crate::store::revisions::{Change, Counters, Revisions};
+use crate::store::state_machine::{Changes, Store};
+use crate::store::time::ClusterTime;
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// Maximum number of keys that a command removes one by one, each with a v2 event. A million would take
+/// longer than an election timeout. Beyond it, the v2 history begins again, as if the events had
+/// overflowed it. All members must use the same value.
+const REMOVAL_EVENTS_MAX: usize = 100_000;
+
+/// v3 does not start above this index, because revisions could overflow.
+const INDEX_MAX: u64 = 1 << 62;
+
+/// Returns a name as a path, if the v2 API could create a file with it.
+#[must_use]
+pub fn tree_key(name: Bytes) -> Option<Key> {
+    Key::from_clean(name).filter(|key| !key.is_root() && key.ancestor_bytes() <= DIRECTORY_BYTES_MAX)
+}
+
+impl Store {
+    /// Whether v3 is off, and [`Self::start_v3`] would turn it on.
+    #[must_use]
+    pub fn can_start_v3(&self) -> bool {
+        self.revision() == 0 && self.index <= INDEX_MAX
+    }
+
+    /// Turns v3 on. The existing nodes do not change: their revisions follow from their indexes.
+    pub fn start_v3(&mut self) {
+        if self.can_start_v3() {
+            let current = self.index.cast_signed() + 1;
+            let compacted = if self.index == 0 { -1 } else { current };
+            self.revisions = Revisions::new(Counters { current, compacted, ..Counters::default() });
+            self.digest = digest::after_numbers(self.digest, [current]);
+        }
+    }
+
+    /// Turns v3 off if no client of either API has ever written. Returns whether that is the case.
+    pub fn reset_if_unused(&mut self) -> bool {
+        let is_unused = self.index == 0 && !self.revisions.counters.used;
+        if is_unused {
+            self.revisions = Revisions::default();
+        }
+        is_unused
+    }
+
+    /// Advances the revision and compacts to it, because clients may have seen revisions that are lost.
+    pub fn skip_revisions(&mut self, margin: u64) {
+        if self.revision() > 0 {
+            let current = self.revision().saturating_add_unsigned(margin);
+            self.revisions =
+                Revisions::new(Counters { current, compacted: current, ..self.revisions.counters });
+        }
+    }
+
+    /// Applies a command at the cluster time `time`.
+    ///
+    /// # Errors
+    /// The same error on every member. The store does not change.
+    pub fn apply_v3(
+        &mut self,
+        time: ClusterTime,
+        write: &Write,
+        changes: &mut Changes,
+    ) -> Result<Applied, Error> {
+        self.apply_v3_with(time, write, changes, REMOVAL_EVENTS_MAX)
+    }
+
+    pub(in crate::store) fn apply_v3_with(
+        &mut self,
+        time: ClusterTime,
+        write: &Write,
+        changes: &mut Changes,
+        events_max: usize,
+    ) -> Result<Applied, Error> {
+        self.check_started()?;
+        let mut planner = Planner::new(self, write.writable.as_deref(), write.readable);
+        let mut applied = Applied::default();
+        match write.command {
+            Command::Txn(ref txn) => {
+                let plan = planner.plan(txn)?;
+                let mut writer = Writer::new(self, time, changes, events_max);
+                applied.txn = writer.run(&plan);
+                applied.deferred = writer.finish();
+            }
+            Command::Compact(revision) => self.compact(revision)?,
+            Command::Grant { id: 0, .. } => return Err(Error::LeaseNotFound),
+            Command::Grant { id, .. } if self.lease(id).is_some() => return Err(Error::LeaseExists),
+            Command::Grant { id, ttl } => {
+                applied.ttl = ttl.max(0);
+                self.renew(time, id, applied.ttl);
+            }
+            Command::KeepAlive(id) => {
+                applied.ttl = planner.check_lease(id)?;
+                self.renew(time, id, applied.ttl);
+            }
+            Command::Revoke(id) => {
+                planner.check_lease(id)?;
+                Writer::new(self, time, changes, events_max).end_lease(id, Action::Delete);
+            }
+        }
+        applied.revision = self.revision();
+        Ok(applied)
+    }
+
+    fn compact(&mut self, revision: i64) -> Result<(), Error> {
+        if revision <= self.compacted() {
+            return Err(Error::Compacted);
+        }
+        if revision > self.revision() {
+            return Err(Error::FutureRevision);
+        }
+        self.revisions.compact(revision, self.history.limits());
+        self.digest = digest::after_numbers(self.digest, [revision]);
+        Ok(())
+    }
+
+    fn renew(&mut self, time: ClusterTime, id: i64, ttl: i64) {
+        let deadline = time.plus(ttl.unsigned_abs().saturating_mul(1000));
+        self.leases.insert(Lease { id, ttl, deadline });
+        self.revisions.counters.used = true;
+        self.digest = digest::after_numbers(self.digest, [id, ttl, deadline.0.cast_signed()]);
+    }
+
+    /// Removes a lease and its keys. Returns the number of keys.
+    pub(in crate::store) fn expire_lease(
+        &mut self,
+        time: ClusterTime,
+        id: i64,
+        changes: &mut Changes,
+    ) -> usize {
+        Writer::new(self, time, changes, REMOVAL_EVENTS_MAX).end_lease(id, Action::Expire)
+    }
+
+    /// Whether any branch of a command may increase [`Self::memory_bytes`].
+    #[must_use]
+    pub fn is_increased_by_v3(&self, command: &Command) -> bool {
+        let grows = |put: &Put| {
+            let old = self.pair(&put.key).and_then(|node| node.value.as_ref());
+            old.is_none_or(|old| put.value.len() > old.len())
+        };
+        match command {
+            Command::Txn(txn) => txn.any(&|op| matches!(op, Op::Put(put) if grows(put))),
+            Command::Grant { .. } => true,
+            Command::Compact(_) | Command::Revoke(_) | Command::KeepAlive(_) => false,
+        }
+    }
+}
+
+/// Makes the changes of one revision.
+struct Writer<'a> {
+    store: &'a mut Store,
+    time: ClusterTime,
+    for_watchers: &'a mut Changes,
+    changes: Vec<Change>,
+    /// See [`REMOVAL_EVENTS_MAX`].
+    events_left: usize,
+    ranges: usize,
+    deferred: Vec<DeferredRange>,
+}
+
+impl<'a> Writer<'a> {
+    fn new(
+        store: &'a mut Store,
+        time: ClusterTime,
+        for_watchers: &'a mut Changes,
+        events_left: usize,
+    ) -> Self {
+        Self { store, time, for_watchers, changes: Vec::new(), events_left, ranges: 0, deferred: Vec::new() }
+    }
+
+    fn revision(&self) -> i64 {
+        self.store.revision() + i64::from(!self.changes.is_empty())
+    }
+
+    fn finish(self) -> Vec<DeferredRange> {
+        if !self.changes.is_empty() {
+            self.store.revisions.counters.used = true;
+            self.for_watchers.revisions.push(self.store.add_revision(self.time, self.changes.into()));
+        }
+        self.deferred
+    }
+
+    fn run(&mut self, plan: &Plan<'_>) -> TxnResult {
+        let results = plan.steps.iter().map(|step| match step {
+            Step::Range(range) => OpResult::Range(self.range(range)),
+            Step::Put(put) => {
+                let previous = self.put(put);
+                OpResult::Put { revision: self.revision(), previous }
+            }
+            Step::Delete(keys) => {
+                let deleted = self.delete(keys);
+                OpResult::Delete { revision: self.revision(), deleted }
+            }
+            Step::Txn(plan) => OpResult::Txn(self.run(plan)),
+        });
+        TxnResult { succeeded: plan.succeeded, results: results.collect() }
+    }
+
+    fn range(&mut self, range: &Range) -> RangeResult {
+        let result = if range.is_cheap() {
+            self.store.present_range(range)
+        } else {
+            let store = self.store.clone();
+            self.deferred.push(DeferredRange { position: self.ranges, range: range.clone(), store });
+            RangeResult::default()
+        };
+        self.ranges += 1;
+        RangeResult { revision: self.revision(), ..result }
+    }
+
+    /// Returns the previous version of the key.
+    fn put(&mut self, put: &Put) -> Option<Arc<Node>> {
+        let before = self.store.pair(&put.key).cloned();
+        let file = before.clone().filter(|node| !node.is_flat());
+        let mut node = self.next_version(put, before.as_ref());
+        let store = &mut *self.store;
+        let is_free = |key: Key| matches!(store.nodes.find(&key), Err(Missing::At(_)));
+        if file.is_some() || tree_key(put.key.clone()).is_some_and(is_free) {
+            (node.created, node.modified) = (store.index + 1, store.index + 1);
+            if file.is_none() {
+                store.nodes.remove_flat(&put.key);
+                store.create_parents(&node.key, node.created, true);
+            }
+        }
+        let after = Arc::new(node);
+        store.nodes.insert(Arc::clone(&after));
+        store.digest = digest::after_fields(store.digest, &after.v3);
+        if after.is_flat() {
+            store.add_to_digest(&put.key);
+            store.add_to_digest(after.value.as_deref().unwrap_or_default());
+        } else {
+            let timing = Timing::new(self.time, None, false);
+            self.for_watchers.push(store.record(Action::Set, Arc::clone(&after), file, timing));
+        }
+        self.changes.push(Change::Put { before: before.clone(), after });
+        before
+    }
+
+    /// The node after a put, without indexes. Copies the bytes, which belong to a log entry.
+    fn next_version(&self, put: &Put, before: Option<&Arc<Node>>) -> Node {
+        let key = before.map_or_else(|| Key::flat(&put.key), |node| node.key.clone());
+        let kept = before.filter(|_| put.ignore_value).and_then(|node| node.value.clone());
+        let value = Some(kept.unwrap_or_else(|| Bytes::copy_from_slice(&put.value)));
+        let kept = before.filter(|_| put.ignore_lease);
+        let (lease, deadline) = kept.map_or((put.lease, None), |node| (node.lease(), node.deadline));
+        let by_v3 = before.is_none_or(|node| node.v3.by_v3);
+        let v3 = Fields { lease, by_v3, ..self.store.next_fields(before) };
+        Node { key, value, dir: false, deadline, created: 0, modified: 0, v3 }
+    }
+
+    fn delete(&mut self, keys: &KeyRange) -> Deleted {
+        let removed = if keys.is_single() || self.store.nodes.count(keys) <= self.events_left {
+            let pairs = self.store.pairs(keys).cloned().collect();
+            self.remove_each(pairs, Action::Delete)
+        } else {
+            self.remove_at_once(keys, |node| keys.shows(node))
+        };
+        self.record_removal(removed)
+    }
+
+    /// Returns the number of removed keys.
+    fn end_lease(mut self, id: i64, action: Action) -> usize {
+        let count = self.store.nodes.leased_count(id);
+        let removed = if count <= self.events_left {
+            let pairs = self.store.lease_keys(id).cloned().collect();
+            self.remove_each(pairs, action)
+        } else {
+            self.remove_at_once(&KeyRange::all(), |node| node.lease() == id)
+        };
+        self.record_removal(removed);
+        self.store.leases.remove(id);
+        self.store.digest = digest::after_numbers(self.store.digest, [id, 0]);
+        self.finish();
+        count
+    }
+
+    fn remove_each(&mut self, pairs: Vec<Arc<Node>>, action: Action) -> Removed {
+        self.events_left = self.events_left.saturating_sub(pairs.len());
+        for (at, node) in pairs.iter().enumerate() {
+            if node.is_flat() {
+                self.store.nodes.remove_flat(node.key.as_bytes());
+                self.store.add_to_digest(node.key.as_bytes());
+                continue;
+            }
+            self.for_watchers.push(self.store.remove_one(self.time, node, action));
+            let path = node.key.as_bytes();
+            let dir = &path[..path.len() - node.key.name().len()];
+            if !pairs.get(at + 1).is_some_and(|next| !next.is_flat() && next.key.as_bytes().starts_with(dir))
+            {
+                self.store.nodes.remove_empty_parents(&node.key);
+            }
+        }
+        Removed::from_sorted(pairs)
+    }
+
+    /// Each file uses an index, but gets no v2 event.
+    fn remove_at_once(&mut self, keys: &KeyRange, select: impl Fn(&Node) -> bool) -> Removed {
+        let removed = self.store.nodes.remove_pairs(keys, select);
+        if removed.totals.files > 0 {
+            self.store.restart_history(self.store.index + removed.totals.files as u64 + 1);
+            self.for_watchers.cleared = true;
+        }
+        removed
+    }
+
+    fn record_removal(&mut self, removed: Removed) -> Deleted {
+        let removed = Arc::new(removed);
+        match removed.len() {
+            0 => return removed,
+            1 => self.changes.push(Change::Delete(Arc::clone(&removed.pairs()[0]))),
+            _ => self.changes.push(Change::DeleteMany(Arc::clone(&removed))),
+        }
+        let store = &mut *self.store;
+        let numbers = [removed.len() as u64, store.index, store.node_count() as u64, store.byte_count()];
+        store.digest = digest::after_numbers(store.digest, numbers.map(u64::cast_signed));
+        removed
+    }
+}
