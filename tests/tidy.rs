@@ -17,7 +17,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("limits", &[]),
     ("transport", &["limits", "proto", "tls"]),
     ("api", &["auth", "replica", "store"]),
-    ("frontend", &["api", "auth", "discovery", "limits", "replica", "store", "tls", "transfer"]),
+    ("frontend", &["api", "auth", "discovery", "limits", "proto", "replica", "store", "tls", "transfer"]),
     ("transfer", &["api", "auth", "v2_client", "proto", "replica", "storage", "store", "tls"]),
     ("discovery", &["v2_client", "tls"]),
     ("legacy", &["api", "v2_client", "replica", "server", "store"]),

@@ -29,6 +29,8 @@ mod shared;
 #[doc(hidden)]
 pub mod testing;
 mod v2;
+#[cfg(feature = "v3")]
+mod v3;
 
 pub use port::serve;
 pub use shared::config::ServeConfig;

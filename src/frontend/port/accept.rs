@@ -41,7 +41,7 @@ pub fn serve<B: Backend>(
     let places = Arc::new(Places::new(connections, per_address, config.header_timeout));
     let core = config.core_runtime.clone().map(CoreRuntime::new);
     let app = Arc::new(App::new(backend, config));
-    let closing = Arc::clone(&app.closing);
+    let (closing, calls) = (Arc::clone(&app.closing), app.shutdown.clone());
     async move {
         let (state, server) = watch::channel(ServerState::Running);
         {
@@ -55,6 +55,7 @@ pub fn serve<B: Backend>(
         }
         drop((listeners, app));
         closing.store(true, Ordering::Relaxed);
+        calls.cancel();
         state.send_replace(ServerState::Draining);
         if tokio::time::timeout(grace, places.all_free()).await.is_err() {
             let connections = places.taken();

@@ -17,6 +17,8 @@ use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::v2::keys;
 use crate::frontend::v2::keys::reply;
 use crate::frontend::v2::{auth, discovery, legacy, members, stats};
+#[cfg(feature = "v3")]
+use crate::frontend::v3;
 use crate::limits::browser::is_browser;
 use crate::store::Key;
 use hyper::body::{Body as _, Incoming};
@@ -127,6 +129,9 @@ async fn respond_to<B: Backend>(
         Ok(Route::Migration) => Box::pin(migration::handle(app, request, connection)).await,
         Ok(Route::NewToken) => Box::pin(discovery::new_token(app, request, connection)).await,
         Ok(Route::WebPage(path)) => web_page::handle(app, &path, request.method(), request.headers()),
+        #[cfg(feature = "v3")]
+        Ok(Route::Gateway) => Box::pin(v3::gateway::respond(app, request, connection)).await,
+        #[cfg(not(feature = "v3"))]
         Ok(Route::Gateway) => response::not_routed(Rejection::NotFound, request.method()),
         Err(rejection) => response::not_routed(rejection, request.method()),
     };
@@ -155,6 +160,9 @@ pub(super) async fn respond_to_call<B: Backend>(
     if is_browser(request.headers()) && cross_site::refuse(app, &request, true).is_some() {
         return Status::permission_denied("this web page may not use the API; see -cors").into_http();
     }
+    #[cfg(feature = "v3")]
+    return v3::grpc::respond(app, request, connection).await;
+    #[cfg(not(feature = "v3"))]
     Status::unimplemented("this program has no v3 API").into_http()
 }
 

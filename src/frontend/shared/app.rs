@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
 
 /// Maximum number of backups at the same time. Each keeps the state of its beginning in memory.
 const BACKUPS_MAX: usize = 2;
@@ -32,6 +33,8 @@ pub(crate) struct App<B> {
     pub(crate) started: SystemTime,
     /// Set when the server shuts down, which ends all watches.
     pub(crate) closing: Arc<AtomicBool>,
+    /// The same for calls of the v3 API. They must be woken, because each has its own task.
+    pub(crate) shutdown: CancellationToken,
     /// Snapshots that clients are reading page by page.
     pub(crate) snapshots: Arc<Snapshots>,
     /// Limits the memory for slow clients.
@@ -46,6 +49,7 @@ pub(crate) struct App<B> {
     /// Forwards requests during a migration from an etcd.
     pub(crate) forwarder: Forwarder,
     cluster_id: OnceLock<HeaderValue>,
+    ids: OnceLock<(u64, u64)>,
     /// Whether clients are served, see [`Self::wait_until_announced`].
     is_announced: AtomicBool,
     /// Limits the requests that wait for it.
@@ -63,6 +67,7 @@ impl<B: Backend> App<B> {
             activity: Arc::default(),
             started: SystemTime::now(),
             closing: Arc::default(),
+            shutdown: CancellationToken::new(),
             snapshots: Arc::new(Snapshots::new(config.client_memory_bytes as u64)),
             client_memory: ClientMemory::new(config.client_memory_bytes),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
@@ -72,6 +77,7 @@ impl<B: Backend> App<B> {
             new_tokens: NewTokens::default(),
             forwarder: Forwarder::new(config.client_tls.clone()),
             cluster_id: OnceLock::new(),
+            ids: OnceLock::new(),
             config,
         }
     }
@@ -99,6 +105,16 @@ impl<B: Backend> App<B> {
         }
         self.is_announced.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Returns the ids of the cluster and of this member.
+    pub(crate) fn ids(&self) -> (u64, u64) {
+        if let Some(ids) = self.ids.get() {
+            return *ids;
+        }
+        let status = self.backend.status();
+        let ids = (status.cluster_id, status.id);
+        if status.cluster_id == 0 { ids } else { *self.ids.get_or_init(|| ids) }
     }
 
     /// Returns the value of X-Etcd-Cluster-Id, or `None` if the cluster has no id yet.

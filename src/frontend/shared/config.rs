@@ -65,6 +65,12 @@ pub struct ServeConfig {
     pub auth_token_ttl: Duration,
     /// Maximum number of calls at the same time on one gRPC connection.
     pub max_streams: u32,
+    /// Maximum number of comparisons, and of operations in each branch, of a v3 transaction.
+    pub max_txn_ops: usize,
+    /// How often an idle v3 watch gets a progress notification, if it asks for them. At least 100 ms are used.
+    pub watch_progress_interval: Duration,
+    /// It determines the shortest lease, and how long a call with `hasleader` lasts without a leader.
+    pub election_timeout: Duration,
     /// The addresses of the listeners that only serve metrics and health checks.
     pub metrics_addresses: Vec<SocketAddr>,
     /// The certificates for connections to an etcd whose keys this cluster takes over.
@@ -101,6 +107,9 @@ impl Default for ServeConfig {
             report_v3: false,
             auth_token_ttl: Duration::from_secs(300),
             max_streams: 10_000,
+            max_txn_ops: 128,
+            watch_progress_interval: Duration::from_secs(600),
+            election_timeout: Duration::from_secs(1),
             metrics_addresses: Vec::new(),
             client_tls: TlsFiles::default(),
             certified_users: false,

@@ -173,6 +173,10 @@ pub struct Config {
     pub auth_token_ttl: Duration,
     /// Maximum number of calls at the same time on one gRPC connection.
     pub max_streams: u32,
+    /// Maximum number of comparisons, and of operations in each branch, of a v3 transaction.
+    pub max_txn_ops: usize,
+    /// How often an idle v3 watch gets a progress notification, if it asks for them. At least 100 ms are used.
+    pub watch_progress_interval: Duration,
     /// Where to serve only metrics and health checks. They need no user there.
     pub listen_metrics_urls: Vec<HttpUrl>,
     /// A log level, or a list such as `warn,quorate=debug`.
@@ -245,6 +249,8 @@ impl Default for Config {
             report_v3: serve.report_v3,
             auth_token_ttl: serve.auth_token_ttl,
             max_streams: serve.max_streams,
+            max_txn_ops: serve.max_txn_ops,
+            watch_progress_interval: serve.watch_progress_interval,
             listen_metrics_urls: Vec::new(),
             log_level: "info".to_owned(),
             log_json: false,

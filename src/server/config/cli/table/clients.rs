@@ -145,7 +145,43 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
+    valued(
+        Clients,
+        "max-txn-ops",
+        "NUMBER",
+        |c| c.max_txn_ops.to_string(),
+        "3.4",
+        "Maximum number of operations in a branch of a v3 transaction",
+        |d, v| {
+            if let Some(count) = positive(d, "max-txn-ops", v) {
+                d.config.max_txn_ops = count as usize;
+            }
+            Ok(())
+        },
+    ),
+    valued(
+        Clients,
+        "watch-progress-notify-interval",
+        "DURATION",
+        |c| format!("{:?}", c.watch_progress_interval),
+        "3.6",
+        "How often an idle v3 watch gets a progress notification, if it asks for them",
+        progress_interval,
+    ),
 ];
+
+/// Like [`positive`], for a duration.
+#[expect(clippy::unnecessary_wraps, reason = "the signature of all flags")]
+pub(super) fn progress_interval(draft: &mut Draft, text: &str) -> Result<(), String> {
+    match crate::text::parse_duration(text) {
+        Some(interval) if interval.is_zero() => {}
+        Some(interval) => draft.config.watch_progress_interval = interval,
+        None => draft
+            .warnings
+            .push("-watch-progress-notify-interval is ignored: use a time such as 5s".to_owned()),
+    }
+    Ok(())
+}
 
 /// Parses a number, of which 0 means the default. Released versions accept any value for these flags,
 /// so an invalid one is no error.

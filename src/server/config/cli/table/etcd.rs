@@ -1,5 +1,6 @@
 //! Flags of etcd that the help text only names. Most have no effect here, and cause a warning.
 
+use super::clients::progress_interval;
 use super::flag::{DefaultValue, Effect, Flag, Group, also};
 use crate::server::config::cli::draft::list;
 
@@ -142,7 +143,6 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
         "3.4",
         "quorate chooses the time of the first election itself",
     ),
-    ignored("max-txn-ops", "N", "3.4", V3),
     ignored("enable-grpc-gateway", "", "3.4", "the client port always serves the gateway"),
     ignored("grpc-keepalive-min-time", "TIME", "3.4", V3),
     ignored("grpc-keepalive-interval", "TIME", "3.4", V3),
@@ -167,7 +167,7 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
     ),
     ignored("experimental-enable-v2v3", "PREFIX", "3.4", "v2 and v3 always share their keys"),
     ignored("experimental-warning-apply-duration", "TIME", "3.4", SLOW),
-    ignored("experimental-watch-progress-notify-interval", "TIME", "3.4", V3),
+    hidden("experimental-watch-progress-notify-interval", "DURATION", "3.4", Effect::Text(progress_interval)),
     ignored("unsafe-no-fsync", "", "3.4", "quorate always calls fsync"),
     ignored("backend-bbolt-freelist-type", "TYPE", "3.5", NO_BOLT),
     ignored("enable-log-rotation", "", "3.5", ROTATION),
@@ -225,7 +225,6 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
     ignored("bootstrap-defrag-threshold-megabytes", "MB", "3.6", NO_BOLT),
     ignored("max-learners", "N", "3.6", "quorate does not limit the number of learners"),
     ignored("snapshot-catchup-entries", "N", "3.6", "-log-bytes-min sets the size of the log"),
-    ignored("watch-progress-notify-interval", "TIME", "3.6", V3),
     ignored("discovery-dial-timeout", "TIME", "3.6", V3_DISCOVERY),
     ignored("discovery-request-timeout", "TIME", "3.6", V3_DISCOVERY),
     ignored("discovery-keepalive-time", "TIME", "3.6", V3_DISCOVERY),

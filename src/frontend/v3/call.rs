@@ -1,0 +1,101 @@
+//! What a service knows about a call, and its access to the keys.
+
+use super::error::{self, Result};
+use super::messages::{Encoded, Format, Reply};
+use crate::api::{Backend, Consistency, V3Error, View};
+use crate::auth;
+use crate::frontend::shared::access::{Caller, Permit};
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::calls::ObservedCall;
+use crate::frontend::shared::client_memory::Reserved;
+use crate::frontend::shared::gate;
+use crate::proto::v3::etcdserverpb::ResponseHeader;
+use crate::store::v3::{Applied, Command, Error, KeyRange, Write};
+use std::sync::Arc;
+
+/// How often a write is proposed if the users and roles change each time.
+const WRITE_ATTEMPTS: usize = 5;
+
+/// Whether a client may do what it asks for.
+pub(crate) type IsAllowed<'a> = &'a (dyn Fn(&Permit) -> bool + Send + Sync);
+
+/// One call of a method.
+#[derive(Clone)]
+pub(crate) struct Call<B> {
+    pub(super) app: Arc<App<B>>,
+    pub(super) caller: Caller,
+    pub(super) observed: Arc<ObservedCall>,
+    pub(super) format: Format,
+}
+
+impl<B: Backend> Call<B> {
+    #[expect(clippy::unnecessary_wraps, reason = "the type of the field in each response")]
+    pub(super) fn header(&self, revision: i64) -> Option<ResponseHeader> {
+        let (cluster_id, member_id) = self.app.ids();
+        let raft_term = self.app.backend.summary().raft_term;
+        Some(ResponseHeader { cluster_id, member_id, revision, raft_term })
+    }
+
+    /// The header with the revision that this member has applied.
+    pub(super) fn current_header(&self) -> Option<ResponseHeader> {
+        self.header(self.app.backend.summary().revision)
+    }
+
+    pub(super) fn encode(&self, response: impl Reply) -> Result<Encoded> {
+        response.into_encoded(&self.format)
+    }
+
+    /// Maximum size of the keys and values in one response, in bytes. A response must fit into the
+    /// memory for clients, also as JSON, and gRPC clients accept at most 2 GiB.
+    pub(super) fn response_bytes_max(&self) -> usize {
+        (self.app.config.client_memory_bytes / 2).min(i32::MAX as usize)
+    }
+
+    /// Counts memory that this call keeps for a long time.
+    pub(super) fn reserve(&self, bytes: usize) -> Result<Reserved> {
+        self.app.client_memory.reserve(bytes).ok_or_else(error::too_many_requests)
+    }
+
+    /// Checks the right to a request that is not about keys.
+    pub(super) async fn permit(&self, is_allowed: impl Fn(&Permit) -> bool + Send + Sync) -> Result<Permit> {
+        Ok(gate::permit(&self.app, &self.caller, is_allowed).await?)
+    }
+
+    /// Returns a state in which v3 is on, and by whose rights the request is allowed.
+    pub(super) async fn read(
+        &self,
+        consistency: Consistency,
+        is_allowed: IsAllowed<'_>,
+    ) -> Result<(Arc<View>, Permit)> {
+        loop {
+            let (view, permit) = gate::read(&self.app, &self.caller, consistency, is_allowed).await?;
+            if view.store.revision() != 0 {
+                return Ok((view, permit));
+            }
+            drop(view);
+            // This fails, unless a new cluster is about to turn v3 on.
+            Box::pin(self.app.backend.read_v3(consistency)).await?;
+        }
+    }
+
+    /// Replicates a command, if the rights at its place in the log allow it.
+    pub(super) async fn write(&self, command: Command, is_allowed: IsAllowed<'_>) -> Result<Applied> {
+        for _ in 0..WRITE_ATTEMPTS {
+            let permit = gate::admit(&self.app, &self.caller, is_allowed).await?;
+            let write = Write {
+                auth_revision: Some(permit.auth_revision()),
+                writable: permit.write_ranges().map(|ranges| ranges.into_iter().map(key_range).collect()),
+                ..Write::new(command.clone())
+            };
+            match self.app.backend.write_v3(write).await {
+                Err(V3Error::Store(Error::RightsChanged)) => {}
+                result => return Ok(result?),
+            }
+        }
+        Err(Error::RightsChanged.into())
+    }
+}
+
+fn key_range(range: auth::KeyRange) -> KeyRange {
+    KeyRange::new(range.start.into(), range.end.unwrap_or_else(|| vec![0]).into())
+}

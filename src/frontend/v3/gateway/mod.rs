@@ -1,0 +1,173 @@
+//! The JSON gateway: each method as a POST over HTTP/1.1.
+
+mod paths;
+
+use super::error::{self, Result};
+use super::invoke::{Responses, invoke};
+use super::messages::Format;
+use super::methods::{self, Method};
+use super::{blocking, json, validate};
+use crate::api::Backend;
+use crate::frontend::http::chunks::{Aborted, Events};
+use crate::frontend::http::request_body::{self, BodyError};
+use crate::frontend::http::response::{self, Content, Response};
+use crate::frontend::http::route::Rejection;
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::state::ConnectionState;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use hyper::body::{Frame, Incoming};
+use hyper::{HeaderMap, Request, StatusCode};
+use prost_reflect::MethodDescriptor;
+use serde_json::json;
+use std::fmt;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tonic::{Code, Status};
+
+/// A larger body is parsed on another thread, in bytes.
+const SMALL_BODY_BYTES: usize = 32 * 1024;
+
+/// Responds to a request below `/v3/`, `/v3beta/` or `/v3alpha/`.
+pub(crate) async fn respond<B: Backend>(
+    app: &Arc<App<B>>,
+    request: &mut Request<Incoming>,
+    connection: &ConnectionState,
+) -> Response {
+    let path = paths::method(request.uri().path());
+    let Some((method, descriptor)) = path.and_then(|path| methods::find(path).zip(json::describe(path)))
+    else {
+        return failure(&Status::not_found("Not Found"));
+    };
+    if request.method() != hyper::Method::POST {
+        return response::not_routed(Rejection::MethodNotAllowed("POST"), request.method());
+    }
+    // Base64 needs four bytes for three.
+    let limit = validate::message_bytes_max(&app.config) / 3 * 4;
+    let requests = match request_body::read(app, request, limit).await {
+        Ok(body) => parse(app, descriptor.clone(), body).await,
+        Err(error) => return error.finish(failure(&unread_body(error))),
+    };
+    let requests = match requests {
+        Ok(requests) => requests,
+        Err(status) => return failure(&status),
+    };
+    match call(app, &method, &descriptor, request.headers(), connection, requests).await {
+        Ok(content) => response::json(StatusCode::OK, Bytes::new()).map(|_| content),
+        Err(status) if descriptor.is_server_streaming() => {
+            response::json(http_status(status.code()), error_line(&status))
+        }
+        Err(status) => failure(&status),
+    }
+}
+
+async fn parse<B: Backend>(app: &App<B>, method: MethodDescriptor, body: Bytes) -> Result<Vec<Bytes>> {
+    let is_small = body.len() <= SMALL_BODY_BYTES;
+    let reserve = || app.client_memory.reserve(body.len()).ok_or_else(error::too_many_requests);
+    let _memory = (!is_small).then(reserve).transpose()?;
+    blocking::unless(is_small, move || json::read_requests(&method, &body)).await
+}
+
+/// Runs a call until its first response, which decides the HTTP status.
+async fn call<B: Backend>(
+    app: &Arc<App<B>>,
+    method: &Method<B>,
+    descriptor: &MethodDescriptor,
+    headers: &HeaderMap,
+    connection: &ConnectionState,
+    requests: Vec<Bytes>,
+) -> Result<Content> {
+    if method.waits {
+        connection.begin_watch();
+    }
+    let is_stream = descriptor.is_server_streaming();
+    let format = if is_stream { Format::JsonLines } else { Format::Json }(descriptor.output());
+    let request_bytes = requests.iter().map(Bytes::len).sum();
+    let requests = stream::iter(requests).map(Ok).boxed();
+    let mut rest = invoke(app, method, headers, connection, format, requests).await?;
+    let first = rest.try_next().await?;
+    Ok(if is_stream {
+        Content::Watch(Box::new(Lines { first, rest, request_bytes }))
+    } else {
+        Content::Full(first.unwrap_or_default())
+    })
+}
+
+/// The body of a method that responds with a stream.
+struct Lines {
+    first: Option<Bytes>,
+    rest: Responses,
+    request_bytes: usize,
+}
+
+impl fmt::Debug for Lines {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Lines").finish_non_exhaustive()
+    }
+}
+
+impl Events for Lines {
+    fn has_trailer(&self) -> bool {
+        false
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.request_bytes
+    }
+
+    fn poll_frame(
+        &mut self,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<std::result::Result<Frame<Bytes>, Aborted>>> {
+        let next = match self.first.take() {
+            Some(first) => Some(Ok(first)),
+            None => ready!(self.rest.poll_next_unpin(context)),
+        };
+        Poll::Ready(next.map(|line| Ok(Frame::data(line.unwrap_or_else(|status| error_line(&status))))))
+    }
+}
+
+fn unread_body(error: BodyError) -> Status {
+    match error {
+        BodyError::TooLarge(_) => error::invalid("request is too large"),
+        BodyError::TooSlow(_) => Status::deadline_exceeded(error.to_string()),
+        BodyError::Broken => Status::invalid_argument(error.to_string()),
+        BodyError::Overloaded => error::too_many_requests(),
+    }
+}
+
+/// The response to a failed call. Clients of etcd before 3.6 read `error`, later ones `message`.
+fn failure(status: &Status) -> Response {
+    let body = json!({"error": status.message(), "code": status.code() as i32, "message": status.message()});
+    response::json(http_status(status.code()), body.to_string().into())
+}
+
+/// The last line of a failed stream, also with the fields of all versions of etcd.
+fn error_line(status: &Status) -> Bytes {
+    let (code, http) = (status.code() as i32, http_status(status.code()));
+    let line = json!({"error": {
+        "code": code,
+        "grpc_code": code,
+        "http_code": http.as_u16(),
+        "http_status": http.canonical_reason(),
+        "message": status.message(),
+    }});
+    format!("{line}\n").into()
+}
+
+fn http_status(code: Code) -> StatusCode {
+    match code {
+        Code::Ok => StatusCode::OK,
+        Code::InvalidArgument | Code::OutOfRange | Code::FailedPrecondition => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::Cancelled => StatusCode::REQUEST_TIMEOUT,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+    }
+}

@@ -1,0 +1,78 @@
+//! Serves a request of HTTP/2 as a gRPC call.
+//!
+//! tonic decodes the requests and encodes the status. The responses bypass its encoder, which copies
+//! each message on the thread of the connection, and keeps the largest buffer of a stream until its end.
+
+mod reflection;
+mod requests;
+
+use super::error::Result;
+use super::invoke::invoke;
+use super::messages::Format;
+use super::methods;
+use crate::api::Backend;
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::calls::CallType;
+use crate::frontend::shared::state::ConnectionState;
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
+use http_body_util::StreamBody;
+use hyper::body::{Frame, Incoming};
+use hyper::header::CONTENT_TYPE;
+use hyper::{HeaderMap, Request, Response};
+use requests::Requests;
+use std::sync::Arc;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::metadata::GRPC_CONTENT_TYPE;
+
+/// Responds to a call. Each data frame of the response is one message.
+pub(crate) async fn respond<B: Backend>(
+    app: &Arc<App<B>>,
+    request: Request<Incoming>,
+    connection: &ConnectionState,
+) -> Response<Body> {
+    if let Some(service) = reflection::find(request.uri().path()) {
+        return Box::pin(reflection::respond(service, request)).await;
+    }
+    call(app, request, connection).await.unwrap_or_else(Status::into_http)
+}
+
+async fn call<B: Backend>(
+    app: &Arc<App<B>>,
+    request: Request<Incoming>,
+    connection: &ConnectionState,
+) -> Result<Response<Body>> {
+    let (head, body) = request.into_parts();
+    let method = methods::find(head.uri.path()).ok_or_else(|| unknown_method(head.uri.path()))?;
+    if head.headers.get("grpc-encoding").is_some_and(|encoding| encoding != "identity") {
+        return Err(Status::unimplemented("compressed requests are not supported"));
+    }
+    let is_stream = matches!(method.kind, CallType::BidiStream);
+    let requests = Requests::new(body, &app.config, &app.client_memory, is_stream).boxed();
+    let mut responses = invoke(app, &method, &head.headers, connection, Format::Grpc, requests).await?;
+    // The head of a stream is sent at once, because some clients wait for it before their first request.
+    let first = if method.waits { None } else { responses.try_next().await? };
+    let mut response = Response::new(with_status(stream::iter(first.map(Ok)).chain(responses)));
+    response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
+    Ok(response)
+}
+
+fn unknown_method(path: &str) -> Status {
+    let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
+    Status::unimplemented(format!("unknown method {method:.100} for service {service:.100}"))
+}
+
+/// A body with these messages, and with the status in its trailers.
+fn with_status(messages: impl Stream<Item = Result<Bytes>> + Send + Unpin + 'static) -> Body {
+    Body::new(StreamBody::new(stream::unfold(Some(messages), |messages| async {
+        let mut messages = messages?;
+        let status = match messages.next().await {
+            Some(Ok(message)) => return Some((Ok(Frame::data(message)), Some(messages))),
+            Some(Err(status)) => status,
+            None => Status::ok(""),
+        };
+        let mut trailers = HeaderMap::new();
+        Some((status.add_header(&mut trailers).map(|()| Frame::trailers(trailers)), None))
+    })))
+}

@@ -1,0 +1,45 @@
+//! Describes the services to tools such as grpcurl.
+
+use crate::proto::v3::DESCRIPTORS;
+use hyper::body::Incoming;
+use hyper::{Request, Response};
+use std::convert::Infallible;
+use std::sync::LazyLock;
+use tonic::body::Body;
+use tonic_reflection::server::Builder;
+use tower::ServiceExt as _;
+use tower::util::BoxCloneSyncService;
+
+/// A request contains only the name of a file or a type.
+const REQUEST_BYTES_MAX: usize = 1024;
+
+type Service = BoxCloneSyncService<Request<Incoming>, Response<Body>, Infallible>;
+
+static V1: LazyLock<Service> = LazyLock::new(|| {
+    let service = builder().build_v1().expect("the generated descriptors are valid");
+    Service::new(service.max_decoding_message_size(REQUEST_BYTES_MAX))
+});
+
+static V1_ALPHA: LazyLock<Service> = LazyLock::new(|| {
+    let service = builder().build_v1alpha().expect("the generated descriptors are valid");
+    Service::new(service.max_decoding_message_size(REQUEST_BYTES_MAX))
+});
+
+fn builder() -> Builder<'static> {
+    Builder::configure()
+        .register_encoded_file_descriptor_set(DESCRIPTORS)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+}
+
+pub(super) fn find(path: &str) -> Option<Service> {
+    match path {
+        "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo" => Some(V1.clone()),
+        "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo" => Some(V1_ALPHA.clone()),
+        _ => None,
+    }
+}
+
+pub(super) async fn respond(service: Service, request: Request<Incoming>) -> Response<Body> {
+    let Ok(response) = service.oneshot(request).await;
+    response
+}

@@ -1,0 +1,143 @@
+//! The rules that all calls share: deadlines, `hasleader`, the shutdown, and statistics.
+
+use super::call::Call;
+use super::error::Result;
+use super::messages::{Encoded, Format, Messages};
+use super::methods::Method;
+use crate::api::{Backend, BackendError};
+use crate::frontend::shared::access::Caller;
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::calls::{CallType, ObservedCall};
+use crate::frontend::shared::state::ConnectionState;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
+use hyper::HeaderMap;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tonic::{Code, Status};
+
+/// A call with `hasleader` ends after this number of election timeouts without a leader, as in etcd.
+const LEADERLESS_TIMEOUTS: u32 = 3;
+
+/// Starts a call, and returns its responses. Dropping them cancels it.
+pub(super) async fn invoke<B: Backend>(
+    app: &Arc<App<B>>,
+    method: &Method<B>,
+    headers: &HeaderMap,
+    connection: &ConnectionState,
+    format: Format,
+    requests: Messages<Bytes>,
+) -> Result<Responses> {
+    let caller = Caller::of_v3(headers, connection);
+    let observed = Arc::new(ObservedCall::begin(app, method.path, method.kind, caller.address()));
+    let is_set = |name: &str| headers.get(name).is_some_and(|value| value == "true");
+    let needs_leader = is_set("hasleader") || is_set("grpc-metadata-hasleader");
+    admit(app, method, needs_leader).await.inspect_err(|status| observed.finish(status.code()))?;
+
+    let timeout = headers.get("grpc-timeout").and_then(|value| parse_timeout(value.to_str().ok()?));
+    // Other calls end by themselves within the timeout for requests.
+    let interruption = method.waits.then(|| interruption(Arc::clone(app), timeout, needs_leader).boxed());
+    let call = Call { app: Arc::clone(app), caller, observed: Arc::clone(&observed), format };
+    let counter = Arc::clone(&observed);
+    let requests = requests.inspect_ok(move |request| counter.received(request.len())).boxed();
+    let messages = Some((method.run)(call, requests));
+    Ok(Responses { messages, interruption, observed, is_unary: matches!(method.kind, CallType::Unary) })
+}
+
+async fn admit<B: Backend>(app: &App<B>, method: &Method<B>, needs_leader: bool) -> Result<()> {
+    if !app.is_announced() && !method.path.starts_with("/grpc.health.") {
+        Box::pin(app.wait_until_announced()).await?;
+    }
+    if needs_leader && app.backend.status().leader == 0 {
+        return Err(BackendError::NoLeader.into());
+    }
+    Ok(())
+}
+
+/// Waits for a reason to end a long call.
+async fn interruption<B: Backend>(app: Arc<App<B>>, timeout: Option<Duration>, needs_leader: bool) -> Status {
+    tokio::select! {
+        () = app.shutdown.cancelled() => BackendError::Stopped.into(),
+        () = leader_lost(&app), if needs_leader => BackendError::NoLeader.into(),
+        () = tokio::time::sleep(timeout.unwrap_or_default()), if timeout.is_some() => {
+            Status::deadline_exceeded("context deadline exceeded")
+        }
+    }
+}
+
+async fn leader_lost<B: Backend>(app: &App<B>) {
+    let mut timeouts = 0;
+    while timeouts < LEADERLESS_TIMEOUTS {
+        tokio::time::sleep(app.config.election_timeout).await;
+        timeouts = if app.backend.status().leader == 0 { timeouts + 1 } else { 0 };
+    }
+}
+
+/// Parses the header `grpc-timeout`: a number and a unit.
+fn parse_timeout(text: &str) -> Option<Duration> {
+    let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit = match unit {
+        "H" => Duration::from_secs(3600),
+        "M" => Duration::from_secs(60),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(count.parse().ok()?)
+}
+
+/// The encoded responses of a call. Nothing follows an error.
+pub(super) struct Responses {
+    /// `None` after the end.
+    messages: Option<Messages<Encoded>>,
+    interruption: Option<BoxFuture<'static, Status>>,
+    observed: Arc<ObservedCall>,
+    is_unary: bool,
+}
+
+impl Responses {
+    fn finish(&mut self, code: Code) {
+        self.observed.finish(code);
+        self.messages = None;
+    }
+}
+
+impl Stream for Responses {
+    type Item = Result<Bytes>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let this = self.get_mut();
+        let Some(messages) = &mut this.messages else { return Poll::Ready(None) };
+        let next = match this.interruption.as_mut().map(|reason| reason.poll_unpin(context)) {
+            Some(Poll::Ready(status)) => Some(Err(status)),
+            _ => ready!(messages.poll_next_unpin(context)),
+        };
+        match &next {
+            Some(Ok(Encoded(message))) => {
+                this.observed.sent(message.len());
+                if this.is_unary {
+                    this.finish(Code::Ok);
+                }
+            }
+            Some(Err(status)) => this.finish(status.code()),
+            None => this.finish(Code::Ok),
+        }
+        Poll::Ready(next.map(|next| next.map(|Encoded(message)| message)))
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn timeouts_have_a_number_and_a_unit() {
+    for (text, millis) in [("2S", 2000), ("1H", 3_600_000), ("1M", 60_000), ("7m", 7), ("5000u", 5)] {
+        assert_eq!(parse_timeout(text), Some(Duration::from_millis(millis)), "{text}");
+    }
+    for text in ["", "S", "5", "-1S", "1é", "99999999999H"] {
+        assert_eq!(parse_timeout(text), None, "{text}");
+    }
+}

@@ -1,0 +1,128 @@
+//! The table of methods. It replaces the servers that tonic can generate, because the gateway needs
+//! the same functions.
+
+use super::call::Call;
+use super::error::Result;
+use super::messages::{Encoded, Messages, Reply, decode};
+use super::services::{election, health, kv, lease, lock, watch};
+use crate::api::Backend;
+use crate::frontend::shared::calls::CallType;
+use crate::frontend::shared::client_memory::Reserved;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use prost::Message;
+use tonic::Status;
+
+/// A larger request counts for the memory of clients while it is served, in bytes.
+const SMALL_REQUEST_BYTES: usize = 4096;
+
+pub(super) struct Method<B> {
+    /// `/package.Service/Method`
+    pub(super) path: &'static str,
+    pub(super) kind: CallType,
+    /// Whether a call can last for any time.
+    pub(super) waits: bool,
+    pub(super) run: fn(Call<B>, Messages<Bytes>) -> Messages<Encoded>,
+}
+
+macro_rules! methods {
+    (@unary) => { (CallType::Unary, false) };
+    (@waiting_unary) => { (CallType::Unary, true) };
+    (@server_stream) => { (CallType::ServerStream, true) };
+    (@bidi_stream) => { (CallType::BidiStream, true) };
+    ($($path:literal => $kind:ident($service:path),)*) => {
+        pub(super) fn find<B: Backend>(path: &str) -> Option<Method<B>> {
+            match path {
+                $($path => {
+                    let (kind, waits) = methods!(@$kind);
+                    Some(Method { path: $path, kind, waits, run: |call, input| $kind(call, input, $service) })
+                })*
+                _ => None,
+            }
+        }
+    };
+}
+
+methods! {
+    "/etcdserverpb.KV/Range" => unary(kv::range),
+    "/etcdserverpb.KV/RangeStream" => server_stream(kv::range_stream),
+    "/etcdserverpb.KV/Put" => unary(kv::put),
+    "/etcdserverpb.KV/DeleteRange" => unary(kv::delete_range),
+    "/etcdserverpb.KV/Txn" => unary(kv::txn),
+    "/etcdserverpb.KV/Compact" => unary(kv::compact),
+    "/etcdserverpb.Watch/Watch" => bidi_stream(watch::watch),
+    "/etcdserverpb.Lease/LeaseGrant" => unary(lease::grant),
+    "/etcdserverpb.Lease/LeaseRevoke" => unary(lease::revoke),
+    "/etcdserverpb.Lease/LeaseKeepAlive" => bidi_stream(lease::keep_alive),
+    "/etcdserverpb.Lease/LeaseTimeToLive" => unary(lease::time_to_live),
+    "/etcdserverpb.Lease/LeaseLeases" => unary(lease::leases),
+    "/v3lockpb.Lock/Lock" => waiting_unary(lock::lock),
+    "/v3lockpb.Lock/Unlock" => unary(lock::unlock),
+    "/v3electionpb.Election/Campaign" => waiting_unary(election::campaign),
+    "/v3electionpb.Election/Proclaim" => unary(election::proclaim),
+    "/v3electionpb.Election/Leader" => unary(election::leader),
+    "/v3electionpb.Election/Observe" => server_stream(election::observe),
+    "/v3electionpb.Election/Resign" => unary(election::resign),
+    "/grpc.health.v1.Health/Check" => unary(health::check),
+    "/grpc.health.v1.Health/Watch" => server_stream(health::watch),
+}
+
+use unary as waiting_unary;
+
+fn unary<B, Q, R, F>(call: Call<B>, input: Messages<Bytes>, service: fn(Call<B>, Q) -> F) -> Messages<Encoded>
+where
+    B: Backend,
+    Q: Message + Default + 'static,
+    R: Reply,
+    F: Future<Output = Result<R>> + Send + 'static,
+{
+    Box::pin(stream::once(async move {
+        let (request, _memory) = only_request(&call, input).await?;
+        let format = call.format.clone();
+        service(call, decode(request)?).await?.into_encoded(&format)
+    }))
+}
+
+fn server_stream<B, Q, R, F>(
+    call: Call<B>,
+    input: Messages<Bytes>,
+    service: fn(Call<B>, Q) -> F,
+) -> Messages<Encoded>
+where
+    B: Backend,
+    Q: Message + Default + 'static,
+    R: Reply,
+    F: Future<Output = Result<Messages<R>>> + Send + 'static,
+{
+    let responses = async move {
+        let (request, memory) = only_request(&call, input).await?;
+        let format = call.format.clone();
+        Result::Ok(service(call, decode(request)?).await?.map(move |response| {
+            let _memory = &memory;
+            response?.into_encoded(&format)
+        }))
+    };
+    Box::pin(stream::once(responses).try_flatten())
+}
+
+fn bidi_stream<B: Backend, Q: Message + Default + 'static, R: Reply>(
+    call: Call<B>,
+    input: Messages<Bytes>,
+    service: fn(Call<B>, Messages<Q>) -> Messages<R>,
+) -> Messages<Encoded> {
+    let format = call.format.clone();
+    let responses = service(call, input.map(|request| decode(request?)).boxed());
+    responses.map(move |response| response?.into_encoded(&format)).boxed()
+}
+
+async fn only_request<B: Backend>(
+    call: &Call<B>,
+    mut input: Messages<Bytes>,
+) -> Result<(Bytes, Option<Reserved>)> {
+    let request = input.try_next().await?.ok_or_else(|| Status::internal("the request is missing"))?;
+    if input.try_next().await?.is_some() {
+        return Err(Status::internal("this method takes only one request"));
+    }
+    let memory = (request.len() > SMALL_REQUEST_BYTES).then(|| call.reserve(request.len())).transpose()?;
+    Ok((request, memory))
+}

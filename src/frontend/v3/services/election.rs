@@ -1,0 +1,151 @@
+//! The service Election: a lock whose owner publishes a value.
+
+use super::queue::{Place, Queue};
+use super::render;
+use crate::api::{Backend, BackendError, Consistency, WatchStream};
+use crate::auth::Access;
+use crate::frontend::shared::access::Permit;
+use crate::frontend::v3::call::Call;
+use crate::frontend::v3::error::Result;
+use crate::frontend::v3::messages::Messages;
+use crate::frontend::v3::validate;
+use crate::proto::v3::v3electionpb as pb;
+use crate::store::Node;
+use crate::store::v3::{Applied, Command, Error, KeyRange, Op, Put, WatchItem};
+use futures_util::{StreamExt as _, stream};
+use std::collections::VecDeque;
+use tonic::Status;
+
+pub(crate) async fn campaign<B: Backend>(
+    call: Call<B>,
+    request: pb::CampaignRequest,
+) -> Result<pb::CampaignResponse> {
+    validate::write_size(&request, &call.app.config)?;
+    let pb::CampaignRequest { name, lease, value } = request;
+    let (place, revision) = Queue::named(&name).acquire(&call, lease, Some(value)).await?;
+    let leader = pb::LeaderKey { name, key: place.key, rev: place.create_revision, lease: place.lease };
+    Ok(pb::CampaignResponse { header: call.header(revision), leader: Some(leader) })
+}
+
+pub(crate) async fn proclaim<B: Backend>(
+    call: Call<B>,
+    request: pb::ProclaimRequest,
+) -> Result<pb::ProclaimResponse> {
+    validate::write_size(&request, &call.app.config)?;
+    let place = place(request.leader)?;
+    let (key, lease) = (place.key.clone(), place.lease);
+    let put = Put { key, value: request.value, lease, ignore_lease: lease == 0, ignore_value: false };
+    let applied = change(&call, &place, Op::Put(put)).await?;
+    if !applied.txn.succeeded {
+        return Err(Status::unknown("election: not leader"));
+    }
+    Ok(pb::ProclaimResponse { header: call.header(applied.revision) })
+}
+
+pub(crate) async fn resign<B: Backend>(
+    call: Call<B>,
+    request: pb::ResignRequest,
+) -> Result<pb::ResignResponse> {
+    validate::write_size(&request, &call.app.config)?;
+    let place = place(request.leader)?;
+    let applied = change(&call, &place, Op::Delete(KeyRange::single(place.key.clone()))).await?;
+    Ok(pb::ResignResponse { header: call.header(applied.revision) })
+}
+
+fn place(leader: Option<pb::LeaderKey>) -> Result<Place> {
+    let leader = leader.ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
+    if leader.key.is_empty() {
+        return Err(Error::EmptyKey.into());
+    }
+    Ok(Place { key: leader.key, create_revision: leader.rev, lease: leader.lease })
+}
+
+async fn change<B: Backend>(call: &Call<B>, place: &Place, op: Op) -> Result<Applied> {
+    call.observed.key(&place.key);
+    let is_allowed = |permit: &Permit| {
+        permit.allows_range(Access::Read, &place.key, b"")
+            && permit.allows_range(Access::Write, &place.key, b"")
+    };
+    call.write(Command::Txn(place.if_present(op)), &is_allowed).await
+}
+
+pub(crate) async fn leader<B: Backend>(
+    call: Call<B>,
+    request: pb::LeaderRequest,
+) -> Result<pb::LeaderResponse> {
+    let queue = Queue::named(&request.name);
+    let (view, _) = call.read(Consistency::Linearizable, &|permit| queue.allows_read(permit)).await?;
+    let leader = queue.owner(&view).await?.ok_or_else(|| Status::unknown("election: no leader"))?;
+    Ok(response(&call, view.store.revision(), &leader))
+}
+
+fn response<B: Backend>(call: &Call<B>, revision: i64, leader: &Node) -> pb::LeaderResponse {
+    pb::LeaderResponse { header: call.header(revision), kv: Some(render::pair(leader)) }
+}
+
+pub(crate) async fn observe<B: Backend>(
+    call: Call<B>,
+    request: pb::LeaderRequest,
+) -> Result<Messages<pb::LeaderResponse>> {
+    let queue = Queue::named(&request.name);
+    let (_, permit) = call.read(Consistency::Linearizable, &|permit| queue.allows_read(permit)).await?;
+    let observer = Observer { call, queue, permit, changes: None, leader: None, unsent: VecDeque::new() };
+    Ok(stream::unfold(observer, |mut observer| async { Some((observer.next().await, observer)) }).boxed())
+}
+
+/// Follows the values of a leader until its key is deleted, and then looks for the next leader.
+struct Observer<B> {
+    call: Call<B>,
+    queue: Queue,
+    permit: Permit,
+    /// The changes of the queue. `None` if the leader must be read.
+    changes: Option<WatchStream>,
+    leader: Option<bytes::Bytes>,
+    unsent: VecDeque<pb::LeaderResponse>,
+}
+
+impl<B: Backend> Observer<B> {
+    async fn next(&mut self) -> Result<pb::LeaderResponse> {
+        loop {
+            if let Some(response) = self.unsent.pop_front() {
+                return self.queue.check_right(&self.call, &mut self.permit).map(|()| response);
+            }
+            match &mut self.changes {
+                Some(changes) => {
+                    let item = changes.next().await.ok_or(BackendError::Stopped)?;
+                    self.follow(&item);
+                }
+                None => self.read_leader().await?,
+            }
+        }
+    }
+
+    async fn read_leader(&mut self) -> Result<()> {
+        let mut changes = self.call.app.backend.watch_v3();
+        let view = self.queue.read_again(&self.call, &mut self.permit, Consistency::Local).await?;
+        changes.add(&view.store, 0, self.queue.keys.clone(), 0);
+        let leader = self.queue.owner(&view).await?;
+        self.unsent.extend(leader.as_ref().map(|leader| response(&self.call, view.store.revision(), leader)));
+        (self.changes, self.leader) = (Some(changes), leader.map(|leader| leader.key.to_bytes()));
+        Ok(())
+    }
+
+    fn follow(&mut self, item: &WatchItem) {
+        let WatchItem::Events { batch, .. } = item else {
+            self.changes = None;
+            return;
+        };
+        for event in batch.events() {
+            // The first key of an empty queue is the leader.
+            let key = &event.node().key;
+            if self.leader.get_or_insert_with(|| key.to_bytes())[..] != *key.as_bytes() {
+                continue;
+            }
+            let Some(leader) = event.after else {
+                self.changes = None;
+                return;
+            };
+            self.unsent.push_back(response(&self.call, event.revision, leader));
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! The service Lease. The store checks the right to change the keys of a lease, because they are
+//! only known when the command is applied.
+
+use crate::api::{Backend, Consistency};
+use crate::auth::Access;
+use crate::frontend::shared::access::Permit;
+use crate::frontend::v3::blocking;
+use crate::frontend::v3::call::Call;
+use crate::frontend::v3::error::{self, Result};
+use crate::frontend::v3::messages::{Encoded, Messages};
+use crate::proto::v3::etcdserverpb as pb;
+use crate::store::Store;
+use crate::store::v3::{Command, Error};
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use std::time::Duration;
+use tonic::Code;
+
+/// The limit of etcd, in seconds.
+const TTL_MAX: i64 = 9_000_000_000;
+
+/// Renewals of one stream that are replicated at the same time. Clients use one stream for all leases.
+const RENEWALS_MAX: usize = 64;
+
+pub(crate) async fn grant<B: Backend>(
+    call: Call<B>,
+    request: pb::LeaseGrantRequest,
+) -> Result<pb::LeaseGrantResponse> {
+    if request.ttl > TTL_MAX {
+        return Err(error::etcd(Code::OutOfRange, "too large lease TTL"));
+    }
+    let ttl = request.ttl.max(ttl_min(call.app.config.election_timeout));
+    let id = if request.id == 0 { rand::random_range(1..=i64::MAX) } else { request.id };
+    let applied = call.write(Command::Grant { id, ttl }, &may_use_leases).await?;
+    Ok(pb::LeaseGrantResponse { header: call.header(applied.revision), id, ttl, error: String::new() })
+}
+
+/// One and a half election timeouts, rounded up to seconds, as in etcd.
+fn ttl_min(election_timeout: Duration) -> i64 {
+    (election_timeout.as_secs_f64() * 1.5).ceil() as i64
+}
+
+pub(crate) async fn revoke<B: Backend>(
+    call: Call<B>,
+    request: pb::LeaseRevokeRequest,
+) -> Result<pb::LeaseRevokeResponse> {
+    let applied = call.write(Command::Revoke(request.id), &may_use_leases).await?;
+    Ok(pb::LeaseRevokeResponse { header: call.header(applied.revision) })
+}
+
+pub(crate) fn keep_alive<B: Backend>(
+    call: Call<B>,
+    requests: Messages<pb::LeaseKeepAliveRequest>,
+) -> Messages<pb::LeaseKeepAliveResponse> {
+    requests.map_ok(move |request| renew(call.clone(), request.id)).try_buffered(RENEWALS_MAX).boxed()
+}
+
+async fn renew<B: Backend>(call: Call<B>, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
+    let (header, ttl) = match call.write(Command::KeepAlive(id), &may_use_leases).await {
+        Ok(applied) => (call.header(applied.revision), applied.ttl),
+        Err(status) if status.code() == Code::NotFound => (call.current_header(), 0),
+        Err(status) => return Err(status),
+    };
+    Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
+}
+
+pub(crate) async fn time_to_live<B: Backend>(
+    call: Call<B>,
+    request: pb::LeaseTimeToLiveRequest,
+) -> Result<Encoded> {
+    let (view, permit) = call.read(Consistency::Linearizable, &may_use_leases).await?;
+    blocking::unless(!request.keys, move || {
+        let (store, id) = (&view.store, request.id);
+        let header = call.header(store.revision());
+        let mut response = pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
+        if let Some(lease) = store.lease(id) {
+            let millis = lease.deadline.0.saturating_sub(call.app.backend.clock().cluster.0);
+            response.ttl = (millis / 1000).cast_signed().min(lease.ttl);
+            response.granted_ttl = lease.ttl;
+        }
+        if request.keys {
+            if !may_read_keys(&permit, store, id) {
+                return Err(Error::PermissionDenied.into());
+            }
+            let visible = store.lease_keys(id).filter(|node| !node.is_hidden());
+            response.keys = visible.map(|node| node.key.to_bytes()).collect();
+        }
+        call.encode(response)
+    })
+    .await
+}
+
+/// Lists the leases whose keys the client may read.
+pub(crate) async fn leases<B: Backend>(call: Call<B>, _: pb::LeaseLeasesRequest) -> Result<Encoded> {
+    let (view, permit) = call.read(Consistency::Linearizable, &may_use_leases).await?;
+    blocking::unless(false, move || {
+        let visible = view.store.leases().filter(|lease| may_read_keys(&permit, &view.store, lease.id));
+        let leases = visible.map(|lease| pb::LeaseStatus { id: lease.id }).collect();
+        call.encode(pb::LeaseLeasesResponse { header: call.header(view.store.revision()), leases })
+    })
+    .await
+}
+
+/// A guest needs leases only if it may write some key.
+fn may_use_leases(permit: &Permit) -> bool {
+    permit.is_user() || permit.write_ranges().is_none_or(|ranges| !ranges.is_empty())
+}
+
+fn may_read_keys(permit: &Permit, store: &Store, id: i64) -> bool {
+    permit.is_root()
+        || store.lease_keys(id).all(|node| permit.allows_range(Access::Read, node.key.as_bytes(), b""))
+}
