@@ -20,3 +20,4 @@ mod released_api;
 mod support;
 mod tls;
 mod upgrade;
+mod v3;

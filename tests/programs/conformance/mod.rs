@@ -28,7 +28,7 @@ const PAIRS: u64 = 4;
 /// Number of requests to one pair of servers. It is large enough for the event history to overflow.
 const REQUESTS_PER_SEED: u64 = 5_000;
 
-fn setting(name: &str, default: u64) -> u64 {
+pub fn setting(name: &str, default: u64) -> u64 {
     match std::env::var(name) {
         Ok(text) => text.parse().unwrap_or_else(|_| panic!("{name} is {text:?}, not a number")),
         Err(_) => default,

@@ -1,0 +1,8 @@
+//! The v3 API, over gRPC and the JSON gateway.
+
+mod bad_input;
+mod both_apis;
+pub mod client;
+mod conformance;
+mod locks;
+mod streams;
