@@ -16,6 +16,12 @@ pub enum Bug {
     UnsyncedDisk,
     /// A watcher that reconnects misses one index.
     WatchGap,
+    /// The writes of a transaction are applied one by one.
+    SplitTxn,
+    /// The renewal of a lease is acknowledged, but has no effect.
+    LostRenewal,
+    /// Progress notifications overtake events.
+    EarlyProgress,
 }
 
 #[derive(Clone)]
@@ -118,6 +124,16 @@ impl Api {
     ) -> Result<Response, NoResponse> {
         let consistency = if self.bug == Some(Bug::LocalReads) { "quorum=false" } else { "quorum=true" };
         self.request(Method::GET, member, &format!("/v2/keys{key}?{query}&{consistency}"), "", timeout).await
+    }
+
+    /// Sends JSON. Returns after the head of the response.
+    pub async fn post(&self, member: usize, path: &str, body: &Value) -> Option<reqwest::Response> {
+        self.http
+            .post(format!("{}{path}", hosts::client_url(member)))
+            .body(body.to_string())
+            .send()
+            .await
+            .ok()
     }
 
     /// Opens a watch of all keys. Returns after the head of the response.

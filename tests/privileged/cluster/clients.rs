@@ -3,6 +3,7 @@
 use crate::cluster::api::{Api, PendingCall, Response, value};
 use crate::cluster::checker::RegisterOp;
 use crate::cluster::history::Operation;
+use crate::cluster::v3;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use reqwest::Method;
@@ -54,7 +55,7 @@ impl Client {
         self.api.history.now() / EPOCH
     }
 
-    /// Reads, writes, swaps, creates and deletes a few keys.
+    /// Reads, writes, swaps, creates and deletes a few keys, with both APIs.
     pub async fn use_registers(mut self) {
         let mut seen: HashMap<String, u64> = HashMap::new();
         while !self.is_stopped() {
@@ -82,6 +83,9 @@ impl Client {
     async fn execute(&mut self, key: &str, op: RegisterOp) -> Option<u64> {
         let (member, timeout) = (self.choose_member(), self.choose_timeout());
         let client = format!("{}@m{}", self.name, member + 1);
+        if self.rng.random_ratio(1, 3) {
+            return v3::transactions::execute(&self.api, &format!("{client} v3"), member, key, op).await;
+        }
         let path = format!("/v2/keys{key}");
         let call = PendingCall::begin(&self.api, &client, key);
         let put =

@@ -2,6 +2,7 @@
 
 use crate::cluster::api::{Api, PendingCall};
 use crate::cluster::history::{History, Operation};
+use crate::cluster::v3;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use reqwest::Method;
@@ -14,6 +15,8 @@ use tokio::task::JoinSet;
 #[derive(Clone, Debug)]
 pub struct Lease {
     pub key: String,
+    /// The id of its v3 lease, or `None` if it has a v2 TTL.
+    pub id: Option<u64>,
     pub ttl: u64,
     /// When the last successful write or refresh was sent.
     pub sent: u64,
@@ -62,9 +65,11 @@ pub async fn run(api: Api, seed: u64, leases: Arc<Leases>, stop: Arc<AtomicBool>
 
 async fn run_one(api: Api, number: u64, mut rng: ChaCha8Rng, leases: Arc<Leases>) {
     let key = format!("/t/{number}");
-    let seconds = rng.random_range(1..=3_u64);
+    let id = number.is_multiple_of(2).then_some(number);
+    // A v3 lease lasts at least two seconds.
+    let seconds = rng.random_range(1 + u64::from(id.is_some())..=3);
     let ttl = seconds * 1_000_000;
-    let mut lease = Lease { key, ttl, sent: 0, acknowledged: 0, maybe_refreshed: false, seen: 0 };
+    let mut lease = Lease { key, id, ttl, sent: 0, acknowledged: 0, maybe_refreshed: false, seen: 0 };
     let value = api.history.new_value();
     let create = format!("value={value}&ttl={seconds}");
     if put(&api, &mut lease, &mut rng, &create, Some(value)).await != Some(true) {
@@ -95,6 +100,18 @@ async fn put(
     let member = rng.random_range(0..api.size);
     let path = format!("/v2/keys{}", lease.key);
     let sent = api.history.now();
+    if let Some(id) = lease.id {
+        let succeeded = match value {
+            Some(value) => {
+                v3::leases::create(api, member, id, lease.ttl / 1_000_000, &lease.key, value).await?
+            }
+            None => v3::leases::renew(api, member, id).await?,
+        };
+        if succeeded {
+            (lease.sent, lease.acknowledged) = (sent, api.history.now());
+        }
+        return Some(succeeded);
+    }
     let client = format!("lease@m{}", member + 1);
     let call = PendingCall::begin(api, &client, &lease.key);
     let response = api.request(Method::PUT, member, &path, form, Duration::from_secs(2)).await.ok()?;

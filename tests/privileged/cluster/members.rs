@@ -45,6 +45,7 @@ impl Member {
             ));
             // Small, so that members also recover from checkpoints and snapshots.
             command.push("--snapshot-count=300".to_owned());
+            command.push("--watch-progress-notify-interval=100ms".to_owned());
             let process = Process::new(command, dir.join(format!("{name}.log")));
             let dir = dir.to_owned();
             let member = Self { host, dir, process, paused: false, unsynced: false, disk_full: false };

@@ -13,6 +13,8 @@
 //!   events include all acknowledged writes, and lead to the keys that are listed in the end.
 //! - No key with a TTL expires too early. It expires at most one second too late, plus the time
 //!   without a leader.
+//! - v3 clients use the same keys, with transactions and leases. No reader sees half a transaction.
+//!   v3 watchers get the events of v2, no revision is missing, and progress overtakes no event.
 //! - No member ends by itself. While a majority works, clients can write within seconds (see
 //!   `progress`). After the end of all faults, every member accepts writes.
 //!
@@ -37,6 +39,7 @@ mod nemesis;
 mod partitions;
 mod progress;
 mod replacement;
+mod v3;
 mod verdict;
 mod watchers;
 
@@ -76,7 +79,10 @@ fn bug() -> Option<Bug> {
         "LocalReads" => Some(Bug::LocalReads),
         "UnsyncedDisk" => Some(Bug::UnsyncedDisk),
         "WatchGap" => Some(Bug::WatchGap),
-        other => panic!("CLUSTER_BUG={other}: LocalReads, UnsyncedDisk or WatchGap"),
+        "SplitTxn" => Some(Bug::SplitTxn),
+        "LostRenewal" => Some(Bug::LostRenewal),
+        "EarlyProgress" => Some(Bug::EarlyProgress),
+        other => panic!("CLUSTER_BUG={other} is no variant of `Bug`"),
     }
 }
 
@@ -100,6 +106,7 @@ fn a_missing_event_is_found() {
     let is_expected =
         |violation: &String| violation.contains("acknowledged write") || violation.contains("elsewhere");
     assert!(violations.iter().any(is_expected), "the missing event is not found: {violations:?}");
+    assert!(violations.iter().any(|it| it.contains("v3 watcher has skipped")), "{violations:?}");
     let _ = std::fs::remove_dir_all(dir);
 }
 
@@ -147,7 +154,9 @@ async fn run_cluster(options: &Options, history: &Arc<History>, dir: &std::path:
     }
     let (stop_leases, stop_clients, stop_watchers) =
         <(Arc<AtomicBool>, Arc<AtomicBool>, Arc<AtomicBool>)>::default();
+    let v3_watchers = v3::watchers::Watchers::start(&api).await;
     let mut clients = JoinSet::new();
+    clients.spawn(v3::transactions::use_twins(api.clone(), Arc::clone(&stop_clients)));
     for number in 0..size + 2 {
         clients.spawn(Client::new(&api, "register", number, seed, &stop_clients).use_registers());
     }
@@ -181,6 +190,9 @@ async fn run_cluster(options: &Options, history: &Arc<History>, dir: &std::path:
         ended.expect("a client does not panic");
     }
     let trees = finish(&api).await;
+    if !trees.is_empty() {
+        v3_watchers.check(&api, RECOVERY_TIMEOUT).await;
+    }
     stop_watchers.store(true, Ordering::Relaxed);
     watchers.abort_all();
     nemesis.check_processes();
