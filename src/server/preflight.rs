@@ -4,6 +4,7 @@
 use super::config::{Config, ConfigError, HttpUrl};
 use super::error::StartError;
 use super::tls;
+use crate::storage;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 
@@ -12,7 +13,8 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(), StartError> {
     config.validate()?;
     warnings.extend(tls::inspect(config)?);
-    if !config.data_dir().join("member/identity").exists() {
+    warnings.extend(storage::inspect(&config.data_dir(), config.wal_dir.as_deref())?);
+    if !storage::has_member(&config.data_dir()) {
         use_listed_urls(config);
         config.bootstrap()?;
     }

@@ -167,7 +167,13 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
     ),
     ignored("experimental-enable-v2v3", "PREFIX", "3.4", "v2 and v3 always share their keys"),
     ignored("experimental-warning-apply-duration", "TIME", "3.4", SLOW),
-    hidden("experimental-watch-progress-notify-interval", "DURATION", "3.4", Effect::Text(progress_interval)),
+    accepted(
+        "experimental-watch-progress-notify-interval",
+        "DURATION",
+        "3.4",
+        "The same as -watch-progress-notify-interval",
+        Effect::Text(progress_interval),
+    ),
     ignored("unsafe-no-fsync", "", "3.4", "quorate always calls fsync"),
     ignored("backend-bbolt-freelist-type", "TYPE", "3.5", NO_BOLT),
     ignored("enable-log-rotation", "", "3.5", ROTATION),
@@ -241,5 +247,4 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
     rejected("discovery-endpoints", "URLS", "3.6", NO_PEERS),
     rejected("peers", "HOSTS", "0.4", NO_PEERS),
     rejected("peers-file", "FILE", "0.4", NO_PEERS),
-    rejected("wal-dir", "DIR", "2.3", "the log is always in -data-dir"),
 ];

@@ -31,6 +31,10 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         d.config.data_dir = Some(path(v));
         Ok(())
     }),
+    text(Member, "wal-dir", "DIR", "in -data-dir", "2.3", "Directory for the log of a new member", |d, v| {
+        d.config.wal_dir = Some(path(v));
+        Ok(())
+    }),
     valued(
         Member,
         "listen-client-urls",
