@@ -44,6 +44,10 @@ const SERVER: [&str; 12] = [
     "transport",
 ];
 
+/// The modules of `frontend`. Each may only use those with a lower number.
+const FRONTEND: [(&str, u8); 6] =
+    [("port", 3), ("v2", 2), ("v3", 2), ("admin", 2), ("http", 1), ("shared", 0)];
+
 /// Longest allowed file, in lines.
 const LINES_MAX: usize = 600;
 
@@ -208,20 +212,90 @@ fn imports(src: &Path, file: &Path) -> BTreeSet<PathBuf> {
     paths.iter().filter_map(|path| resolve(src, file, path)).collect()
 }
 
+type Imports = BTreeMap<PathBuf, BTreeSet<PathBuf>>;
+
+/// Returns a chain of imports whose last file is also an earlier one, if there is any.
+fn find_cycle(mut imports: Imports) -> Option<Vec<PathBuf>> {
+    let next = |imports: &Imports, file: &Path| {
+        imports[file].iter().find(|used| imports.contains_key(*used)).cloned()
+    };
+    loop {
+        let leaves: Vec<PathBuf> =
+            imports.keys().filter(|file| next(&imports, file).is_none()).cloned().collect();
+        if leaves.is_empty() {
+            break;
+        }
+        imports.retain(|file, _| !leaves.contains(file));
+    }
+    let (mut chain, mut file) = (Vec::new(), imports.keys().next()?.clone());
+    while !chain.contains(&file) {
+        chain.push(file.clone());
+        file = next(&imports, &file)?;
+    }
+    chain.push(file);
+    Some(chain)
+}
+
 #[test]
-fn no_two_files_import_each_other() {
+fn imports_form_no_cycle() {
+    let ring =
+        [("a", "b"), ("b", "c"), ("c", "a")].map(|(file, used)| (file.into(), BTreeSet::from([used.into()])));
+    assert_eq!(find_cycle(ring.into()).unwrap(), ["a", "b", "c", "a"].map(PathBuf::from));
     let src = root().join("src");
-    let imports: BTreeMap<PathBuf, BTreeSet<PathBuf>> =
-        source_files("").into_iter().map(|path| (path.clone(), imports(&src, &path))).collect();
-    let mut wrong = Vec::new();
-    for (file, imported) in &imports {
-        for other in imported.iter().filter(|other| *other > file) {
-            if imports.get(other).is_some_and(|back| back.contains(file)) {
-                wrong.push(format!("{} and {}", file.display(), other.display()));
-            }
+    let imports = source_files("").into_iter().map(|path| (path.clone(), imports(&src, &path)));
+    assert_eq!(find_cycle(imports.collect()), None);
+}
+
+#[test]
+fn the_front_end_imports_only_lower_layers() {
+    let src = root().join("src");
+    let layer = |path: &Path| {
+        FRONTEND.into_iter().find(|(name, _)| path.starts_with(src.join("frontend").join(name)))
+    };
+    for path in source_files("frontend") {
+        let Some((own, level)) = layer(&path) else { continue };
+        for (used, used_level) in imports(&src, &path).iter().filter_map(|used| layer(used)) {
+            assert!(used == own || used_level < level, "{} imports `{used}`", path.display());
         }
     }
-    assert!(wrong.is_empty(), "these files import each other: {wrong:#?}");
+}
+
+#[test]
+fn requests_for_keys_pass_the_gate() {
+    for (call, callers) in [
+        (".read_for_client(", &["shared/gate/paths.rs"][..]),
+        (".write_for_client(", &["shared/gate/paths.rs"]),
+        // The functions in these files ask the gate first.
+        (".backend.watch(", &["v2/keys/watch.rs"]),
+        (".read_v3(", &["v3/call.rs"]),
+        (".write_v3(", &["v3/call.rs"]),
+        // These create discovery tokens.
+        (".backend.write(", &["shared/registry.rs", "v2/discovery.rs"]),
+    ] {
+        for path in source_files("frontend") {
+            let code: String = read_without_tests(&path).split_whitespace().collect();
+            let is_known = callers.iter().any(|caller| path.ends_with(caller));
+            assert!(is_known || !code.contains(call), "{} calls {call}) without the gate", path.display());
+        }
+    }
+}
+
+#[test]
+fn the_reference_has_all_routes_parameters_and_error_codes() {
+    let read = |path: &str| fs::read_to_string(root().join("src").join(path)).unwrap();
+    let pages = read("frontend/v2/README.md") + &read("frontend/admin/README.md");
+    for (source, begin, end, in_page) in [
+        ("frontend/http/route/mod.rs", "b\"/v2", '"', "/v2"),
+        ("frontend/v2/keys/fields.rs", "            b\"", '"', "`"),
+        ("store/error.rs", " = ", ',', "| "),
+    ] {
+        let code = read(source);
+        let names: Vec<&str> = code.split(begin).skip(1).filter_map(|rest| rest.split(end).next()).collect();
+        assert!(names.len() > 10, "{source}");
+        for name in names {
+            assert!(pages.contains(&format!("{in_page}{name}")), "no page describes {name} of {source}");
+        }
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! | module | job |
 //! | --- | --- |
 //! | `port` | accepts connections, and passes each request to its handler |
-//! | `v2`, `admin` | the handlers. They do not import each other |
+//! | `v2`, `v3`, `admin` | the handlers. They do not import each other |
 //! | `http` | routes, request bodies and responses |
 //! | `shared` | the rules and limits for every client, whichever protocol it speaks |
 //!
