@@ -1,5 +1,6 @@
 //! Opens connections to peers, and checks which member answers.
 
+use std::error::Error as _;
 use std::io;
 use std::sync::Arc;
 
@@ -8,9 +9,9 @@ use hyper_util::rt::TokioIo;
 use prost::Message as _;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
-use tonic::Request;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
+use tonic::{Request, Status};
 use tower::service_fn;
 
 use super::config::TransportConfig;
@@ -25,6 +26,9 @@ use crate::tls::{SecureStream, TlsPort};
 /// The largest answer, in bytes. It has space for 64 members with their URLs, and thousands of ids
 /// of removed members.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
+
+const PROXY_HINT: &str =
+    "; if this repeats, a proxy without HTTP/2 is the likely cause: let it forward TCP instead";
 
 /// A connection to a member that has proved its identity.
 pub(super) struct MemberConnection {
@@ -67,7 +71,7 @@ pub(super) async fn connect(
             incarnation: shared.inbox.known_incarnation(to),
         };
         let mut client = PeerClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
-        let answer = client.identify(question).await.map_err(|status| status_text(&status))?.into_inner();
+        let answer = client.identify(question).await.map_err(|status| no_answer(&status))?.into_inner();
         let (identity, incarnation) = verify(shared, to, report, &challenge, &answer)?;
         let handshake = handshake::write(&shared.identity, to, &identity.connection);
         Ok(MemberConnection { channel, url: url.to_owned(), incarnation, identity, handshake })
@@ -76,6 +80,13 @@ pub(super) async fn connect(
     result
         .unwrap_or_else(|_| Err("the member does not answer".to_owned()))
         .map_err(|reason| format!("{url}: {reason}"))
+}
+
+/// Describes the failure of the first call on a new connection.
+fn no_answer(status: &Status) -> String {
+    // A status that a member has sent has no source.
+    let hint = if status.source().is_some() { PROXY_HINT } else { "" };
+    format!("{}{hint}", status_text(status))
 }
 
 /// Checks that an answer comes from a member, and from the data directory that the cluster knows.

@@ -146,10 +146,8 @@ async def crowd(member, fire):
 
     async def one(number):
         nonlocal started_count
-        # One address gets at most half of the connections.
-        own_address = (f"127.0.0.{number % 4 + 1}", 0)
         async with opening:
-            reader, writer = await asyncio.open_connection(member.host, member.client_port, local_addr=own_address)
+            reader, writer = await asyncio.open_connection(member.host, member.client_port)
             writer.write(b"GET /v2/keys/crowd?wait=true&recursive=true HTTP/1.1\r\nHost: e2e\r\n\r\n")
             head = await reader.readuntil(b"\r\n\r\n")
             expect(b" 200 " in head.split(b"\r\n")[0], f"a watch failed: {head!r}")

@@ -15,6 +15,7 @@ mod health;
 mod import;
 mod memory;
 mod migration;
+mod proxies;
 mod released_api;
 #[path = "../support/mod.rs"]
 mod support;

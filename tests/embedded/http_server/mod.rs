@@ -490,6 +490,18 @@ async fn only_configured_origins_are_allowed() {
 }
 
 #[tokio::test]
+async fn one_address_may_use_all_connections_that_others_do_not_need() {
+    let server = Server::start(ServeConfig { max_connections: 8, ..ServeConfig::default() }).await;
+    let mut watchers = Vec::new();
+    for host in [1, 1, 1, 1, 1, 1, 1, 1, 2] {
+        let mut watcher = server.connect_from(host).await;
+        watcher.write_all(get_request("/v2/keys/k?wait=true").as_bytes()).await.unwrap();
+        assert_eq!(status(&read_until(&mut watcher, "\r\n\r\n").await), "200");
+        watchers.push(watcher);
+    }
+}
+
+#[tokio::test]
 async fn malformed_requests_are_rejected() {
     let server =
         Server::start(ServeConfig { header_timeout: Duration::from_millis(100), ..ServeConfig::default() })
@@ -502,7 +514,7 @@ async fn malformed_requests_are_rejected() {
         b"GET / HTTP/9.9\r\n\r\n",
         b"GET /\xff\xfe HTTP/1.1\r\n\r\n",
         b"PUT /a<b HTTP/1.1\r\nHost: m\r\nContent-Length: 3\r\n\r\nabc",
-        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
+        b"PRI * HTTP/2.0\r\n\r\nXX\r\n\r\n",
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
         b"PUT /v2/keys/a HTTP/1.1\r\nContent-Length: x\r\n\r\n",
         b"PUT /v2/keys/a HTTP/1.1\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n\r\nzz\r\n",
