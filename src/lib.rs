@@ -77,6 +77,7 @@ mod tools;
 mod transfer;
 mod transport;
 mod v2_client;
+mod url;
 
 /// The commit of the source, if this program was built from a git repository. It ends with `+` if the
 /// source may contain later changes.

@@ -1,5 +1,7 @@
 //! The peer URLs that a client gives to a member.
 
+use crate::url::{HttpUrl, UrlError};
+
 /// Maximum number of URLs of a member, and maximum length of each URL in bytes.
 const URLS_MAX: usize = 16;
 const URL_BYTES_MAX: usize = 1024;
@@ -13,23 +15,12 @@ pub(crate) fn check(mut urls: Vec<String>) -> Result<Vec<String>, String> {
         return Err(format!("more than {URLS_MAX} URLs, or one of more than {URL_BYTES_MAX} bytes"));
     }
     for url in &mut urls {
-        let trimmed = url.trim().trim_end_matches('/').to_owned();
-        let Some((scheme, authority)) = trimmed.split_once("://") else {
-            return Err(format!("URL scheme must be http or https: {url}"));
-        };
-        if scheme != "http" && scheme != "https" {
-            return Err(format!("URL scheme must be http or https: {url}"));
+        let parsed =
+            url.trim().trim_end_matches('/').parse::<HttpUrl>().map_err(|error| error.to_string())?;
+        if parsed.host().is_empty() || parsed.port() == 0 {
+            return Err(UrlError::HostPort(url.clone()).to_string());
         }
-        if authority.contains('/') {
-            return Err(format!("URL must not contain a path: {url}"));
-        }
-        let port = authority.rsplit_once(':').and_then(|(host, port)| {
-            port.parse::<u16>().ok().filter(|port| *port > 0 && !host.is_empty() && !host.contains('@'))
-        });
-        if port.is_none() || authority.contains(|c: char| c.is_whitespace() || c.is_control()) {
-            return Err(format!("URL address does not have the form \"host:port\": {url}"));
-        }
-        *url = trimmed;
+        *url = parsed.into();
     }
     urls.sort_unstable();
     urls.dedup();

@@ -15,14 +15,13 @@ mod builder;
 #[cfg(feature = "server")]
 mod cli;
 mod port;
-mod url;
 mod validate;
 mod warnings;
 
+pub use crate::url::{HttpUrl, UrlError};
 #[cfg(feature = "server")]
 pub use cli::{Invocation, ReadFile, UsageError, command, parse, read_text};
 pub(super) use port::Port;
-pub use url::{HttpUrl, UrlError};
 
 use crate::frontend::ServeConfig;
 use crate::tls::{AllowedNames, TlsFiles, TlsProtocol};

@@ -76,17 +76,17 @@ impl HttpUrl {
     }
 
     /// The same URL with another port.
-    pub(in crate::server) fn with_port(&self, port: u16) -> Self {
+    pub(crate) fn with_port(&self, port: u16) -> Self {
         Self::with_scheme(self.is_https, &self.host, port)
     }
 
     /// The same URL with another host.
-    pub(super) fn with_host(&self, host: &str) -> Self {
+    pub(crate) fn with_host(&self, host: &str) -> Self {
         Self::with_scheme(self.is_https, host, self.port)
     }
 
     /// The same URL with the address that means all interfaces. `::` includes IPv4.
-    pub(in crate::server) fn on_all_interfaces(&self) -> Self {
+    pub(crate) fn on_all_interfaces(&self) -> Self {
         self.with_host(if self.ip().is_some_and(|ip| ip.is_ipv6()) { "::" } else { "0.0.0.0" })
     }
 
@@ -96,7 +96,7 @@ impl HttpUrl {
         Self::with_scheme(true, &self.host, self.port)
     }
 
-    pub(super) fn new(host: &str, port: u16) -> Self {
+    pub(crate) fn new(host: &str, port: u16) -> Self {
         Self::with_scheme(false, host, port)
     }
 
@@ -105,7 +105,7 @@ impl HttpUrl {
         Self { text, host: host.to_owned(), port, is_https }
     }
 
-    pub(super) fn ip(&self) -> Option<IpAddr> {
+    pub(crate) fn ip(&self) -> Option<IpAddr> {
         self.host.parse().ok()
     }
 }
@@ -118,7 +118,7 @@ impl From<SocketAddr> for HttpUrl {
 }
 
 impl<H: AsRef<str>> From<(H, u16)> for HttpUrl {
-    /// `http://` with this host name or IP address, and this port. [`Config::validate`](super::Config)
+    /// `http://` with this host name or IP address, and this port. [`Config::validate`](crate::Config)
     /// checks the host.
     fn from((host, port): (H, u16)) -> Self {
         Self::new(host.as_ref(), port)
