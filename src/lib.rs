@@ -76,8 +76,8 @@ mod tls;
 mod tools;
 mod transfer;
 mod transport;
-mod v2_client;
 mod url;
+mod v2_client;
 
 /// The commit of the source, if this program was built from a git repository. It ends with `+` if the
 /// source may contain later changes.

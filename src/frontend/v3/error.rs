@@ -15,6 +15,10 @@ pub(super) fn invalid(text: &str) -> Status {
     etcd(Code::InvalidArgument, text)
 }
 
+pub(super) fn precondition(text: &str) -> Status {
+    etcd(Code::FailedPrecondition, text)
+}
+
 pub(super) fn too_many_requests() -> Status {
     etcd(Code::ResourceExhausted, "too many requests")
 }

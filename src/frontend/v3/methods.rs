@@ -4,7 +4,7 @@
 use super::call::Call;
 use super::error::Result;
 use super::messages::{Encoded, Messages, Reply, decode};
-use super::services::{election, health, kv, lease, lock, watch};
+use super::services::{auth, cluster, election, health, kv, lease, lock, maintenance, watch};
 use crate::api::Backend;
 use crate::frontend::shared::calls::CallType;
 use crate::frontend::shared::client_memory::Reserved;
@@ -56,6 +56,34 @@ methods! {
     "/etcdserverpb.Lease/LeaseKeepAlive" => bidi_stream(lease::keep_alive),
     "/etcdserverpb.Lease/LeaseTimeToLive" => unary(lease::time_to_live),
     "/etcdserverpb.Lease/LeaseLeases" => unary(lease::leases),
+    "/etcdserverpb.Auth/AuthEnable" => unary(auth::enable),
+    "/etcdserverpb.Auth/AuthDisable" => unary(auth::disable),
+    "/etcdserverpb.Auth/AuthStatus" => unary(auth::status),
+    "/etcdserverpb.Auth/Authenticate" => unary(auth::authenticate),
+    "/etcdserverpb.Auth/UserAdd" => unary(auth::user_add),
+    "/etcdserverpb.Auth/UserGet" => unary(auth::user_get),
+    "/etcdserverpb.Auth/UserList" => unary(auth::user_list),
+    "/etcdserverpb.Auth/UserDelete" => unary(auth::user_delete),
+    "/etcdserverpb.Auth/UserChangePassword" => unary(auth::user_change_password),
+    "/etcdserverpb.Auth/UserGrantRole" => unary(auth::user_grant_role),
+    "/etcdserverpb.Auth/UserRevokeRole" => unary(auth::user_revoke_role),
+    "/etcdserverpb.Auth/RoleAdd" => unary(auth::role_add),
+    "/etcdserverpb.Auth/RoleGet" => unary(auth::role_get),
+    "/etcdserverpb.Auth/RoleList" => unary(auth::role_list),
+    "/etcdserverpb.Auth/RoleDelete" => unary(auth::role_delete),
+    "/etcdserverpb.Auth/RoleGrantPermission" => unary(auth::role_grant_permission),
+    "/etcdserverpb.Auth/RoleRevokePermission" => unary(auth::role_revoke_permission),
+    "/etcdserverpb.Cluster/MemberList" => unary(cluster::member_list),
+    "/etcdserverpb.Cluster/MemberAdd" => unary(cluster::member_add),
+    "/etcdserverpb.Cluster/MemberRemove" => unary(cluster::member_remove),
+    "/etcdserverpb.Cluster/MemberUpdate" => unary(cluster::member_update),
+    "/etcdserverpb.Cluster/MemberPromote" => unary(cluster::member_promote),
+    "/etcdserverpb.Maintenance/Alarm" => unary(maintenance::alarm),
+    "/etcdserverpb.Maintenance/Status" => unary(maintenance::status),
+    "/etcdserverpb.Maintenance/Defragment" => unary(maintenance::defragment),
+    "/etcdserverpb.Maintenance/Hash" => unary(maintenance::hash),
+    "/etcdserverpb.Maintenance/HashKV" => unary(maintenance::hash_kv),
+    "/etcdserverpb.Maintenance/MoveLeader" => unary(maintenance::move_leader),
     "/v3lockpb.Lock/Lock" => waiting_unary(lock::lock),
     "/v3lockpb.Lock/Unlock" => unary(lock::unlock),
     "/v3electionpb.Election/Campaign" => waiting_unary(election::campaign),

@@ -5,4 +5,8 @@ mod both_apis;
 pub mod client;
 mod conformance;
 mod locks;
+mod members;
+mod metrics;
+mod port;
 mod streams;
+mod users;

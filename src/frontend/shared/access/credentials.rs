@@ -32,8 +32,7 @@ impl Credentials {
 
     /// Returns the login to verify, or `None` if the credentials are invalid.
     pub(super) fn login<'a>(&'a self, auth: &'a Auth) -> Option<Login<'a>> {
-        let hash = auth.password(&self.user).filter(|hash| !hash.is_empty());
-        Some(Login { user: &self.user, password: self.password.as_deref()?, hash })
+        Some(Login::new(auth, &self.user, self.password.as_deref()?))
     }
 }
 

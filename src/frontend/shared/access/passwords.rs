@@ -14,6 +14,7 @@
 //! count once in a period, so a client with an old password does not affect others at its address.
 
 use super::tries::{Admission, Mac, Tries};
+use crate::auth::Auth;
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
 use argon2::{Argon2, PasswordHash};
 use crossbeam_channel::{Receiver, Sender};
@@ -98,12 +99,18 @@ struct Verification {
 }
 
 /// The name and password in a request, and the hash of the user's password; `None` if there is no
-/// such user.
+/// such user, or if it has no password.
 #[derive(Clone, Copy)]
 pub(crate) struct Login<'a> {
     pub(crate) user: &'a str,
     pub(crate) password: &'a str,
     pub(crate) hash: Option<&'a str>,
+}
+
+impl<'a> Login<'a> {
+    pub(crate) fn new(auth: &'a Auth, user: &'a str, password: &'a str) -> Self {
+        Self { user, password, hash: auth.password(user).filter(|hash| !hash.is_empty()) }
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -1,10 +1,13 @@
 //! The gRPC services, each as a file with one function for each method.
 
+pub(super) mod auth;
+pub(super) mod cluster;
 pub(super) mod election;
 pub(super) mod health;
 pub(super) mod kv;
 pub(super) mod lease;
 pub(super) mod lock;
+pub(super) mod maintenance;
 mod queue;
 mod render;
 pub(super) mod watch;

@@ -1,0 +1,349 @@
+//! The service Auth. Its users and roles are those of the v2 API, in which the role `root` always
+//! exists, and the user `root` always has it.
+
+use crate::api::{Backend, Consistency};
+use crate::auth::{Auth, AuthError, GUEST, Grant, KeyRange, Permissions, ROOT, Role, User, check_password};
+use crate::frontend::shared::access::passwords::Login;
+use crate::frontend::shared::access::{self, Permit, Refusal};
+use crate::frontend::shared::gate;
+use crate::frontend::v3::call::Call;
+use crate::frontend::v3::error::{self, Result};
+use crate::proto::v3::authpb::Permission;
+use crate::proto::v3::authpb::permission::Type;
+use crate::proto::v3::etcdserverpb as pb;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bytes::Bytes;
+use std::sync::Arc;
+use tonic::Status;
+
+/// The highest cost of a bcrypt hash from a client. One thread verifies all passwords, and each step
+/// doubles the time.
+const BCRYPT_COST_MAX: u32 = 14;
+
+impl From<AuthError> for Status {
+    fn from(error: AuthError) -> Self {
+        match error {
+            AuthError::NoRootUser => error::precondition("root user does not exist"),
+            AuthError::NoUser(_) | AuthError::NoUserToDelete(_) => error::precondition("user name not found"),
+            AuthError::UserExists(_) => error::precondition("user name already exists"),
+            AuthError::NoRole(_) | AuthError::NoRoleToDelete(_) => error::precondition("role name not found"),
+            AuthError::RoleExists(_) => error::precondition("role name already exists"),
+            AuthError::RoleNotGranted { .. } => error::precondition("role is not granted to the user"),
+            AuthError::RootUserNeeded | AuthError::RootRole => invalid_management(),
+            other => error::invalid(&other.to_string()),
+        }
+    }
+}
+
+fn invalid_management() -> Status {
+    error::invalid("invalid auth management")
+}
+
+/// Changes the users and roles, if the client is root.
+async fn change<B: Backend>(call: &Call<B>, change: &(dyn Fn(&mut Auth) -> Result<()> + Sync)) -> Result<()> {
+    access::change_users(&call.app, &call.caller, change).await
+}
+
+async fn newest<B: Backend>(call: &Call<B>) -> Result<Arc<Auth>> {
+    Ok(Arc::clone(&call.app.backend.read(Consistency::Linearizable).await?.summary.auth))
+}
+
+/// Returns the newest users and roles, if the client is root or asks about its own rights.
+async fn read_own<B: Backend>(
+    call: &Call<B>,
+    is_own: &(dyn Fn(&Permit) -> bool + Sync),
+) -> Result<Arc<Auth>> {
+    let is_allowed = |permit: &Permit| permit.is_root() || (permit.is_user() && is_own(permit));
+    Ok(call.caller.check(&call.app, newest(call).await?, is_allowed).await?.auth)
+}
+
+fn user<'a>(auth: &'a mut Auth, name: &str) -> Result<&'a mut User> {
+    auth.users.get_mut(name).ok_or_else(|| AuthError::NoUser(name.to_owned()).into())
+}
+
+fn role<'a>(auth: &'a mut Auth, name: &str) -> Result<&'a mut Role> {
+    auth.roles.get_mut(name).ok_or_else(|| AuthError::NoRole(name.to_owned()).into())
+}
+
+/// Returns the hash to store. `hashed` is empty, or a bcrypt hash in base64.
+async fn password_hash<B: Backend>(call: &Call<B>, password: String, hashed: &str) -> Result<String> {
+    // Others must not occupy the thread that verifies passwords.
+    gate::root(&call.app, &call.caller).await?;
+    if hashed.is_empty() {
+        return access::hash_password(&call.app, password).await;
+    }
+    let hash = BASE64_STANDARD.decode(hashed).ok().and_then(|hash| String::from_utf8(hash).ok());
+    hash.filter(|hash| hash.parse::<bcrypt::HashParts>().is_ok_and(|hash| hash.get_cost() <= BCRYPT_COST_MAX))
+        .ok_or_else(|| {
+            error::invalid(&format!("hashedPassword is no bcrypt hash with a cost up to {BCRYPT_COST_MAX}"))
+        })
+}
+
+pub(crate) async fn enable<B: Backend>(
+    call: Call<B>,
+    _: pb::AuthEnableRequest,
+) -> Result<pb::AuthEnableResponse> {
+    // Unlike v2, this creates no role `guest`. Without it, guests have no rights.
+    change(&call, &|auth| {
+        auth.users.get(ROOT).ok_or(AuthError::NoRootUser)?;
+        auth.enabled = true;
+        Ok(())
+    })
+    .await?;
+    tracing::warn!(
+        "authentication was enabled. Without TLS, everybody who can listen to the network can read passwords and tokens"
+    );
+    Ok(pb::AuthEnableResponse { header: call.current_header() })
+}
+
+pub(crate) async fn disable<B: Backend>(
+    call: Call<B>,
+    _: pb::AuthDisableRequest,
+) -> Result<pb::AuthDisableResponse> {
+    change(&call, &|auth| {
+        auth.enabled = false;
+        Ok(())
+    })
+    .await?;
+    tracing::warn!("authentication was disabled: everybody can read and change all keys");
+    Ok(pb::AuthDisableResponse { header: call.current_header() })
+}
+
+pub(crate) async fn status<B: Backend>(
+    call: Call<B>,
+    _: pb::AuthStatusRequest,
+) -> Result<pb::AuthStatusResponse> {
+    let auth = newest(&call).await?;
+    // etcd begins with revision 1.
+    Ok(pb::AuthStatusResponse {
+        header: call.current_header(),
+        enabled: auth.enabled,
+        auth_revision: auth.revision + 1,
+    })
+}
+
+pub(crate) async fn authenticate<B: Backend>(
+    call: Call<B>,
+    request: pb::AuthenticateRequest,
+) -> Result<pb::AuthenticateResponse> {
+    let app = &call.app;
+    loop {
+        let auth = newest(&call).await?;
+        if !auth.enabled {
+            return Err(error::precondition("authentication is not enabled"));
+        }
+        let login = Login::new(&auth, &request.name, &request.password);
+        let is_correct = check_password(login.password).is_ok()
+            && app.passwords.verify(login, call.caller.address()).await.ok_or(Refusal::TooManyLogins)?;
+        if !is_correct {
+            return Err(error::invalid("authentication failed, invalid user ID or password"));
+        }
+        if let Some(token) = app.logins.issue(&app.backend, login.user, auth.revision).await? {
+            return Ok(pb::AuthenticateResponse { header: call.current_header(), token });
+        }
+    }
+}
+
+pub(crate) async fn user_add<B: Backend>(
+    call: Call<B>,
+    request: pb::AuthUserAddRequest,
+) -> Result<pb::AuthUserAddResponse> {
+    if request.name.is_empty() {
+        return Err(error::invalid("user name is empty"));
+    }
+    let hash = match request.options {
+        Some(options) if options.no_password => String::new(),
+        _ => password_hash(&call, request.password, &request.hashed_password).await?,
+    };
+    change(&call, &|auth| Ok(auth.create_user(&request.name, Some(hash.clone()), None).map(drop)?)).await?;
+    Ok(pb::AuthUserAddResponse { header: call.current_header() })
+}
+
+pub(crate) async fn user_get<B: Backend>(
+    call: Call<B>,
+    request: pb::AuthUserGetRequest,
+) -> Result<pb::AuthUserGetResponse> {
+    let auth = read_own(&call, &|permit| permit.user.as_deref() == Some(&request.name)).await?;
+    let mut roles = auth.user(&request.name)?.roles.unwrap_or_default();
+    roles.sort_unstable();
+    Ok(pb::AuthUserGetResponse { header: call.current_header(), roles })
+}
+
+pub(crate) async fn user_list<B: Backend>(
+    call: Call<B>,
+    _: pb::AuthUserListRequest,
+) -> Result<pb::AuthUserListResponse> {
+    let users = gate::root(&call.app, &call.caller).await?.auth.users.keys().cloned().collect();
+    Ok(pb::AuthUserListResponse { header: call.current_header(), users })
+}
+
+pub(crate) async fn user_delete<B: Backend>(
+    call: Call<B>,
+    request: pb::AuthUserDeleteRequest,
+) -> Result<pb::AuthUserDeleteResponse> {
+    change(&call, &|auth| Ok(auth.delete_user(&request.name)?)).await?;
+    Ok(pb::AuthUserDeleteResponse { header: call.current_header() })
+}
+
+pub(crate) async fn user_change_password<B: Backend>(
+    call: Call<B>,
+    request: pb::AuthUserChangePasswordRequest,
+) -> Result<pb::AuthUserChangePasswordResponse> {
+    // As in etcd, nobody can log in with the empty password afterwards.
+    let is_empty = request.password.is_empty() && request.hashed_password.is_empty();
+    let hash = if is_empty {
+        String::new()
+    } else {
+        password_hash(&call, request.password, &request.hashed_password).await?
+    };
+    change(&call, &|auth| user(auth, &request.name).map(|user| user.password.clone_from(&hash))).await?;
+    Ok(pb::AuthUserChangePasswordResponse { header: call.current_header() })
+}
+
+pub(crate) async fn user_grant_role<B: Backend>(
+    call: Call<B>,
+    request: pb::AuthUserGrantRoleRequest,
+) -> Result<pb::AuthUserGrantRoleResponse> {
+    change(&call, &|auth| {
+        let roles = auth.user(&request.user)?.roles.unwrap_or_default();
+        auth.role(&request.role)?;
+        if !roles.contains(&request.role) {
+            auth.update_user(&request.user, None, std::slice::from_ref(&request.role), &[])?;
+        }
+        Ok(())
+    })
+    .await?;
+    Ok(pb::AuthUserGrantRoleResponse { header: call.current_header() })
+}
+
+pub(crate) async fn user_revoke_role<B: Backend>(
+    call: Call<B>,
+    request: pb::AuthUserRevokeRoleRequest,
+) -> Result<pb::AuthUserRevokeRoleResponse> {
+    change(&call, &|auth| {
+        if auth.enabled && request.name == ROOT && request.role == ROOT {
+            return Err(invalid_management());
+        }
+        auth.update_user(&request.name, None, &[], std::slice::from_ref(&request.role))?;
+        Ok(())
+    })
+    .await?;
+    Ok(pb::AuthUserRevokeRoleResponse { header: call.current_header() })
+}
+
+pub(crate) async fn role_add<B: Backend>(
+    call: Call<B>,
+    request: pb::AuthRoleAddRequest,
+) -> Result<pb::AuthRoleAddResponse> {
+    change(&call, &|auth| match request.name.as_str() {
+        "" => Err(error::invalid("role name is empty")),
+        ROOT => Ok(()),
+        name => Ok(auth.create_role(name, Permissions::default())?),
+    })
+    .await?;
+    if request.name == GUEST {
+        tracing::warn!(
+            "clients without credentials have the rights of the role guest: use another name if they should not"
+        );
+    }
+    Ok(pb::AuthRoleAddResponse { header: call.current_header() })
+}
+
+pub(crate) async fn role_get<B: Backend>(
+    call: Call<B>,
+    request: pb::AuthRoleGetRequest,
+) -> Result<pb::AuthRoleGetResponse> {
+    let auth = read_own(&call, &|permit| {
+        permit.auth.role_names(permit.user.as_deref()).any(|own| own == request.role)
+    })
+    .await?;
+    let perm = match auth.roles.get(&request.role) {
+        _ if request.role == ROOT => vec![Permission {
+            perm_type: Type::Readwrite.into(),
+            key: Bytes::new(),
+            range_end: Bytes::from_static(b"\0"),
+        }],
+        Some(role) => role.grants().into_iter().map(permission).collect(),
+        None => return Err(AuthError::NoRole(request.role).into()),
+    };
+    Ok(pb::AuthRoleGetResponse { header: call.current_header(), perm })
+}
+
+fn permission(Grant { keys, read, write }: Grant) -> Permission {
+    let kind = match (read, write) {
+        (true, true) => Type::Readwrite,
+        (true, false) => Type::Read,
+        (false, _) => Type::Write,
+    };
+    Permission {
+        perm_type: kind.into(),
+        range_end: Bytes::copy_from_slice(keys.range_end()),
+        key: keys.start.into(),
+    }
+}
+
+pub(crate) async fn role_list<B: Backend>(
+    call: Call<B>,
+    _: pb::AuthRoleListRequest,
+) -> Result<pb::AuthRoleListResponse> {
+    let auth = gate::root(&call.app, &call.caller).await?.auth;
+    let mut roles: Vec<String> = auth.roles.keys().cloned().collect();
+    // In etcd, it is only listed after somebody has created it.
+    if auth.users.keys().any(|user| auth.is_root(Some(user))) {
+        roles.push(ROOT.to_owned());
+        roles.sort_unstable();
+    }
+    Ok(pb::AuthRoleListResponse { header: call.current_header(), roles })
+}
+
+pub(crate) async fn role_delete<B: Backend>(
+    call: Call<B>,
+    request: pb::AuthRoleDeleteRequest,
+) -> Result<pb::AuthRoleDeleteResponse> {
+    change(&call, &|auth| {
+        if auth.enabled || request.role != ROOT {
+            auth.delete_role(&request.role)?;
+        }
+        for roles in auth.users.values_mut().filter_map(|user| user.roles.as_mut()) {
+            roles.retain(|role| *role != request.role);
+        }
+        Ok(())
+    })
+    .await?;
+    Ok(pb::AuthRoleDeleteResponse { header: call.current_header() })
+}
+
+pub(crate) async fn role_grant_permission<B: Backend>(
+    call: Call<B>,
+    request: pb::AuthRoleGrantPermissionRequest,
+) -> Result<pb::AuthRoleGrantPermissionResponse> {
+    let given = request.perm.ok_or_else(|| error::invalid("permission not given"))?;
+    let kind = Type::try_from(given.perm_type).map_err(|_| invalid_management())?;
+    let grant = Grant {
+        keys: KeyRange::new(&given.key, &given.range_end),
+        read: kind != Type::Write,
+        write: kind != Type::Read,
+    };
+    if given.key.is_empty() || grant.keys.is_empty() {
+        return Err(invalid_management());
+    }
+    change(&call, &|auth| match request.name.as_str() {
+        ROOT => Ok(()),
+        name => role(auth, name).map(|role| role.grant(grant.clone())),
+    })
+    .await?;
+    Ok(pb::AuthRoleGrantPermissionResponse { header: call.current_header() })
+}
+
+pub(crate) async fn role_revoke_permission<B: Backend>(
+    call: Call<B>,
+    request: pb::AuthRoleRevokePermissionRequest,
+) -> Result<pb::AuthRoleRevokePermissionResponse> {
+    let keys = KeyRange::new(&request.key, &request.range_end);
+    change(&call, &|auth| {
+        let had_it = request.role == ROOT || role(auth, &request.role)?.revoke(&keys);
+        if had_it { Ok(()) } else { Err(error::precondition("permission is not granted to the role")) }
+    })
+    .await?;
+    Ok(pb::AuthRoleRevokePermissionResponse { header: call.current_header() })
+}

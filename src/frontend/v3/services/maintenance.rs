@@ -1,0 +1,130 @@
+//! The service Maintenance, except for snapshots.
+
+use super::cluster::wait_until;
+use crate::api::{self, Alarm, Backend, BackendError, Consistency};
+use crate::frontend::shared::access::Permit;
+use crate::frontend::shared::config::V3_VERSION;
+use crate::frontend::shared::gate;
+use crate::frontend::v3::blocking;
+use crate::frontend::v3::call::Call;
+use crate::frontend::v3::error::{self, Result};
+use crate::proto::v3::etcdserverpb as pb;
+use crate::proto::v3::etcdserverpb::alarm_request::AlarmAction;
+use crate::store::v3::{KeyRange, Range};
+use tonic::Code;
+use xxhash_rust::xxh3::Xxh3;
+
+/// The alarms of this member that etcd knows. A disk that is only nearly full is none, because
+/// clients take a member with an alarm for unhealthy.
+fn alarms(status: &api::Status) -> impl Iterator<Item = pb::AlarmType> {
+    let has = |alarm| status.alarms.contains(&alarm);
+    let lacks_space = has(Alarm::WritesRefused) || has(Alarm::Quota) || has(Alarm::DiskFull);
+    lacks_space
+        .then_some(pb::AlarmType::Nospace)
+        .into_iter()
+        .chain(has(Alarm::Corrupt).then_some(pb::AlarmType::Corrupt))
+}
+
+/// Lists the alarms for everybody, as `/health` does. They begin and end with their cause.
+pub(crate) async fn alarm<B: Backend>(call: Call<B>, request: pb::AlarmRequest) -> Result<pb::AlarmResponse> {
+    let status = call.app.backend.status();
+    let alarms = match request.action() {
+        AlarmAction::Get => alarms(&status)
+            .filter(|alarm| [pb::AlarmType::None, *alarm].contains(&request.alarm()))
+            .map(|alarm| pb::AlarmMember { member_id: status.id, alarm: alarm.into() })
+            .collect(),
+        AlarmAction::Deactivate => call.permit(Permit::is_root).await.map(|_| Vec::new())?,
+        AlarmAction::Activate => {
+            return Err(error::etcd(Code::Unimplemented, "alarms cannot be raised by hand"));
+        }
+    };
+    Ok(pb::AlarmResponse { header: call.current_header(), alarms })
+}
+
+pub(crate) async fn status<B: Backend>(call: Call<B>, _: pb::StatusRequest) -> Result<pb::StatusResponse> {
+    call.permit(Permit::is_user).await?;
+    let (status, summary) = (call.app.backend.status(), call.app.backend.summary());
+    let problems =
+        (status.leader == 0).then_some(BackendError::NoLeader).into_iter().chain(call.app.backend.refusal());
+    let alarms =
+        alarms(&status).map(|alarm| format!("memberID:{} alarm:{} ", status.id, alarm.as_str_name()));
+    // etcdctl divides by the size.
+    let size = summary.memory_bytes.max(1).cast_signed();
+    Ok(pb::StatusResponse {
+        header: call.header(summary.revision),
+        version: V3_VERSION.to_owned(),
+        db_size: size,
+        db_size_in_use: size,
+        leader: status.leader,
+        raft_index: status.commit,
+        raft_term: status.term,
+        raft_applied_index: status.applied,
+        errors: problems.map(|problem| problem.to_string()).chain(alarms).collect(),
+        is_learner: summary.members.get(&status.id).is_some_and(|member| member.learner),
+        ..pb::StatusResponse::default()
+    })
+}
+
+/// Has nothing to do, because each checkpoint is a new file.
+pub(crate) async fn defragment<B: Backend>(
+    call: Call<B>,
+    _: pb::DefragmentRequest,
+) -> Result<pb::DefragmentResponse> {
+    call.permit(Permit::is_root).await?;
+    Ok(pb::DefragmentResponse { header: call.current_header() })
+}
+
+/// Returns a part of the digest that the members compare.
+pub(crate) async fn hash<B: Backend>(call: Call<B>, _: pb::HashRequest) -> Result<pb::HashResponse> {
+    let (view, _) = call.read(Consistency::Local, &Permit::is_root).await?;
+    Ok(pb::HashResponse { header: call.header(view.store.revision()), hash: view.store.digest() as u32 })
+}
+
+/// Hashes the keys at a revision, without their history, because members keep different amounts of it.
+pub(crate) async fn hash_kv<B: Backend>(
+    call: Call<B>,
+    request: pb::HashKvRequest,
+) -> Result<pb::HashKvResponse> {
+    let (view, _) = call.read(Consistency::Local, &Permit::is_root).await?;
+    let header = call.header(view.store.revision());
+    let revision = if request.revision > 0 { request.revision } else { view.store.revision() };
+    blocking::unless(false, move || {
+        let mut hash = Xxh3::new();
+        for pair in view.store.range(&Range { keys: KeyRange::all(), revision, ..Range::default() })?.pairs {
+            for bytes in [pair.key.as_bytes(), pair.value.as_deref().unwrap_or_default()] {
+                hash.update(&(bytes.len() as u64).to_le_bytes());
+                hash.update(bytes);
+            }
+            for number in [pair.create_revision(), pair.mod_revision(), pair.version(), pair.lease()] {
+                hash.update(&number.to_le_bytes());
+            }
+        }
+        Ok(pb::HashKvResponse {
+            header,
+            hash: hash.digest() as u32,
+            compact_revision: view.store.compacted(),
+            hash_revision: revision,
+        })
+    })
+    .await
+}
+
+pub(crate) async fn move_leader<B: Backend>(
+    call: Call<B>,
+    request: pb::MoveLeaderRequest,
+) -> Result<pb::MoveLeaderResponse> {
+    gate::root(&call.app, &call.caller).await?;
+    let (backend, target) = (&call.app.backend, request.target_id);
+    let status = backend.status();
+    if status.leader != status.id {
+        return Err(error::precondition("not leader"));
+    }
+    if backend.summary().members.get(&target).is_none_or(|member| member.learner) {
+        return Err(error::precondition("bad leader transferee"));
+    }
+    backend.move_leader(target)?;
+    if !wait_until(&call, |backend| backend.status().leader == target).await {
+        return Err(BackendError::Timeout.into());
+    }
+    Ok(pb::MoveLeaderResponse { header: call.current_header() })
+}

@@ -1,0 +1,49 @@
+//! Compares `deploy/metrics.md` with the metrics of a member. `UPDATE_DOCS=1` rewrites its table.
+
+use super::members::connect;
+use crate::support::certificates::Authority;
+use crate::support::cluster::Cluster;
+use crate::support::http::Connection;
+use crate::support::process::free_port;
+use std::collections::BTreeSet;
+
+const TABLE_HEAD: &str = "| --- | --- | --- | --- |\n";
+
+/// The row of a metric, from its lines after `# HELP`.
+fn row(family: &str) -> String {
+    let lines: Vec<&str> = family.lines().collect();
+    let (name, help) = lines[0].split_once(' ').unwrap();
+    let kind = lines[1].rsplit(' ').next().unwrap();
+    let pairs = lines[2].split(['{', ',']).filter_map(|pair| pair.split_once("=\""));
+    let labels: Vec<String> =
+        pairs.filter(|(label, _)| *label != "le").map(|(label, _)| format!("`{label}`")).collect();
+    format!("| `{name}` | {kind} | {} | {help} |\n", labels.join(", "))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_page_lists_all_metrics() {
+    // Some metrics need a peer, a certificate or an earlier request.
+    let (mut cluster, dir) = (Cluster::start(2).await, tempfile::tempdir().unwrap());
+    Authority::new(dir.path(), "ca").issue("member", 1, &["127.0.0.1"]);
+    let config = &mut cluster.members[0].config;
+    config.client_tls.cert = Some(dir.path().join("member.crt"));
+    config.client_tls.key = Some(dir.path().join("member.key"));
+    config.listen_client_urls.push(format!("https://127.0.0.1:{}", free_port()).parse().unwrap());
+    let mut http = Connection::new(([127, 0, 0, 1], config.listen_client_urls[0].port()).into());
+    cluster.restart().await;
+    cluster.check("the restart").await;
+    connect(&cluster, 0).await.put("/k", "v").await;
+    http.get("/version").unwrap();
+    let rows: BTreeSet<String> =
+        http.get("/metrics").unwrap().text().split("# HELP ").skip(1).map(row).collect();
+
+    let path = "deploy/metrics.md";
+    let page = std::fs::read_to_string(path).unwrap();
+    let (introduction, table) = page.split_once(TABLE_HEAD).unwrap();
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        return std::fs::write(path, [introduction, TABLE_HEAD, &String::from_iter(rows)].concat()).unwrap();
+    }
+    let listed: BTreeSet<String> = table.split_inclusive('\n').map(str::to_owned).collect();
+    let different: Vec<_> = rows.symmetric_difference(&listed).collect();
+    assert!(different.is_empty(), "run this test with UPDATE_DOCS=1: {different:#?}");
+}

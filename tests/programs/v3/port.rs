@@ -1,0 +1,232 @@
+//! The client port: the limits of HTTP/2, and the flags that open and close routes.
+
+use super::client::{Client, TIMEOUT, frame, list, prefix, start};
+use super::members::eventually;
+use crate::support::cluster::Cluster;
+use crate::support::http::{Connection, Request};
+use crate::support::process::free_port;
+use quorate::internals::frontend::{ServeConfig, serve};
+use serde_json::json;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
+
+// Types and flags of frames (RFC 9113, section 6).
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const PING: u8 = 6;
+const GOAWAY: u8 = 7;
+const WINDOW_UPDATE: u8 = 8;
+const CONTINUATION: u8 = 9;
+const END_STREAM: u8 = 1;
+const END_HEADERS: u8 = 4;
+
+/// Starts a member with a further port that has these limits.
+async fn start_port(config: ServeConfig) -> (Cluster, SocketAddr) {
+    let cluster = Cluster::start(1).await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(serve(vec![listener.into()], cluster.handle(0), config, std::future::pending()));
+    (cluster, address)
+}
+
+/// A client that sends any frames, and never grants more of its window.
+struct Frames(TcpStream);
+
+impl Frames {
+    async fn connect(address: SocketAddr) -> Self {
+        let mut client = Self(TcpStream::connect(address).await.unwrap());
+        client.0.set_nodelay(true).unwrap();
+        for piece in ["P", "RI * HT", "TP/2.0\r\n\r\nSM\r\n\r\n"] {
+            client.0.write_all(piece.as_bytes()).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        client.send(SETTINGS, 0, 0, b"").await;
+        client
+    }
+
+    async fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
+        let length = (payload.len() as u32).to_be_bytes();
+        // The server may have closed the connection already.
+        _ = self.0.write_all(&[&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()).await;
+    }
+
+    async fn open(&mut self, stream: u32, path: &str) {
+        let mut block = Vec::new();
+        for (name, value) in
+            [(":method", "POST"), (":scheme", "http"), (":path", path), ("content-type", "application/grpc")]
+        {
+            block.extend(
+                [&[0, name.len() as u8], name.as_bytes(), &[value.len() as u8], value.as_bytes()].concat(),
+            );
+        }
+        self.send(HEADERS, END_HEADERS, stream, &block).await;
+    }
+
+    /// Returns the payload of the next frame of this type, or `None` if the connection ends first.
+    async fn next(&mut self, kind: u8) -> Option<Vec<u8>> {
+        loop {
+            let mut head = [0; 9];
+            tokio::time::timeout(TIMEOUT, self.0.read_exact(&mut head)).await.expect("a frame").ok()?;
+            let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+            self.0.read_exact(&mut payload).await.ok()?;
+            if head[3] == kind {
+                return Some(payload);
+            }
+        }
+    }
+
+    async fn closed(mut self) {
+        assert_eq!(self.next(u8::MAX).await, None);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_frames_close_only_their_connection() {
+    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let client = Client::connect(address).await;
+    for (kind, flags, stream, payload) in [
+        (DATA, 0, 0, &b"x"[..]),
+        (DATA, 0, 1, &vec![0; 1 << 20]),
+        (HEADERS, END_HEADERS, 1, &[0xff; 20]),
+        (SETTINGS, 0, 0, b"odd"),
+        (PING, 0, 0, b"short"),
+        (WINDOW_UPDATE, 0, 0, &[0x7f, 0xff, 0xff, 0xff]),
+        (CONTINUATION, 0, 1, b""),
+    ] {
+        let mut frames = Frames::connect(address).await;
+        frames.send(kind, flags, stream, payload).await;
+        frames.closed().await;
+    }
+    let mut endless_head = Frames::connect(address).await;
+    endless_head.send(HEADERS, 0, 1, b"").await;
+    for _ in 0..1000 {
+        endless_head.send(CONTINUATION, 0, 1, b"\0\x01a\x01b").await;
+    }
+    endless_head.closed().await;
+    client.put("/k", "v").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_beyond_the_limits_are_refused() {
+    const REFUSED_STREAM: [u8; 4] = [0, 0, 0, 7];
+    let (_cluster, address) =
+        start_port(ServeConfig { max_streams: 100, client_memory_bytes: 1 << 20, ..ServeConfig::default() })
+            .await;
+    let greedy = Client::connect(address).await;
+    let mut watches = Vec::new();
+    let refusal = loop {
+        let mut watch = greedy.begin("Watch", json!({"create_request": prefix("/w")}));
+        let response = watch.next().await;
+        if response["created"] != true || response["canceled"] == true {
+            break response.to_string();
+        }
+        watches.push(watch);
+    };
+    assert!(refusal.contains("too many requests"), "{refusal}");
+    Client::connect(address).await.put("/w", "others continue").await;
+    for mut watch in watches {
+        assert_eq!(list(&watch.next().await["events"]).len(), 1);
+    }
+
+    let (_cluster, address) = start_port(ServeConfig { max_streams: 2, ..ServeConfig::default() }).await;
+    let mut frames = Frames::connect(address).await;
+    for stream in [1, 3, 5] {
+        frames.open(stream, "/etcdserverpb.Watch/Watch").await;
+    }
+    assert_eq!(frames.next(RST_STREAM).await.unwrap(), REFUSED_STREAM);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_takes_no_responses_loses_its_connection() {
+    let (_cluster, address) =
+        start_port(ServeConfig { client_memory_bytes: 4 << 20, ..ServeConfig::default() }).await;
+    let client = Client::connect(address).await;
+    client.put("k", &"x".repeat(500_000)).await;
+    let mut frames = Frames::connect(address).await;
+    for stream in (1..40).step_by(2) {
+        frames.open(stream, "/etcdserverpb.KV/Range").await;
+        frames.send(DATA, END_STREAM, stream, &frame(b"\x0a\x01k")).await;
+    }
+    frames.closed().await;
+    for _ in 0..10 {
+        assert_eq!(client.keys("k").await, ["k"], "responses that were read do not count");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_connection_without_streams_is_idle() {
+    let second = Duration::from_secs(1);
+    let (cluster, address) = start_port(ServeConfig {
+        idle_timeout: 2 * second,
+        header_timeout: second,
+        ..ServeConfig::default()
+    })
+    .await;
+    let client = Client::connect(address).await;
+    let mut watch = client.watch(prefix("/k")).await;
+    let mut idle = Frames::connect(address).await;
+    idle.send(PING, 0, 0, b"12345678").await;
+    assert_eq!(idle.next(PING).await.unwrap(), b"12345678");
+    assert!(idle.next(GOAWAY).await.is_some());
+    idle.closed().await;
+    cluster.handle(0).set("/k", "v", None).await.unwrap();
+    assert_eq!(list(&watch.next().await["events"]).len(), 1);
+}
+
+#[tokio::test]
+async fn flags_choose_the_version_and_close_v2() {
+    for (flag, version, v2_status) in [
+        ("-etcd-version=2", "2.3.8", 200),
+        ("-etcd-version=3", "3.5.24", 200),
+        ("--enable-v2=false", "3.5.24", 404),
+    ] {
+        let (member, client) = start(&[flag]).await;
+        client.put("/k", "v").await;
+        for (agent, expected) in
+            [("Go-http-client/1.1", version), ("Patroni/4.1.0", "3.5.24"), ("LuaSocket 3.1.0", "3.5.24")]
+        {
+            let response =
+                member.connect().request(&Request::get("/version").header("User-Agent", agent)).unwrap();
+            assert_eq!(response.json()["etcdserver"], expected, "{flag} {agent}");
+        }
+        for (path, status) in [("/v2/keys/k", v2_status), ("/new", v2_status), ("/v2/members", 200)] {
+            assert_eq!(member.connect().get(path).unwrap().status, status, "{flag} {path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_port_for_metrics_serves_nothing_else() {
+    let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
+    let (member, client) = start(&[&format!("--listen-metrics-urls=http://{address}")]).await;
+    for path in
+        ["/v2/keys/", "/v2/backup", "/v2/members", "/v3/kv/range", "/new", "/debug/requests", "/web/main.js"]
+    {
+        assert_eq!(Connection::new(address).get(path).unwrap().status, 404, "{path}");
+    }
+    assert!(Client::connect(address).await.call("Range", prefix("")).await["header"].is_null());
+    client.ok("UserAdd", json!({"name": "root", "password": "pw"})).await;
+    client.ok("AuthEnable", json!({})).await;
+    assert_eq!(member.connect().get("/metrics").unwrap().status, 401);
+    for path in ["/metrics", "/health?serializable=true", "/livez", "/readyz"] {
+        assert_eq!(Connection::new(address).get(path).unwrap().status, 200, "{path}");
+    }
+}
+
+#[tokio::test]
+async fn calls_appear_in_the_log_the_metrics_and_top() {
+    let (member, client) = start(&["-log-level", "info,access=debug"]).await;
+    client.get("/_etcd/registry/secret").await;
+    client.put("/busy", "1").await;
+    eventually("the call is logged", async || member.process.log_text().contains("/etcdserverpb.KV/Put"))
+        .await;
+    for text in [member.process.log_text(), member.connect().get("/debug/requests").unwrap().text()] {
+        assert!(text.contains("/busy") && !text.contains("registry/secret"), "{text}");
+    }
+    let line = r#"grpc_server_handled_total{grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 1"#;
+    assert!(member.connect().get("/metrics").unwrap().text().lines().any(|found| found == line));
+}
