@@ -26,3 +26,120 @@ impl State {
         self.store.apply_v3(self.time, &write, changes)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::command::migration_step::Step;
+    use crate::proto::command::request::Body;
+    use crate::proto::command::{Batch, Entry, MigrationSource, MigrationStep, Request};
+    use crate::replica::MemberInfo;
+    use crate::replica::requests::capacity::{LowSpace, is_allowed};
+    use crate::store::HistoryLimits;
+    use crate::store::v3::{
+        Command, Compare, KeyRange, Op, Put, Range, Relation, SortBy, Target, Txn, Write,
+    };
+    use prost::Message as _;
+    use std::sync::Arc;
+
+    const GRANT: Command = Command::Grant { id: 1, ttl: 5 };
+
+    fn state(enabled_version: u32) -> State {
+        let limits = HistoryLimits { events: 10, bytes: 1000, v3_bytes: 1000 };
+        State { enabled_version, ..State::founding(7, [(1, MemberInfo::default())].into(), limits) }
+    }
+
+    fn body(command: Command) -> Body {
+        Body::WriteV3(codec_v3::encode(Write::new(command)))
+    }
+
+    /// Applies an entry that also asks to start v3. Returns the error of a v3 command.
+    fn apply(state: &mut State, body: Body) -> Option<Error> {
+        let index = state.applied.index + 1;
+        let batch = Batch {
+            session: 1,
+            requests: vec![Request { number: index, body: Some(body) }],
+            ..Batch::default()
+        };
+        let data = Entry { start_v3: true, batches: vec![batch], ..Entry::default() }.encode_to_vec().into();
+        let mut outcome = state.apply(&raft::eraftpb::Entry { index, data, ..Default::default() }).unwrap();
+        outcome.writes_v3.pop()?.2.err()
+    }
+
+    #[test]
+    fn v3_is_off_before_the_upgrade_and_during_a_migration() {
+        assert_eq!(apply(&mut state(1), body(GRANT)), Some(Error::NotStarted));
+        let (mut state, step) = (state(2), |step| Body::Migration(MigrationStep { step: Some(step) }));
+        apply(&mut state, step(Step::Begin(MigrationSource::default())));
+        assert_eq!(apply(&mut state, body(GRANT)), Some(Error::NotStarted));
+        apply(&mut state, step(Step::Abort(true)));
+        assert_eq!(apply(&mut state, body(GRANT)), None);
+        apply(&mut state, step(Step::Begin(MigrationSource::default())));
+        assert!(!state.is_migrating(), "a cluster with a lease is not empty");
+    }
+
+    #[test]
+    fn a_write_fails_if_the_rights_have_changed() {
+        let mut state = state(2);
+        let auth = Arc::make_mut(&mut state.auth);
+        (auth.enabled, auth.revision) = (true, 4);
+        for (revision, error) in [(0, Some(Error::RightsChanged)), (3, Some(Error::RightsChanged)), (4, None)]
+        {
+            let write = Write { auth_revision: Some(revision), ..Write::new(GRANT) };
+            assert_eq!(apply(&mut state, Body::WriteV3(codec_v3::encode(write))), error);
+        }
+    }
+
+    #[test]
+    fn the_deepest_allowed_transaction_survives_the_log() {
+        let keys = KeyRange::prefix("a".into());
+        let range = Range {
+            keys,
+            revision: 1,
+            limit: 2,
+            sort_by: SortBy::Mod,
+            max_mod_revision: 3,
+            ..Range::default()
+        };
+        let compare = Compare {
+            keys: KeyRange::single("k".into()),
+            relation: Relation::Less,
+            target: Target::Lease(4),
+        };
+        let inner = Txn {
+            compare: vec![compare],
+            success: vec![Op::Range(range)],
+            failure: vec![Op::Delete(KeyRange::all())],
+        };
+        let nested = std::iter::successors(Some(inner), |txn| Some(Txn::of(Op::Txn(txn.clone()))));
+        let writes = nested.map(|txn| Write { writable: Some(Vec::new()), ..Write::new(Command::Txn(txn)) });
+        let deepest = writes.take_while(|write| write.check_size().is_ok()).last().unwrap();
+        let encoded = codec_v3::encode(deepest.clone());
+        assert_eq!(codec_v3::decode(encoded.clone()), Some(deepest));
+        assert_eq!(apply(&mut state(2), Body::WriteV3(encoded)), None);
+    }
+
+    #[test]
+    fn with_low_space_a_transaction_counts_as_its_worst_branch() {
+        let put = |key: &'static str| Op::Put(Put { key: key.into(), ..Put::default() });
+        let delete_or = |failure| Command::Txn(Txn { failure, ..Txn::of(Op::Delete(KeyRange::all())) });
+        let mut state = state(2);
+        apply(&mut state, body(Command::Txn(Txn::of(put("old")))));
+        for (command, expected) in [
+            (delete_or(vec![]), [true, true]),
+            (delete_or(vec![put("old")]), [true, false]),
+            (delete_or(vec![Op::Txn(Txn::of(put("new")))]), [false, false]),
+            (GRANT, [false, false]),
+            (Command::KeepAlive(1), [true, false]),
+            (Command::Revoke(1), [true, true]),
+            (Command::Compact(1), [true, true]),
+        ] {
+            let body = body(command);
+            assert_eq!(
+                [LowSpace::Quota, LowSpace::Disk].map(|low| is_allowed(&body, low, &state.store)),
+                expected,
+                "{body:?}"
+            );
+        }
+    }
+}

@@ -5,6 +5,7 @@ mod commands;
 mod history;
 mod model;
 mod scale;
+mod v3;
 mod watch;
 
 use super::*;
@@ -102,6 +103,7 @@ pub(super) fn check_invariants(store: &Store) {
         assert!(in_order, "{node:?} of {}", store.index());
         bytes += node.key.as_bytes().len() as u64 + node.value.as_ref().map_or(0, Bytes::len) as u64;
     }
+    bytes += store.flat_after(b"").map(|node| node.size()).sum::<u64>();
     assert_eq!(bytes, store.byte_count());
     let mut deadlines: Vec<_> =
         nodes.iter().filter_map(|node| Some((node.deadline?, node.modified, node.key.clone()))).collect();
@@ -109,7 +111,9 @@ pub(super) fn check_invariants(store: &Store) {
     let deadlines: Vec<_> = deadlines.into_iter().map(|(deadline, _, key)| (deadline, key)).collect();
     let indexed: Vec<_> = store.nodes.deadlines().map(|(deadline, key)| (deadline, key.clone())).collect();
     assert_eq!(deadlines, indexed);
-    assert_eq!(store.next_deadline(), deadlines.first().map(|(deadline, _)| *deadline));
+    let all =
+        deadlines.iter().map(|(deadline, _)| *deadline).chain(store.leases().map(|lease| lease.deadline));
+    assert_eq!(store.next_deadline(), all.min());
     assert_eq!(store.ttl_count(), deadlines.len());
     let history = store.history();
     let kept: Vec<u64> = history.iter_from(0).map(|event| event.index).collect();
