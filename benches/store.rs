@@ -25,6 +25,7 @@ fn set(number: u64, ttl: Option<u64>) -> Command {
 
 fn filled(keys: u64, ttl: Option<u64>) -> Store {
     let mut store = Store::new(LIMITS);
+    store.start_v3();
     for number in 0..keys {
         store.apply(ClusterTime(0), &set(number, ttl)).expect("it is a valid write");
     }

@@ -29,6 +29,7 @@ pub(crate) fn set(number: u64) -> Command {
 
 pub(crate) fn filled(keys: u64) -> Store {
     let mut store = Store::new(LIMITS);
+    store.start_v3();
     for number in 0..keys {
         store.apply(ClusterTime(0), &set(number)).expect("it is a valid write");
     }
@@ -114,8 +115,10 @@ impl Trio {
                 election_ticks: 10,
                 request_timeout: Duration::from_secs(7),
             };
+            let mut state = State::founding(7, infos(), LIMITS);
+            state.store.start_v3();
             let recovered = Recovered {
-                state: State::founding(7, infos(), LIMITS),
+                state,
                 base: LogPosition::FOUNDING,
                 entries: Vec::new(),
                 hard_state: HardState { term: 1, commit: 1, ..HardState::default() },
