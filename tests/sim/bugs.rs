@@ -61,6 +61,14 @@ pub enum Bug {
     RemovedMembersCount,
     /// A member that lost its data continues under its old id.
     WipedMemberContinues,
+    /// The asked member evaluates the comparisons of a transaction, instead of the log.
+    ComparedBeforeLog,
+    /// A keep-alive is acknowledged before it is committed.
+    KeepAliveBeforeCommit,
+    /// A watcher gets only the first event of a revision, and continues with the next revision.
+    RevisionSplit,
+    /// Progress is reported while events are still queued (etcd before 3.5.8).
+    ProgressOvertakesEvents,
 }
 
 /// All known bugs.
@@ -91,6 +99,10 @@ pub const KNOWN_BUGS: &[Bug] = &[
     Bug::VoteBeforeCaughtUp,
     Bug::RemovedMembersCount,
     Bug::WipedMemberContinues,
+    Bug::ComparedBeforeLog,
+    Bug::KeepAliveBeforeCommit,
+    Bug::RevisionSplit,
+    Bug::ProgressOvertakesEvents,
 ];
 
 /// Each bug must be found within this many seeds.

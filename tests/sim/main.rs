@@ -18,6 +18,7 @@
 
 mod bugs;
 mod clients;
+mod clients_v3;
 mod clock;
 mod contract;
 mod coverage;

@@ -97,11 +97,11 @@ impl Member {
     }
 
     /// Returns the commands that the member's program supports. The older program does not support
-    /// in-order creation.
+    /// in-order creation and the v3 API.
     pub fn versions(&self) -> CommandVersions {
         let needed_by = |body: &Body| match body {
             Body::Write(write) if write.operation() == Operation::CreateInOrder => 2,
-            _ => 1,
+            other => (CommandVersions::default().needed_by)(other),
         };
         CommandVersions { newest: if self.upgraded { 2 } else { 1 }, needed_by }
     }

@@ -9,6 +9,7 @@ use rand_chacha::ChaCha8Rng;
 pub struct Options {
     pub members: u64,
     pub clients: usize,
+    pub v3_clients: usize,
     pub think_ms: u64,
     pub election_ticks: u64,
     /// Number of applied entries between two checkpoints.
@@ -107,6 +108,7 @@ impl Options {
             accident_every_ms: pick(&[0, 0, 0, 0, 6_000, 15_000]),
             careless_restores: pick(&[0, 0, 1]) == 1,
             certificates: pick(&[0, 1]) == 1,
+            v3_clients: pick(&[0, 2, 2]) as usize,
             bug: None,
             black_box: false,
         }

@@ -9,6 +9,7 @@ mod handshake;
 mod lifecycle;
 mod operator;
 mod phases;
+mod v3;
 
 use crate::bugs::Bug;
 use crate::clients::Clients;
@@ -46,6 +47,7 @@ pub struct World {
     members: Vec<Member>,
     network: Network,
     clients: Clients,
+    v3: v3::V3,
     watchers: Vec<Watcher>,
     invariants: Invariants,
     coverage: Coverage,
@@ -72,6 +74,7 @@ impl World {
         let members: Vec<Member> = (1..=options.members)
             .map(|id| {
                 let rate = rng.random_range(1_000 - drift..=1_000 + drift);
+                let state = v3::loaded_by(&options, id, state.clone());
                 let mut member = Member::new(id, Disk::founding(&state, options.bug), rate);
                 member.upgraded = !options.upgrades;
                 member
@@ -84,6 +87,7 @@ impl World {
             members,
             network: Network::new(&options),
             clients: Clients::new(options.clients, options.think_ms),
+            v3: v3::V3::new(&options),
             watchers: (0..WATCHERS).map(|_| Watcher::new()).collect(),
             invariants: Invariants::new(TimesToLive::new(drift, late_ms_max(&options))),
             coverage: Coverage::default(),
@@ -149,6 +153,7 @@ impl World {
                 self.maybe_tick(at);
             }
         }
+        self.run_v3_clients();
         self.send_client_requests();
         for at in 0..self.members.len() {
             let member = &self.members[at];
@@ -214,7 +219,7 @@ impl World {
                     if lost {
                         continue;
                     }
-                    Input::Snapshot { message, state }
+                    Input::Snapshot { message, state: Box::new(v3::loaded_by(&self.options, to, *state)) }
                 }
                 Wire::Hello | Wire::ReportRequest | Wire::Report(_) | Wire::Refused => continue,
                 _ if lost => continue,

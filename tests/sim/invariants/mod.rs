@@ -7,11 +7,14 @@ pub mod durability;
 pub mod exactly_once;
 pub mod history;
 pub mod leaders;
+pub mod leases;
 pub mod linearizable;
 pub mod log_matching;
 pub mod membership;
 pub mod monotonic;
 pub mod promises;
+pub mod range_watches;
+pub mod revisions;
 pub mod same_state;
 pub mod ttl;
 pub mod watches;
@@ -20,11 +23,13 @@ use durability::Durability;
 use exactly_once::ExactlyOnce;
 use history::History;
 use leaders::Leaders;
+use leases::Leases;
 use linearizable::Linearizable;
 use log_matching::LogMatching;
 use membership::Membership;
 use monotonic::Monotonic;
 use promises::Promises;
+use revisions::Revisions;
 use same_state::SameState;
 use ttl::TimesToLive;
 
@@ -33,6 +38,10 @@ pub struct Invariants {
     pub linearizable: Linearizable,
     pub exactly_once: ExactlyOnce,
     pub ttl: TimesToLive,
+    pub revisions: Revisions,
+    pub leases: Leases,
+    /// The highest revision in any answer to a v3 client.
+    pub observed_revision: i64,
     // The following invariants inspect the members.
     pub same_state: SameState,
     pub leaders: Leaders,
@@ -50,6 +59,9 @@ impl Invariants {
             linearizable: Linearizable::default(),
             exactly_once: ExactlyOnce::default(),
             ttl,
+            revisions: Revisions::default(),
+            leases: Leases::default(),
+            observed_revision: 0,
             same_state: SameState::default(),
             leaders: Leaders::default(),
             log_matching: LogMatching::default(),

@@ -2,10 +2,20 @@
 //! cluster time, sessions and membership.
 
 use prost::Message as _;
-use quorate::internals::proto::state::Record;
+use quorate::internals::proto::state::{Head, Record, record::Body};
 use quorate::internals::replica::{LogPosition, State};
 use std::collections::{BTreeMap, HashMap};
 use xxhash_rust::xxh3::xxh3_64;
+
+/// The records without the history of revisions, whose length each member chooses.
+fn replicated(state: &State) -> impl Iterator<Item = Record> {
+    state.clone().into_records().filter_map(|mut record| {
+        if let Some(Body::Head(Head { v3: Some(v3), .. })) = &mut record.body {
+            v3.oldest = 0;
+        }
+        (!matches!(record.body, Some(Body::Changes(_)))).then_some(record)
+    })
+}
 
 #[derive(Default)]
 pub struct SameState {
@@ -29,7 +39,7 @@ impl SameState {
 
     /// Checks the parts of the state that the digest does not contain. Slower than `digest`.
     pub fn head(&mut self, state: &State) {
-        let Some(head) = state.clone().into_records().next() else { return };
+        let Some(head) = replicated(state).next() else { return };
         let hash = xxh3_64(&head.encode_to_vec());
         let known = *self.heads.entry(state.applied.index).or_insert(hash);
         assert_eq!(known, hash, "members, sessions or time differ at {}", state.applied);
@@ -42,7 +52,7 @@ impl SameState {
 
     /// Checks that the final states are identical, byte for byte.
     pub fn check_final<'a>(states: impl Iterator<Item = &'a State>) {
-        let all = |state: &State| -> Vec<Record> { state.clone().into_records().collect() };
+        let all = |state: &State| -> Vec<Record> { replicated(state).collect() };
         let mut states = states.map(all);
         let Some(first) = states.next() else { return };
         for state in states {

@@ -11,6 +11,9 @@
 use quorate::internals::store::{Action, Event, Key};
 use std::collections::HashMap;
 
+/// The total time with a leader, and the total of all clock jumps.
+pub type Moment = (u64, u64);
+
 pub struct TimesToLive {
     drift_permille: u64,
     late_ms_max: u64,
@@ -50,6 +53,16 @@ impl TimesToLive {
         self.jumped_ms += ms;
     }
 
+    pub fn now(&self) -> Moment {
+        (self.led_ms, self.jumped_ms)
+    }
+
+    /// The most cluster time that can have passed since a moment.
+    pub fn elapsed_max(&self, (led, jumped): Moment) -> u64 {
+        let led = self.led_ms - led;
+        led + led * self.drift_permille / 1_000 + (self.jumped_ms - jumped) + 2
+    }
+
     pub fn requested(&mut self, key: Key, ttl: u64) {
         let before = self.requested.insert((key, ttl), (self.led_ms, self.jumped_ms));
         assert!(before.is_none(), "requests for a key must have different TTLs");
@@ -64,14 +77,12 @@ impl TimesToLive {
         let before = event.prev_node.as_ref().expect("an expired key has a previous node");
         let deadline = before.deadline.expect("an expired key had a deadline").0;
         let key = &event.node.key;
-        let ttl = deadline - time_of(before.modified);
-        let (led, jumped) = self.requested[&(key.clone(), ttl)];
-        let (led, jumped) = (self.led_ms - led, self.jumped_ms - jumped);
-        let elapsed_max = led + led * self.drift_permille / 1_000 + jumped + 2;
-        assert!(
-            elapsed_max >= ttl,
-            "{key:?} expired after {led} of its {ttl} ms (clocks jumped {jumped} ms)"
-        );
+        // `leases` checks that a lease does not expire early.
+        if before.lease() == 0 {
+            let ttl = deadline - time_of(before.modified);
+            let elapsed = self.elapsed_max(self.requested[&(key.clone(), ttl)]);
+            assert!(elapsed >= ttl, "{key:?} expired after at most {elapsed} of its {ttl} ms");
+        }
         let late = event.time.0.checked_sub(deadline).expect("expired before its deadline by cluster time");
         self.expired += 1;
         self.latest_ms = self.latest_ms.max(late);

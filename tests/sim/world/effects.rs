@@ -40,6 +40,7 @@ impl World {
             let in_future = member.wake_at.is_none_or(|wake| member.clock.when(wake) > self.now);
             assert!(in_future, "the server would spin");
             self.observe(at, effects.events());
+            self.observe_v3(at, &effects.revisions);
             if self.execute_all(at, effects).is_none() || !self.members[at].dirty {
                 return;
             }
@@ -228,6 +229,7 @@ impl World {
     }
 
     pub(super) fn answer(&mut self, at: usize, reply: Reply) {
+        self.answer_v3(at, &reply);
         let Some(view) = &self.members[at].view else { return };
         let (token, outcome): (Token, _) = match reply {
             Reply::Write { token, result } => (token, Outcome::Written(result)),

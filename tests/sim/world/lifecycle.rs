@@ -1,6 +1,6 @@
 //! Starts, stops and crashes members, and writes their checkpoints.
 
-use super::{REQUEST_TIMEOUT, TICK_MS, World, history_limits};
+use super::{REQUEST_TIMEOUT, TICK_MS, World, v3};
 use crate::bugs::Bug;
 use crate::network::{Packet, Wire};
 use prost::Message as _;
@@ -194,7 +194,7 @@ impl World {
     }
 
     pub(super) fn finish_checkpoint(&mut self, at: usize) {
-        let limits = history_limits(&self.options);
+        let limits = v3::limits_of(&self.options, self.members[at].id);
         let disk = &mut self.members[at].disk;
         if disk.checkpointing.as_ref().is_none_or(|(due, _)| *due > self.now) {
             return;

@@ -170,6 +170,9 @@ impl World {
             if state.store.ttl_count() > 0 {
                 return format!("{} keys should have expired", state.store.ttl_count());
             }
+            if state.store.lease_count() > 0 {
+                return format!("{} leases should have expired", state.store.lease_count());
+            }
             let awaits_vote = |id: &u64| state.members.get(id).is_none_or(|info| !info.standby);
             if state.membership.learners.iter().any(awaits_vote) && self.operator.lost.is_empty() {
                 return format!("learners have no vote: {:?}", state.membership);
@@ -270,6 +273,7 @@ impl World {
         let states: Vec<_> = expected.map(Replica::state).collect();
         for state in &states {
             self.invariants.history.check_final(&state.store);
+            self.invariants.revisions.check_final(&state.store);
             self.invariants.linearizable.check_final(state.store.index());
         }
         if !self.options.black_box {

@@ -1,0 +1,97 @@
+//! A v3 watcher gets whole revisions, in order and once, also if it reads slowly or continues at
+//! another member. Progress never overtakes an event.
+
+use super::revisions::{Change, Revisions, change};
+use crate::bugs::Bug;
+use crate::coverage::Coverage;
+use quorate::internals::store::Store;
+use quorate::internals::store::v3::{KeyRange, Next, Revision, StreamId, WatchHub, WatchItem};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// One stream with several watches, and the production hub that serves it.
+pub struct RangeWatcher {
+    /// The member to which it is connected, and the run of its process.
+    pub at: Option<(usize, u64)>,
+    hub: WatchHub,
+    stream: StreamId,
+    /// The range and the next revision of each watch.
+    watches: BTreeMap<i64, (KeyRange, i64)>,
+    bug: Option<Bug>,
+}
+
+impl RangeWatcher {
+    pub fn new(bug: Option<Bug>) -> Self {
+        let ranges =
+            [KeyRange::all(), KeyRange::prefix("/shared/".into()), KeyRange::single("/shared/0".into())];
+        let watches = (0..).zip(ranges.map(|keys| (keys, 1))).collect();
+        Self { at: None, hub: WatchHub::default(), stream: StreamId::default(), watches, bug }
+    }
+
+    pub fn connect(&mut self, store: &Store) {
+        self.hub.close(self.stream);
+        self.stream = self.hub.open();
+        for (id, (keys, next)) in &self.watches {
+            assert!(self.hub.add(self.stream, store.revisions(), *id, keys.clone(), *next));
+        }
+    }
+
+    pub fn publish(&mut self, store: &Store, newest: &[Arc<Revision>]) {
+        self.hub.publish(store.revisions(), newest);
+    }
+
+    /// Requests progress, and reads at most `count` items. `store` is the published state.
+    pub fn read(&mut self, store: &Store, count: usize, known: &Revisions, coverage: &mut Coverage) {
+        self.hub.request_progress(self.stream, None, store.revision());
+        if self.bug == Some(Bug::ProgressOvertakesEvents)
+            && self.watches.values().all(|(_, next)| *next <= store.revision())
+        {
+            self.progress(store.revision(), known);
+        }
+        for _ in 0..count {
+            match self.hub.next(self.stream) {
+                Next::Item(WatchItem::Events { id, batch }) => {
+                    let mut changes: Vec<_> = batch.events().map(change).collect();
+                    if self.bug == Some(Bug::RevisionSplit) {
+                        changes.dedup_by_key(|change| change.revision);
+                    }
+                    coverage.note("v3 events");
+                    self.received(id, batch.revision, &changes, known);
+                }
+                Next::Item(WatchItem::Progress { revision, .. }) => {
+                    assert!(revision >= store.revision(), "progress is older than a read");
+                    coverage.note("v3 progress");
+                    self.progress(revision, known);
+                }
+                Next::Item(WatchItem::Compacted { id, oldest }) => {
+                    let (keys, next) = self.watches.get_mut(&id).expect("the watch exists");
+                    assert!(*next < oldest, "revision {next} is not compacted");
+                    coverage.note("v3 watches compacted");
+                    *next = oldest;
+                    assert!(self.hub.add(self.stream, store.revisions(), id, keys.clone(), oldest));
+                }
+                Next::Searching => {}
+                Next::Idle | Next::Closed => return self.check_idle(store, known),
+            }
+        }
+    }
+
+    fn check_idle(&self, store: &Store, known: &Revisions) {
+        for (keys, next) in self.watches.values() {
+            assert_eq!(known.changes(keys, *next, store.revision()), [], "these events do not arrive");
+        }
+    }
+
+    fn progress(&mut self, revision: i64, known: &Revisions) {
+        for id in self.watches.keys().copied().collect::<Vec<_>>() {
+            self.received(id, revision, &[], known);
+        }
+    }
+
+    fn received(&mut self, id: i64, revision: i64, changes: &[Change], known: &Revisions) {
+        let (keys, next) = self.watches.get_mut(&id).expect("the watch exists");
+        assert!(revision + 1 >= *next, "the watch went back from {next} to {revision}");
+        assert_eq!(changes, known.changes(keys, *next, revision), "wrong events from {next} to {revision}");
+        *next = revision + 1;
+    }
+}

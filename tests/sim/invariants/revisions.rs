@@ -1,0 +1,135 @@
+//! All members have the same changes in each revision, and no revision is skipped.
+//!
+//! The first member that applies a revision is the reference. Its changes determine the correct
+//! result of each v3 read, comparison and watch.
+
+use bytes::Bytes;
+use quorate::internals::store::v3::{Event, KeyRange, Revision};
+use quorate::internals::store::{Node, Store};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What a v3 client sees of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pair {
+    pub key: Bytes,
+    pub value: Option<Bytes>,
+    pub modified: i64,
+    created: i64,
+    version: i64,
+    lease: i64,
+}
+
+pub fn pair(node: &Arc<Node>) -> Pair {
+    Pair {
+        key: node.key.to_bytes(),
+        value: node.value.clone(),
+        modified: node.mod_revision(),
+        created: node.create_revision(),
+        version: node.version(),
+        lease: node.lease(),
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    pub revision: i64,
+    key: Bytes,
+    before: Option<Pair>,
+    after: Option<Pair>,
+}
+
+pub fn change(event: Event<'_>) -> Change {
+    Change {
+        revision: event.revision,
+        key: event.node().key.to_bytes(),
+        before: event.before.map(pair),
+        after: event.after.map(pair),
+    }
+}
+
+#[derive(Default)]
+pub struct Revisions {
+    /// 0 until v3 has started.
+    pub last: i64,
+    changes: Vec<Change>,
+    versions: BTreeMap<Bytes, BTreeMap<i64, Option<Pair>>>,
+}
+
+impl Revisions {
+    /// Call after each step of a member, with the revisions that it has applied in this step.
+    pub fn applied(&mut self, store: &Store, revisions: &[Arc<Revision>]) {
+        if self.last == 0 && store.revision() > 0 {
+            self.start(store, revisions);
+        }
+        for revision in revisions {
+            let (number, changes) = (revision.number, revision.all_events().map(change));
+            if number <= self.last {
+                assert_eq!(changes.collect::<Vec<_>>(), self.changes(&KeyRange::all(), number, number));
+            } else {
+                assert_eq!(number, self.last + 1, "a revision was skipped");
+                self.last = number;
+                changes.for_each(|change| self.add(change));
+            }
+        }
+    }
+
+    /// Takes over the keys that existed when v3 started.
+    fn start(&mut self, store: &Store, revisions: &[Arc<Revision>]) {
+        self.last = revisions.first().map_or(store.revision(), |first| first.number - 1);
+        let all = KeyRange::all();
+        let replaced =
+            revisions.iter().flat_map(|revision| revision.all_events()).filter_map(|event| event.before);
+        for old in store.pairs(&all).chain(replaced).map(pair).filter(|pair| pair.modified <= self.last) {
+            self.versions.insert(old.key.clone(), [(0, Some(old))].into());
+        }
+    }
+
+    fn add(&mut self, change: Change) {
+        assert_eq!(change.before, self.at(&change.key, change.revision), "a change was lost");
+        if let Some(after) = &change.after {
+            let (created, version) =
+                change.before.as_ref().map_or((change.revision, 0), |old| (old.created, old.version));
+            assert_eq!(
+                (after.created, after.modified, after.version),
+                (created, change.revision, version + 1)
+            );
+        }
+        self.versions.entry(change.key.clone()).or_default().insert(change.revision, change.after.clone());
+        self.changes.push(change);
+    }
+
+    pub fn at(&self, key: &Bytes, revision: i64) -> Option<Pair> {
+        self.versions.get(key)?.range(..=revision).next_back()?.1.clone()
+    }
+
+    /// Checks the keys that a client has got for a range at a revision.
+    pub fn read(&self, keys: &KeyRange, revision: i64, found: &[Arc<Node>]) {
+        let names = self
+            .versions
+            .range(keys.start().clone()..)
+            .map(|(key, _)| key)
+            .take_while(|key| keys.contains(key));
+        let expected: Vec<_> = names.filter_map(|key| self.at(key, revision)).collect();
+        assert_eq!(found.iter().map(pair).collect::<Vec<_>>(), expected, "{keys:?} at {revision}");
+    }
+
+    /// Checks the final state of a member against all revisions.
+    pub fn check_final(&self, store: &Store) {
+        assert_eq!(store.revision(), self.last, "revisions were lost");
+        if self.last > 0 {
+            let all = KeyRange::all();
+            self.read(&all, self.last, &store.pairs(&all).cloned().collect::<Vec<_>>());
+        }
+    }
+
+    /// The changes of a range in the revisions `first..=last`.
+    pub fn changes(&self, keys: &KeyRange, first: i64, last: i64) -> Vec<Change> {
+        let later = self.changes[self.changes.partition_point(|change| change.revision < first)..].iter();
+        later
+            .take_while(|change| change.revision <= last)
+            .filter(|change| keys.contains(&change.key))
+            .cloned()
+            .collect()
+    }
+}
