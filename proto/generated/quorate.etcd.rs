@@ -143,16 +143,13 @@ pub struct KeyValue {
     #[prost(int64, tag = "6")]
     pub lease: i64,
 }
-/// A value of the bucket `lease`. The times are seconds.
+/// A value of the bucket `lease`. The TTL is in seconds.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Lease {
     #[prost(int64, tag = "1")]
     pub id: i64,
     #[prost(int64, tag = "2")]
     pub ttl: i64,
-    /// 0 means that the whole TTL remains.
-    #[prost(int64, tag = "3")]
-    pub remaining_ttl: i64,
 }
 /// A key of the bucket `alarm`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -107,7 +107,7 @@ fn restore(file: &Path, config: &Config) -> ExitCode {
 /// Runs `quorate check` for a backup.
 fn check_backup(path: &Path, json: bool) -> ExitCode {
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
-    let checked = quorate::internals::transfer::backup::check(path, json, &mut out);
+    let checked = quorate::internals::transfer::check(path, json, &mut out);
     match checked {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&error),

@@ -17,7 +17,7 @@ const EXIT_USAGE: u8 = 2;
     name = "quorate import",
     max_term_width = 80,
     disable_version_flag = true,
-    about = "Move the keys of an etcd (v2 API) to an empty Quorate cluster, or copy them back to an etcd.",
+    about = "Move the keys of an etcd to an empty Quorate cluster, or copy them back to an etcd.",
     override_usage = "\n  \
                       quorate import --from ETCD --to QUORATE [--also KEY]\n      \
                       copy the keys of a running etcd, and follow it\n  \
@@ -25,7 +25,7 @@ const EXIT_USAGE: u8 = 2;
                       let the new cluster take over\n  \
                       quorate import --to QUORATE --abort\n      \
                       empty the new cluster again\n  \
-                      quorate import --from-dir DIR --out FILE\n      \
+                      quorate import --from-dir DIR --out FILE [--v3]\n      \
                       convert the data of a stopped etcd to a backup\n  \
                       quorate import --from QUORATE --to ETCD\n      \
                       copy all keys to an empty etcd",

@@ -1,8 +1,8 @@
 //! Moves keys into a cluster and out of it.
 
 pub mod backup;
-#[cfg(feature = "server")]
 mod bolt;
+mod check;
 #[cfg(feature = "server")]
 mod command;
 mod deep_json;
@@ -10,6 +10,12 @@ mod deep_json;
 mod import;
 pub mod migration;
 mod report;
+pub(crate) mod snapshot;
+mod source;
+#[cfg(all(test, feature = "server"))]
+mod tests;
 
+pub use check::check;
 #[cfg(feature = "server")]
 pub use command::{command as import_command, run as run_import};
+pub(crate) use source::open_saved;

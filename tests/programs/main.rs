@@ -17,6 +17,7 @@ mod memory;
 mod migration;
 mod proxies;
 mod released_api;
+mod snapshots;
 #[path = "../support/mod.rs"]
 mod support;
 mod tls;

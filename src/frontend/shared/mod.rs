@@ -9,6 +9,7 @@ pub(super) mod calls;
 pub(super) mod client_memory;
 pub(super) mod config;
 pub(super) mod counters;
+pub(crate) mod download;
 pub(super) mod gate;
 mod grpc_status;
 pub(super) mod new_tokens;

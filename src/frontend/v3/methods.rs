@@ -4,7 +4,7 @@
 use super::call::Call;
 use super::error::Result;
 use super::messages::{Encoded, Messages, Reply, decode};
-use super::services::{auth, cluster, election, health, kv, lease, lock, maintenance, watch};
+use super::services::{auth, cluster, election, health, kv, lease, lock, maintenance, snapshot, watch};
 use crate::api::Backend;
 use crate::frontend::shared::calls::CallType;
 use crate::frontend::shared::client_memory::Reserved;
@@ -50,6 +50,7 @@ methods! {
     "/etcdserverpb.KV/DeleteRange" => unary(kv::delete_range),
     "/etcdserverpb.KV/Txn" => unary(kv::txn),
     "/etcdserverpb.KV/Compact" => unary(kv::compact),
+    "/etcdserverpb.Maintenance/Snapshot" => server_stream(snapshot::snapshot),
     "/etcdserverpb.Watch/Watch" => bidi_stream(watch::watch),
     "/etcdserverpb.Lease/LeaseGrant" => unary(lease::grant),
     "/etcdserverpb.Lease/LeaseRevoke" => unary(lease::revoke),

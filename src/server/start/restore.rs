@@ -12,7 +12,8 @@ use crate::replica::State;
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, ConfigError};
 use crate::storage::DataDir;
-use crate::transfer::backup::{BackupError, BackupReader, verify};
+use crate::transfer::backup::BackupError;
+use crate::transfer::open_saved;
 use std::path::Path;
 
 /// How far the indexes of the new cluster continue after those of the backup.
@@ -66,24 +67,27 @@ pub fn restore(file: &Path, config: &Config) -> Result<Restored, RestoreError> {
         }
     };
     // A damaged backup must not leave a data directory behind.
-    let contents = verify(file)?;
+    let (records, checksum) = open_saved(file)?;
     let path = config.data_dir();
     let dir = DataDir::open_with_wal(&path, config.wal_dir.as_deref()).map_err(StartError::from)?;
     if dir.identity().map_err(StartError::from)?.is_some() {
         return Err(RestoreError::NotEmpty(path.display().to_string()));
     }
-    let mut reader = BackupReader::open(file)?;
-    let records = reader.by_ref().map(|record| {
+    let mut nodes = 0;
+    let records = records.map(|record| {
         let mut record = record.map_err(|error| error.to_string())?;
         if let Some(Body::Head(head)) = &mut record.body {
             head.store_index = head.store_index.saturating_add(INDEX_MARGIN);
+        }
+        if let Some(Body::Page(page) | Body::Flat(page)) = &record.body {
+            nodes += page.nodes.len();
         }
         Ok(record)
     });
     let saved = State::from_stream(records, history_limits(config), None);
     let mut saved = saved.map_err(|reason| BackupError::Damaged { path: file.to_owned(), reason })?;
     saved.store.skip_revisions(INDEX_MARGIN);
-    let token = format!("{token} restored from {:016x}", reader.checksum());
+    let token = format!("{token} restored from {checksum:016x}");
     let members = with_ids(members.iter().map(name_and_urls).collect(), &token);
     let FoundingMember { identity, members } =
         FoundingMember::new(config, own_peer_urls(config), members, &token);
@@ -99,5 +103,5 @@ pub fn restore(file: &Path, config: &Config) -> Result<Restored, RestoreError> {
         ..founding
     };
     initialize(&dir, identity, state, initial_hard_state())?;
-    Ok(Restored { cluster_id, nodes: contents.nodes })
+    Ok(Restored { cluster_id, nodes })
 }

@@ -98,7 +98,7 @@ pub fn run(args: &[String]) -> ExitCode {
 
 fn report(saved: Result<Contents, BackupError>, out: &Path) -> ExitCode {
     match saved {
-        Ok(Contents { head, nodes }) => {
+        Ok(Contents { head, nodes, .. }) => {
             println!("{}: {nodes} keys and directories at index {}", out.display(), head.store_index);
             ExitCode::SUCCESS
         }

@@ -51,8 +51,17 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    pub(super) fn io(path: &Path, source: io::Error) -> Self {
+    pub(in crate::transfer) fn io(path: &Path, source: io::Error) -> Self {
         Self::Io { path: path.to_owned(), source }
+    }
+
+    /// Invalid data means that the file is damaged.
+    pub(in crate::transfer) fn reading(path: &Path, error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::InvalidData {
+            Self::damaged(path, error.to_string())
+        } else {
+            Self::io(path, error)
+        }
     }
 
     pub(super) fn damaged(path: &Path, reason: impl Into<String>) -> Self {

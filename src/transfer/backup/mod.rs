@@ -8,7 +8,7 @@
 //!   only a part of a core (`pace`).
 //! - `quorate backup` and `etcdctl backup` save it as a compressed file (`download`), or read the data
 //!   directory of a stopped member (`stopped`).
-//! - `quorate check FILE` verifies a file, and prints its keys with `--json` (`export`).
+//! - `quorate check FILE` verifies a file, and prints its keys with `--json` (`transfer::check`).
 //! - `quorate import` can also copy the keys to an etcd (`to_etcd`).
 //! - `quorate restore FILE` creates the data directory of a member of a new cluster
 //!   (`server::start::restore`).
@@ -23,7 +23,6 @@
 #[cfg(feature = "server")]
 mod download;
 mod error;
-mod export;
 mod file;
 mod pace;
 mod read;
@@ -41,11 +40,10 @@ pub(crate) use download::save_to_dir;
 #[cfg(feature = "server")]
 pub use download::{command, run};
 pub use error::BackupError;
-pub use export::check;
 pub(crate) use file::BackupFile;
 pub(crate) use pace::Pace;
-pub(crate) use read::{BackupReader, verify};
-pub(crate) use stream::BackupStream;
+pub(crate) use read::{BackupReader, Contents, Records, summarize};
+pub(crate) use stream::{BackupStream, head_of};
 #[cfg(feature = "server")]
 pub(super) use to_etcd::{ExportError, copy_to_etcd};
 

@@ -15,18 +15,23 @@ pub(crate) struct Pace {
 impl Pace {
     /// Calls `work`, which should take less than a millisecond. Then sleeps if it is time for a pause.
     pub(crate) fn run<T>(&mut self, work: impl FnOnce() -> T) -> T {
+        let started = Instant::now();
+        let result = work();
+        self.add(started.elapsed());
+        result
+    }
+
+    /// Counts work that was done. Then sleeps if it is time for a pause.
+    pub(crate) fn add(&mut self, work: Duration) {
         /// Work between two pauses.
         const WORK: Duration = Duration::from_micros(500);
         /// On a busy machine, the work mostly waits for a processor. This does not count.
         const WORK_MAX: Duration = Duration::from_millis(2);
         const PAUSE_FACTOR: u32 = 7;
-        let started = Instant::now();
-        let result = work();
-        self.worked += started.elapsed();
+        self.worked += work;
         if self.worked >= WORK {
             std::thread::sleep(PAUSE_FACTOR * self.worked.min(WORK_MAX));
             self.worked = Duration::ZERO;
         }
-        result
     }
 }

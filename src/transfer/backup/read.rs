@@ -15,6 +15,9 @@ use std::path::{Path, PathBuf};
 /// First bytes of a gzip file.
 const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 
+/// The records of a backup, without the `Tail`.
+pub(crate) type Records = Box<dyn Iterator<Item = Result<Record, BackupError>>>;
+
 /// Iterates over the records of a backup, without the `Tail`. Ends after the first error. The
 /// backup is complete and undamaged only if the iterator ends without an error.
 pub(crate) struct BackupReader {
@@ -104,18 +107,24 @@ pub(crate) struct Contents {
     pub head: Head,
     /// Number of keys and directories.
     pub nodes: usize,
+    /// Number of `nodes` that only the v3 API sees.
+    pub flat: usize,
+    pub leases: usize,
 }
 
-/// Reads the whole backup.
+impl Contents {
+    /// `None` if no client has used the v3 API.
+    pub(crate) fn describe_v3(&self) -> Option<String> {
+        let revision = self.head.v3.filter(|v3| v3.used)?.revision;
+        Some(format!("Revision: {revision}, leases: {}, keys that only v3 sees: {}.", self.leases, self.flat))
+    }
+}
+
+/// Reads all records of the backup at `path`.
 ///
 /// # Errors
 /// It cannot be read, or it is damaged.
-pub(crate) fn verify(path: &Path) -> Result<Contents, BackupError> {
-    summarize(path, BackupReader::open(path)?)
-}
-
-/// Reads all records of the backup at `path`. See [`verify`].
-pub(super) fn summarize(
+pub(crate) fn summarize(
     path: &Path,
     records: impl Iterator<Item = Result<Record, BackupError>>,
 ) -> Result<Contents, BackupError> {
@@ -126,8 +135,12 @@ pub(super) fn summarize(
                 return Err(BackupError::Newer(path.to_owned()));
             }
             Some(Body::Head(head)) => contents.head = head,
-            Some(Body::Page(page) | Body::Flat(page)) => contents.nodes += page.nodes.len(),
-            Some(Body::Leases(_)) => {}
+            Some(Body::Page(page)) => contents.nodes += page.nodes.len(),
+            Some(Body::Flat(page)) => {
+                contents.nodes += page.nodes.len();
+                contents.flat += page.nodes.len();
+            }
+            Some(Body::Leases(page)) => contents.leases += page.leases.len(),
             _ => return Err(BackupError::damaged(path, "it contains an unexpected record")),
         }
     }

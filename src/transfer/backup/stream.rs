@@ -32,27 +32,7 @@ impl fmt::Debug for BackupStream {
 impl BackupStream {
     /// Starts a backup of this view. `time` is the cluster time, from which the TTLs count.
     pub(crate) fn new(view: &View, status: &Status, time: ClusterTime) -> Self {
-        let member = |member: &crate::api::Member| Member {
-            id: member.id,
-            name: member.name.clone(),
-            peer_urls: member.peer_urls.clone(),
-            client_urls: member.client_urls.clone(),
-            ..Member::default()
-        };
-        let members = view.summary.members.values().map(member).collect();
-        let head = Head {
-            cluster_id: status.cluster_id,
-            time_ms: time.0,
-            store_index: view.store.index(),
-            digest: view.store.digest(),
-            membership: Some(Membership { members, ..Membership::default() }),
-            // While authentication is disabled, everybody can request a backup, but nobody may see
-            // the hashes of passwords.
-            auth: view.summary.auth.enabled.then(|| auth_record(&view.summary.auth)),
-            command_version: view.summary.enabled_version,
-            ..Head::default()
-        };
-        Self::with_head(head, view.store.clone())
+        Self::with_head(head_of(view, status, time), view.store.clone())
     }
 
     /// Starts a backup of the state of a member that does not run.
@@ -68,13 +48,6 @@ impl BackupStream {
             ..Head::default()
         };
         Self::with_head(head, state.store)
-    }
-
-    /// Starts a backup of a store that belongs to no cluster. Its deadlines are the remaining times.
-    pub(crate) fn of_store(store: Store, auth: &crate::auth::Auth) -> Self {
-        let auth = (auth.revision > 0).then(|| auth_record(auth));
-        let head = Head { store_index: store.index(), digest: store.digest(), auth, ..Head::default() };
-        Self::with_head(head, store)
     }
 
     pub(super) fn with_head(head: Head, store: Store) -> Self {
@@ -111,5 +84,29 @@ impl BackupStream {
         let start = self.buffer.len();
         record.encode(&mut self.buffer).expect("there is enough space");
         start
+    }
+}
+
+/// The head for a backup of this view, without the part for v3.
+pub(crate) fn head_of(view: &View, status: &Status, time: ClusterTime) -> Head {
+    let member = |member: &crate::api::Member| Member {
+        id: member.id,
+        name: member.name.clone(),
+        peer_urls: member.peer_urls.clone(),
+        client_urls: member.client_urls.clone(),
+        ..Member::default()
+    };
+    let members = view.summary.members.values().map(member).collect();
+    Head {
+        cluster_id: status.cluster_id,
+        time_ms: time.0,
+        store_index: view.store.index(),
+        digest: view.store.digest(),
+        membership: Some(Membership { members, ..Membership::default() }),
+        // While authentication is disabled, everybody can request a backup, but nobody may see
+        // the hashes of passwords.
+        auth: view.summary.auth.enabled.then(|| auth_record(&view.summary.auth)),
+        command_version: view.summary.enabled_version,
+        ..Head::default()
     }
 }

@@ -1,6 +1,6 @@
 //! Damaged files. `tests/programs/backup.rs` tests backups of running members.
 
-use super::read::{BackupReader, verify};
+use super::read::{BackupReader, Contents, summarize};
 use super::{BackupError, BackupFile, BackupStream, MAGIC};
 use crate::proto::state::Head;
 use crate::proto::state::record::Body;
@@ -21,8 +21,12 @@ fn store() -> Store {
 
 /// The backup as a member sends it.
 fn sent() -> Vec<u8> {
-    let mut backup = BackupStream::of_store(store(), &crate::auth::Auth::default());
+    let mut backup = BackupStream::with_head(Head { store_index: 5, ..Head::default() }, store());
     std::iter::from_fn(|| backup.next_chunk()).flatten().collect()
+}
+
+fn verify(path: &Path) -> Result<Contents, BackupError> {
+    summarize(path, BackupReader::open(path)?)
 }
 
 /// All records, or the first error.

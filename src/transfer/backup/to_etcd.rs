@@ -5,8 +5,10 @@ use super::error::BackupError;
 use super::read::BackupReader;
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Node};
+use crate::transfer::report::{list, warn};
 use crate::v2_client::{Client, Error, GetOptions, SetOptions};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 /// Number of concurrent requests. The etcd writes them to its disk together.
@@ -45,16 +47,41 @@ pub(in crate::transfer) async fn copy_to_etcd(
     });
     let source = source.await?;
     let mut head = Head::default();
-    let mut nodes = Vec::new();
+    let (mut nodes, mut flat, mut leases) = (Vec::new(), Vec::new(), BTreeMap::new());
     for record in BackupReader::new(Path::new(&source), Box::new(std::io::Cursor::new(backup)))? {
         match record?.body {
             Some(Body::Head(found)) => head = found,
             Some(Body::Page(page)) => nodes.extend(page.nodes),
+            Some(Body::Flat(page)) => flat.extend(page.nodes.into_iter().map(|node| node.key)),
+            Some(Body::Leases(page)) => {
+                leases.extend(page.leases.iter().map(|lease| (lease.id, lease.deadline_ms)))
+            }
             _ => {}
         }
     }
     if let Some(node) = nodes.iter().find(|node| std::str::from_utf8(&node.key).is_err()) {
         return Err(ExportError::NotUtf8(String::from_utf8_lossy(&node.key).into_owned()));
+    }
+    for node in nodes.iter_mut().filter(|node| node.lease != 0) {
+        node.deadline_plus_one = leases.get(&node.lease).map_or(0, |deadline| deadline.saturating_add(1));
+    }
+    let binary = nodes.iter().filter(|node| std::str::from_utf8(&node.value).is_err()).map(|node| &node.key);
+    let warnings = [
+        list("keys that only the v3 API sees, which are not copied", flat),
+        list(
+            "leases that are not copied; their keys get a TTL instead",
+            leases.keys().map(|id| format!("{id:x}")),
+        ),
+        list("keys whose values are not UTF-8, which etcd's v2 API cannot return", binary),
+        head.auth
+            .as_ref()
+            .and_then(|auth| list("users that are not copied", auth.users.iter().map(|user| &user.name))),
+        head.v3.filter(|v3| v3.used).map(|_| {
+            "v3 clients of the etcd will see no keys; `etcdctl snapshot save` moves them".to_owned()
+        }),
+    ];
+    for warning in warnings.iter().flatten() {
+        warn(warning);
     }
     // Files first: the etcd creates their directories. Then empty directories and the TTLs of others.
     let count = nodes.len();

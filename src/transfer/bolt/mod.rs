@@ -17,8 +17,10 @@
 //! No library is used, because `bbolt-rs` refuses files without a freelist, which etcd writes.
 
 mod read;
+mod write;
 
-pub(super) use read::{Reader, invalid};
+pub(super) use read::{Reader, has_magic, invalid};
+pub(super) use write::{Item, Writer};
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;

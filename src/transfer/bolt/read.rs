@@ -6,6 +6,7 @@ use bytes::{Buf as _, Bytes};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
+use std::path::Path;
 
 /// bbolt uses the page size of the machine that created the file.
 const PAGE_SIZES: [u64; 7] = [1 << 10, 2 << 10, 4 << 10, 8 << 10, 16 << 10, 32 << 10, 64 << 10];
@@ -13,6 +14,14 @@ const PAGE_SIZES: [u64; 7] = [1 << 10, 2 << 10, 4 << 10, 8 << 10, 16 << 10, 32 <
 /// The error for a damaged file.
 pub(in crate::transfer) fn invalid(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.into())
+}
+
+/// Whether a file looks like one of bbolt, even if one of its meta pages is damaged.
+pub(in crate::transfer) fn has_magic(path: &Path) -> bool {
+    let Ok(file) = File::open(path) else { return false };
+    let mut magic = [0; 4];
+    (file.read_exact_at(&mut magic, HEADER_BYTES as u64).is_ok() && magic == MAGIC.to_le_bytes())
+        || PAGE_SIZES.into_iter().any(|size| Meta::read(&file, size).is_some())
 }
 
 /// An open bbolt file.
@@ -69,6 +78,10 @@ impl Reader {
             root => pairs.pages.push(root),
         }
         Ok(pairs)
+    }
+
+    pub(in crate::transfer) fn has_bucket(&self, name: &str) -> io::Result<bool> {
+        Ok(Pairs::new(self, Some(self.meta.root)).get(name)?.is_some())
     }
 
     /// Returns a value of a small bucket.

@@ -17,6 +17,9 @@ pub(in crate::transfer) enum ImportError {
     Damaged { path: PathBuf, reason: String },
     #[error("{0} is in use by a running etcd; stop it first")]
     Running(PathBuf),
+    /// The two APIs of the etcd disagree, and the operator has to choose.
+    #[error("{0}")]
+    Conflict(String),
     #[error(transparent)]
     Backup(#[from] BackupError),
 }

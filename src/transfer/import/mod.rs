@@ -1,21 +1,28 @@
-//! Reads the data directory of an etcd that does not run any more ([`etcd_dir`]), and writes a backup.
-//! `quorate restore` creates a new cluster from it.
+//! Reads the data directory of an etcd that does not run any more ([`etcd_dir`]) or its snapshot
+//! ([`v3`]), and writes a backup. `quorate restore` creates a new cluster from it.
 
 mod error;
 mod etcd_dir;
 mod v3;
 
 pub(super) use error::ImportError;
+pub(super) use v3::open_snapshot;
 
-use crate::transfer::backup::{BackupFile, BackupStream};
+use crate::proto::state::record::Body;
+use crate::proto::state::{Head, Record};
+use crate::replica::{auth_record, node_pages};
+use crate::transfer::backup::{BackupFile, Contents, Records};
 use crate::transfer::report;
 use clap::Args;
+use etcd_dir::Directory;
 use std::path::PathBuf;
+use v3::Api;
 
 /// The options for the data directory of an etcd.
 #[derive(Debug, Args)]
 pub(super) struct DirArgs {
-    /// The data directory of a stopped etcd, or a backup by `etcdctl backup`. It is not changed
+    /// The data directory of a stopped etcd, a backup by `etcdctl backup`, or a file of `etcdctl snapshot save`.
+    /// It is not changed
     #[arg(long, value_name = "DIR", required = false, requires = "out")]
     from_dir: PathBuf,
     /// The directory of the write-ahead log, if the etcd was started with -wal-dir
@@ -27,36 +34,67 @@ pub(super) struct DirArgs {
     /// If the write-ahead log is damaged, import everything before the damage. Later writes are lost
     #[arg(long, requires = "from_dir")]
     allow_damaged_end: bool,
+    /// Also import the keys, leases, users and roles of the v3 API
+    #[arg(long, requires = "from_dir")]
+    v3: bool,
+    /// Whose value a key gets that exists in both APIs
+    #[arg(long, value_name = "API", requires = "v3")]
+    prefer: Option<Api>,
+    /// Whose users and roles to import if both APIs have some
+    #[arg(long, value_name = "API", requires = "v3")]
+    users: Option<Api>,
+    /// Accept a file without a valid hash, such as a copy of member/snap/db. Damage may go unnoticed
+    #[arg(long, requires = "from_dir")]
+    skip_hash_check: bool,
 }
 
-/// Writes the keys of a data directory of etcd to a backup. Returns a summary.
+/// Writes the data of an etcd to a backup. Returns a summary.
 pub(super) fn import_dir(args: &DirArgs) -> Result<String, ImportError> {
     let mut warnings = Vec::new();
-    let found =
-        etcd_dir::read(&args.from_dir, args.wal_dir.as_deref(), args.allow_damaged_end, &mut warnings);
+    let found = read(args, &mut warnings);
     for warning in &warnings {
         report::warn(warning);
     }
-    let etcd_dir::Directory { store, auth, v3, log_end } = found?;
-    match v3.map(|v3| v3?.describe()) {
+    let (records, log_end) = found?;
+    let contents = BackupFile::create(&args.out)?.write_all(records)?;
+    let Contents { head, nodes, .. } = &contents;
+    let auth = head.auth.clone().unwrap_or_default();
+    let state = if auth.enabled { "enabled" } else { "disabled" };
+    let lines = [
+        Some(format!("{}: {nodes} keys and directories at index {}", args.out.display(), head.store_index)),
+        contents.describe_v3(),
+        Some(format!("Users: {}, roles: {}. Authentication is {state}.", auth.users.len(), auth.roles.len())),
+        log_end,
+    ];
+    Ok(lines.into_iter().flatten().collect::<Vec<_>>().join("\n"))
+}
+
+/// Returns the records of the backup, and a description of the log.
+fn read(args: &DirArgs, warnings: &mut Vec<String>) -> Result<(Records, Option<String>), ImportError> {
+    let path = &args.from_dir;
+    if path.is_file() {
+        return Ok((open_snapshot(path, !args.skip_hash_check)?.0, None));
+    }
+    let Directory { store, auth, v3, log_end } =
+        etcd_dir::read(path, args.wal_dir.as_deref(), args.allow_damaged_end, warnings)?;
+    match v3 {
+        Ok(Some(database)) if args.v3 => {
+            let auth = v3::choose_users((auth, &store), &database, args.users, warnings);
+            let records = auth.and_then(|auth| v3::convert(database, &store, &auth, args.prefer, warnings));
+            return Ok((v3::with_path(records.map_err(ImportError::Conflict)?, path), Some(log_end)));
+        }
+        Ok(Some(database)) => {
+            let left = |contents| format!("the data of the v3 API is not imported without --v3: {contents}");
+            warnings.extend(database.describe().map(left));
+        }
         Ok(None) => {}
-        Ok(Some(contents)) => report::warn(&format!("the data of the v3 API is not imported: {contents}")),
+        Err(error) if args.v3 => return Err(error),
         Err(error) => {
-            report::warn(&format!("the data of the v3 API is not imported, and cannot be counted: {error}"))
+            warnings.push(format!("the data of the v3 API is not imported, and cannot be counted: {error}"))
         }
     }
-    let index = store.index();
-    let mut file = BackupFile::create(&args.out)?;
-    let mut backup = BackupStream::of_store(store, &auth);
-    while let Some(chunk) = backup.next_chunk() {
-        file.write(&chunk)?;
-    }
-    let nodes = file.finish()?.nodes;
-    let (users, roles) = (auth.users.len(), auth.roles.len());
-    Ok(format!(
-        "{}: {nodes} keys and directories at index {index}\n\
-         Users: {users}, roles: {roles}. Authentication is {}.\n{log_end}",
-        args.out.display(),
-        if auth.enabled { "enabled" } else { "disabled" }
-    ))
+    let auth = (auth.revision > 0).then(|| auth_record(&auth));
+    let head = Head { store_index: store.index(), digest: store.digest(), auth, ..Head::default() };
+    let records = std::iter::once(Record { body: Some(Body::Head(head)) }).chain(node_pages(store));
+    Ok((Box::new(records.map(Ok)), Some(log_end)))
 }

@@ -10,4 +10,5 @@ pub(super) mod lock;
 pub(super) mod maintenance;
 mod queue;
 mod render;
+pub(super) mod snapshot;
 pub(super) mod watch;

@@ -72,7 +72,7 @@ Usage:
 Creates the data directory of a member of a new cluster from a backup. FLAGS are
 those of the new member: -name, -data-dir, its addresses, and -initial-cluster.
 Restore all members from the same backup with the same -initial-cluster, and
-then start them.
+then start them. BACKUP can also be a file of etcdctl snapshot save.
 
 quorate --help-all lists the flags.
 ";

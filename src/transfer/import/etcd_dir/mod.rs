@@ -43,7 +43,7 @@ pub(super) struct Directory {
     pub store: Store,
     /// The users and roles of the v2 API.
     pub auth: Auth,
-    /// `None` if the directory has no database. An error does not concern the v2 API.
+    /// `None` for etcd 2. An error does not concern the v2 API.
     pub v3: Result<Option<Database>, ImportError>,
     /// Describes the end of the log, by which the directories of members are compared.
     pub log_end: String,
@@ -72,7 +72,10 @@ pub(super) fn read(
 
     let damaged = |reason| ImportError::damaged(dir, reason);
     let mut replay = Replay::run(saved.store.clone(), &log.entries, true).map_err(damaged)?;
-    if matches!(v3, Ok(None)) && replay.is_before_2_2() && replay.in_order > 0 {
+    if matches!(v3, Ok(None))
+        && (replay.has_version("2.0.") || replay.has_version("2.1."))
+        && replay.in_order > 0
+    {
         replay = Replay::run(saved.store, &log.entries, false).map_err(damaged)?;
         warnings.push(
             "the cluster ran etcd 2.0 or 2.1, whose in-order keys (POST) have no leading zeros. New ones will sort \
@@ -90,10 +93,17 @@ pub(super) fn read(
             lost,
         ));
     }
+    let v3 = match v3 {
+        Ok(Some(database)) => catch_up(database, &snap, &log).map(Some),
+        Ok(None) if !replay.has_version("2.") => {
+            Err(ImportError::damaged(&snap, "its file db is missing or empty"))
+        }
+        other => other,
+    };
     Ok(Directory {
         store,
         auth: users::read(&replay.store).map_err(damaged)?,
-        v3: v3.and_then(|v3| catch_up(v3, &snap, &log)),
+        v3,
         log_end: describe_end(&log),
     })
 }
@@ -114,8 +124,7 @@ fn open_database(path: &Path) -> Result<Option<Database>, ImportError> {
 }
 
 /// Applies the entries that the database lacks.
-fn catch_up(database: Option<Database>, snap: &Path, log: &Log) -> Result<Option<Database>, ImportError> {
-    let Some(mut database) = database else { return Ok(None) };
+fn catch_up(mut database: Database, snap: &Path, log: &Log) -> Result<Database, ImportError> {
     let (path, since) = (snap.join("db"), log.since.index);
     if database.applied < since {
         // The member may have stopped before it renamed a database that the leader had sent.
@@ -130,7 +139,7 @@ fn catch_up(database: Option<Database>, snap: &Path, log: &Log) -> Result<Option
         .iter()
         .try_for_each(|entry| database.apply(entry))
         .map_err(|error| ImportError::io(&path, error))?;
-    Ok(Some(database))
+    Ok(database)
 }
 
 fn describe_end(log: &Log) -> String {

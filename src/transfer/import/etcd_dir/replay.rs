@@ -40,10 +40,10 @@ impl Replay {
         Ok(replay)
     }
 
-    /// Whether the cluster ran etcd 2.1 in the end, or 2.0, which stores no version.
-    pub(super) fn is_before_2_2(&self) -> bool {
-        let version = self.store.node(&Key::parse(VERSION.as_bytes())).and_then(|node| node.value.as_ref());
-        version.is_none_or(|version| version.starts_with(b"2.0.") || version.starts_with(b"2.1."))
+    /// Whether the version of the cluster begins with this text in the end. etcd 2.0 stores none.
+    pub(super) fn has_version(&self, prefix: &str) -> bool {
+        let version = self.store.node(&Key::parse(VERSION.as_bytes())).and_then(|node| node.value.as_deref());
+        version.unwrap_or(b"2.0.0").starts_with(prefix.as_bytes())
     }
 
     /// Gives an in-order key the name that this etcd has chosen.

@@ -1,5 +1,6 @@
 //! The newest state in the buckets of an etcd.
 
+use super::progress::Progress;
 use super::users::Users;
 use crate::proto::etcd::{Alarm, KeyValue, Lease, Role, User};
 use crate::transfer::bolt::{Reader, invalid};
@@ -22,6 +23,15 @@ const REVISION_MAX: u64 = 1 << 62;
 pub(super) enum Place {
     File { offset: u64, length: u32 },
     Log(Box<KeyValue>),
+}
+
+impl Place {
+    pub(super) fn load(&self, file: &Reader) -> io::Result<KeyValue> {
+        match self {
+            Self::File { offset, length } => decode(file.read_at(*offset, *length as usize)?),
+            Self::Log(found) => Ok(KeyValue::clone(found)),
+        }
+    }
 }
 
 /// Keys, leases, users and roles of the v3 API.
@@ -70,8 +80,10 @@ impl Database {
     }
 
     fn find_keys(&mut self) -> io::Result<()> {
+        let mut progress = Progress::new("reading the v3 keys");
         for pair in self.file.bucket("key")? {
             let pair = pair?;
+            progress.add(pair.value.len());
             let damaged = || invalid(format!("the key at byte {} has an invalid revision", pair.offset));
             let (mut revision, mark) = pair.key.split_at_checked(REVISION_BYTES).ok_or_else(damaged)?;
             let revision = revision.get_u64();
@@ -92,13 +104,6 @@ impl Database {
             self.revision = self.revision.max(revision);
         }
         Ok(())
-    }
-
-    pub(super) fn load(&self, place: &Place) -> io::Result<KeyValue> {
-        match place {
-            Place::File { offset, length } => decode(self.file.read_at(*offset, *length as usize)?),
-            Place::Log(found) => Ok(KeyValue::clone(found)),
-        }
     }
 
     /// Counts and names the contents. Returns `None` if there are none.

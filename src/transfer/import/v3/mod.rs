@@ -4,8 +4,16 @@
 //! newest ones, and leaves their values in the file until they are needed. etcd writes the database
 //! later than its log, so the last requests of a data directory are applied here ([`replay`]).
 
+mod convert;
 mod database;
+mod file;
+mod progress;
 mod replay;
+mod rights;
 mod users;
 
+pub(super) use convert::convert;
 pub(super) use database::Database;
+pub(in crate::transfer) use file::open_snapshot;
+pub(super) use file::with_path;
+pub(super) use rights::{Api, choose_users};

@@ -12,6 +12,7 @@ use crate::proto::etcd::{
     AlarmChange, Caller, Compare, Entry, InternalRaftRequest, KeyValue, Lease, LeaseGrant, Operation, Put,
     V3Request,
 };
+use crate::transfer::snapshot::LEASE_TTL_MAX;
 use prost::Message as _;
 use std::io;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -20,9 +21,8 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 const NO_SPACE: u32 = 1;
 const CORRUPT: u32 = 2;
 
-/// Bounds of the TTL of a lease, in seconds. The lower one follows from the default election timeout.
+/// The shortest TTL that etcd grants with its default election timeout, in seconds.
 const TTL_MIN: i64 = 2;
-const TTL_MAX: i64 = 9_000_000_000;
 
 fn kinds(operations: &[Operation]) -> impl Iterator<Item = &Kind> {
     operations.iter().filter_map(|operation| operation.kind.as_ref())
@@ -54,9 +54,9 @@ impl Database {
                 self.compacted = self.compacted.max(to.revision)
             }
             Change::LeaseGrant(LeaseGrant { ttl, id })
-                if id != 0 && ttl <= TTL_MAX && !self.has_alarm(NO_SPACE) =>
+                if id != 0 && ttl <= LEASE_TTL_MAX && !self.has_alarm(NO_SPACE) =>
             {
-                self.leases.entry(id).or_insert(Lease { id, ttl: ttl.max(TTL_MIN), remaining_ttl: 0 });
+                self.leases.entry(id).or_insert(Lease { id, ttl: ttl.max(TTL_MIN) });
             }
             Change::LeaseRevoke(Lease { id, .. }) if self.may_use_lease(&caller, id) => self.revoke(id),
             _ => {}
@@ -142,7 +142,7 @@ impl Database {
             let mut found = self.range(&compare.key, &compare.range_end).peekable();
             succeeds &= found.peek().is_some() || holds(compare, &KeyValue::default());
             for (_, place) in found {
-                succeeds &= holds(compare, &self.load(place)?);
+                succeeds &= holds(compare, &place.load(&self.file)?);
             }
         }
         kinds(if succeeds { &txn.success } else { &txn.failure })
@@ -165,7 +165,7 @@ impl Database {
 
     fn put(&mut self, put: &Put, revision: u64) -> io::Result<()> {
         let old = match self.keys.get(&*put.key) {
-            Some((_, place)) => self.load(place)?,
+            Some((_, place)) => place.load(&self.file)?,
             None => KeyValue { create_revision: revision, ..KeyValue::default() },
         };
         let new = KeyValue {

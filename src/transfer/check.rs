@@ -1,13 +1,14 @@
-//! `quorate check FILE`: verifies a backup, and prints its keys as JSON.
+//! `quorate check FILE`: verifies a backup or a snapshot, and prints its keys as JSON.
 
-use super::error::BackupError;
-use super::read::{BackupReader, Contents, verify};
+use super::backup::{BackupError, Contents, summarize};
+use super::source::open_saved;
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Membership, Node};
 use crate::text::{is_unprintable, printable};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as BASE64;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
+use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::io::{self, Write};
 use std::path::Path;
@@ -20,9 +21,11 @@ use std::path::Path;
 pub fn check(path: &Path, as_json: bool, out: &mut dyn Write) -> Result<(), BackupError> {
     let written =
         |result: io::Result<()>| result.map_err(|error| BackupError::io(Path::new("output"), error));
-    let contents = verify(path)?;
+    let (records, _) = open_saved(path)?;
     if !as_json {
-        let Contents { head: Head { cluster_id, store_index, membership, .. }, nodes } = contents;
+        let contents = summarize(path, records)?;
+        let v3 = contents.describe_v3().map(|line| format!("\n{line}")).unwrap_or_default();
+        let Contents { head: Head { cluster_id, store_index, membership, .. }, nodes, .. } = contents;
         let source = match membership {
             Some(Membership { members, .. }) => {
                 let names: Vec<&str> = members.iter().map(|member| member.name.as_str()).collect();
@@ -30,13 +33,23 @@ pub fn check(path: &Path, as_json: bool, out: &mut dyn Write) -> Result<(), Back
             }
             None => "import from an etcd".to_owned(),
         };
-        return written(writeln!(out, "{source}: {nodes} keys and directories at index {store_index}"));
+        return written(writeln!(out, "{source}: {nodes} keys and directories at index {store_index}{v3}"));
     }
-    for record in BackupReader::open(path)? {
-        if let Some(Body::Page(page)) = record?.body {
-            for node in &page.nodes {
-                written(writeln!(out, "{}", escaped(&to_json(node, contents.head.time_ms))))?;
+    let (mut now_ms, mut leases) = (0, HashMap::new());
+    for record in records {
+        match record?.body {
+            Some(Body::Head(head)) => now_ms = head.time_ms,
+            Some(Body::Leases(page)) => {
+                leases.extend(page.leases.iter().map(|lease| (lease.id, lease.deadline_ms)))
             }
+            Some(Body::Page(page) | Body::Flat(page)) => {
+                for node in &page.nodes {
+                    let deadline = leases.get(&node.lease).copied().or(node.deadline_plus_one.checked_sub(1));
+                    let ttl = deadline.map(|deadline| deadline.saturating_sub(now_ms).div_ceil(1000));
+                    written(writeln!(out, "{}", escaped(&to_json(node, ttl))))?;
+                }
+            }
+            _ => {}
         }
     }
     Ok(())
@@ -56,7 +69,7 @@ fn escaped(json: &Value) -> String {
 }
 
 /// Uses the names of the v2 API. Bytes that are not UTF-8 are in `keyBase64` and `valueBase64`.
-fn to_json(node: &Node, now_ms: u64) -> Value {
+fn to_json(node: &Node, ttl: Option<u64>) -> Value {
     let mut shown = Map::new();
     shown.insert("key".into(), String::from_utf8_lossy(&node.key).into());
     if std::str::from_utf8(&node.key).is_err() {
@@ -69,10 +82,20 @@ fn to_json(node: &Node, now_ms: u64) -> Value {
     } else {
         shown.insert("valueBase64".into(), BASE64.encode(&node.value).into());
     }
-    if let Some(deadline) = node.deadline_plus_one.checked_sub(1) {
-        shown.insert("ttl".into(), json!(deadline.saturating_sub(now_ms).div_ceil(1000)));
+    shown.extend(ttl.map(|ttl| ("ttl".into(), ttl.into())));
+    if node.created_index == 0 {
+        shown.insert("v3Only".into(), true.into());
+    } else {
+        shown.insert("createdIndex".into(), node.created_index.into());
+        shown.insert("modifiedIndex".into(), node.modified_index.into());
     }
-    shown.insert("createdIndex".into(), node.created_index.into());
-    shown.insert("modifiedIndex".into(), node.modified_index.into());
+    if node.version != 0 {
+        shown.insert("createRevision".into(), node.create_revision.into());
+        shown.insert("modRevision".into(), node.mod_revision.into());
+        shown.insert("version".into(), node.version.into());
+    }
+    if node.lease != 0 {
+        shown.insert("lease".into(), format!("{:x}", node.lease).into());
+    }
     Value::Object(shown)
 }

@@ -1,0 +1,48 @@
+//! `Maintenance.Snapshot`: the whole state, in the format of etcd. It has the rules of `/v2/backup`.
+
+use crate::api::{Backend, Consistency};
+use crate::frontend::shared::access::Permit;
+use crate::frontend::shared::download::{self, Sender, TooSlow};
+use crate::frontend::v3::call::Call;
+use crate::frontend::v3::error::Result;
+use crate::frontend::v3::messages::Messages;
+use crate::proto::v3::etcdserverpb as pb;
+use crate::transfer::snapshot::{Snapshot, SnapshotPart};
+use futures_util::StreamExt as _;
+use tonic::Status;
+
+pub(crate) async fn snapshot<B: Backend>(
+    call: Call<B>,
+    _: pb::SnapshotRequest,
+) -> Result<Messages<pb::SnapshotResponse>> {
+    let backend = &call.app.backend;
+    if let Some(refusal) = backend.refusal() {
+        return Err(refusal.into());
+    }
+    let (view, _) = call.read(Consistency::Linearizable, &Permit::is_root).await?;
+    let snapshot = Snapshot::new(&view, &backend.status(), backend.clock().cluster);
+    let encode = move |send: Sender<'_, SnapshotPart>| {
+        snapshot.write(&mut |part| send(Some(part).filter(|part| !part.bytes.is_empty())))
+    };
+    let parts = download::start(&call.app, &view, Box::new(encode));
+    let parts = parts.map_err(|error| Status::resource_exhausted(error.to_string()))?;
+    let (users, roles) = (view.summary.auth.users.len(), view.summary.auth.roles.len());
+    if !view.summary.auth.enabled && users + roles > 0 {
+        tracing::warn!(
+            users,
+            roles,
+            "a snapshot lacks the users and roles, because authentication is disabled"
+        );
+    }
+    let mut header = call.header(view.store.revision());
+    let responses = parts.map(move |part| {
+        let part = part.map_err(|TooSlow| Status::aborted("the snapshot was read too slowly"))?;
+        Ok(pb::SnapshotResponse {
+            header: header.take(),
+            remaining_bytes: part.remaining,
+            blob: part.bytes,
+            version: String::new(),
+        })
+    });
+    Ok(responses.boxed())
+}

@@ -1,0 +1,110 @@
+//! Reads a file of `etcdctl snapshot save`, from an etcd or from a Quorate cluster.
+
+use super::convert::{Converted, convert};
+use super::database::{Database, decode};
+use super::progress::Progress;
+use super::rights;
+use crate::proto::state::Record;
+use crate::proto::state::record::Body;
+use crate::replica::COMMAND_VERSION;
+use crate::store::{HistoryLimits, Store};
+use crate::transfer::backup::{BackupError, Records};
+use crate::transfer::bolt::invalid;
+use crate::transfer::report::{self, warn};
+use crate::transfer::snapshot::{OWN_BUCKET, is_shared};
+use bytes::Buf as _;
+use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::Path;
+
+/// The size of a bbolt file is a multiple of this. So the rest shows whether a hash follows.
+const BLOCK_BYTES: u64 = 512;
+
+/// Returns the records of a snapshot, and a checksum that identifies it. Prints warnings.
+pub(in crate::transfer) fn open_snapshot(
+    path: &Path,
+    checks_hash: bool,
+) -> Result<(Records, u64), BackupError> {
+    let failed = |error| BackupError::reading(path, error);
+    let file = File::open(path).map_err(failed)?;
+    let checksum = if checks_hash { verify_hash(&file).map_err(failed)? } else { 0 };
+    let database = Database::read(file).map_err(failed)?;
+    let has_bucket = |name| database.file.has_bucket(name).map_err(failed);
+    if !has_bucket("key")? {
+        return Err(failed(invalid("it is a bbolt file without the keys of an etcd")));
+    }
+    // An etcd keeps our bucket, but does not update it. Only an etcd sets the index.
+    let records = if database.applied == 0 && has_bucket(OWN_BUCKET)? {
+        own_records(database).map_err(failed)?
+    } else {
+        let mut warnings = Vec::new();
+        let auth = rights::of_v3(&database.users, &mut warnings);
+        let no_v2 = Store::new(HistoryLimits { events: 0, bytes: 0, v3_bytes: 0 });
+        let records = convert(database, &no_v2, &auth, None, &mut warnings)
+            .map_err(|reason| failed(invalid(reason)))?;
+        for warning in &warnings {
+            warn(warning);
+        }
+        records
+    };
+    Ok((with_path(records, path), checksum))
+}
+
+/// Names the file in errors.
+pub(in crate::transfer::import) fn with_path(records: Converted, path: &Path) -> Records {
+    let path = path.to_owned();
+    Box::new(records.map(move |record| record.map_err(|error| BackupError::reading(&path, error))))
+}
+
+/// Returns the beginning of the hash.
+fn verify_hash(mut file: &File) -> io::Result<u64> {
+    let length = file.metadata()?.len();
+    if length % BLOCK_BYTES != SHA256_OUTPUT_LEN as u64 {
+        return Err(invalid(
+            "it does not end with a hash, so it is cut off (unless it is a copy of member/snap/db, which `quorate \
+             import --from-dir FILE --skip-hash-check` converts)",
+        ));
+    }
+    let (mut hash, mut progress) = (Context::new(&SHA256), Progress::new("verifying the hash"));
+    let (mut content, mut buffer) = (file.take(length - SHA256_OUTPUT_LEN as u64), vec![0; 256 << 10]);
+    while let count @ 1.. = content.read(&mut buffer)? {
+        hash.update(&buffer[..count]);
+        progress.add(count);
+    }
+    let mut expected = [0; SHA256_OUTPUT_LEN];
+    file.read_exact(&mut expected)?;
+    if hash.finish().as_ref() != expected {
+        return Err(invalid("its SHA-256 hash is wrong"));
+    }
+    Ok((&expected[..]).get_u64())
+}
+
+/// The records that a Quorate cluster has saved, with the values from etcd's bucket.
+fn own_records(mut database: Database) -> io::Result<Converted> {
+    let mut pairs = database.file.bucket(OWN_BUCKET)?;
+    let head: Record = decode(pairs.next().transpose()?.map(|pair| pair.value).unwrap_or_default())?;
+    match &head.body {
+        Some(Body::Head(head)) if head.command_version > COMMAND_VERSION => {
+            return Err(io::Error::other("it was written by a newer version of quorate; use that version"));
+        }
+        Some(Body::Head(_)) => {}
+        _ => return Err(invalid("its first record is not a head")),
+    }
+    let places: Vec<_> =
+        pairs.map(|pair| pair.map(|pair| (pair.offset, pair.value.len()))).collect::<io::Result<_>>()?;
+    let mut progress = Progress::new("loading the values");
+    let rest = places.into_iter().map(move |(offset, length)| {
+        let mut record: Record = decode(database.file.read_at(offset, length)?)?;
+        if let Some(Body::Page(page) | Body::Flat(page)) = &mut record.body {
+            for node in page.nodes.iter_mut().filter(|node| is_shared(node)) {
+                let missing = || invalid(format!("the value of {} is missing", report::name(&node.key)));
+                let (_, place) = database.keys.remove(&*node.key).ok_or_else(missing)?;
+                node.value = place.load(&database.file)?.value;
+                progress.add(node.value.len());
+            }
+        }
+        Ok(record)
+    });
+    Ok(Box::new(std::iter::once(Ok(head)).chain(rest)))
+}
