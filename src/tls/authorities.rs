@@ -2,7 +2,7 @@
 //! configured certificate is trusted by itself, and of the usages only the extended ones count.
 
 use super::names::Hosts;
-use super::revocation::RevocationList;
+use super::revocation::{RevocationList, is_revoked};
 use openssl::error::ErrorStack;
 use openssl::stack::Stack;
 use openssl::x509::store::X509StoreBuilder;
@@ -137,7 +137,7 @@ impl Authorities {
         // A root often has the same serial number as the first certificate that it issued.
         let has_root = issuers.last().is_some_and(|last| names_as_issuer(last, last));
         let mut links = std::iter::once(certificate).chain(&issuers[..issuers.len() - usize::from(has_root)]);
-        links.any(|link| self.lists.iter().any(|list| list.revokes(link, issuers)))
+        links.any(|link| is_revoked(&self.lists, link, issuers))
     }
 }
 
@@ -192,8 +192,17 @@ fn chain_to(
 /// Whether a certificate has the same subject as the authority that has signed it.
 fn is_namesake(certificate: &X509, authority: &X509) -> bool {
     names_as_issuer(certificate, certificate)
+        && may_issue(authority)
         && authority.issued(certificate) == X509VerifyResult::OK
         && authority.public_key().and_then(|key| certificate.verify(&key)).unwrap_or(false)
+}
+
+/// Whether a trusted certificate is an authority. The crate `openssl` offers `CA:TRUE` only as text.
+fn may_issue(trusted: &X509) -> bool {
+    const VERSION_1: i32 = 0;
+    let text = trusted.to_text().unwrap_or_default();
+    trusted.version() == VERSION_1
+        || String::from_utf8_lossy(&text).lines().any(|line| line.trim_start().starts_with("CA:TRUE"))
 }
 
 /// OpenSSL takes a namesake without key identifiers for self-signed, and `cfssl` creates such

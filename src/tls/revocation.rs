@@ -1,14 +1,18 @@
 //! Revocation lists.
 //!
-//! A list revokes every certificate with one of its serial numbers, as in etcd, unless its
-//! signature proves that it belongs to another authority. Names alone cannot decide this: `cfssl`
-//! encodes the name of an authority differently, and drops parts of it.
+//! A list revokes every certificate with one of its serial numbers, as in etcd. Comparing names
+//! would fail open, because `cfssl` encodes the name of an authority differently.
+//!
+//! Authorities that count their certificates use the same numbers. So there are two exceptions, which
+//! rest on signatures: a list does not revoke the authority that has signed it, and the list of one
+//! authority does not apply to another one that has its own list.
 
 use openssl::asn1::Asn1IntegerRef;
 use openssl::pkey::{PKey, Public};
-use openssl::x509::{X509, X509Crl, X509Ref};
+use openssl::x509::{X509, X509Crl};
 use std::cmp::Ordering;
 use std::collections::HashSet;
+use std::slice;
 
 pub(super) struct RevocationList {
     list: X509Crl,
@@ -28,18 +32,27 @@ impl RevocationList {
         self.signer.is_some()
     }
 
-    /// `issuers` are the authorities in the verified chain of the certificate.
-    pub(super) fn revokes(&self, certificate: &X509Ref, issuers: &[X509]) -> bool {
-        if !self.serials.contains(&bytes(certificate.serial_number())) {
-            return false;
-        }
-        // An authority may have replaced its key.
-        if self.list.issuer_name().try_cmp(certificate.issuer_name()).is_ok_and(Ordering::is_eq) {
-            return true;
-        }
-        let signer = self.signer.clone().or_else(|| signer(&self.list, issuers));
-        signer.is_none_or(|key| certificate.verify(&key).unwrap_or(false))
+    fn signer(&self, issuers: &[X509]) -> Option<PKey<Public>> {
+        self.signer.clone().or_else(|| signer(&self.list, issuers))
     }
+
+    fn is_from_issuer_of(&self, certificate: &X509, issuers: &[X509]) -> bool {
+        // An authority may have replaced its key.
+        self.list.issuer_name().try_cmp(certificate.issuer_name()).is_ok_and(Ordering::is_eq)
+            || self.signer(issuers).is_some_and(|key| certificate.verify(&key).unwrap_or(false))
+    }
+}
+
+/// `certificate` is part of a verified chain, and `issuers` are all authorities in this chain.
+pub(super) fn is_revoked(lists: &[RevocationList], certificate: &X509, issuers: &[X509]) -> bool {
+    let serial = bytes(certificate.serial_number());
+    let is_own = |list: &RevocationList| list.is_from_issuer_of(certificate, issuers);
+    let is_exception = |list: &RevocationList| {
+        let has_signed =
+            issuers.contains(certificate) && signer(&list.list, slice::from_ref(certificate)).is_some();
+        has_signed || !is_own(list) && list.signer(issuers).is_some() && lists.iter().any(is_own)
+    };
+    lists.iter().any(|list| list.serials.contains(&serial) && !is_exception(list))
 }
 
 fn signer(list: &X509Crl, authorities: &[X509]) -> Option<PKey<Public>> {

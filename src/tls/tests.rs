@@ -169,26 +169,31 @@ async fn a_certificate_is_useless_without_its_key() {
 }
 
 #[tokio::test]
-async fn a_list_spares_only_certificates_of_provably_other_authorities() {
+async fn a_list_spares_only_other_authorities_that_have_their_own_list() {
     let temp = tempfile::tempdir().unwrap();
     let dir = temp.path();
     for name in ["a", "b", "foreign"] {
         let ca = Authority::new(dir, &format!("{name}-ca"));
         ca.issue(name, 7, &["127.0.0.1"]);
         ca.issue("server", 1, &["127.0.0.1"]);
-        ca.revoke(&[7]);
+        ca.revoke(if name == "b" { &[] } else { &[7] });
     }
     // Each file has a byte order mark, and lacks its last newline.
     let read = |name| format!("\u{feff}{}", fs::read_to_string(dir.join(name)).unwrap().trim_end());
     fs::write(dir.join("both.crt"), read("a-ca.crt") + &read("b-ca.crt")).unwrap();
-    for (list, accepted, warnings) in
-        [("a", [false, true], 0), ("b", [true, false], 0), ("foreign", [false, false], 1)]
-    {
-        let crl = Some(dir.join(format!("{list}-ca.crl")));
+    for (list, accepted, warnings) in [
+        ("a", [false, false], 0),
+        ("b", [true, true], 0),
+        ("a b", [false, true], 0),
+        ("b foreign", [false, false], 1),
+    ] {
+        let read = |name| fs::read_to_string(dir.join(format!("{name}-ca.crl"))).unwrap();
+        fs::write(dir.join("lists"), list.split(' ').map(read).collect::<String>()).unwrap();
+        let crl = Some(dir.join("lists"));
         let server = open(&TlsFiles { crl, ..files(dir, "server", "both") }).unwrap();
         assert_eq!(server.credentials.borrow().warnings().len(), warnings, "{list}");
         for (name, is_accepted) in ["a", "b"].into_iter().zip(accepted) {
-            let caller = open(&files(dir, name, "foreign-ca")).unwrap();
+            let caller = open(&TlsFiles { crl: None, ..files(dir, name, "foreign-ca") }).unwrap();
             assert_eq!(
                 connect(&caller, "127.0.0.1", &server).await.is_ok(),
                 is_accepted,

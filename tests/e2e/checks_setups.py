@@ -18,7 +18,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from checking import CheckFailed, check, eventually, expect, expect_equal
 from cluster import START_TIMEOUT, Member, free_port
-from pki import FORMS, Pki
+from pki import FORMS, NO_KEY_IDS, Pki
 from setups import CLIENT, REFUSED, SETUPS, Setup
 
 REFUSALS = pathlib.Path(__file__).resolve().parents[2] / "deploy/refusals.md"
@@ -147,7 +147,7 @@ def run(ctx, root, setup, server):
         expect_equal(setup.probe(first) if first.member.alive else REFUSED, expected, "the outcome")
         expect(not is_ours or setup.message in first.member.output(), f"the log lacks {setup.message!r}")
         return None
-    except CheckFailed as error:
+    except (CheckFailed, OSError) as error:
         return "\n      ".join([f"{setup.name}, with {server}: {error}", *first.member.output().splitlines()[-3:]])
     finally:
         for trial in cluster:
@@ -185,6 +185,7 @@ def add_unfit_certificates(pki):
     pki.issue("sha1", 30, "x509", "ca", options="-sha1")
     pki.issue("server-only", 31, "x509", "ca", extensions="extendedKeyUsage=serverAuth")
     pki.issue("signed-by-leaf", 32, "x509", "good", subject="root")
+    pki.issue("namesake", 33, "x509", "good", extensions=NO_KEY_IDS)
     pki.join("signed-by-leaf", ["signed-by-leaf", "good"])
 
 

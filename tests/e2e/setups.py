@@ -79,6 +79,8 @@ TLS = [
     *map(with_form, FORMS),
     Setup("unfit certificates", f"{MUTUAL} {TRUSTED}", BOTH, outcome=[["good"]] * 4,
           probe=lambda member: accepted_callers(member, ("good", "sha1", "server-only", "signed-by-leaf"))),
+    Setup("a trusted certificate that is no authority", f"{MUTUAL} {TRUSTED}", BOTH, prepare="cp good.crt trusted.crt",
+          probe=lambda member: accepted_callers(member, ("good", "signed-by-leaf", "namesake")), outcome=[["good"]] * 4),
     Setup("members call with version 1", f"{PEER} {TRUSTED} --peer-client-cert-file good.crt --peer-client-key-file good.key",
           "peer", form="version-1", members=2, recent=True),
     Setup("members call with other hosts", f"{PEER} {TRUSTED} --peer-client-cert-file misnamed.crt --peer-client-key-file good.key "
@@ -132,9 +134,10 @@ FLAGS = [
     Setup("zeros", "--snapshot-count 0 --max-request-bytes 0 --quota-backend-bytes 0x40000000"),
     Setup("large requests", "--max-request-bytes 104857600", message="lower -max-request-bytes"),
     Setup("URL twice", "--advertise-client-urls http://127.0.0.1:{client},http://127.0.0.1:{client}"),
-    Setup("other name of the own address", "--initial-cluster m0=http://localhost:{peer}"),
+    # etcd resolves every name except "localhost".
+    Setup("other name of the own address", "--initial-cluster m0=http://LOCALHOST:{peer}"),
     Setup("Unix socket too", "--listen-client-urls http://127.0.0.1:{client},unix://socket:0", message="no Unix sockets"),
-    Setup("origin with a path", "--cors https://ui.example:8443/", message="can never match"),
+    Setup("origin with its default port", "--cors https://ui.example:443", message="can never match"),
     Setup("discovery proxy", "--discovery-proxy http://127.0.0.1:{spare}", message="-discovery-proxy has no effect"),
     Setup("variables of etcd 0.4", env={"ETCD_ADDR": "127.0.0.1:1", "ETCD_PEERS": "127.0.0.1:2"}, message="ETCD_PEERS"),
     Setup("unknown flag", "--no-such-flag", outcome=REFUSED, message="unknown flag"),
