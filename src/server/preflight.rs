@@ -16,7 +16,7 @@ pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(
     warnings.extend(storage::inspect(&config.data_dir(), config.wal_dir.as_deref())?);
     if !storage::has_member(&config.data_dir()) {
         use_listed_urls(config);
-        config.bootstrap()?;
+        config.bootstrap().inspect_err(|error| warnings.retain(|warning| *warning != error.0))?;
     }
     // Both ports may use the same file.
     let mut seen = BTreeSet::new();

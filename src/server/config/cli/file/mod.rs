@@ -53,6 +53,9 @@ pub(super) fn read(
         );
         reader.content.warnings.push(warning);
     }
+    if root.is_null() {
+        reader.warn(&root, "the file has no settings: check its content");
+    }
     if root.entries().iter().any(|(key, _)| &**key == "coreos") {
         reader.add_cloud_config(&root)?;
     } else {

@@ -40,12 +40,11 @@ const fn accepted(
 }
 
 const OBSOLETE: &str = "newer versions of etcd ignore it, too";
-const V3: &str = "quorate chooses this for the v3 API itself";
 const NO_DOWNGRADE: &str = "quorate has no downgrade protocol";
 const NO_BOLT: &str = "it is for bbolt, which quorate does not use";
 const NO_PROXY: &str = "quorate does not run as a proxy";
 const FILES: &str = "quorate removes old files itself";
-const HISTORY: &str = "-history-events limits the history";
+const HISTORY: &str = "-v3-history-bytes limits the history";
 const COMPARED: &str = "members always compare their states";
 const NO_TRACES: &str = "quorate sends no traces";
 const ROTATION: &str = "use logrotate with copytruncate";
@@ -124,7 +123,7 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
     ignored("enable-pprof", "", "2.3", "quorate contains no profiler"),
     ignored("max-snapshots", "N", "2.3", FILES),
     ignored("max-wals", "N", "2.3", FILES),
-    ignored("log-package-levels", "LEVELS", "2.3", "use -log-level warn,quorate::http=debug"),
+    ignored("log-package-levels", "LEVELS", "2.3", "use -log-level warn,quorate::frontend=debug"),
     ignored("proxy-failure-wait", "MS", "2.3", NO_PROXY),
     ignored("proxy-refresh-interval", "MS", "2.3", NO_PROXY),
     ignored("proxy-dial-timeout", "MS", "2.3", NO_PROXY),
@@ -144,9 +143,9 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
         "quorate chooses the time of the first election itself",
     ),
     ignored("enable-grpc-gateway", "", "3.4", "the client port always serves the gateway"),
-    ignored("grpc-keepalive-min-time", "TIME", "3.4", V3),
-    ignored("grpc-keepalive-interval", "TIME", "3.4", V3),
-    ignored("grpc-keepalive-timeout", "TIME", "3.4", V3),
+    ignored("grpc-keepalive-min-time", "TIME", "3.4", TIMEOUTS),
+    ignored("grpc-keepalive-interval", "TIME", "3.4", TIMEOUTS),
+    ignored("grpc-keepalive-timeout", "TIME", "3.4", TIMEOUTS),
     ignored("backend-batch-interval", "TIME", "3.4", NO_BOLT),
     ignored("backend-batch-limit", "N", "3.4", NO_BOLT),
     ignored("experimental-backend-bbolt-freelist-type", "TYPE", "3.4", NO_BOLT),

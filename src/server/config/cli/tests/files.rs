@@ -176,6 +176,7 @@ fn untidy_files_give_the_result_of_a_clean_one() {
     for (text, flags, warning) in [
         ("name: a\nnmae: b\n", "-name a", "f:2: unknown setting \"nmae\" has no effect"),
         ("name: a\nname: b\n", "-name b", "f:2: name replaces the value in f:1"),
+        ("# nothing\n", "", "the file has no settings"),
         ("config-file: g\n", "", "f:1: config-file has no effect"),
         ("name: a\n---\nname: b\n", "-name a", "f:3: only the first YAML document"),
         ("---\r\nName: a\r\nunknown:\r\n---\r\n", "-name a", ""),
