@@ -121,13 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_durations_are_parsed_as_in_go() {
-        for (text, value) in [("0", 0), ("-5", -5), ("010", 8), ("0b11", 3), ("1_000", 1000), ("+7", 7)] {
-            assert_eq!(parse_int(text), Ok(value), "{text}");
-        }
-        for text in ["", "-", "0x", "1.5", "5s", "--1"] {
-            assert!(parse_int(text).is_err(), "{text}");
-        }
+    fn durations_are_parsed_as_in_go() {
         for (text, millis) in
             [("2s", 2000), ("1h2m3.5s", 3_723_500), ("300ms", 300), ("0", 0), ("-1s", 0), (".5s", 500)]
         {

@@ -299,4 +299,14 @@ mod tests {
         assert_eq!(parsed.args, ["set", "/k", "--ttl", "5"]);
         assert_eq!(parsed.ttl(), None);
     }
+
+    #[test]
+    fn numbers_are_parsed_as_in_go() {
+        for (text, value) in [("0", 0), ("-5", -5), ("010", 8), ("0b11", 3), ("1_000", 1000), ("+7", 7)] {
+            assert_eq!(parse_int(text), Ok(value), "{text}");
+        }
+        for text in ["", "-", "0x", "1.5", "5s", "--1"] {
+            assert!(parse_int(text).is_err(), "{text}");
+        }
+    }
 }
