@@ -11,6 +11,7 @@ use super::diagnosis::Diagnosis;
 use super::input::DriverInput;
 use super::publisher::{self, Publisher};
 use super::request_queue::Request;
+use super::short_history::ShortHistory;
 use super::waiters::{Waiter, Waiters};
 use crate::api::BackendError;
 use crate::replica::{Effect, Input, Replica, SnapshotToSend, WakeThresholds};
@@ -41,6 +42,7 @@ pub(crate) struct Driver {
     checkpoint_thread: BackgroundThread,
     publisher: Publisher,
     diagnosis: Diagnosis,
+    short_history: ShortHistory,
     /// The term and the cluster time that were saved last.
     saved_time: (u64, u64),
     unanswered_surveys: participation::UnansweredSurveys,
@@ -56,6 +58,7 @@ impl Driver {
     pub(crate) fn new(replica: Replica, context: DriverContext, settings: Settings) -> Self {
         let Settings { tick, checkpoints: checkpoint_plan } = settings;
         Self {
+            short_history: ShortHistory::new(&replica.state().store),
             replica,
             waiters: Waiters::new(Arc::clone(&context.stats)),
             context,
@@ -104,6 +107,7 @@ impl Driver {
                 self.replica.step(now, Input::Tick);
                 self.save_cluster_time(now);
                 self.context.stats.update(&self.replica);
+                self.short_history.check(&self.replica.state().store);
                 self.diagnosis.check(now, &self.replica, &self.context.peers);
                 if self.replica.has_lost_leader() {
                     self.waiters.fail_impatient_reads();

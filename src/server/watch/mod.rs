@@ -7,6 +7,9 @@
 //! that it needs. If the history does not, the watch ends with the index of the last event that the
 //! watcher received.
 //!
+//! The watch thread also delivers revisions to v3 watches; see
+//! [`WatchHub`](crate::store::v3::WatchHub).
+//!
 //! # Why no event is missed between the history and the queue
 //!
 //! Events are published before they are delivered. The watch thread holds the lock of the
