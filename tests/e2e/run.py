@@ -34,6 +34,7 @@ import checks_disk  # noqa: F401
 import checks_lost_data  # noqa: F401
 import checks_members  # noqa: F401
 import checks_accidents  # noqa: F401
+import checks_revisions  # noqa: F401
 import checks_refusals  # noqa: F401
 import checks_setups  # noqa: F401
 import checks_attacks  # noqa: F401
@@ -49,6 +50,7 @@ from tls import Certificates
 def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", metavar="PATH", help="the server")
+    parser.add_argument("--old-quorate", metavar="PATH", help="a release without v3; adds the check upgrade-from-v2-only")
     parser.add_argument("--etcdctl", metavar="PATH", help="our etcdctl")
     parser.add_argument("--real-etcd", metavar="PATH", default="etcd", help="a real etcd (default: the one in the PATH)")
     parser.add_argument("--real-etcdctl", metavar="PATH", default="/usr/bin/etcdctl", help="default: %(default)s")
@@ -114,6 +116,8 @@ def main():
     arguments = parse_arguments()
     modes = {mode for mode in ("tls", "users") if vars(arguments)[mode]} or {"plain"}
     checks = [entry for entry in CHECKS if arguments.target in entry[1] and modes.issubset(entry[4])]
+    if not arguments.old_quorate:
+        checks = [entry for entry in checks if entry[0] != "upgrade-from-v2-only"]
     if arguments.only:
         checks = [entry for entry in checks if any(entry[0].startswith(only) for only in arguments.only)]
         if not checks:
@@ -123,6 +127,7 @@ def main():
         return 0
     programs = {
         "quorate": program(arguments.quorate),
+        "old-quorate": program(arguments.old_quorate),
         "etcdctl": program(arguments.etcdctl),
         "etcd": program(arguments.real_etcd),
         "real-etcdctl": program(arguments.real_etcdctl),

@@ -3,6 +3,7 @@
 //! Each release adds one; see `tests/recorded/README.md`.
 
 mod cluster;
+mod v3;
 
 use crate::support::http::{Connection, Request, Response};
 use crate::support::single::{Product, Single};
