@@ -1,0 +1,177 @@
+#!/usr/bin/env python3
+"""Measures a million keys: how long their removal delays other writes, and how much memory they need.
+
+Each removal runs on three new members, while one client writes other keys. It fails if the term changes.
+`memory` writes the keys to one member with v2, so it also works with a release without v3.
+
+    cargo build --release
+    python3 benches/million.py --quorate target/release/quorate
+"""
+
+import argparse
+import base64
+import concurrent.futures
+import contextlib
+import http.client
+import json
+import pathlib
+import socket
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+from collections.abc import Iterator
+
+VALUE = "v" * 256
+LEASE = 7
+PUTS_PER_TXN = 128
+FORM = "application/x-www-form-urlencoded"
+
+
+def encoded(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
+def key(number: int) -> str:
+    return f"/big/region-{number % 10}/node-{number:08}"
+
+
+RANGE = {"key": encoded("/big/"), "range_end": encoded("/big0")}
+
+# The lease of the keys, and the request that removes them.
+REMOVALS = {
+    "directory": (0, ("DELETE", "/v2/keys/big?recursive=true", "")),
+    "leased-directory": (LEASE, ("DELETE", "/v2/keys/big?recursive=true", "")),
+    "range": (0, ("POST", "/v3/kv/deleterange", json.dumps(RANGE))),
+    "lease": (LEASE, ("POST", "/v3/lease/revoke", json.dumps({"ID": LEASE}))),
+}
+
+
+def send(port: int, method: str, path: str, body: str = "") -> dict:
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+        connection.request(method, path, body.encode(), {"Content-Type": FORM})
+        response = connection.getresponse()
+        text = response.read().decode()
+    if response.status >= 300:
+        raise OSError(f"{method} {path}: {text}")
+    return json.loads(text)
+
+
+def await_health(port: int) -> None:
+    for _ in range(300):
+        with contextlib.suppress(OSError):
+            send(port, "GET", "/health")
+            return
+        time.sleep(0.1)
+    sys.exit(f"million: the member at port {port} is not healthy")
+
+
+@contextlib.contextmanager
+def cluster(program: str, size: int, port: int) -> Iterator[list[subprocess.Popen]]:
+    """Starts members whose client ports begin at `port`."""
+    peers = [f"http://127.0.0.1:{port + size + at}" for at in range(size)]
+    initial = ",".join(f"m{at}={peer}" for at, peer in enumerate(peers))
+    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as running:
+        members = []
+        for at, peer in enumerate(peers):
+            url = f"http://127.0.0.1:{port + at}"
+            flags = ["-name", f"m{at}", "-data-dir", f"{directory}/{at}", "-initial-cluster", initial]
+            flags += ["-listen-client-urls", url, "-advertise-client-urls", url, "-log-level", "error"]
+            flags += ["-listen-peer-urls", peer, "-initial-advertise-peer-urls", peer]
+            members.append(running.enter_context(subprocess.Popen([program, *flags])))
+            running.callback(members[-1].kill)
+        for at in range(size):
+            await_health(port + at)
+        yield members
+
+
+def fill_v3(port: int, keys: int, lease: int) -> None:
+    fields = {"value": encoded(VALUE), "lease": lease}
+
+    def put(first: int) -> None:
+        numbers = range(first, min(first + PUTS_PER_TXN, keys))
+        puts = [{"request_put": {"key": encoded(key(number))} | fields} for number in numbers]
+        send(port, "POST", "/v3/kv/txn", json.dumps({"success": puts}))
+
+    send(port, "POST", "/v3/lease/grant", json.dumps({"ID": LEASE, "TTL": 10_000}))
+    with concurrent.futures.ThreadPoolExecutor(4) as threads:
+        list(threads.map(put, range(0, keys, PUTS_PER_TXN)))
+
+
+def fill_v2(port: int, keys: int) -> None:
+    rest = f"Host: 127.0.0.1\r\nContent-Type: {FORM}\r\nContent-Length: {6 + len(VALUE)}\r\n\r\nvalue={VALUE}"
+    with contextlib.ExitStack() as opened:
+        streams = [opened.enter_context(socket.create_connection(("127.0.0.1", port))) for _ in range(250)]
+        for first in range(0, keys, len(streams)):
+            used = streams[: keys - first]
+            for number, stream in enumerate(used, first):
+                stream.sendall(f"PUT /v2/keys{key(number)} HTTP/1.1\r\n{rest}".encode())
+            if not all(stream.recv(65536).startswith(b"HTTP/1.1 201") for stream in used):
+                sys.exit("million: a write has failed")
+
+
+def slowest_write(port: int, stop: threading.Event) -> float:
+    slowest = 0.0
+    while not stop.wait(0.002):
+        started = time.monotonic()
+        send(port, "PUT", "/v2/keys/other", "value=v")
+        slowest = max(slowest, time.monotonic() - started)
+    return slowest
+
+
+def stall(port: int, request: tuple[str, str, str]) -> float:
+    """The slowest write in milliseconds, until the members have had three seconds to free the keys."""
+    stop = threading.Event()
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        slowest = threads.submit(slowest_write, port, stop)
+        try:
+            send(port, *request)
+            time.sleep(3)
+        finally:
+            stop.set()
+        return slowest.result() * 1000
+
+
+def count_and_term(port: int) -> tuple[int, str]:
+    found = send(port, "POST", "/v3/kv/range", json.dumps(RANGE | {"count_only": True}))
+    return int(found.get("count", 0)), found["header"]["raft_term"]
+
+
+def measure_removal(program: str, port: int, keys: int, name: str) -> None:
+    lease, request = REMOVALS[name]
+    with cluster(program, 3, port):
+        fill_v3(port, keys, lease)
+        leader = next(at for at in range(port, port + 3) if send(at, "GET", "/v2/stats/self")["state"] == "StateLeader")
+        usual = stall(leader, ("GET", "/health", ""))
+        count, term = count_and_term(leader)
+        print(f"{name}: slowest write {stall(leader, request):.0f} ms, before the removal {usual:.0f} ms", flush=True)
+        if (count, count_and_term(leader)) != (keys, (0, term)):
+            sys.exit("million: there was an election, or the number of keys is wrong")
+
+
+def measure_memory(program: str, port: int, keys: int) -> None:
+    with cluster(program, 1, port) as (member,):
+        fill_v2(port, keys)
+        time.sleep(30)  # for the last checkpoint
+        status = pathlib.Path(f"/proc/{member.pid}/status").read_text()
+        print(f"memory: {int(status.split('RssAnon:')[1].split()[0]) / 1024:.0f} MiB", flush=True)
+
+
+def main() -> None:
+    names = [*REMOVALS, "memory"]
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--quorate", required=True, metavar="PATH")
+    parser.add_argument("--keys", type=int, default=1_000_000)
+    parser.add_argument("--port", type=int, default=23900, help="the first of six ports")
+    parser.add_argument("--only", choices=names, action="append")
+    arguments = parser.parse_args()
+    for name in arguments.only or names:
+        if name == "memory":
+            measure_memory(arguments.quorate, arguments.port, arguments.keys)
+        else:
+            measure_removal(arguments.quorate, arguments.port, arguments.keys, name)
+
+
+if __name__ == "__main__":
+    main()
