@@ -199,6 +199,7 @@ fn responses_are_decoded() {
         key: "/t/_config/size".to_owned(),
         value: Some("3".to_owned()),
         created_index: 4,
+        modified_index: 4,
         ..Node::default()
     };
     assert_eq!(decode(200, key), Ok(Reply::Node(size, None)));
