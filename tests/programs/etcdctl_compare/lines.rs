@@ -41,8 +41,8 @@ pub(crate) const LINES: &[&str] = &[
     "get /multi",
     "set /a b --ttl 0",
     "set /a b --ttl -5",
-    "set /a b --ttl 0x10",
-    "set /a b --ttl=1_0",
+    "set /a b --ttl 0x258",
+    "set /a b --ttl=6_00",
     // Formats.
     "-o extended set /f 1",
     "-o extended set /f 2 --ttl 600",
