@@ -24,6 +24,9 @@ import checks_terminal  # noqa: F401
 import checks_ttl  # noqa: F401
 import checks_clients  # noqa: F401
 import checks_real_clients  # noqa: F401
+import checks_v3_clients  # noqa: F401
+import checks_patroni  # noqa: F401
+import checks_kubernetes  # noqa: F401
 import checks_bootstrap  # noqa: F401
 import checks_addresses  # noqa: F401
 import checks_documented  # noqa: F401

@@ -1,0 +1,124 @@
+"""Real v3 clients and a v2 client on the same keys. tests/clients/v3/README.md describes the programs."""
+
+import json
+import pathlib
+import re
+import sys
+
+import dns.exception
+import dns.message
+import dns.query
+import dns.rcode
+from checking import ALL_MODES, check, eventually, expect, expect_equal
+from cluster import free_port
+from programs import etcdctl, etcdctl_command, start, v3_directory
+
+SOURCES = pathlib.Path(__file__).resolve().parents[1] / "clients/v3"
+COUNTER = "/app/counter"
+RECIPES = {"go": ["locked", "elected"], "java": ["locked"]}
+
+
+def start_clients(ctx, members):
+    built = v3_directory()
+    commands = {
+        "go": [built / "go-client"],
+        "java": ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{built}/java:{built}/java/*", "Main"],
+        "node": ["node", SOURCES / "node/main.js"],
+        "python": [sys.executable, SOURCES / "python/main.py"],
+        "rust": [built / "rust/debug/v3-client"],
+    }
+    env = ctx.client_settings | {"NODE_PATH": str(built / "node/node_modules")}
+    urls = [member.url for member in members]
+    return [start(ctx, name, *command, *urls, env=env) for name, command in commands.items()]
+
+
+def printed(client, what):
+    """The numbers that a client has printed after a word, or on lines of their own without one."""
+    expect(client.alive, f"the client {client.name} has ended")
+    return [int(number) for number in re.findall(rf"^{what} ?(\d+)\n", client.output(), re.MULTILINE)]
+
+
+def expect_progress(clients, when):
+    kinds = [(client, what) for client in clients for what in ["swapped", "event", *RECIPES.get(client.name, [])]]
+    for client, what, before in [(client, what, len(printed(client, what))) for client, what in kinds]:
+
+        def moved(client=client, what=what, before=before):
+            return len(printed(client, what)) > before + 1
+
+        eventually(moved, 60, f"{client.name} prints {what!r} {when}", interval=0.2)
+
+
+def increment_with_v2(ctx, member):
+    def swap():
+        node = ctx.get(member, COUNTER).node
+        value = int(node["value"]) + 1
+        answer = ctx.http("PUT", member.key(COUNTER, prevIndex=node["modifiedIndex"]), {"value": value})
+        return answer.status == 200 and value
+
+    return eventually(swap, 30, "a compare-and-swap with v2")
+
+
+@check("v3-clients", modes=ALL_MODES, timeout=300)
+def clients_survive_the_leader(ctx):
+    members = ctx.static_cluster()
+    leader = ctx.leader(members)
+    # Clients that use only their first URL must lose their connection too.
+    members.sort(key=lambda member: member is not leader)
+    survivor = members[1]
+    ctx.put(leader, COUNTER, "0")
+    clients = start_clients(ctx, members)
+    watch = start(ctx, "etcdctl", *etcdctl_command(ctx, members), "watch", "--rev=1", COUNTER)
+    expect_progress(clients, "at the start")
+    swapped = [increment_with_v2(ctx, survivor)]
+    leader.kill()
+    expect_progress(clients, "after the leader was killed")
+    use_etcdctl(ctx, members)
+    leader.start()
+    ctx.wait_healthy(members)
+    swapped.append(last := increment_with_v2(ctx, leader))
+
+    for client, word in [(watch, ""), *((client, "event") for client in clients)]:
+        eventually(lambda c=client, w=word: last in printed(c, w), 30, f"{client.name} sees the write of v2")
+        events = printed(client, word)
+        expect_equal(events, list(range(len(events))), f"the events of {client.name}")
+    for client in clients:
+        swapped += printed(client, "swapped")
+        for recipe in RECIPES.get(client.name, []):
+            expect(all(printed(client, recipe)), f"{client.name} was not alone after {recipe!r}")
+        alive = ctx.get(survivor, f"/app/alive/{client.name}")
+        expect(alive.status == 200 and alive.node["ttl"] <= 15, f"the lease of {client.name}: {alive.text}")
+    expect_equal(len(swapped), len(set(swapped)), "the number of swaps, which must all have their own value")
+    ctx.note(f"{len(swapped)} swaps")
+
+
+def use_etcdctl(ctx, members):
+    lease = etcdctl(ctx, members, "lease", "grant", "60").split()[1]
+    etcdctl(ctx, members, "put", "/ctl/a", "1", "--lease", lease)
+    result = etcdctl(ctx, members, "txn", stdin='value("/ctl/a") = "1"\n\nput /ctl/b 2\n\n\n')
+    expect(result.startswith("SUCCESS"), f"txn: {result}")
+    etcdctl(ctx, members, "lease", "revoke", lease)
+    expect_equal(etcdctl(ctx, members, "get", "--prefix", "/ctl/"), "/ctl/b\n2\n", "the keys after the revocation")
+    expect_equal(etcdctl(ctx, members, "lock", "/ctl/lock", "echo", "held"), "held\n", "the output of `lock`")
+    expect_equal(etcdctl(ctx, members, "member", "list").count(", started,"), 3, "the listed members")
+
+
+@check("v3-coredns")
+def coredns_resolves_a_v2_service(ctx):
+    members, port = ctx.static_cluster(), free_port()
+    urls = " ".join(member.url for member in members)
+    (ctx.dir / "Corefile").write_text(f"cluster.test:{port} {{\n bind 127.0.0.1\n etcd {{\n endpoint {urls}\n }}\n}}\n")
+    start(ctx, "coredns", "coredns", "-conf", "Corefile")
+
+    def resolve():
+        try:
+            answer = dns.query.udp(dns.message.make_query("web.cluster.test", "A"), "127.0.0.1", 2, port)
+        except (OSError, dns.exception.Timeout):
+            return None
+        return [str(record) for records in answer.answer for record in records] or dns.rcode.to_text(answer.rcode())
+
+    eventually(lambda: resolve() == "NXDOMAIN", 30, "CoreDNS answers")
+    announce = ["set", "/skydns/test/cluster/web/1", json.dumps({"host": "192.0.2.7"}), "--ttl", "4"]
+    done = ctx.run(ctx.programs["etcdctl"], "--endpoints", members[0].url, *announce)
+    expect_equal(done.returncode, 0, f"etcdctl set: {done.stderr}")
+    expect_equal(resolve(), ["192.0.2.7"], "the addresses of the service")
+    eventually(lambda: resolve() == "NXDOMAIN", 15, "the name ends with the TTL", interval=0.3)
