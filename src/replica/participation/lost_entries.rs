@@ -38,11 +38,14 @@ impl Replica {
         self.rollback.may_lead(LogPosition { index: request.index, term: request.log_term })
     }
 
-    /// Records the longest reported log if all `others` listed members have answered.
-    pub(crate) fn update_longest_log(&mut self, others: usize, reports: &BTreeMap<u64, &Report>) {
+    /// Records the longest reported log if all other members have answered. These include the members
+    /// that joined after the copy was made: one of them may be the only one with the lost entries.
+    pub(crate) fn update_longest_log(&mut self, reports: &BTreeMap<u64, &Report>) {
         let ends = reports.values().map(|report| (report.last_term, report.last_index));
         let longest = ends.max().map(|(term, index)| LogPosition { index, term });
-        self.rollback.longest_log = longest.filter(|_| reports.len() == others);
+        let mut members = self.state.members.keys().chain(self.survey.introduced.keys());
+        let is_complete = members.all(|id| *id == self.config.id || reports.contains_key(id));
+        self.rollback.longest_log = longest.filter(|_| is_complete);
     }
 
     /// Compares the leader's status with the log on this member's disk.

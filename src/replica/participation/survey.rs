@@ -100,15 +100,16 @@ impl Replica {
         self.survey.may_vote |= complete || !self.has_empty_log();
         let own = self.config.id;
         // One answer per member.
-        let mut reports: BTreeMap<u64, &Report> =
+        let all: BTreeMap<u64, &Report> =
             reports.iter().filter(|(from, _)| *from != own).map(|(from, report)| (*from, report)).collect();
-        for (from, report) in &reports {
+        for (from, report) in &all {
             self.compare_history(*from, report);
         }
+        let mut reports = all.clone();
         reports.retain(|from, _| self.state.members.contains_key(from));
         self.introduce(&reports);
         let others = self.state.members.keys().filter(|id| **id != own).count();
-        self.update_longest_log(others, &reports);
+        self.update_longest_log(&all);
         let answers = self.opinions(&reports);
         let problems: Vec<_> = answers.iter().map(|(_, problem)| *problem).collect();
         let objectors = self.objectors_after(&reports);

@@ -134,3 +134,17 @@ fn a_standby_gets_no_vote_right_after_its_death() {
     net.change(1, MemberChange::Promote { id: 2 }).unwrap();
     assert_eq!(net.voters(), [1]);
 }
+
+#[test]
+fn a_restored_member_also_waits_for_the_answer_of_a_member_that_joined_after_the_copy() {
+    let mut net = Net::founded(1..=2);
+    let old = copy(&net, 1);
+    net.change(1, add(3)).unwrap();
+    net.join(3);
+    net.run(40);
+    net.cut.insert(3);
+    net.restart(1, Recovered { lost_entries: true, ..old });
+    net.restart_unchanged(2);
+    net.run(100);
+    assert_eq!(net.members[&2].status().leader, 0, "member 3 may have acknowledged writes that both lack");
+}

@@ -36,6 +36,11 @@ pub(super) struct Operator {
 }
 
 impl Operator {
+    /// Whether a request may still take effect.
+    pub(super) fn is_waiting(&self, now: u64) -> bool {
+        self.pending.values().any(|until| *until > now)
+    }
+
     /// Checks that the removal of a voter has left a quorum, unless machines died after the request.
     pub(super) fn check_removal(&self, before: &ConfState, state: &State) {
         let gone: Vec<_> = before.voters.iter().filter(|id| state.removed.contains(id)).collect();

@@ -128,7 +128,8 @@ impl World {
             });
             state.membership == newest.membership && state.membership.learners.is_empty() && !is_changing
         };
-        let is_stable = !voters.is_empty() && voters.iter().all(agrees);
+        let is_stable =
+            !voters.is_empty() && voters.iter().all(agrees) && !self.operator.is_waiting(self.now);
         is_stable.then_some(voters)
     }
 
