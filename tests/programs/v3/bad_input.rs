@@ -2,7 +2,7 @@
 
 use super::client::{self, Client, b64, frame, list, number, prefix, revision};
 use prost::Message as _;
-use quorate::internals::proto::v3::etcdserverpb::{RequestOp, TxnRequest, request_op::Request};
+use quorate::internals::proto::v3::etcdserverpb::{PutRequest, RequestOp, TxnRequest, request_op::Request};
 use serde_json::{Value, json};
 
 fn assert_error(response: &Value, code: i32, text: &str) {
@@ -19,7 +19,9 @@ fn nested_txn(depth: usize) -> Vec<u8> {
         success: vec![RequestOp { request: Some(Request::RequestTxn(inner)) }],
         ..TxnRequest::default()
     };
-    frame(&(0..depth).fold(TxnRequest::default(), wrap).encode_to_vec())
+    let put = Request::RequestPut(PutRequest { key: "k".into(), ..PutRequest::default() });
+    let innermost = TxnRequest { success: vec![RequestOp { request: Some(put) }], ..TxnRequest::default() };
+    frame(&(0..depth).fold(innermost, wrap).encode_to_vec())
 }
 
 #[tokio::test]

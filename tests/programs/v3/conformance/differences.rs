@@ -103,6 +103,11 @@ fn events(compacted: i64, etcd: &mut Value, ours: &mut Value, reasons: &mut Reas
         revisions.filter_map(Value::as_array_mut).flatten()
     }
     for (etcd, ours) in all(etcd).zip(all(ours)) {
+        if ours["prev_kv"]["mod_revision"] == ours["kv"]["mod_revision"] {
+            remove(etcd, "prev_kv");
+            remove(ours, "prev_kv");
+            reasons.push("the second change of a key in a revision has the first as `prev_kv`");
+        }
         let is_oldest = number(&etcd["kv"]["mod_revision"]) == compacted;
         if is_oldest && etcd["prev_kv"].is_null() && remove(ours, "prev_kv").is_some() {
             reasons.push("events of the compacted revision keep `prev_kv`");
