@@ -9,6 +9,7 @@ fn peak_kib(member: &Single) -> u64 {
 }
 
 #[test]
+#[cfg_attr(debug_assertions, ignore = "needs an optimized build")]
 fn a_start_needs_no_more_memory_than_the_running_member() {
     const KEYS: usize = 200;
     let mut member = Single::start(Product::Quorate, &[]);
