@@ -127,7 +127,7 @@ where
         let (request, memory) = only_request(&call, input).await?;
         let format = call.format.clone();
         Result::Ok(service(call, decode(request)?).await?.map(move |response| {
-            let _memory = &memory;
+            let _ = &memory; // it counts until the stream is dropped
             response?.into_encoded(&format)
         }))
     };

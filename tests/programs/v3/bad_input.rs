@@ -118,5 +118,5 @@ async fn a_client_that_does_not_read_delays_nobody_and_loses_nothing() {
     while let Some(events) = watch.next().await.get("events") {
         revisions.extend(list(events).iter().map(|event| number(&event["kv"]["mod_revision"])));
     }
-    assert_eq!(revisions, Vec::from_iter(2..=last));
+    assert_eq!(revisions, (2..=last).collect::<Vec<_>>());
 }

@@ -21,6 +21,7 @@ use hyper::{HeaderMap, Request, StatusCode};
 use prost_reflect::MethodDescriptor;
 use serde_json::json;
 use std::fmt;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tonic::{Code, Status};
@@ -45,7 +46,7 @@ pub(crate) async fn respond<B: Backend>(
     // Base64 needs four bytes for three.
     let limit = validate::message_bytes_max(&app.config) / 3 * 4;
     let requests = match request_body::read(app, request, limit).await {
-        Ok(body) => parse(app, descriptor.clone(), body).await,
+        Ok(body) => parse(app, connection.client_address(), descriptor.clone(), body).await,
         Err(error) => return error.finish(failure(&unread_body(error))),
     };
     let requests = match requests {
@@ -61,11 +62,16 @@ pub(crate) async fn respond<B: Backend>(
     }
 }
 
-async fn parse<B: Backend>(app: &App<B>, method: MethodDescriptor, body: Bytes) -> Result<Vec<Bytes>> {
+async fn parse<B: Backend>(
+    app: &App<B>,
+    client: IpAddr,
+    method: MethodDescriptor,
+    body: Bytes,
+) -> Result<Vec<Bytes>> {
     let is_small = body.len() <= SMALL_BODY_BYTES;
     let reserve = || app.client_memory.reserve(body.len()).ok_or_else(error::too_many_requests);
     let _memory = (!is_small).then(reserve).transpose()?;
-    blocking::unless(is_small, move || json::read_requests(&method, &body)).await
+    blocking::unless(client, is_small, move || json::read_requests(&method, &body)).await
 }
 
 /// Runs a call until its first response, which decides the HTTP status.

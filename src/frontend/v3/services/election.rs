@@ -22,7 +22,7 @@ pub(crate) async fn campaign<B: Backend>(
 ) -> Result<pb::CampaignResponse> {
     validate::write_size(&request, &call.app.config)?;
     let pb::CampaignRequest { name, lease, value } = request;
-    let (place, revision) = Queue::named(&name).acquire(&call, lease, Some(value)).await?;
+    let (place, revision) = Queue::named(&call, &name).acquire(&call, lease, Some(value)).await?;
     let leader = pb::LeaderKey { name, key: place.key, rev: place.create_revision, lease: place.lease };
     Ok(pb::CampaignResponse { header: call.header(revision), leader: Some(leader) })
 }
@@ -73,7 +73,7 @@ pub(crate) async fn leader<B: Backend>(
     call: Call<B>,
     request: pb::LeaderRequest,
 ) -> Result<pb::LeaderResponse> {
-    let queue = Queue::named(&request.name);
+    let queue = Queue::named(&call, &request.name);
     let (view, _) = call.read(Consistency::Linearizable, &|permit| queue.allows_read(permit)).await?;
     let leader = queue.owner(&view).await?.ok_or_else(|| Status::unknown("election: no leader"))?;
     Ok(response(&call, view.store.revision(), &leader))
@@ -87,7 +87,7 @@ pub(crate) async fn observe<B: Backend>(
     call: Call<B>,
     request: pb::LeaderRequest,
 ) -> Result<Messages<pb::LeaderResponse>> {
-    let queue = Queue::named(&request.name);
+    let queue = Queue::named(&call, &request.name);
     let (_, permit) = call.read(Consistency::Linearizable, &|permit| queue.allows_read(permit)).await?;
     let observer = Observer { call, queue, permit, changes: None, leader: None, unsent: VecDeque::new() };
     Ok(stream::unfold(observer, |mut observer| async { Some((observer.next().await, observer)) }).boxed())

@@ -37,7 +37,7 @@ pub(crate) async fn range_stream<B: Backend>(
     read_range(call, request, move |call, result| {
         let memory = call.reserve(result.pairs.capacity() * size_of::<Arc<()>>())?;
         let parts = split(call.header(result.revision), result, keys_only).map(move |part| {
-            let _memory = &memory;
+            let _ = &memory; // it counts until the stream is dropped
             Ok(pb::RangeStreamResponse { range_response: Some(part) })
         });
         Ok(stream::iter(parts).boxed())
@@ -55,7 +55,7 @@ async fn read_range<B: Backend, T: Send + 'static>(
     call.observed.key(&request.key);
     let (view, _) =
         call.read(consistency(request.serializable), &|permit| may_range(permit, &request)).await?;
-    blocking::unless(range.is_cheap(), move || {
+    blocking::unless(call.caller.address(), range.is_cheap(), move || {
         let result = view.store.range(&range)?;
         drop(view);
         respond(call, result)
@@ -103,7 +103,7 @@ pub(crate) async fn delete_range<B: Backend>(
     validate::write_size(&request, &call.app.config)?;
     call.observed.key(&request.key);
     let applied = call.write(command, &|permit| may_delete(permit, &request)).await?;
-    blocking::unless(render::is_small(&applied.txn), move || {
+    blocking::unless(call.caller.address(), render::is_small(&applied.txn), move || {
         let [OpResult::Delete { deleted, .. }] = &applied.txn.results[..] else {
             return Err(render::mismatch());
         };
@@ -131,19 +131,23 @@ async fn read_txn<B: Backend>(call: Call<B>, request: pb::TxnRequest, txn: Txn) 
     let is_serializable = operations(&request).next().is_some()
         && operations(&request).all(|op| matches!(op, Request::RequestRange(range) if range.serializable));
     let (view, _) = call.read(consistency(is_serializable), &|permit| may_txn(permit, &request)).await?;
-    blocking::unless(txn.is_cheap() && validate::total_ops(&request) <= SMALL_TXN_OPS, move || {
-        let (result, header) = (view.store.read_txn(&txn)?, call.header(view.store.revision()));
-        drop(view);
-        let response = Renderer::new(call.response_bytes_max()).txn(&request, &result)?;
-        call.encode(pb::TxnResponse { header, ..response })
-    })
+    blocking::unless(
+        call.caller.address(),
+        txn.is_cheap() && validate::total_ops(&request) <= SMALL_TXN_OPS,
+        move || {
+            let (result, header) = (view.store.read_txn(&txn)?, call.header(view.store.revision()));
+            drop(view);
+            let response = Renderer::new(call.response_bytes_max()).txn(&request, &result)?;
+            call.encode(pb::TxnResponse { header, ..response })
+        },
+    )
     .await
 }
 
 async fn write_txn<B: Backend>(call: Call<B>, request: pb::TxnRequest, txn: Txn) -> Result<Encoded> {
     validate::write_size(&request, &call.app.config)?;
     let applied = call.write(Command::Txn(txn), &|permit| may_txn(permit, &request)).await?;
-    blocking::unless(render::is_small(&applied.txn), move || {
+    blocking::unless(call.caller.address(), render::is_small(&applied.txn), move || {
         let response = Renderer::new(call.response_bytes_max()).txn(&request, &applied.txn);
         let response = response.map_err(|status| after_write(&status))?;
         call.encode(pb::TxnResponse { header: call.header(applied.revision), ..response })

@@ -68,7 +68,7 @@ pub(crate) async fn time_to_live<B: Backend>(
     request: pb::LeaseTimeToLiveRequest,
 ) -> Result<Encoded> {
     let (view, permit) = call.read(Consistency::Linearizable, &may_use_leases).await?;
-    blocking::unless(!request.keys, move || {
+    blocking::unless(call.caller.address(), !request.keys, move || {
         let (store, id) = (&view.store, request.id);
         let header = call.header(store.revision());
         let mut response = pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
@@ -92,7 +92,7 @@ pub(crate) async fn time_to_live<B: Backend>(
 /// Lists the leases whose keys the client may read.
 pub(crate) async fn leases<B: Backend>(call: Call<B>, _: pb::LeaseLeasesRequest) -> Result<Encoded> {
     let (view, permit) = call.read(Consistency::Linearizable, &may_use_leases).await?;
-    blocking::unless(false, move || {
+    blocking::unless(call.caller.address(), false, move || {
         let visible = view.store.leases().filter(|lease| may_read_keys(&permit, &view.store, lease.id));
         let leases = visible.map(|lease| pb::LeaseStatus { id: lease.id }).collect();
         call.encode(pb::LeaseLeasesResponse { header: call.header(view.store.revision()), leases })

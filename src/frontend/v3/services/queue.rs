@@ -16,6 +16,7 @@ use crate::store::v3::{
     Command, Compare, Error, KeyRange, Op, OpResult, Put, Range, Relation, Target, Txn, Write,
 };
 use bytes::Bytes;
+use std::net::IpAddr;
 use std::sync::Arc;
 use tonic::Status;
 
@@ -25,6 +26,7 @@ const DEFAULT_TTL: i64 = 60;
 #[derive(Clone)]
 pub(super) struct Queue {
     pub(super) keys: KeyRange,
+    client: IpAddr,
 }
 
 /// The key of a client in a queue.
@@ -36,8 +38,8 @@ pub(super) struct Place {
 }
 
 impl Queue {
-    pub(super) fn named(name: &[u8]) -> Self {
-        Self { keys: KeyRange::prefix([name, b"/"].concat().into()) }
+    pub(super) fn named<B>(call: &Call<B>, name: &[u8]) -> Self {
+        Self { keys: KeyRange::prefix([name, b"/"].concat().into()), client: call.caller.address() }
     }
 
     pub(super) fn allows_read(&self, permit: &Permit) -> bool {
@@ -47,12 +49,12 @@ impl Queue {
     pub(super) async fn owner(&self, view: &Arc<View>) -> Result<Option<Arc<Node>>> {
         let (keys, view) = (self.keys.clone(), Arc::clone(view));
         let oldest = move || Ok(view.store.pairs(&keys).min_by_key(|node| node.create_revision()).cloned());
-        blocking::unless(false, oldest).await
+        blocking::unless(self.client, false, oldest).await
     }
 
     async fn predecessor(&self, view: &Arc<View>, create_revision: i64) -> Result<Option<Arc<Node>>> {
         let (keys, view) = (self.keys.clone(), Arc::clone(view));
-        blocking::unless(false, move || {
+        blocking::unless(self.client, false, move || {
             let older = view.store.pairs(&keys).filter(|node| node.create_revision() < create_revision);
             Ok(older.max_by_key(|node| node.create_revision()).cloned())
         })

@@ -230,7 +230,7 @@ impl<B: Backend> Session<B> {
             delivery.render(&self.call)?
         } else {
             let call = self.call.clone();
-            Box::pin(blocking::unless(false, move || delivery.render(&call))).await?
+            Box::pin(blocking::unless(call.caller.address(), false, move || delivery.render(&call))).await?
         };
         match rendered {
             Rendered::Nothing => Ok(None),
