@@ -238,7 +238,7 @@ fn users_come_along_and_everything_else_is_named() {
     ] {
         send(Request::new("PUT", format!("/v2/auth/{path}")).json(&body));
     }
-    send(Request::new("POST", "/v3/kv/put").json(&json!({"key": "Zm9v"})));
+    etcd.connect().request(&Request::new("POST", "/v3/kv/put").json(&json!({"key": "Zm9v"}))).unwrap();
     send(Request::put("/v2/keys/torn", &format!("value={}", "T".repeat(4096))));
     let backup = etcd.data_dir.with_file_name("keys.gz");
     assert!(import(&etcd.data_dir, &backup).unwrap().contains("in use by a running etcd"));

@@ -179,7 +179,7 @@ fn key(random: &mut StdRng) -> String {
 }
 
 fn put(random: &mut StdRng) -> Value {
-    let value = BASE64.encode(vec![random.random(); *[0, 1, 1, 9000].choose(random).unwrap()]);
+    let value = BASE64.encode(vec![random.random::<u8>(); *[0, 1, 1, 9000].choose(random).unwrap()]);
     match random.random_range(0..6) {
         0 => json!({"key": key(random), "ignore_value": true}),
         1 => json!({"key": key(random), "value": value, "ignore_lease": true}),

@@ -26,8 +26,8 @@ const LOCAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long [`Etcd::check`] may take. `quorate import` waits for 5 s.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// How often [`Etcd::probe`] should run, and how long it waits for a member. Each probe adds an entry to
-/// the log of the etcd.
+/// How often [`Etcd::probe`] should run, and how long it waits before it asks the other members too.
+/// Each probe adds an entry to the log of the etcd.
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Maximum size of a listing, in bytes. etcd builds it in memory, so only a broken server sends more.
@@ -197,11 +197,11 @@ impl Etcd {
     pub(super) async fn probe(&self) {
         let request = &self.read_request(format!("/v2/keys{NO_SUCH_KEY}?quorum=true"));
         let ask = |at| async move {
-            let answer = timeout(PROBE_INTERVAL, self.send_to(at, request)).await.map_err(drop)?;
+            let answer = self.send_to(at, request).await;
             answer.ok().filter(|response| !response.status().is_server_error()).map(|_| at).ok_or(())
         };
         let Some(present) = self.failover.order(self.urls.len()).next() else { return };
-        let mut found = ask(present).await;
+        let mut found = timeout(PROBE_INTERVAL, ask(present)).await.unwrap_or(Err(()));
         if found.is_err() {
             found = select_ok((0..self.urls.len()).map(|at| Box::pin(ask(at)))).await.map(|(at, _)| at);
         }

@@ -24,7 +24,11 @@ pub(super) fn recover(
             }
         };
         let log = wal::read(log_files, saved.position)?;
-        if !log.is_damaged() && log.committed >= saved.position.index {
+        // An older snapshot would need the damaged part of the log too.
+        if log.is_damaged() {
+            return Ok(newest.unwrap_or((saved, log)));
+        }
+        if log.committed >= saved.position.index {
             warnings.extend(unconfirmed);
             return Ok((saved, log));
         }
