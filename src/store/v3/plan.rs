@@ -69,6 +69,10 @@ impl<'a> Planner<'a> {
     }
 
     fn check_range(&mut self, range: &Range) -> Result<(), Error> {
+        // As in etcd, only a read outside a transaction takes every negative revision for the present.
+        if range.revision < self.store.compacted().min(0) {
+            return Err(Error::Compacted);
+        }
         let (oldest, newest) = self.readable;
         check_revision(
             range.revision,
