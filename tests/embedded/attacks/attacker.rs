@@ -131,7 +131,7 @@ impl Attacker {
         let identity = PeerIdentity {
             cluster_id: cluster.id,
             member_id: ID,
-            command_version: 1,
+            command_version: quorate::internals::replica::COMMAND_VERSION,
             peer_urls: vec![url.clone()],
             key: MemberKey::new(&[7; 32]),
             process_key: MemberKey::new(&[8; 32]),
