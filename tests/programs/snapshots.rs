@@ -72,6 +72,7 @@ impl Member {
     }
 
     fn start(mut self) -> Self {
+        self.process.kill();
         self.process.start().unwrap();
         let started = Instant::now();
         while !Connection::new(self.address).get("/health").is_ok_and(|response| response.status == 200) {
