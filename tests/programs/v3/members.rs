@@ -29,9 +29,9 @@ async fn a_learner_joins_is_promoted_and_replaces_the_leader() {
     config.initial_cluster[0] = cluster.members[0].config.initial_cluster[0].clone();
     config.initial_cluster_state = ClusterState::Existing;
     let add = json!({"peerURLs": [config.listen_peer_urls[0].as_str()], "isLearner": true});
-    let id = first.ok("MemberAdd", add.clone()).await["member"]["ID"].take();
+    let id = first.ok("MemberAdd", add).await["member"]["ID"].take();
     for (method, request, error) in [
-        ("MemberAdd", add, "Peer URLs already exists"),
+        ("MemberAdd", json!({"peerURLs": [cluster.members[0].peer_url()]}), "Peer URLs already exists"),
         (
             "MemberPromote",
             json!({"ID": id}),
