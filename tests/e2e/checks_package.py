@@ -169,9 +169,10 @@ def use(network, member):
     new_token = blocks("How the members find each other")[0].splitlines()[0]
     for block in [*blocks("Logs"), *blocks("Discovery URLs"), new_token]:
         network.run(block.replace("HOST", "10.0.0.1"))
-    [file, example] = blocks("Configuration files")
-    (network.ctx.dir / "n1.yml").write_text(file)
-    network.run("quorate config -config-file n1.yml")
+    [file] = blocks("Configuration files")
+    member.write("/tmp/n1.yml", file.encode())
+    member.run("quorate config -config-file /tmp/n1.yml")
+    [example] = blocks("Check a configuration")
     command, _, printed = example.partition("\n")
     expect_equal(network.run(command.removeprefix("$ ")), printed, f"the output of {command!r}")
     [backup, timer, restore, _] = blocks("Back up and restore")

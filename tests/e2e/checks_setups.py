@@ -209,3 +209,15 @@ def setups(ctx):
         expect(not failures, "\n    ".join([f"{len(failures)} of {len(runs)} runs", *failures]))
         list(pool.map(lambda pki: (check_servers(ctx, pki), check_import(ctx, root, pki.form)), pkis))
     ctx.note(f"{len(chosen)} set-ups, of which only etcd starts with {sum(bool(setup.refusal) for setup in chosen)}")
+
+
+@check("joins-despite-cloud-config")
+def joins_despite_cloud_config(ctx):
+    """A new machine has the settings of `member add`, and a cloud-config whose discovery service is gone."""
+    (founder,) = ctx.static_cluster(size=1)
+    file = ctx.dir / "cloud-config.yaml"
+    file.write_text(f"coreos:\n  etcd:\n    discovery: http://127.0.0.1:{free_port()}/token\n")
+    new = ctx.member("m2", env={"ETCD_CONFIG_FILE": str(file), "ETCD_ADDR": "{client}", "ETCD_PEER_ADDR": "{peer}"})
+    added = ctx.run(ctx.programs["etcdctl"], "--endpoints", founder.url, "member", "add", "m2", f"http://127.0.0.1:{new.peer_port}")
+    new.env |= dict(re.findall(r'(ETCD_\w+)="(.*)"', added.stdout))
+    ctx.expect_forms([founder, new.start()])
