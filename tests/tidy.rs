@@ -267,7 +267,7 @@ fn requests_for_keys_pass_the_gate() {
         (".write_for_client(", &["shared/gate/paths.rs"]),
         // The functions in these files ask the gate first.
         (".backend.watch(", &["v2/keys/watch.rs"]),
-        (".read_v3(", &["v3/call.rs"]),
+        (".read_v3(", &["v3/call.rs", "v3/services/queue.rs"]),
         (".write_v3(", &["v3/call.rs"]),
         // These create discovery tokens.
         (".backend.write(", &["shared/registry.rs", "v2/discovery.rs"]),

@@ -10,12 +10,18 @@
 //! the log is reset, recovery uses this checkpoint as the new base of the log.
 
 use super::member::RecoveredMember;
-use super::restore::INDEX_MARGIN;
 use crate::replica::{LogPosition, Recovered, State};
 use crate::server::StartError;
 use raft::eraftpb::{ConfState, HardState};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+/// How far the indexes of a new cluster continue after those of the survivor or of a backup.
+///
+/// Clients may have seen indexes of later writes. Indexes must not go back for them, so the margin
+/// is larger than any realistic number of lost writes. A watcher that continues from an old index
+/// gets error 401 and reads its keys again.
+pub(super) const INDEX_MARGIN: u64 = 1_000_000_000;
 
 /// Removes all other members from the cluster.
 pub(crate) fn force_new_cluster(member: RecoveredMember) -> Result<RecoveredMember, StartError> {

@@ -7,6 +7,7 @@
 use super::bootstrap::{
     FoundingMember, history_limits, initial_hard_state, initialize, name_and_urls, own_peer_urls, with_ids,
 };
+use super::force_new_cluster::INDEX_MARGIN;
 use crate::proto::state::record::Body;
 use crate::replica::State;
 use crate::server::StartError;
@@ -15,13 +16,6 @@ use crate::storage::DataDir;
 use crate::transfer::backup::BackupError;
 use crate::transfer::open_saved;
 use std::path::Path;
-
-/// How far the indexes of the new cluster continue after those of the backup.
-///
-/// Clients may have seen indexes of writes after the backup. Indexes must not go back for them, so
-/// the margin is larger than any realistic number of lost writes. A watcher that continues from an
-/// old index gets error 401 and reads its keys again.
-pub(super) const INDEX_MARGIN: u64 = 1_000_000_000;
 
 /// A data directory that was created from a backup.
 #[derive(Debug)]

@@ -30,7 +30,7 @@
 //! Only a read of the state of one member (`quorum=false`) is checked with the users and roles of
 //! this state. If the member is cut off from the leader, both are old.
 //!
-//! `passwords` verifies passwords.
+//! `passwords` verifies passwords, and `tokens` the tokens of the v3 API.
 
 mod caller;
 pub(crate) mod credentials;
