@@ -31,6 +31,7 @@ def enter_own_network(ctx):
     expect_equal(libc.unshare(CLONE_NEWNET), 0, "unshare")
     ctx.cleanups += [lambda: os.close(original), lambda: libc.setns(original, CLONE_NEWNET)]
     links = "link set lo up\nlink add pg1 type veth peer name pg2\nlink set pg1 up\nlink set pg2 up\n"
+    links += "address add 192.0.2.1/24 dev pg1\naddress add 192.0.2.2/24 dev pg2\n"
     expect_equal(ctx.run("ip", "-batch", "-", stdin=links).returncode, 0, "exit code of ip")
 
 
