@@ -4,6 +4,8 @@
 #
 #   deploy/build.sh
 #
+# PROFILE=dist adds link-time optimization, which takes much longer. benches/results/PROFILE.md has its gain.
+#
 # For another target, with the tools that install.md lists:
 #
 #   deploy/build.sh --target aarch64-unknown-linux-musl
@@ -26,23 +28,26 @@ target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 # build_packages TRIPLE
 build_packages() {
-    local triple=$1 programs=$target/dist arch
+    local triple=$1 profile=${PROFILE:-release} programs arch
     case $triple in
         x86_64-*) arch=amd64 ;;
         aarch64-*) arch=arm64 ;;
         *) echo "build.sh: there are no packages for $triple" >&2; exit 1 ;;
     esac
     command -v dpkg-deb > /dev/null || { echo "build.sh: needs dpkg-deb" >&2; exit 1; }
+    # Every target needs the programs of this machine, because they print the manual pages.
+    cargo build --locked --profile "$profile" --bins --target-dir "$target"
     # Without names of functions, a program has a tenth of the size. The message of a crash still names the line.
-    export CARGO_PROFILE_DIST_DEBUG=false CARGO_PROFILE_DIST_STRIP=symbols
     if [ "$triple" != "$host" ]; then
         command -v cargo-zigbuild > /dev/null || { echo "build.sh: needs cargo-zigbuild, see install.md" >&2; exit 1; }
-        cargo zigbuild --locked --profile dist --bins --target "$triple" --target-dir "$target"
-        programs=$target/$triple/dist
+        CARGO_PROFILE_RELEASE_STRIP=symbols \
+            cargo zigbuild --locked --profile "$profile" --bins --target "$triple" --target-dir "$target"
+        programs=$target/$triple/$profile
+    else
+        programs=$target/stripped
+        install -D --strip --target-directory "$programs" "$target/$profile"/{quorate,etcdctl}
     fi
-    # Every target needs the programs of this machine, because they print the manual pages.
-    cargo build --locked --profile dist --bins --target-dir "$target"
-    deploy/package/package.py --programs "$programs" --run "$target/dist" --arch "$arch" --out "$target/packages"
+    deploy/package/package.py --programs "$programs" --run "$target/$profile" --arch "$arch" --out "$target/packages"
 }
 
 # build FLAG ARGUMENT...: runs cargo build with a compiler flag. Because of --target, the flag does
