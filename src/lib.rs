@@ -1,4 +1,4 @@
-//! Quorate: a Raft-replicated key-value store for coordination, with the HTTP API of etcd v2.
+//! Quorate: a Raft-replicated key-value store for coordination, with the v2 and v3 APIs of etcd.
 //!
 //! Services register themselves with keys that expire, find each other, and watch for changes. A
 //! program can run a member inside itself with [`Server`], or use a cluster elsewhere. Both have the
@@ -48,6 +48,7 @@
 //! ```
 //!
 //! - `server` contains the command line, the log and other parts that only the two programs need.
+//! - `v3` serves the v3 API on the client port.
 //! - `web` adds the web page at `/` of the client port.
 
 // Without `internals`, the parts of the modules that only programs and tests use are not reachable.

@@ -29,7 +29,8 @@ fn main() -> ExitCode {
         Ok(Invocation::Help(text)) => print(&text),
         Ok(Invocation::Version) => {
             let (version, commit) = (env!("CARGO_PKG_VERSION"), quorate::internals::COMMIT);
-            print(&format!("quorate {version}\ncommit {commit}\netcd v2 API\n"))
+            let v3 = if cfg!(feature = "v3") { "etcd v3 API\n" } else { "" };
+            print(&format!("quorate {version}\ncommit {commit}\netcd v2 API\n{v3}"))
         }
         Ok(Invocation::Serve(config, warnings)) => quorate::internals::server::serve(*config, warnings),
         Ok(Invocation::ManPage) => print(&quorate::internals::tools::manual::man_page(&command())),
