@@ -19,7 +19,7 @@ pub type TokenHash = [u8; 32];
 /// The valid tokens. Deadlines are in milliseconds of cluster time. Clones share their data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tokens {
-    by_hash: OrdMap<TokenHash, (Arc<str>, u64)>,
+    entries: OrdMap<TokenHash, (Arc<str>, u64)>,
     by_user: OrdMap<Arc<str>, OrdSet<(u64, TokenHash)>>,
     by_deadline: OrdSet<(u64, TokenHash)>,
 }
@@ -39,7 +39,7 @@ impl Tokens {
     /// Returns the user and the deadline of a token that is valid at this time.
     #[must_use]
     pub fn get(&self, hash: &TokenHash, now: u64) -> Option<(&Arc<str>, u64)> {
-        let (user, deadline) = self.by_hash.get(hash)?;
+        let (user, deadline) = self.entries.get(hash)?;
         (now <= *deadline).then_some((user, *deadline))
     }
 
@@ -52,7 +52,7 @@ impl Tokens {
     pub fn insert(&mut self, user: &str, hash: TokenHash, deadline: u64) {
         self.remove(&hash);
         let own = self.by_user.get(user).filter(|tokens| tokens.len() >= PER_USER_MAX);
-        let is_full = self.by_hash.len() >= TOKENS_MAX;
+        let is_full = self.entries.len() >= TOKENS_MAX;
         let crowded = if own.is_none() && is_full {
             self.by_user.values().max_by_key(|tokens| tokens.len())
         } else {
@@ -65,12 +65,12 @@ impl Tokens {
             self.by_user.get_key_value(user).map_or_else(|| Arc::from(user), |(user, _)| Arc::clone(user));
         self.by_user.entry(Arc::clone(&user)).or_default().insert((deadline, hash));
         self.by_deadline.insert((deadline, hash));
-        self.by_hash.insert(hash, (user, deadline));
+        self.entries.insert(hash, (user, deadline));
     }
 
     /// Postpones the deadline of a token, if the table still has it.
     pub fn renew(&mut self, hash: TokenHash, deadline: u64) {
-        if let Some((user, before)) = self.by_hash.get(&hash).cloned() {
+        if let Some((user, before)) = self.entries.get(&hash).cloned() {
             self.insert(&user, hash, deadline.max(before));
         }
     }
@@ -94,7 +94,7 @@ impl Tokens {
     }
 
     fn remove(&mut self, hash: &TokenHash) {
-        let Some((user, deadline)) = self.by_hash.remove(hash) else { return };
+        let Some((user, deadline)) = self.entries.remove(hash) else { return };
         self.by_deadline.remove(&(deadline, *hash));
         if let Some(tokens) = self.by_user.get_mut(&user) {
             tokens.remove(&(deadline, *hash));

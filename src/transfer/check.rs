@@ -40,7 +40,7 @@ pub fn check(path: &Path, as_json: bool, out: &mut dyn Write) -> Result<(), Back
         match record?.body {
             Some(Body::Head(head)) => now_ms = head.time_ms,
             Some(Body::Leases(page)) => {
-                leases.extend(page.leases.iter().map(|lease| (lease.id, lease.deadline_ms)))
+                leases.extend(page.leases.iter().map(|lease| (lease.id, lease.deadline_ms)));
             }
             Some(Body::Page(page) | Body::Flat(page)) => {
                 for node in &page.nodes {

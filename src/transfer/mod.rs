@@ -12,7 +12,8 @@ pub mod migration;
 mod report;
 pub(crate) mod snapshot;
 mod source;
-#[cfg(all(test, feature = "server"))]
+#[cfg(test)]
+#[cfg(feature = "server")]
 mod tests;
 
 pub use check::check;

@@ -28,6 +28,7 @@ pub const TTL_MS: std::ops::Range<u64> = 100..5_000;
 const TTL_STEP: u64 = 1_000;
 
 /// The result of a request.
+#[expect(clippy::large_enum_variant, reason = "an outcome is passed on, and never stored")]
 pub enum Outcome {
     Written(Result<Arc<Event>, StoreError>),
     Read(Store),

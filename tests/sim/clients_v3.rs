@@ -162,7 +162,7 @@ fn check_txn(txn: &Txn, applied: &Applied, observed: i64, invariants: &Invariant
     for (op, result) in if holds { &txn.success } else { &txn.failure }.iter().zip(results) {
         match (op, result) {
             (Op::Range(range), OpResult::Range(found)) => {
-                known.read(&range.keys, applied.revision, &found.pairs)
+                known.read(&range.keys, applied.revision, &found.pairs);
             }
             (Op::Delete(keys), OpResult::Delete { deleted, .. }) => {
                 known.read(keys, before, deleted.pairs());

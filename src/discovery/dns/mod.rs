@@ -124,7 +124,7 @@ impl Resolver {
                 Ok(records) if records.is_empty() => {}
                 Ok(records) => return Ok(records),
                 Err(reason) => {
-                    outcome = outcome.and(Err(DnsError::NoAnswer { name: host(&candidate), reason }))
+                    outcome = outcome.and(Err(DnsError::NoAnswer { name: host(&candidate), reason }));
                 }
             }
         }

@@ -297,7 +297,7 @@ fn write_roles(out: &mut BytesMut, auth: &Auth) {
     names.sort_unstable();
     out.put_slice(b"{\"roles\":");
     write_list(out, Some(names), |out, name| {
-        write_role(out, auth, name, &auth.role(name).unwrap_or_default())
+        write_role(out, auth, name, &auth.role(name).unwrap_or_default());
     });
     out.put_slice(b"}\n");
 }

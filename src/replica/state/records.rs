@@ -123,7 +123,7 @@ impl State {
                 }
                 Some(Body::Leases(page)) => records_v3::add_leases(page, &mut store)?,
                 Some(Body::Flat(page)) => {
-                    page.nodes.iter().try_for_each(|node| store.add_flat(node_from(node)))?
+                    page.nodes.iter().try_for_each(|node| store.add_flat(node_from(node)))?;
                 }
                 Some(Body::Changes(page)) => records_v3::add_changes(page, &events, &mut store)?,
                 Some(Body::Tail(_)) => {}

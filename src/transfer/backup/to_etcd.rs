@@ -54,7 +54,7 @@ pub(in crate::transfer) async fn copy_to_etcd(
             Some(Body::Page(page)) => nodes.extend(page.nodes),
             Some(Body::Flat(page)) => flat.extend(page.nodes.into_iter().map(|node| node.key)),
             Some(Body::Leases(page)) => {
-                leases.extend(page.leases.iter().map(|lease| (lease.id, lease.deadline_ms)))
+                leases.extend(page.leases.iter().map(|lease| (lease.id, lease.deadline_ms)));
             }
             _ => {}
         }

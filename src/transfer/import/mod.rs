@@ -90,7 +90,7 @@ fn read(args: &DirArgs, warnings: &mut Vec<String>) -> Result<(Records, Option<S
         Ok(None) => {}
         Err(error) if args.v3 => return Err(error),
         Err(error) => {
-            warnings.push(format!("the data of the v3 API is not imported, and cannot be counted: {error}"))
+            warnings.push(format!("the data of the v3 API is not imported, and cannot be counted: {error}"));
         }
     }
     let auth = (auth.revision > 0).then(|| auth_record(&auth));

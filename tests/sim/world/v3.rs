@@ -110,7 +110,7 @@ impl World {
             client.next_at = self.now + self.rng.random_range(1..400);
             match reply {
                 Reply::WriteV3 { result, .. } => {
-                    client.check_write(&request, result.clone(), &mut self.invariants, &mut self.coverage)
+                    client.check_write(&request, result.clone(), &mut self.invariants, &mut self.coverage);
                 }
                 Reply::Read { .. } => client.check_read(&request, view, &mut self.invariants),
                 _ => {}

@@ -123,7 +123,7 @@ pub(super) fn visible_part(
         (_, KeysRequest::Write { .. }) if may_read(checked.key().as_bytes()) => {}
         // The cause contains the value.
         (Some(code), _) if code == ErrorCode::TestFailed as u16 => {
-            response.set("cause", &checked.key().to_string())?
+            response.set("cause", &checked.key().to_string())?;
         }
         (Some(_), _) => {}
         (None, KeysRequest::Write { command, .. }) => {

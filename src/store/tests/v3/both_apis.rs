@@ -60,7 +60,7 @@ fn each_change_has_these_events_in_both_apis() {
         match step {
             Step::V2(command) => changes.push(ok(&mut store, &command)),
             Step::V3(command) => {
-                drop(store.apply_v3(ClusterTime(0), &Write::new(command), &mut changes).unwrap())
+                drop(store.apply_v3(ClusterTime(0), &Write::new(command), &mut changes).unwrap());
             }
             Step::Wait(ms) => store.expire_into(ClusterTime(ms), 1000, &mut changes),
         }

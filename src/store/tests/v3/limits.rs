@@ -9,10 +9,10 @@ fn drain(hub: &mut WatchHub, stream: StreamId) -> Vec<String> {
     loop {
         match hub.next(stream) {
             Next::Item(WatchItem::Events { id, batch }) => {
-                items.push(format!("{id}: {} up to {}", batch.events().count(), batch.revision))
+                items.push(format!("{id}: {} up to {}", batch.events().count(), batch.revision));
             }
             Next::Item(WatchItem::Compacted { id, oldest }) => {
-                items.push(format!("{id}: compacted {oldest}"))
+                items.push(format!("{id}: compacted {oldest}"));
             }
             Next::Item(WatchItem::Progress { revision, .. }) => items.push(format!("progress {revision}")),
             Next::Searching => {}

@@ -278,10 +278,10 @@ impl Run {
                     self.received(id, batch.revision, &found);
                 }
                 Next::Item(WatchItem::Compacted { id, .. }) => {
-                    assert!(self.watches.remove(&id).unwrap().1 < self.model.compacted)
+                    assert!(self.watches.remove(&id).unwrap().1 < self.model.compacted);
                 }
                 Next::Item(WatchItem::Progress { revision, .. }) => {
-                    self.watches.clone().into_keys().for_each(|id| self.received(id, revision, &[]))
+                    self.watches.clone().into_keys().for_each(|id| self.received(id, revision, &[]));
                 }
                 Next::Searching | Next::Idle | Next::Closed => {}
             }

@@ -150,7 +150,7 @@ fn every_flipped_byte_is_detected_or_harmless() {
             fs::write(&file.path, &damaged).unwrap();
             match log.read(false) {
                 Ok((keys, text)) => {
-                    assert!(keys == undamaged.0 || text.contains(file.path.to_str().unwrap()), "{at}")
+                    assert!(keys == undamaged.0 || text.contains(file.path.to_str().unwrap()), "{at}");
                 }
                 Err(error) => assert!(error.contains(file.path.to_str().unwrap()), "{at}: {error}"),
             }

@@ -136,7 +136,7 @@ impl Log {
             ENTRY => self.add_entry(decode(record.data)?)?,
             HARD_STATE => self.committed = decode::<HardState>(record.data)?.commit,
             SNAPSHOT if decode::<WalSnapshot>(record.data.clone())?.index == self.since.index => {
-                self.drop_superseded()
+                self.drop_superseded();
             }
             METADATA | CHECKSUM | SNAPSHOT => {}
             other => return Err(format!("a record has the unknown type {other}")),

@@ -51,7 +51,7 @@ impl Database {
             Change::DeleteRange(delete) => self.transact(&caller, &Kind::DeleteRange(delete))?,
             Change::Txn(txn) => self.transact(&caller, &Kind::Txn(txn))?,
             Change::Compaction(to) if to.revision <= self.revision => {
-                self.compacted = self.compacted.max(to.revision)
+                self.compacted = self.compacted.max(to.revision);
             }
             Change::LeaseGrant(LeaseGrant { ttl, id })
                 if id != 0 && ttl <= LEASE_TTL_MAX && !self.has_alarm(NO_SPACE) =>

@@ -86,10 +86,10 @@ impl Users {
                 self.by_name.insert(new.name, user);
             }
             AuthChange::UserDelete(Names { name, .. }) if !is_protected(&name) => {
-                _ = self.by_name.remove(&name)?
+                _ = self.by_name.remove(&name)?;
             }
             AuthChange::PasswordChange(new) => {
-                set_password(self.by_name.get_mut(&new.name)?, &new.password, &new.hash)?
+                set_password(self.by_name.get_mut(&new.name)?, &new.password, &new.hash)?;
             }
             AuthChange::RoleGrant(Names { name, role }) if role == ROOT || self.roles.contains_key(&role) => {
                 let roles = &mut self.by_name.get_mut(&name)?.roles;

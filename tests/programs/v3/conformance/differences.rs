@@ -12,7 +12,7 @@ pub fn explain(step: &Step, etcd: &mut Value, ours: &mut Value) -> Reasons {
     match step {
         Step::Call { method, .. } if !ours["code"].is_null() => error(method, etcd, ours, &mut reasons),
         Step::Call { method, request, .. } if method.starts_with("Range") => {
-            range(request, etcd, ours, &mut reasons)
+            range(request, etcd, ours, &mut reasons);
         }
         Step::Call { method, request, .. } if method == "Txn" => txn(request, etcd, ours, &mut reasons),
         Step::Call { method, .. } if method == "Campaign" => campaign(etcd, ours, &mut reasons),
