@@ -116,7 +116,6 @@ class Member:
         before, streams = self.memory(), []
         port = self.secure if scheme == "https" else self.plain
         for number in range(count):
-            # One address gets at most half of the connections.
             own_address = (f"127.0.0.{number % 4 + 1}", 0)
             stream = socket.create_connection(("127.0.0.1", port), source_address=own_address)
             if scheme == "https":

@@ -268,7 +268,7 @@ fn requests_for_keys_pass_the_gate() {
         // The functions in these files ask the gate first.
         (".backend.watch(", &["v2/keys/watch.rs"]),
         (".read_v3(", &["v3/call.rs", "v3/services/queue.rs"]),
-        (".write_v3(", &["v3/call.rs"]),
+        (".write_v3(", &["v3/call.rs", "v3/services/queue.rs"]),
         // These create discovery tokens.
         (".backend.write(", &["shared/registry.rs", "v2/discovery.rs"]),
     ] {

@@ -156,7 +156,7 @@ pub(super) async fn respond_to_call<B: Backend>(
     request: Request<Incoming>,
     connection: &ConnectionState,
 ) -> hyper::Response<tonic::body::Body> {
-    // Browsers get here only through a proxy. As in etcd, other clients may use any host name.
+    // Browsers get here only through a proxy. They need `-cors`, because `authority` hides the host name.
     if is_browser(request.headers()) && cross_site::refuse(app, &request, true).is_some() {
         return Status::permission_denied("this web page may not use the API; see -cors").into_http();
     }

@@ -5,6 +5,7 @@
 //! - A socket that takes no bytes is closed (`stream`).
 //! - A connection without streams gets GOAWAY after the idle timeout. Clients may ping at any rate.
 
+use super::authority::AnyAuthority;
 use super::dispatch;
 use super::stream::TimedStream;
 use super::unsent::{Message, Unsent};
@@ -91,7 +92,7 @@ pub(super) async fn serve<B: Backend>(
         .max_send_buf_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX)
         .auto_date_header(false)
-        .serve_connection(TokioIo::new(socket), service);
+        .serve_connection(TokioIo::new(AnyAuthority::new(socket)), service);
     let mut connection = pin!(connection);
     let mut lost = pin!(streams.unsent.lost(CONNECTION_WINDOW as usize));
     tokio::select! {

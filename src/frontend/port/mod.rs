@@ -5,6 +5,7 @@
 //! without hyper. `http2` serves gRPC. `dispatch` passes each request to its handler.
 
 mod accept;
+mod authority;
 mod body;
 mod connection;
 mod detached;

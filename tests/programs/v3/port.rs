@@ -23,6 +23,7 @@ const WINDOW_UPDATE: u8 = 8;
 const CONTINUATION: u8 = 9;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
+const PADDED_WITH_PRIORITY: u8 = 0x28;
 
 /// Starts a member with a further port that has these limits.
 async fn start_port(config: ServeConfig) -> (Cluster, SocketAddr) {
@@ -92,6 +93,8 @@ async fn invalid_frames_close_only_their_connection() {
         (DATA, 0, 0, &b"x"[..]),
         (DATA, 0, 1, &vec![0; 1 << 20]),
         (HEADERS, END_HEADERS, 1, &[0xff; 20]),
+        (HEADERS, END_HEADERS, 1, b"\x41\x7f\xff\x7f"),
+        (HEADERS, END_HEADERS | PADDED_WITH_PRIORITY, 1, b"\xff\x41"),
         (SETTINGS, 0, 0, b"odd"),
         (PING, 0, 0, b"short"),
         (WINDOW_UPDATE, 0, 0, &[0x7f, 0xff, 0xff, 0xff]),
@@ -108,6 +111,41 @@ async fn invalid_frames_close_only_their_connection() {
     }
     endless_head.closed().await;
     client.put("/k", "v").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_authority_is_accepted() {
+    // In HPACK: the method, the scheme and the path come before the authority, the content type after it.
+    const BEFORE: &[u8] = b"\x83\x86\x04\x1c/grpc.health.v1.Health/Check";
+    const AFTER: &[u8] = b"\x0f\x10\x10application/grpc";
+    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let mut frames = Frames::connect(address).await;
+    let long = [&b"\x41\x7f\x49"[..], &[b'/'; 200]].concat();
+    let authorities: [&[u8]; 8] = [
+        b"\x41\x14#initially=[a:1;b:2]",
+        b"\xbe", // the same, from the dynamic table
+        b"\x81", // empty, from the static table
+        b"\x01\x00",
+        b"\x11\x82\xff\xaf", // `#` in Huffman code
+        b"\x40\x0a:authority\x07a:1,b:2",
+        b"\x00\x88\xb8\x3b\x53\x39\xec\x32\x7d\x7f\x01/",
+        &long,
+    ];
+    for (stream, authority) in (1..).step_by(4).zip(authorities) {
+        let block = [BEFORE, authority, AFTER].concat();
+        let padded = [&[2, 0, 0, 0, 0, 15], &block[..], &[0, 0]].concat();
+        for (stream, flags, payload) in [(stream, 0, block), (stream + 2, PADDED_WITH_PRIORITY, padded)] {
+            let head = [0, 0, 0, HEADERS, END_HEADERS | flags, 0, 0, 0, stream];
+            let mut bytes = [&head[..], &payload].concat();
+            bytes[1..3].copy_from_slice(&(payload.len() as u16).to_be_bytes());
+            for piece in bytes.chunks(usize::from(stream)) {
+                frames.0.write_all(piece).await.unwrap();
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            frames.send(DATA, END_STREAM, stream.into(), &frame(b"")).await;
+            assert!(frames.next(DATA).await.is_some(), "{}", authority.escape_ascii());
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
