@@ -12,9 +12,7 @@ use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::proto::v3::etcdserverpb::LeaseGrantRequest;
 use crate::store::Node;
-use crate::store::v3::{
-    Command, Compare, Error, KeyRange, Op, OpResult, Put, Range, Relation, Target, Txn, Write,
-};
+use crate::store::v3::{Command, Compare, Error, KeyRange, Op, OpResult, Put, Range, Relation, Target, Txn};
 use bytes::Bytes;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -74,7 +72,8 @@ impl Queue {
             lease = lease::grant(call.clone(), LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
         }
         let place = self.enter(call, lease, value).await?;
-        let mut waiter = Waiter { call: call.clone(), withdrawal: Some(self.withdrawal(&place)) };
+        let mut waiter =
+            Waiter { call: call.clone(), key: place.key.clone(), withdrawal: Some(self.withdrawal(&place)) };
         let revision = self.wait(call, &place).await?;
         waiter.withdrawal = None;
         Ok((place, revision))
@@ -163,6 +162,7 @@ impl Place {
 /// Takes a client out of the queue if its call ends early.
 struct Waiter<B: Backend> {
     call: Call<B>,
+    key: Bytes,
     withdrawal: Option<Txn>,
 }
 
@@ -173,8 +173,10 @@ impl<B: Backend> Drop for Waiter<B> {
             return;
         };
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let backend = self.call.app.backend.clone();
+        let (call, key) = (self.call.clone(), self.key.clone());
         // If this fails, the key ends with its lease.
-        runtime.spawn(async move { _ = backend.write_v3(Write::new(Command::Txn(txn))).await });
+        runtime.spawn(async move {
+            _ = call.write(Command::Txn(txn), &|permit| permit.allows_range(Access::Write, &key, b"")).await;
+        });
     }
 }
