@@ -273,7 +273,12 @@ async fn finish(api: &Api) -> Vec<Tree> {
 fn report(history: &History, nemesis: &Nemesis, leases: &[leases::Lease], size: usize, seed: u64) {
     let calls = history.calls();
     let unknown = calls.iter().filter(|call| call.returned.is_none()).count();
-    let writes = calls.iter().filter(|call| call.wrote.is_some()).count();
+    // A write of v3 has no index.
+    let is_write = |call: &&history::Call| {
+        let is_put = matches!(call.operation, history::Operation::Register(checker::RegisterOp::Write(_)));
+        call.wrote.is_some() || (is_put && call.returned.is_some())
+    };
+    let writes = calls.iter().filter(is_write).count();
     let events = history.watchers().values().map(Vec::len).max().unwrap_or(0);
     let mut writes_at: Vec<u64> = calls.iter().filter_map(|call| call.wrote.and(call.returned)).collect();
     writes_at.sort_unstable();
