@@ -78,6 +78,10 @@ pub struct Report {
     /// The members that this one has found to have another history.
     #[prost(fixed64, repeated, tag = "7")]
     pub conflicts: ::prost::alloc::vec::Vec<u64>,
+    /// XXH3 of the data of the last entry in `committed`; 0 if it is compacted. It distinguishes two
+    /// histories that have the same terms.
+    #[prost(fixed64, tag = "8")]
+    pub entry_hash: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Position {

@@ -167,9 +167,11 @@ def unnoticed_restore(ctx):
     keeper, restored, lagging = ctx.static_cluster()
     lagging.stop()
     ctx.put(restored, "/before", "v")
+    # Both histories then begin with an election, so they usually have the same terms.
+    keeper.kill()
     restored.kill()
     copy = shutil.copytree(restored.data, ctx.dir / "copy")
-    ctx.wait_healthy([keeper, restored.start()])
+    ctx.wait_healthy([keeper.start(), restored.start()])
     for _ in range(20):
         ctx.put(keeper, "/kept", "yes")
     keeper.kill()

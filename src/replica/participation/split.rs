@@ -27,6 +27,7 @@ use crate::replica::state::State;
 use raft::StateRole;
 use raft::eraftpb::{Entry, Message, MessageType};
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// How long the alarm lasts after the last sign without a proof. Members call each other every second.
 const SUSPICION: Duration = Duration::from_secs(10);
@@ -87,11 +88,19 @@ impl Replica {
         // Members that have never met cannot have a corrupt copy of the same history.
         let have_met = self.incarnation_of(from) != 0
             || report.membership.as_ref().is_some_and(|theirs| incarnation_in(theirs, own) != 0);
-        let differs = committed.any(|position| self.history.excludes(position))
+        let own_hash = committed.clone().next_back().and_then(|position| self.entry_hash(position));
+        let differs = own_hash.is_some_and(|hash| ![0, hash].contains(&report.entry_hash))
+            || committed.any(|position| self.history.excludes(position))
             || members.any(|member| self.knows_other_data(member.id, member.incarnation))
             || (!have_met && digests_differ(report, &self.state, &self.survey.digests));
         self.conflicts.on_report(from, differs, report.conflicts.contains(&own));
         self.forget_foreign_leader();
+    }
+
+    /// The hash of the entry at a position, if the log contains it.
+    pub(crate) fn entry_hash(&self, at: LogPosition) -> Option<u64> {
+        let entry = self.raw.store().get(at.index).filter(|entry| entry.term == at.term)?;
+        Some(xxh3_64(&entry.data))
     }
 
     /// Whether this member knows another data directory for another member. 0 is an unknown one.

@@ -53,6 +53,7 @@ impl Replica {
                 .map(|at| Position { index: at.index, term: at.term })
                 .collect(),
             conflicts: self.conflicts.found(),
+            entry_hash: self.entry_hash(self.state.applied).unwrap_or(0),
         }
     }
 
