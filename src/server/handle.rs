@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::mpsc::{self, error::TrySendError};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, oneshot, watch};
 
 /// How long a request waits for the v3 API if that is about to start, and how often it checks.
 const V3_START_WAIT: Duration = Duration::from_secs(2);
@@ -156,6 +156,19 @@ impl Handle {
     }
 }
 
+/// Runs the reads of a writing transaction on one of a few blocking threads.
+async fn long_read<T: Send + 'static>(
+    read: impl FnOnce() -> Result<T, v3::Error> + Send + 'static,
+) -> Result<T, V3Error> {
+    static THREADS: Semaphore = Semaphore::const_new(4);
+    let turn = THREADS.acquire().await;
+    let task = tokio::task::spawn_blocking(move || {
+        let _turn = turn;
+        read()
+    });
+    Ok(task.await.map_err(|_| BackendError::Stopped)??)
+}
+
 impl Backend for Handle {
     type Watch = ServerWatch;
 
@@ -253,6 +266,10 @@ impl Backend for Handle {
         if write.reads_history() || self.summary().revision == 0 {
             let view = self.read_v3(Consistency::Linearizable).await?;
             write.readable = (view.store.oldest_revision(), view.store.revision());
+            if let v3::Command::Txn(txn) = write.command.clone() {
+                let view = Arc::clone(&view);
+                long_read(move || view.store.check_old_ranges(&txn)).await?;
+            }
             history = Some(view);
         }
         let (reply, answer) = oneshot::channel();
@@ -262,7 +279,7 @@ impl Backend for Handle {
             return Ok(applied);
         }
         let complete = move || applied.complete(history.as_ref().map(|view| &view.store)).map(|()| applied);
-        Ok(tokio::task::spawn_blocking(complete).await.map_err(|_| BackendError::Stopped)??)
+        long_read(complete).await
     }
 
     fn watch_v3(&self) -> WatchStream {

@@ -1,7 +1,9 @@
 //! The requests of the v3 API, and their errors.
 #![allow(missing_docs)] // most names are those of the v3 API
 
-use crate::store::command::COMMAND_BYTES_MAX;
+use crate::store::command::{COMMAND_BYTES_MAX, DIRECTORY_BYTES_MAX};
+use crate::store::event::NODE_BYTES;
+use crate::store::key::Key;
 use crate::store::key_range::KeyRange;
 use bytes::Bytes;
 
@@ -11,6 +13,16 @@ const DEPTH_MAX: usize = 32;
 
 /// Upper bound of an encoded operation without its keys and values, in bytes.
 const OPERATION_BYTES: usize = 100;
+
+/// Maximum memory of all directories above the keys that a transaction puts, in bytes. Otherwise, one
+/// request could create a million directories.
+const TXN_DIRECTORY_BYTES_MAX: usize = 16 << 20;
+
+/// Returns a name as a path, if the v2 API could create a file with it.
+#[must_use]
+pub fn tree_key(name: Bytes) -> Option<Key> {
+    Key::from_clean(name).filter(|key| !key.is_root() && key.ancestor_bytes() <= DIRECTORY_BYTES_MAX)
+}
 
 /// Why a request failed. It has changed nothing. Clients recognize errors by their text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -63,6 +75,19 @@ impl Range {
     #[must_use]
     pub fn is_cheap(&self) -> bool {
         self.keys.is_single() && self.revision <= 0
+    }
+
+    /// How many of the `count` keys in the range the read may have to visit.
+    pub(super) fn visits(&self, count: usize) -> usize {
+        let filters = [
+            self.min_mod_revision,
+            self.max_mod_revision,
+            self.min_create_revision,
+            self.max_create_revision,
+        ];
+        let is_plain = self.sort_by == SortBy::Key && !self.descending && filters == [0; 4];
+        // Hidden keys are counted one by one.
+        if is_plain && !self.keys.may_show_hidden() { count.min(self.pairs_max()) } else { count }
     }
 
     /// The maximum number of pairs in the result.
@@ -168,6 +193,16 @@ impl Txn {
             })
     }
 
+    fn directory_bytes(&self) -> usize {
+        let above = |key: Key| key.ancestor_bytes() + key.depth() * NODE_BYTES as usize;
+        let ops = self.ops().map(|op| match op {
+            Op::Put(put) => tree_key(put.key.clone()).map_or(0, above),
+            Op::Txn(txn) => txn.directory_bytes(),
+            Op::Range(_) | Op::Delete(_) => 0,
+        });
+        ops.sum()
+    }
+
     fn is_deeper_than(&self, depth: usize) -> bool {
         depth == 0 || self.ops().any(|op| matches!(op, Op::Txn(txn) if txn.is_deeper_than(depth - 1)))
     }
@@ -248,10 +283,11 @@ impl Write {
         rights + if let Command::Txn(txn) = &self.command { txn.bytes() } else { 0 }
     }
 
-    /// Checks that members can send and decode the command.
+    /// Checks that members can send, decode and apply the command.
     pub fn check_size(&self) -> Result<(), Error> {
         match &self.command {
             Command::Txn(txn) if txn.is_deeper_than(DEPTH_MAX) => Err(Error::TooManyOps),
+            Command::Txn(txn) if txn.directory_bytes() > TXN_DIRECTORY_BYTES_MAX => Err(Error::TooLarge),
             _ if self.bytes() > COMMAND_BYTES_MAX => Err(Error::TooLarge),
             _ => Ok(()),
         }

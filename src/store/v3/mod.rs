@@ -17,7 +17,6 @@ pub use super::leases::Lease;
 pub use super::removed::Removed;
 pub use super::revisions::{Counters, Event, Revision, Revisions};
 pub use super::state_machine::Changes;
-pub use command::{Command, Compare, Error, Op, Put, Range, Relation, SortBy, Target, Txn, Write};
+pub use command::{Command, Compare, Error, Op, Put, Range, Relation, SortBy, Target, Txn, Write, tree_key};
 pub use result::{Applied, Deleted, OpResult, RangeResult, TxnResult};
 pub use watch::{Batch, Next, StreamId, WatchHub, WatchItem};
-pub use write::tree_key;

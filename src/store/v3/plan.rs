@@ -7,9 +7,9 @@ use crate::store::event::{Node, is_reserved};
 use crate::store::key_range::KeyRange;
 use crate::store::state_machine::Store;
 
-/// Maximum number of keys that a transaction compares or returns. Comparisons delay all other writes,
+/// Maximum number of keys that a transaction compares or reads. Comparisons delay all other writes,
 /// and results need memory. All members must use the same value.
-const KEYS_MAX: usize = 2_000_000;
+pub(super) const KEYS_MAX: usize = 2_000_000;
 
 /// The operations that will run. None of them can fail.
 pub(super) struct Plan<'a> {
@@ -80,8 +80,7 @@ impl<'a> Planner<'a> {
             newest.min(self.store.revision()),
         )?;
         let keys = if range.keys.is_single() { 1 } else { self.store.nodes.count(&range.keys) };
-        // Hidden keys are counted one by one.
-        self.spend(if range.keys.may_show_hidden() { keys } else { keys.min(range.pairs_max()) })
+        self.spend(range.visits(keys))
     }
 
     fn check_put(&self, put: &Put) -> Result<(), Error> {

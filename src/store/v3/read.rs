@@ -1,8 +1,8 @@
 //! Reads of keys and leases. A read at an old revision takes the present keys, and undoes the later
 //! changes.
 
-use super::command::{Error, Range, SortBy, Txn};
-use super::plan::{Plan, Planner, Step, check_revision};
+use super::command::{Error, Op, Range, SortBy, Txn};
+use super::plan::{KEYS_MAX, Plan, Planner, Step, check_revision};
 use super::result::{OpResult, RangeResult, TxnResult};
 use crate::store::byte_order::merge;
 use crate::store::event::Node;
@@ -10,6 +10,7 @@ use crate::store::key_range::KeyRange;
 use crate::store::leases::Lease;
 use crate::store::revisions::Revisions;
 use crate::store::state_machine::Store;
+use std::cell::Cell;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -141,7 +142,8 @@ impl Store {
             let mut sorted: Vec<_> = pairs.collect();
             sorted.sort_by(|left, right| order(left, right, range));
             result.more = sorted.len() > range.pairs_max();
-            result.pairs = sorted.into_iter().take(range.pairs_max()).cloned().collect();
+            // `collect` would reuse the buffer of the whole range.
+            result.pairs.extend(sorted.into_iter().take(range.pairs_max()).cloned());
         }
         result
     }
@@ -149,7 +151,25 @@ impl Store {
     /// Runs a transaction that is [read-only](Txn::is_read_only).
     pub fn read_txn(&self, txn: &Txn) -> Result<TxnResult, Error> {
         self.check_started()?;
+        self.check_old_ranges(txn)?;
         self.read_plan(&Planner::new(self, None, (self.oldest_revision(), self.revision())).plan(txn)?)
+    }
+
+    /// Checks that the ranges at old revisions, in all branches together, do not return too many keys.
+    /// This may take long. Applying a command cannot check it, because members keep different histories.
+    pub fn check_old_ranges(&self, txn: &Txn) -> Result<(), Error> {
+        let keys = Cell::new(0);
+        let exceeds = txn.any(&|op| {
+            if let Op::Range(range) = op
+                && range.revision > 0
+                && !range.keys.is_single()
+                && let Ok(found) = self.range(&Range { count_only: true, ..range.clone() })
+            {
+                keys.set(keys.get() + range.visits(found.count.unsigned_abs() as usize));
+            }
+            keys.get() > KEYS_MAX
+        });
+        if exceeds { Err(Error::TooManyOps) } else { Ok(()) }
     }
 
     fn read_plan(&self, plan: &Plan<'_>) -> Result<TxnResult, Error> {

@@ -1,11 +1,10 @@
 //! Applies v3 commands. A command that changes keys adds exactly one revision, and one v2 event for
 //! each changed file.
 
-use super::command::{Command, Error, Op, Put, Range, Write};
+use super::command::{Command, Error, Op, Put, Range, Write, tree_key};
 use super::plan::{Plan, Planner, Step};
 use super::result::{Applied, DeferredRange, Deleted, OpResult, RangeResult, TxnResult};
 use crate::store::apply::Timing;
-use crate::store::command::DIRECTORY_BYTES_MAX;
 use crate::store::digest;
 use crate::store::event::{Action, Fields, Node};
 use crate::store::key::Key;
@@ -26,12 +25,6 @@ const REMOVAL_EVENTS_MAX: usize = 100_000;
 
 /// v3 does not start above this index, because revisions could overflow.
 const INDEX_MAX: u64 = 1 << 62;
-
-/// Returns a name as a path, if the v2 API could create a file with it.
-#[must_use]
-pub fn tree_key(name: Bytes) -> Option<Key> {
-    Key::from_clean(name).filter(|key| !key.is_root() && key.ancestor_bytes() <= DIRECTORY_BYTES_MAX)
-}
 
 impl Store {
     /// Whether v3 is off, and [`Self::start_v3`] would turn it on.

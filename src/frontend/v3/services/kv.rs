@@ -145,6 +145,9 @@ async fn read_txn<B: Backend>(call: Call<B>, request: pb::TxnRequest, txn: Txn) 
 }
 
 async fn write_txn<B: Backend>(call: Call<B>, request: pb::TxnRequest, txn: Txn) -> Result<Encoded> {
+    /// Limits the results of large ranges that wait to be rendered.
+    static LARGE: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(16);
+    let _turn = if txn.is_cheap() { None } else { LARGE.acquire().await.ok() };
     validate::write_size(&request, &call.app.config)?;
     let applied = call.write(Command::Txn(txn), &|permit| may_txn(permit, &request)).await?;
     blocking::unless(call.caller.address(), render::is_small(&applied.txn), move || {

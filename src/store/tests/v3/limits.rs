@@ -141,3 +141,22 @@ fn progress_waits_for_its_revision_and_never_precedes_a_watch() {
     hub.close(stream);
     assert_eq!((hub.stream_count(), hub.watch_count()), (0, 0));
 }
+
+#[test]
+fn a_small_transaction_cannot_need_much_memory() {
+    let repeated = |op: Op, count| Txn { success: vec![op; count], ..Txn::default() };
+    let deep = Op::Put(Put { key: bytes(&"/a".repeat(500)), ..Put::default() });
+    let sizes = [1, 128].map(|count| Write::new(Command::Txn(repeated(deep.clone(), count))).check_size());
+    assert_eq!(sizes, [Ok(()), Err(Error::TooLarge)]);
+
+    let mut store = started();
+    for number in 0..1000 {
+        apply(&mut store, put(&number.to_string(), 0)).unwrap();
+    }
+    let last = Range { descending: true, limit: 1, ..Range::default() };
+    assert!(store.range(&last).unwrap().pairs.capacity() < 10);
+    assert_eq!(store.read_txn(&repeated(Op::Range(last), 2001)).err(), Some(Error::TooManyOps));
+    let old = Range { revision: store.revision(), ..Range::default() };
+    apply(&mut store, delete(KeyRange::all())).unwrap();
+    assert_eq!(store.read_txn(&repeated(Op::Range(old), 2001)).err(), Some(Error::TooManyOps));
+}
