@@ -3,7 +3,10 @@
 //! By default, it is `member/log`. With `-wal-dir`, it is `WAL-DIR/quorate-log-RANDOM`, and
 //! `member/log` is a file with this path. So a member finds its log without the flag, never takes
 //! the log of another data directory, and an older program fails instead of creating an empty log.
+//! After a zero byte, the file has the path of `member` itself, by which a copy is recognized.
 
+use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::error::{ADVICE_REJOIN, IoContext, StorageError};
@@ -24,10 +27,29 @@ pub(super) struct LogDir {
 impl LogDir {
     /// Finds the log of the directory `member`, or chooses a place for it. Changes nothing.
     pub(super) fn find(member: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
-        let default = member.join("log");
-        let recorded = if default.is_file() { files::read_verified(&default, ADVICE_REJOIN)? } else { None };
-        let recorded = recorded.map(|path| PathBuf::from(String::from_utf8_lossy(&path).into_owned()));
-        let path = recorded.clone().unwrap_or(default);
+        let Some((log, owner)) = read_reference(member)? else { return Self::choose(member, None, wal_dir) };
+        let found = Self::choose(member, Some(log), wal_dir)?;
+        if is_same(&owner, member) {
+            return Ok(found);
+        }
+        if read_reference(&owner).ok().flatten().is_some_and(|(log, _)| is_same(&log, &found.path)) {
+            let reason = format!(
+                "it is a copy of {}, and would change its log; copy {} too, and set -wal-dir to the parent \
+                 of that copy, or move the original data directory away",
+                owner.display(),
+                found.path.display()
+            );
+            return Err(StorageError::unusable(member, reason));
+        }
+        Ok(Self { is_new: true, ..found })
+    }
+
+    fn choose(
+        member: &Path,
+        recorded: Option<PathBuf>,
+        wal_dir: Option<&Path>,
+    ) -> Result<Self, StorageError> {
+        let path = recorded.clone().unwrap_or_else(|| member.join("log"));
         let Some(wal_dir) = wal_dir else { return Self::new(path, false) };
         let wal_dir = std::path::absolute(wal_dir).context("resolving", wal_dir)?;
         // The operator may have moved the log, or mounted its disk elsewhere.
@@ -59,10 +81,29 @@ impl LogDir {
     /// Saves the path durably in the directory `member`, and returns it.
     pub(super) fn record(self, member: &Path) -> Result<PathBuf, StorageError> {
         if self.is_new {
-            files::write_atomically(&member.join("log"), self.path.to_string_lossy().as_bytes())?;
+            let owner = fs::canonicalize(member).context("resolving", member)?;
+            let reference = format!("{}\0{}", self.path.display(), owner.display());
+            files::write_atomically(&member.join("log"), reference.as_bytes())?;
         }
         Ok(self.path)
     }
+}
+
+/// Returns the paths in the file `member/log`: the log, and the directory for which it was written.
+fn read_reference(member: &Path) -> Result<Option<(PathBuf, PathBuf)>, StorageError> {
+    let file = member.join("log");
+    let content = if file.is_file() { files::read_verified(&file, ADVICE_REJOIN)? } else { None };
+    Ok(content.and_then(|content| {
+        let text = String::from_utf8_lossy(&content);
+        let (log, owner) = text.split_once('\0')?;
+        Some((PathBuf::from(log), PathBuf::from(owner)))
+    }))
+}
+
+/// Returns whether two paths lead to one directory, also through links and mounts.
+fn is_same(one: &Path, other: &Path) -> bool {
+    let id = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+    id(one).is_some_and(|one| Some(one) == id(other))
 }
 
 /// Fails if a new member finds a log in `wal_dir`. Its data directory is probably not mounted.

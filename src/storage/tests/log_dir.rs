@@ -2,7 +2,7 @@ use std::fs;
 use std::path::Path;
 
 use super::recovery::identity;
-use super::{CLUSTER_ID, at, content, entries, hard_state, state};
+use super::{CLUSTER_ID, at, content, copy_dir, entries, hard_state, state};
 use crate::storage::{DataDir, StorageError, check, inspect};
 
 /// Creates a member whose log ends at 5.
@@ -68,4 +68,21 @@ fn an_existing_member_keeps_its_log_and_needs_it() {
     assert_eq!(last_index(&data, Some(&wal)).unwrap(), 5);
     fs::remove_dir_all(data.join("member/log")).unwrap();
     assert_refused(&data, None, "the log of this member is missing");
+}
+
+#[test]
+fn a_copy_does_not_use_the_log_of_the_original() {
+    let dir = tempfile::tempdir().unwrap();
+    let [data, wal, copy, wal_copy, moved] =
+        ["data", "wal", "copy", "wal-copy", "moved"].map(|name| dir.path().join(name));
+    create(&data, Some(&wal));
+    fs::rename(&data, &moved).unwrap();
+    assert_eq!(last_index(&moved, None).unwrap(), 5);
+    copy_dir(&moved, &copy);
+    for flag in [None, Some(&*wal), Some(&*wal_copy)] {
+        assert_refused(&copy, flag, "it is a copy of");
+    }
+    copy_dir(&wal, &wal_copy);
+    assert_eq!(last_index(&copy, Some(&wal_copy)).unwrap(), 5);
+    assert_eq!(last_index(&copy, None).unwrap(), 5);
 }
