@@ -151,6 +151,7 @@ async fn respond_to<B: Backend>(
 }
 
 /// Responds to one stream of HTTP/2.
+#[cfg_attr(not(feature = "v3"), allow(unused_variables, clippy::unused_async, reason = "only v3 has calls"))]
 pub(super) async fn respond_to_call<B: Backend>(
     app: &Arc<App<B>>,
     request: Request<Incoming>,
