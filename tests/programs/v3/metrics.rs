@@ -22,7 +22,7 @@ fn row(family: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_lists_all_metrics() {
-    // Some metrics need a peer, a certificate or an earlier request.
+    // Some metrics need a peer, a leader, a certificate or an earlier request.
     let (mut cluster, dir) = (Cluster::start(2).await, tempfile::tempdir().unwrap());
     Authority::new(dir.path(), "ca").issue("member", 1, &["127.0.0.1"]);
     let config = &mut cluster.members[0].config;
@@ -34,8 +34,10 @@ async fn the_page_lists_all_metrics() {
     cluster.check("the restart").await;
     connect(&cluster, 0).await.put("/k", "v").await;
     http.get("/version").unwrap();
-    let rows: BTreeSet<String> =
-        http.get("/metrics").unwrap().text().split("# HELP ").skip(1).map(row).collect();
+    let leader = &cluster.members[cluster.leader().await].config;
+    let mut leader = Connection::new(([127, 0, 0, 1], leader.listen_client_urls[0].port()).into());
+    let text = http.get("/metrics").unwrap().text() + &leader.get("/metrics").unwrap().text();
+    let rows: BTreeSet<String> = text.split("# HELP ").skip(1).map(row).collect();
 
     let path = "deploy/metrics.md";
     let page = std::fs::read_to_string(path).unwrap();
