@@ -5,9 +5,11 @@ use super::call::Call;
 use super::error::Result;
 use super::messages::{Encoded, Messages, Reply, decode};
 use super::services::{auth, cluster, election, health, kv, lease, lock, maintenance, snapshot, watch};
+use super::validate;
 use crate::api::Backend;
 use crate::frontend::shared::calls::CallType;
 use crate::frontend::shared::client_memory::Reserved;
+use crate::proto::v3::etcdserverpb::TxnRequest;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use prost::Message;
@@ -27,6 +29,7 @@ pub(super) struct Method<B> {
 
 macro_rules! methods {
     (@unary) => { (CallType::Unary, false) };
+    (@counted_unary) => { (CallType::Unary, false) };
     (@waiting_unary) => { (CallType::Unary, true) };
     (@server_stream) => { (CallType::ServerStream, true) };
     (@bidi_stream) => { (CallType::BidiStream, true) };
@@ -48,7 +51,7 @@ methods! {
     "/etcdserverpb.KV/RangeStream" => server_stream(kv::range_stream),
     "/etcdserverpb.KV/Put" => unary(kv::put),
     "/etcdserverpb.KV/DeleteRange" => unary(kv::delete_range),
-    "/etcdserverpb.KV/Txn" => unary(kv::txn),
+    "/etcdserverpb.KV/Txn" => counted_unary(kv::txn),
     "/etcdserverpb.KV/Compact" => unary(kv::compact),
     "/etcdserverpb.Maintenance/Snapshot" => server_stream(snapshot::snapshot),
     "/etcdserverpb.Watch/Watch" => bidi_stream(watch::watch),
@@ -110,6 +113,17 @@ where
         let format = call.format.clone();
         service(call, decode(request)?).await?.into_encoded(&format)
     }))
+}
+
+/// Like [`unary`], but refuses a transaction with too many operations before it is decoded.
+fn counted_unary<B: Backend, F: Future<Output = Result<Encoded>> + Send + 'static>(
+    call: Call<B>,
+    input: Messages<Bytes>,
+    service: fn(Call<B>, TxnRequest) -> F,
+) -> Messages<Encoded> {
+    let ops_max = call.app.config.max_txn_ops;
+    let check = move |request: Bytes| validate::encoded_txn(&request, ops_max).map(|()| request);
+    unary(call, input.map(move |request| request.and_then(check)).boxed(), service)
 }
 
 fn server_stream<B, Q, R, F>(

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::range_request::{SortOrder, SortTarget};
 use pb::request_op::Request;
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use std::collections::BTreeSet;
 
 /// A transaction with all nested ones may have this multiple of `-max-txn-ops`. An operation needs
@@ -23,6 +24,46 @@ pub(super) fn message_bytes_max(config: &ServeConfig) -> usize {
 
 pub(super) fn write_size(request: &impl prost::Message, config: &ServeConfig) -> Result<()> {
     if request.encoded_len() > config.max_body_bytes { Err(Error::TooLarge.into()) } else { Ok(()) }
+}
+
+/// Counts the operations of a transaction on all levels, before decoding allocates them.
+pub(super) fn encoded_txn(wire: &[u8], ops_max: usize) -> Result<()> {
+    let mut ops_left = ops_max.saturating_mul(NESTED_OPS_FACTOR);
+    let (mut next, mut nested) = (Some(wire), Vec::new());
+    while let Some(mut txn) = next {
+        // `compare` is field 1, the branches are 2 and 3, and `request_txn` is 4 in an operation.
+        while let Some((list, mut op)) = next_message(&mut txn)? {
+            ops_left = ops_left.checked_sub(1).ok_or(Error::TooManyOps)?;
+            while matches!(list, 2 | 3)
+                && let Some((field, inner)) = next_message(&mut op)?
+            {
+                nested.extend((field == 4 && !inner.is_empty()).then_some(inner));
+            }
+        }
+        next = nested.pop();
+    }
+    Ok(())
+}
+
+/// Takes the next field that has a length.
+fn next_message<'a>(wire: &mut &'a [u8]) -> Result<Option<(u32, &'a [u8])>> {
+    let malformed = || tonic::Status::internal("grpc: error unmarshalling request: invalid transaction");
+    while !wire.is_empty() {
+        let (field, kind) = decode_key(wire).map_err(|_| malformed())?;
+        if kind == WireType::LengthDelimited {
+            let length = decode_varint(wire).map_err(|_| malformed())? as usize;
+            return Ok(Some((field, wire.split_off(..length).ok_or_else(malformed)?)));
+        }
+        skip_field(kind, field, wire, DecodeContext::default()).map_err(|_| malformed())?;
+    }
+    Ok(None)
+}
+
+/// The same for JSON, by its punctuation. An operation has two objects and at most 14 fields.
+pub(super) fn json_size(body: &[u8], ops_max: usize) -> Result<()> {
+    let ops = ops_max.max(128).saturating_mul(NESTED_OPS_FACTOR);
+    let count = |mark: u8| body.iter().map(|byte| usize::from(*byte == mark)).sum::<usize>();
+    if count(b'{') / 2 > ops || count(b',') / 14 > ops { Err(Error::TooManyOps.into()) } else { Ok(()) }
 }
 
 pub(super) fn keys(key: &Bytes, range_end: &Bytes) -> Result<KeyRange> {
@@ -72,9 +113,6 @@ pub(super) fn put(request: &pb::PutRequest) -> Result<Put> {
 }
 
 pub(super) fn txn(request: &pb::TxnRequest, ops_max: usize) -> Result<Txn> {
-    if total_ops(request) > ops_max.saturating_mul(NESTED_OPS_FACTOR) {
-        return Err(Error::TooManyOps.into());
-    }
     let txn = nested_txn(request, ops_max)?;
     Writes::of(&txn.success)?;
     Writes::of(&txn.failure)?;

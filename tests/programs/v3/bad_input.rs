@@ -38,6 +38,8 @@ async fn malformed_frames_are_refused() {
         ("Watch", frame(b"\xff"), 13, "error unmarshalling request"),
         ("Put", vec![0, 255, 255, 255, 255], 8, "larger than max (4294967295 vs. 2097152)"),
         ("Txn", nested_txn(40), 3, "etcdserver: too many operations in txn request"),
+        // The operations are counted before the decoder finds the fault at the end.
+        ("Txn", frame(&[b"\x12\0".repeat(9000), vec![255]].concat()), 3, "too many operations"),
         ("Txn", nested_txn(200), 13, "error unmarshalling request"),
         ("/etcdserverpb.KV/Other", put.clone(), 12, "unknown method Other for service etcdserverpb.KV"),
     ] {
@@ -60,6 +62,7 @@ async fn malformed_json_is_refused() {
         ("kv/put", r#"{"key":"YQ==","lease":"99999999999999999999"}"#.to_owned(), 400, "too large"),
         ("kv/txn", r#"{"success":[{"request_txn":"#.repeat(1000), 400, "recursion limit"),
         ("kv/txn", r#"{"compare":[{"key":"YQ==","result":9}]}"#.to_owned(), 400, "invalid comparison"),
+        ("kv/txn", "{},".repeat(20_000), 400, "too many operations"),
         ("watch", "{}".repeat(1001), 400, "at most 1000 requests"),
         ("kv/other", String::new(), 404, "Not Found"),
     ] {

@@ -71,7 +71,12 @@ async fn parse<B: Backend>(
     let is_small = body.len() <= SMALL_BODY_BYTES;
     let reserve = || app.client_memory.reserve(body.len()).ok_or_else(error::too_many_requests);
     let _memory = (!is_small).then(reserve).transpose()?;
-    blocking::unless(client, is_small, move || json::read_requests(&method, &body)).await
+    let ops_max = app.config.max_txn_ops;
+    blocking::unless(client, is_small, move || {
+        validate::json_size(&body, ops_max)?;
+        json::read_requests(&method, &body)
+    })
+    .await
 }
 
 /// Runs a call until its first response, which decides the HTTP status.
