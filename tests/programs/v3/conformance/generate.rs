@@ -139,7 +139,7 @@ impl Generator {
             28..50 => ("Range", self.range()),
             50..52 => ("RangeStream", self.plain_range()),
             52..56 => ("DeleteRange", self.delete()),
-            56..82 => ("Txn", self.txn(2)),
+            56..82 => ("Txn", self.safe_txn()),
             82..87 => (
                 "LeaseGrant",
                 json!({"ID": id, "TTL": self.pick(&[3600, 7200, 9_000_000_000, 9_000_000_001_i64])}),
@@ -217,6 +217,20 @@ impl Generator {
         };
         let (keys, result) = (self.keys(20), self.pick(&["EQUAL", "GREATER", "LESS", "NOT_EQUAL"]));
         self.maybe(keys, [(95, "target", target.into()), (90, "result", result.into()), (80, field, operand)])
+    }
+
+    /// etcd 3.7 panics if a put keeps the value or lease of a key that its transaction has deleted. Only
+    /// a delete without an upper bound passes the check for duplicate keys.
+    fn safe_txn(&mut self) -> Value {
+        loop {
+            let txn = self.txn(2);
+            let text = txn.to_string();
+            let mut deletes =
+                text.split("request_delete_range").skip(1).filter_map(|rest| rest.split('}').next());
+            if !text.contains("ignore_") || !deletes.any(|delete| delete.contains(r#""range_end":"AA==""#)) {
+                return txn;
+            }
+        }
     }
 
     fn txn(&mut self, depth: u32) -> Value {
