@@ -111,7 +111,8 @@ fn run_seeds(replay: &str, options: impl Fn(u64) -> Options + Sync) -> (u64, Cov
 #[test]
 fn faults_lose_nothing_and_a_healed_cluster_converges() {
     let (seeds, coverage) = run_seeds("", options_of);
-    if seeds >= 1_000 {
+    // With accidents in every seed, the events that need an intact cluster are too rare.
+    if seeds >= 1_000 && number("SIM_ACCIDENTS").is_none() {
         assert_eq!(coverage.missing(), Vec::<&str>::new(), "these events never occurred");
     }
 }
