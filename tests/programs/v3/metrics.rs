@@ -1,6 +1,6 @@
 //! Compares `deploy/metrics.md` with the metrics of a member. `UPDATE_DOCS=1` rewrites its table.
 
-use super::members::connect;
+use super::members::{connect, eventually};
 use crate::support::certificates::Authority;
 use crate::support::cluster::Cluster;
 use crate::support::http::Connection;
@@ -34,9 +34,13 @@ async fn the_page_lists_all_metrics() {
     cluster.check("the restart").await;
     connect(&cluster, 0).await.put("/k", "v").await;
     http.get("/version").unwrap();
-    let leader = &cluster.members[cluster.leader().await].config;
-    let mut leader = Connection::new(([127, 0, 0, 1], leader.listen_client_urls[0].port()).into());
-    let text = http.get("/metrics").unwrap().text() + &leader.get("/metrics").unwrap().text();
+    let of_leader = async || {
+        let port = cluster.members[cluster.leader().await].config.listen_client_urls[0].port();
+        Connection::new(([127, 0, 0, 1], port).into()).get("/metrics").unwrap().text()
+    };
+    eventually("a new leader measures the lag", async || of_leader().await.contains("quorate_follower_lag"))
+        .await;
+    let text = http.get("/metrics").unwrap().text() + &of_leader().await;
     let rows: BTreeSet<String> = text.split("# HELP ").skip(1).map(row).collect();
 
     let path = "deploy/metrics.md";
