@@ -15,7 +15,7 @@ COUNTER = "/app/counter"
 def connect(url):
     address = urllib.parse.urlsplit(url)
     user, _, password = os.getenv("ETCDCTL_USERNAME", "").partition(":")
-    return etcd3.client(
+    client = etcd3.client(
         address.hostname,
         address.port,
         ca_cert=os.getenv("ETCDCTL_CA_FILE"),
@@ -25,6 +25,10 @@ def connect(url):
         password=password or None,
         timeout=10,
     )
+    if address.scheme == "http":
+        # grpcio refuses call credentials without TLS. The library also sends its token as metadata.
+        client.call_credentials = client.watcher._credentials = None
+    return client
 
 
 def increment(client):
