@@ -22,7 +22,7 @@
 
 mod admin;
 mod http;
-#[cfg(any(test, fuzzing))]
+#[cfg(any(test, feature = "fuzzing"))]
 mod pipeline_tests;
 mod port;
 mod shared;

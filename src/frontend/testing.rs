@@ -26,7 +26,7 @@ const MEMBER: u64 = 0x99c4_081e_d0ff_5f2e;
 const TERM: u64 = 2;
 
 /// Serves the requests in `data` without a socket, and checks the responses. See `pipeline_tests`.
-#[cfg(fuzzing)]
+#[cfg(feature = "fuzzing")]
 pub fn run_requests(data: &[u8]) {
     super::pipeline_tests::run(data);
 }
