@@ -2,7 +2,7 @@
 
 import subprocess
 
-from checking import check, expect, expect_equal
+from checking import check, eventually, expect, expect_equal
 from cluster import request
 
 MIB = 1 << 20
@@ -73,6 +73,16 @@ def lost_pages(ctx):
     disk.empty_pool()
     acknowledged = [f"/during/{number}" for number in range(writes)]
     member.start()
+    eventually(lambda: not member.alive or member.healthy(), 30, "the member starts or ends")
+    if not member.alive:
+        # Some kernels fail every read of the lost pages until the next mount. The member must not guess their content.
+        ctx.expect_refusal(member, "Input/output error.*check the disk")
+        read = ctx.run("dd", f"if={max(member.data.glob('member/log/*.raftlog'))}", "of=/dev/null")
+        expect(read.returncode != 0, "the member refuses a log that is readable")
+        ctx.note("the log was unreadable until the next mount")
+        disk.unmount()
+        disk.mount()
+        member.start()
     ctx.wait_healthy([member])
     for number in range(20):
         ctx.put(member, f"/after/{number}", "v")
