@@ -13,7 +13,7 @@ LOCAL_CLUSTER = pathlib.Path(__file__).resolve().parents[2] / "deploy/local-clus
 
 @check("operator-start")
 def start(ctx):
-    ctx.expect_refusal(ctx.member("level", "--log-level", "warning").start(), "warning.*log-level.*warn")
+    ctx.expect_refusal(ctx.member("level", "--log-level", "wran").start(), "wran.*log-level.*warn")
     missing = ctx.run(ctx.programs["quorate"], "check", "/no/such/directory")
     expect("check the path" in missing.stderr, f"`quorate check` of a missing directory: {missing.stderr!r}")
     member = ctx.old_style("old").start()

@@ -174,7 +174,7 @@ def use(network, member):
     member.run("quorate config -config-file /tmp/n1.yml")
     [example] = blocks("Check a configuration")
     command, _, printed = example.partition("\n")
-    expect_equal(network.run(command.removeprefix("$ ")), printed, f"the output of {command!r}")
+    expect_equal(member.run(command.removeprefix("$ ")), printed, f"the output of {command!r}")
     [backup, timer, restore, _] = blocks("Back up and restore")
     printed = network.run(backup)
     expect("/before" in printed.splitlines(), f"the backup does not contain the key: {printed!r}")
