@@ -22,6 +22,7 @@ import tempfile
 import threading
 import time
 from collections.abc import Iterator
+from typing import Any
 
 VALUE = "v" * 256
 LEASE = 7
@@ -48,7 +49,7 @@ REMOVALS = {
 }
 
 
-def send(port: int, method: str, path: str, body: str = "") -> dict:
+def send(port: int, method: str, path: str, body: str = "") -> Any:
     with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
         connection.request(method, path, body.encode(), {"Content-Type": FORM})
         response = connection.getresponse()
@@ -68,7 +69,7 @@ def await_health(port: int) -> None:
 
 
 @contextlib.contextmanager
-def cluster(program: str, size: int, port: int) -> Iterator[list[subprocess.Popen]]:
+def cluster(program: str, size: int, port: int) -> Iterator[list[subprocess.Popen[bytes]]]:
     """Starts members whose client ports begin at `port`."""
     peers = [f"http://127.0.0.1:{port + size + at}" for at in range(size)]
     initial = ",".join(f"m{at}={peer}" for at, peer in enumerate(peers))
