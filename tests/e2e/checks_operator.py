@@ -1,4 +1,4 @@
-"""Problems from tests/OPERATORS.md that no other check covers."""
+"""Problems of operators that no other check covers."""
 
 import os
 import pathlib
