@@ -1,13 +1,17 @@
-"""A Kubernetes control plane on three members with TLS, while the leader is killed and replaced."""
+"""A Kubernetes control plane on three members that are set up as by kubeadm, and the storage tests of Kubernetes."""
 
+import json
 import re
 import shutil
+from concurrent.futures import ThreadPoolExecutor
 
+import kubeadm
 from checking import check, eventually, expect, expect_equal
 from control_plane import CONFIG_MAPS, ControlPlane
-from programs import etcdctl, etcdctl_command
+from programs import etcdctl, etcdctl_command, v3_directory
 
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
+COMPACTIONS = "--etcd-compaction-interval=10s"
 
 
 def deploy(plane):
@@ -29,23 +33,52 @@ def scale(plane, replicas):
 
 
 def replace(ctx, members, dead):
-    """Replaces a member with the calls of kubeadm: remove, add a learner, promote it."""
     others = [member for member in members if member is not dead]
-
-    def retry(*arguments):
-        command = [*etcdctl_command(ctx, others), "member", *arguments]
-        eventually(lambda: ctx.run(*command).returncode == 0, 60, f"member {arguments}", interval=0.5)
-
-    def listed_id():
-        return re.search(rf"(\w+), .*:{dead.peer_port},", etcdctl(ctx, others, "member", "list"))[1]
-
-    retry("remove", listed_id())
-    retry("add", dead.name, "--learner", "--peer-urls", f"https://127.0.0.1:{dead.peer_port}")
+    kubeadm.change_members(ctx, others, "remove", kubeadm.member_id(ctx, others, dead))
     shutil.rmtree(dead.data)
-    dead.argv[dead.argv.index("new")] = "existing"
-    dead.start()
-    retry("promote", listed_id())
+    kubeadm.join(ctx, others, dead)
+
+
+def stored_objects(plane):
+    """Objects of the test and of the controllers, with their resource versions. Events have leases."""
+    return {path: plane.get(path)["items"] for path in (DEPLOYMENTS, CONFIG_MAPS, "/api/v1/pods", "/api/v1/nodes", "/api/v1/events")}
+
+
+def move_from_etcd(ctx, members):
+    """Returns a control plane that has scheduled pods with an etcd, and continues on the members."""
+    etcd = kubeadm.Node(ctx, "etcd", v3_directory() / "etcd").start()
+    ctx.wait_healthy([etcd])
+    plane = ControlPlane(ctx, [etcd], COMPACTIONS)
+    # Without a lease of these controllers, the next ones do not have to wait for its end.
+    controllers = plane.start_controllers("--leader-elect=false")
+    deploy(plane)
+    scale(plane, 1)
+    for program in controllers:
+        program.kill()
+    plane.create(CONFIG_MAPS, {"metadata": {"name": "old"}, "binaryData": {"a": "AP8A"}})
+    before, version = stored_objects(plane), plane.version(CONFIG_MAPS)
+    plane.server.kill()
+    etcdctl(ctx, [etcd], "snapshot", "save", ctx.dir / "snapshot")
+    etcd.kill()
+
+    for member in members:
+        member.set_flag("initial-cluster", kubeadm.initial_cluster(members))
+        done = ctx.run(member.argv[0], "restore", ctx.dir / "snapshot", *member.argv[1:])
+        expect_equal(done.returncode, 0, f"restore: {done.stderr}")
+        member.start()
     ctx.wait_healthy(members)
+    plane = ControlPlane(ctx, members, COMPACTIONS)
+    expect(all(before.values()), f"the etcd lacks a kind of objects: {before}")
+    expect_equal(stored_objects(plane), before, "the objects after the move")
+    expect(int(plane.version(CONFIG_MAPS)) > int(version), "the resource version has not increased")
+
+    # The history is not moved. This error makes a client list again; silence would leave it with old objects.
+    ended = json.loads(plane.until((200,), "GET", f"{CONFIG_MAPS}?watch=1&timeoutSeconds=30&resourceVersion={version}") or "null")
+    expect(ended and ended["object"].get("code") == 410, f"a watch from before the move: {ended}")
+    [old] = [item for item in before[CONFIG_MAPS] if item["metadata"]["name"] == "old"]
+    plane.until((200,), "PUT", f"{CONFIG_MAPS}/old", old | {"data": {"b": "first"}})
+    plane.until((409,), "PUT", f"{CONFIG_MAPS}/old", old | {"data": {"b": "second"}})
+    return plane
 
 
 def expect_lists_from_the_cache(plane):
@@ -54,13 +87,10 @@ def expect_lists_from_the_cache(plane):
     expect(reads and all('fallback="false"' in line for line in reads), f"consistent lists: {reads}")
 
 
-def run_control_plane(ctx, cache):
-    members = ctx.static_cluster(extra=["--watch-progress-notify-interval=5s"])
-    plane = ControlPlane(ctx, members, f"--watch-cache={cache}", "--etcd-compaction-interval=10s")
+def run_control_plane(ctx, members, plane, cache):
     plane.start_controllers()
-    deploy(plane)
     scale(plane, 2)
-    events, names = plane.watch(CONFIG_MAPS), []
+    events, names, first = plane.watch(CONFIG_MAPS), [], plane.version(CONFIG_MAPS)
 
     def write_and_list():
         for _ in range(20):
@@ -77,7 +107,7 @@ def run_control_plane(ctx, cache):
     write_and_list()
     replace(ctx, members, leader)
     write_and_list()
-    old_read = [*etcdctl_command(ctx, members), "get", "--rev=2", "a"]
+    old_read = [*etcdctl_command(ctx, members), "get", f"--rev={first}", "a"]
     eventually(lambda: "compacted" in ctx.run(*old_read).stderr, 60, "a compaction", interval=1)
     write_and_list()
     scale(plane, 5)
@@ -88,10 +118,42 @@ def run_control_plane(ctx, cache):
 
 @check("kubernetes-with-cache", modes=("tls",), timeout=400)
 def with_cache(ctx):
-    run_control_plane(ctx, cache=True)
+    members = kubeadm.create_nodes(ctx, ctx.programs["quorate"])
+    run_control_plane(ctx, members, move_from_etcd(ctx, members), cache=True)
 
 
 @check("kubernetes-without-cache", modes=("tls",), timeout=400)
 def without_cache(ctx):
     """The watch cache would hide a wrong order, wrong counts and wrong reads of old revisions."""
-    run_control_plane(ctx, cache=False)
+    members = kubeadm.create_nodes(ctx, ctx.programs["quorate"])
+    kubeadm.form(ctx, members)
+    plane = ControlPlane(ctx, members, "--watch-cache=false", COMPACTIONS)
+    deploy(plane)
+    run_control_plane(ctx, members, plane, cache=False)
+
+
+def run_storage_test(ctx, name, server):
+    """Returns the results of the test and its subtests."""
+    ctx.wait_healthy([server.start()])
+    done = ctx.run(v3_directory() / "kubernetes-storage", "-test.v", f"-test.run=^{name}$", env={"STORE_URL": server.url}, timeout=150)
+    server.kill()
+    shutil.rmtree(server.data)
+    expect(done.returncode == 0 and f"--- PASS: {name} " in done.stdout, f"{server.log.stem}: {done.stdout[-5000:]}{done.stderr[-2000:]}")
+    ctx.members.remove(server)
+    return re.findall(r"--- (\w+): (\S+)", done.stdout)
+
+
+@check("kubernetes-storage", timeout=400)
+def storage(ctx):
+    names = ctx.run(v3_directory() / "kubernetes-storage", "-test.list=.").stdout.split()
+    expect(names, "the program has no tests")
+    results = {}
+    for kind, program in (("quorate", ctx.programs["quorate"]), ("etcd", v3_directory() / "etcd")):
+        flags = [*ctx.urls(), "--name=m", "--initial-cluster=m=http://{peer}", "--watch-progress-notify-interval=1s"]
+        servers = [ctx.member(f"{kind}-{name}", *flags, program=program) for name in names]
+        # The tests mostly wait.
+        with ThreadPoolExecutor(4) as pool:
+            results[kind] = set().union(*pool.map(lambda name, server: run_storage_test(ctx, name, server), names, servers))
+    expect_equal(results["quorate"] ^ results["etcd"], set(), "the results that only one server has")
+    skipped = sum(result == "SKIP" for result, _ in results["quorate"])
+    ctx.note(f"{len(names)} tests, {len(results['quorate']) - len(names)} subtests, {skipped} skipped")

@@ -15,6 +15,8 @@ from programs import start
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 NETWORK_ERRORS = (OSError, http.client.HTTPException)
+# Objects without their data, which saves the API server and the test much work.
+METADATA = "application/json;as=PartialObjectMetadata{};g=meta.k8s.io;v=v1"
 
 
 class ControlPlane:
@@ -29,6 +31,7 @@ class ControlPlane:
         expect_equal(done.returncode, 0, f"openssl: {done.stderr}")
         (ctx.dir / "tokens").write_text(f"{self.token},admin,1,system:masters\n")
         self.tls, files = ssl.create_default_context(cafile=ctx.dir / "cert"), ctx.certificates
+        self.connections = threading.local()
         self.server = start(
             ctx, "kube-apiserver", "kube-apiserver", "--etcd-servers", ",".join(member.url for member in members),
             "--etcd-cafile", files.ca, "--etcd-certfile", files.cert, "--etcd-keyfile", files.key,
@@ -38,10 +41,13 @@ class ControlPlane:
             "--service-account-issuer=https://127.0.0.1", "--service-account-key-file=key",
             "--service-account-signing-key-file=key", *flags,
         )  # fmt: skip
+        self.wait_ready()
+
+    def wait_ready(self):
         self.until((200,), "GET", "/readyz")
         self.until((200,), "GET", "/api/v1/namespaces/default")
 
-    def start_controllers(self):
+    def start_controllers(self, *flags):
         cluster = {"server": f"https://127.0.0.1:{self.port}", "certificate-authority": "cert"}
         config = {
             "current-context": "test",
@@ -50,31 +56,41 @@ class ControlPlane:
             "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
         }
         (self.ctx.dir / "kubeconfig").write_text(json.dumps(config))
-        common = ["--kubeconfig=kubeconfig", "--secure-port=0"]
+        common = ["--kubeconfig=kubeconfig", "--secure-port=0", *flags]
         # The node lifecycle controller would evict the pods, because no kubelet reports.
         manager = ["--flex-volume-plugin-dir=flex", "--controllers=*,-node-lifecycle-controller"]
-        start(self.ctx, "kube-controller-manager", "kube-controller-manager", *common, *manager)
-        start(self.ctx, "kube-scheduler", "kube-scheduler", *common)
+        return [
+            start(self.ctx, "kube-controller-manager", "kube-controller-manager", *common, *manager),
+            start(self.ctx, "kube-scheduler", "kube-scheduler", *common),
+        ]
 
     @contextlib.contextmanager
-    def open(self, method, path, body=None):
+    def open(self, method, path, body=None, accept="application/json"):
+        """Sends a request. Each thread keeps its connection if it has read the whole response."""
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": kind}
-        connection = http.client.HTTPSConnection("127.0.0.1", self.port, timeout=60, context=self.tls)
-        with contextlib.closing(connection):
-            connection.request(method, path, body and json.dumps(body), headers)
-            yield connection.getresponse()
+        headers = {"Authorization": f"Bearer {self.token}", "Content-Type": kind, "Accept": accept}
+        connection = vars(self.connections).pop("idle", None)
+        connection = connection or http.client.HTTPSConnection("127.0.0.1", self.port, timeout=90, context=self.tls)
+        with contextlib.ExitStack() as cleanup:
+            cleanup.callback(connection.close)
+            connection.request(method, path, body and json.dumps(body).encode(), headers)
+            response = connection.getresponse()
+            yield response
+            if response.isclosed():
+                cleanup.pop_all()
+                self.connections.idle = connection
 
-    def until(self, statuses, method, path, body=None):
+    def until(self, statuses, method, path, body=None, accept="application/json"):
         """Repeats a request until it gets one of the statuses. Returns the body of that response."""
 
         def attempt():
             expect(self.server.alive, "the API server has ended")
-            with contextlib.suppress(*NETWORK_ERRORS), self.open(method, path, body) as response:
+            with contextlib.suppress(*NETWORK_ERRORS), self.open(method, path, body, accept) as response:
                 text = response.read().decode()
                 if response.status in statuses:
                     return text
                 self.ctx.history.append(f"{method} {path} -> {response.status} {text[:300]!r}")
+                expect(response.status != 410, f"{method} {path}: {text}")
             return None
 
         return eventually(attempt, 120, f"{method} {path} returns {statuses}", interval=0.5)
@@ -86,31 +102,36 @@ class ControlPlane:
         # 409: an attempt without a response has created the object.
         self.until((201, 409), "POST", path, body)
 
-    def names(self, path, limit):
-        """Lists a collection in pages."""
-        names, token = [], ""
+    def pages(self, path, limit):
+        """Lists the metadata of a collection in pages."""
+        token = ""
         while token is not None:
-            page = self.get(f"{path}?limit={limit}&continue={urllib.parse.quote(token)}")
-            names += [item["metadata"]["name"] for item in page["items"]]
+            url = f"{path}?limit={limit}&continue={urllib.parse.quote(token)}"
+            page = json.loads(self.until((200,), "GET", url, accept=METADATA.format("List")))
+            yield page
             token = page["metadata"].get("continue")
-        return names
 
-    def watch(self, path):
-        """Returns a list to which a thread appends the type and name of each event from now on."""
+    def names(self, path, limit):
+        return [item["metadata"]["name"] for page in self.pages(path, limit) for item in page["items"]]
+
+    def version(self, path):
+        return self.get(f"{path}?limit=1")["metadata"]["resourceVersion"]
+
+    def watch(self, path, summary=lambda event: (event["type"], event["object"]["metadata"]["name"])):
+        """Returns a list to which a thread appends the summary of each event from now on."""
         events = []
 
         def follow(version):
             while self.server.alive:
                 url = f"{path}?watch=1&resourceVersion={version}"
-                with contextlib.suppress(*NETWORK_ERRORS), self.open("GET", url) as response:
+                with contextlib.suppress(*NETWORK_ERRORS), self.open("GET", url, accept=METADATA.format("")) as response:
                     for event in map(json.loads, response if response.status == 200 else []):
                         if event["type"] == "ERROR":
                             self.ctx.history.append(f"watch: {event}")
                             break
                         version = event["object"]["metadata"]["resourceVersion"]
-                        events.append((event["type"], event["object"]["metadata"]["name"]))
+                        events.append(summary(event))
                 time.sleep(0.2)
 
-        version = self.get(f"{path}?limit=1")["metadata"]["resourceVersion"]
-        threading.Thread(target=follow, args=[version], daemon=True).start()
+        threading.Thread(target=follow, args=[self.version(path)], daemon=True).start()
         return events
