@@ -57,6 +57,10 @@ pub struct Summary {
     pub compacted: i64,
     /// See [`Store::oldest_revision`].
     pub oldest_revision: i64,
+    /// See [`Store::oldest_revision_time`].
+    pub oldest_revision_time: Option<ClusterTime>,
+    /// Number of keys that only v3 sees.
+    pub flat_keys: usize,
     /// Number of leases.
     pub leases: usize,
     /// See [`Store::pair_count`].
@@ -97,6 +101,8 @@ impl Summary {
             revision: store.revision(),
             compacted: store.compacted(),
             oldest_revision: store.oldest_revision(),
+            oldest_revision_time: store.oldest_revision_time(),
+            flat_keys: store.flat_count(),
             leases: store.lease_count(),
             pairs: store.pair_count(),
             raft_index,

@@ -184,6 +184,10 @@ impl Keyspace {
         self.flat.get(key)
     }
 
+    pub(super) fn flat_count(&self) -> usize {
+        self.flat.len()
+    }
+
     /// The flat keys after `key`, in byte order.
     pub(super) fn flat_after(&self, key: &[u8]) -> impl Iterator<Item = &Arc<Node>> + use<'_> {
         self.flat.range(Bound::Excluded(key))

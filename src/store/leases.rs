@@ -56,6 +56,11 @@ impl Leases {
         self.by_deadline.get_min().copied()
     }
 
+    /// The leases from this id on, in the order of their ids.
+    pub(super) fn starting_at(&self, id: i64) -> impl Iterator<Item = Lease> {
+        self.by_id.range(id..).map(|(_, lease)| *lease)
+    }
+
     /// All leases, in the order of expiry.
     pub(super) fn iter(&self) -> impl Iterator<Item = Lease> {
         self.by_deadline.iter().filter_map(|(_, id)| self.get(*id))

@@ -4,11 +4,13 @@
 //! Numbers of requests count since the process started, and only those to this member. Times are in
 //! seconds. IDs are hexadecimal, as in `/v2/members`.
 
-use crate::api::{Backend, Member, Traffic};
+use super::v3_lists::Availability;
+use crate::api::{Backend, Member, Summary, Traffic};
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::{BOUNDED_BUCKETS, Counters, FAILURE_STATUSES, RequestKind};
 use crate::frontend::shared::readiness::is_healthy;
+use crate::store::ClusterTime;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
 use serde::Serialize;
@@ -48,7 +50,27 @@ struct MemberStatus<'a> {
     writes: Requests,
     /// Whether the web page offers to change keys.
     web_editing: bool,
+    /// Whether this member serves `/v2/keys`.
+    v2_enabled: bool,
+    v3: V3Status,
     members: Vec<ListedMember<'a>>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct V3Status {
+    state: Availability,
+    revision: i64,
+    /// Clients can read and watch from this revision on.
+    oldest_revision: i64,
+    /// The last compaction by a client.
+    compacted_revision: Option<i64>,
+    /// The age of the oldest change in the history; `null` if there is none.
+    history_age: Option<u64>,
+    /// All keys that v3 sees, including the flat ones.
+    keys: usize,
+    flat_keys: usize,
+    leases: usize,
 }
 
 /// Requests for keys, without watches.
@@ -104,6 +126,8 @@ pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response {
         reads: Requests::sum(&app.counters, &[RequestKind::Get, RequestKind::QuorumGet]),
         writes: Requests::sum(&app.counters, &[RequestKind::Put, RequestKind::Post, RequestKind::Delete]),
         web_editing: app.config.web_editing,
+        v2_enabled: app.config.enable_v2,
+        v3: V3Status::new(&state, app.backend.clock().cluster),
         members: state.members.values().map(|member| ListedMember::new(member, &traffic)).collect(),
     };
     match serde_json::to_vec(&document) {
@@ -118,6 +142,21 @@ pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response {
 
 fn hex(id: u64) -> String {
     format!("{id:x}")
+}
+
+impl V3Status {
+    fn new(state: &Summary, now: ClusterTime) -> Self {
+        Self {
+            state: Availability::of(state),
+            revision: state.revision,
+            oldest_revision: state.oldest_revision,
+            compacted_revision: (state.compacted > 0).then_some(state.compacted),
+            history_age: state.oldest_revision_time.map(|time| now.0.saturating_sub(time.0) / 1000),
+            keys: state.pairs,
+            flat_keys: state.flat_keys,
+            leases: state.leases,
+        }
+    }
 }
 
 impl Requests {

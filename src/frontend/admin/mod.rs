@@ -10,4 +10,5 @@ mod process;
 pub(super) mod requests;
 pub(super) mod status;
 pub(super) mod upgrade;
+pub(super) mod v3_lists;
 pub(super) mod web;

@@ -2,15 +2,16 @@
 
 use super::rights;
 use crate::api::{Backend, BackendError};
-use crate::frontend::admin::requests;
 use crate::frontend::admin::web::handler as web_page;
 use crate::frontend::admin::{backup, health, log_level, member_status, metrics, migration, status, upgrade};
+use crate::frontend::admin::{requests, v3_lists};
 use crate::frontend::http::compat::head;
 use crate::frontend::http::compat::url::percent_decode;
 use crate::frontend::http::cross_site;
 use crate::frontend::http::request_body;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::http::route::{Rejection, Route, begins_with_token, route};
+use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
@@ -123,6 +124,10 @@ async fn respond_to<B: Backend>(
         Ok(Route::LogLevel) => Box::pin(log_level::handle(app, request)).await,
         Ok(Route::DebugVars) => status::debug_vars(app),
         Ok(Route::DebugRequests) => requests::handle(app),
+        Ok(Route::DebugV3(list)) => {
+            Box::pin(v3_lists::handle(app, list, request.uri().query(), Caller::of(request, connection)))
+                .await
+        }
         Ok(Route::Backup) => Box::pin(backup::handle(app, request.uri().query())).await,
         Ok(Route::Auth(route)) => Box::pin(auth::handle(app, route, request, connection)).await,
         Ok(Route::Upgrade) => Box::pin(upgrade::handle(app, request.method())).await,
@@ -200,6 +205,7 @@ fn is_for_monitoring(route: &Route) -> bool {
         | Route::Machines
         | Route::Leader
         | Route::Admin(_)
+        | Route::DebugV3(_)
         | Route::Backup
         | Route::Auth(_)
         | Route::Migration

@@ -49,6 +49,7 @@ fn requirement(route: &Route) -> Requirement {
         | Route::StatsLeader
         | Route::MemberStatus
         | Route::Metrics
+        | Route::DebugV3(_)
         | Route::DebugVars => Requirement::User,
         Route::NewToken => Requirement::Tokens,
         Route::Members(MembersRoute::Change)
@@ -144,6 +145,7 @@ mod tests {
             (Method::GET, "/metrics", Requirement::User),
             (Method::PUT, "/config/local/log", Requirement::Root),
             (Method::GET, "/debug/requests", Requirement::Root),
+            (Method::GET, "/debug/v3/keys", Requirement::User),
             (Method::GET, "/health", Requirement::Nothing),
             (Method::GET, "/readyz", Requirement::Nothing),
         ] {

@@ -10,6 +10,7 @@ use crate::store::key_range::KeyRange;
 use crate::store::leases::Lease;
 use crate::store::revisions::Revisions;
 use crate::store::state_machine::Store;
+use crate::store::time::ClusterTime;
 use std::cell::Cell;
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -56,6 +57,12 @@ impl Store {
         self.nodes.pair_count()
     }
 
+    /// The number of flat keys.
+    #[must_use]
+    pub fn flat_count(&self) -> usize {
+        self.nodes.flat_count()
+    }
+
     /// The flat keys after `key`, in byte order.
     pub fn flat_after(&self, key: &[u8]) -> impl Iterator<Item = &Arc<Node>> + use<'_> {
         self.nodes.flat_after(key)
@@ -72,6 +79,11 @@ impl Store {
         self.leases.iter()
     }
 
+    /// The leases from this id on, in the order of their ids.
+    pub fn leases_from(&self, id: i64) -> impl Iterator<Item = Lease> {
+        self.leases.starting_at(id)
+    }
+
     /// The number of leases.
     #[must_use]
     pub fn lease_count(&self) -> usize {
@@ -81,6 +93,24 @@ impl Store {
     /// The keys of a lease in byte order, including hidden ones.
     pub fn lease_keys(&self, id: i64) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes.leased(id, &[])
+    }
+
+    /// Like [`Self::lease_keys`], from the key `start` on.
+    pub fn lease_keys_from(&self, id: i64, start: &[u8]) -> impl Iterator<Item = &Arc<Node>> + use<'_> {
+        self.nodes.leased(id, start)
+    }
+
+    /// The number of [`Self::lease_keys`].
+    #[must_use]
+    pub fn lease_key_count(&self, id: i64) -> usize {
+        self.nodes.leased_count(id)
+    }
+
+    /// When the oldest change that this member can still show was applied; `None` if there is none.
+    #[must_use]
+    pub fn oldest_revision_time(&self) -> Option<ClusterTime> {
+        let oldest = self.oldest_revision().max(self.revisions.first_kept());
+        self.revisions.get(oldest).map(|revision| revision.time)
     }
 
     pub(super) fn check_started(&self) -> Result<(), Error> {

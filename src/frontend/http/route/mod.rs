@@ -48,6 +48,8 @@ pub(crate) enum Route {
     DebugVars,
     /// `/debug/requests`.
     DebugRequests,
+    /// `/debug/v3/keys` and `/debug/v3/leases`.
+    DebugV3(V3List),
     /// `/v2/backup`.
     Backup,
     /// `/v2/auth`.
@@ -81,6 +83,7 @@ impl Route {
             Self::LogLevel => "/config/local/log",
             Self::DebugVars => "/debug/vars",
             Self::DebugRequests => activity::PATH,
+            Self::DebugV3(_) => "/debug/v3",
             Self::Backup => "/v2/backup",
             Self::Auth(_) => "/v2/auth",
             Self::Migration => "/v2/migration",
@@ -90,6 +93,13 @@ impl Route {
             Self::WebPage(_) => "/",
         }
     }
+}
+
+/// What a request to `/debug/v3` lists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum V3List {
+    Keys,
+    Leases,
 }
 
 /// A request to `/v2/admin` of etcd 0.4.
@@ -208,6 +218,8 @@ pub(crate) fn route(method: &Method, path: &str, query: Option<&str>) -> Result<
         b"/config/local/log" => allow(method, "PUT").map(|()| Route::LogLevel),
         b"/debug/vars" => get(Route::DebugVars),
         b"/debug/requests" => get(Route::DebugRequests),
+        b"/debug/v3/keys" => get(Route::DebugV3(V3List::Keys)),
+        b"/debug/v3/leases" => get(Route::DebugV3(V3List::Leases)),
         b"/new" => Ok(Route::NewToken),
         _ => subtree(method, &path),
     }

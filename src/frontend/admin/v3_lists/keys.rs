@@ -1,0 +1,90 @@
+//! A page of keys.
+
+use super::query::{KEY_BYTES, PAGE_LEN, Query, lease_id};
+use crate::auth::{self, Access};
+use crate::frontend::shared::access::Permit;
+use crate::store::v3::KeyRange;
+use crate::store::{Node, Store};
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD as BASE64;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// A list cuts longer values, in bytes.
+const VALUE_BYTES: usize = 120;
+
+/// The details of a key contain this much of the key and of the value, in bytes.
+const DETAIL_BYTES: usize = 64 * 1024;
+
+pub(super) fn page(store: &Store, permit: &Permit, query: &Query) -> Value {
+    let ranges = readable_ranges(permit, query);
+    let nodes = ranges.iter().flat_map(|range| nodes(store, query, range));
+    let mut rest =
+        numbered(nodes).skip_while(|(node, skip)| *skip < query.skip && cut_key(node) == query.from_key);
+    let (len, key_bytes, value_bytes) =
+        if query.detail { (1, DETAIL_BYTES, DETAIL_BYTES) } else { (PAGE_LEN, KEY_BYTES, VALUE_BYTES) };
+    let describe = |(node, skip): (&Node, usize)| {
+        let (key, value) = (node.key.as_bytes(), node.value.as_deref().unwrap_or_default());
+        json!({
+            "key": encode(key, key_bytes),
+            "keySize": key.len(),
+            "skip": skip,
+            "value": encode(value, value_bytes),
+            "valueSize": value.len(),
+            "flat": node.is_flat(),
+            "createRevision": node.create_revision(),
+            "modRevision": node.mod_revision(),
+            "version": node.version(),
+            "lease": (node.lease() != 0).then(|| lease_id(node.lease())),
+        })
+    };
+    let items: Vec<Value> = rest.by_ref().take(len).map(describe).collect();
+    let next = rest.next().map(|(node, skip)| json!({"key": BASE64.encode(cut_key(node)), "skip": skip}));
+    json!({"items": items, "next": next})
+}
+
+/// The parts of the requested range that the user may read, in order.
+fn readable_ranges(permit: &Permit, query: &Query) -> Vec<KeyRange> {
+    let wanted = auth::KeyRange::prefix(&query.prefix);
+    let rights = if permit.is_root() { None } else { permit.auth.ranges(permit.user(), Access::Read) };
+    let intersect = |readable: auth::KeyRange| {
+        let start = (&readable.start).max(&wanted.start).max(&query.from_key).clone();
+        let end = readable.end.into_iter().chain(wanted.end.clone()).min();
+        let has_keys = end.as_ref().is_none_or(|end| start < *end);
+        has_keys.then(|| KeyRange::new(start.into(), end.unwrap_or_else(|| vec![0]).into()))
+    };
+    rights.unwrap_or_else(|| vec![wanted.clone()]).into_iter().filter_map(intersect).collect()
+}
+
+/// The requested keys in a range. Each kind has its own index, so the others cost no time.
+fn nodes<'a>(store: &'a Store, query: &'a Query, range: &'a KeyRange) -> impl Iterator<Item = &'a Node> {
+    let start = &range.start()[..];
+    let nodes: Box<dyn Iterator<Item = &'a Arc<Node>> + 'a> = match query.lease {
+        Some(id) => Box::new(store.lease_keys_from(id, start)),
+        None if query.flat => Box::new(store.pair(start).into_iter().chain(store.flat_after(start))),
+        None => Box::new(store.pairs(range)),
+    };
+    nodes
+        .map(|node| &**node)
+        .take_while(move |node| range.contains(node.key.as_bytes()))
+        .filter(move |node| range.shows(node) && (node.is_flat() || !query.flat))
+}
+
+/// Adds to each key the number of keys before it that are equal to it when they are cut.
+fn numbered<'a>(nodes: impl Iterator<Item = &'a Node>) -> impl Iterator<Item = (&'a Node, usize)> {
+    let mut last: Option<(&'a Node, usize)> = None;
+    nodes.map(move |node| {
+        let equal = last.filter(|(last, _)| cut_key(last) == cut_key(node));
+        *last.insert((node, equal.map_or(0, |(_, skip)| skip + 1)))
+    })
+}
+
+fn cut_key(node: &Node) -> &[u8] {
+    let key = node.key.as_bytes();
+    &key[..key.len().min(KEY_BYTES)]
+}
+
+/// The first `len` bytes as base64.
+pub(super) fn encode(bytes: &[u8], len: usize) -> String {
+    BASE64.encode(&bytes[..bytes.len().min(len)])
+}

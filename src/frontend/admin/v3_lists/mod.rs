@@ -1,0 +1,99 @@
+//! `/debug/v3/keys` and `/debug/v3/leases`: short pages of what a user may read, for the web page.
+//!
+//! The v3 API cannot do this cheaply. It does not know which keys are flat, returns all leases and
+//! all keys of a lease at once, and refuses a range if the user may read only a part of it.
+
+mod keys;
+mod leases;
+mod query;
+
+use self::query::Query;
+use crate::api::{Backend, Consistency, Summary};
+use crate::frontend::http::response::{self, Response};
+use crate::frontend::http::route::V3List;
+use crate::frontend::shared::access::{Caller, Permit};
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::gate;
+use crate::store::v3::Error;
+use hyper::StatusCode;
+use hyper::header::{CACHE_CONTROL, HeaderValue};
+use serde::Serialize;
+use tokio::sync::Semaphore;
+
+/// Limits the threads for pages. A page may have to pass many hidden keys or leases of other users.
+static THREADS: Semaphore = Semaphore::const_new(2);
+
+/// Whether this member serves v3, or why not.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) enum Availability {
+    On,
+    Off,
+    Migrating,
+    NotCompiled,
+}
+
+impl Availability {
+    pub(super) fn of(state: &Summary) -> Self {
+        if !cfg!(feature = "v3") {
+            Self::NotCompiled
+        } else if state.migration.as_ref().is_some_and(|migration| !migration.is_finished()) {
+            Self::Migrating
+        } else if state.revision == 0 {
+            Self::Off
+        } else {
+            Self::On
+        }
+    }
+}
+
+/// Responds with one page, from the state of this member.
+pub(crate) async fn handle<B: Backend>(
+    app: &App<B>,
+    list: V3List,
+    query: Option<&str>,
+    caller: Caller,
+) -> Response {
+    let query = match Query::parse(list, query.unwrap_or_default()) {
+        Ok(query) => query,
+        Err(reason) => return response::message(StatusCode::BAD_REQUEST, &reason),
+    };
+    if let Some(refusal) = app.backend.refusal() {
+        return response::message(StatusCode::SERVICE_UNAVAILABLE, &refusal.to_string());
+    }
+    // Before the read, so that a waiting request keeps no old state in memory.
+    let thread = THREADS.acquire().await;
+    let (view, permit) = match gate::read(app, &caller, Consistency::Local, Permit::is_user).await {
+        Ok(allowed) => allowed,
+        Err(refusal) => {
+            let (status, reason) = refusal.describe();
+            return response::message(status, &reason);
+        }
+    };
+    match Availability::of(&view.summary) {
+        Availability::On => {}
+        Availability::NotCompiled => {
+            return response::message(StatusCode::NOT_IMPLEMENTED, "this program has no v3 API");
+        }
+        Availability::Off | Availability::Migrating => {
+            return response::message(StatusCode::SERVICE_UNAVAILABLE, &Error::NotStarted.to_string());
+        }
+    }
+    let now = app.backend.clock().cluster;
+    let page = tokio::task::spawn_blocking(move || {
+        let _thread = thread;
+        match list {
+            V3List::Keys => keys::page(&view.store, &permit, &query),
+            V3List::Leases => leases::page(&view.store, &permit, &query, now),
+        }
+        .to_string()
+    });
+    match page.await {
+        Ok(page) => {
+            let mut response = response::json(StatusCode::OK, page.into());
+            response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            response
+        }
+        Err(error) => response::message(StatusCode::INTERNAL_SERVER_ERROR, &error.to_string()),
+    }
+}
