@@ -9,8 +9,11 @@ import { join } from "node:path";
 const PROGRAM = process.env.QUORATE ?? "target/release/quorate";
 
 export class Cluster {
-  /** Starts members named n1, n2, ... Returns when all are healthy. With TLS, all URLs are `https`. */
-  static async start(size, flags = [], { tls = false } = {}) {
+  /**
+   * Starts the first `running` of the members n1, n2, ... Returns when they are healthy. With TLS, all
+   * URLs are `https`.
+   */
+  static async start(size, flags = [], { tls = false, running = size } = {}) {
     const cluster = new Cluster();
     cluster.tls = tls;
     const scheme = tls ? "https" : "http";
@@ -26,8 +29,8 @@ export class Cluster {
       execFileSync(PROGRAM, ["cert", "--dir", join(cluster.dir, "certs"), "member", ...hosts], { stdio: "ignore" });
     }
     cluster.flags = flags;
-    for (const member of cluster.members) cluster.run(member);
-    for (const member of cluster.members) await until(() => isHealthy(member));
+    for (const member of cluster.members.slice(0, running)) cluster.run(member);
+    for (const member of cluster.members.slice(0, running)) await until(() => isHealthy(member));
     return cluster;
   }
 
@@ -69,7 +72,7 @@ export class Cluster {
   }
 
   async stop() {
-    for (const { process } of this.members) process.kill("SIGKILL");
+    for (const { process } of this.members) process?.kill("SIGKILL");
     await rm(this.dir, { recursive: true, force: true, maxRetries: 5 });
   }
 }

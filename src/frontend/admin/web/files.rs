@@ -23,6 +23,7 @@ macro_rules! files {
 
 pub(super) const FILES: &[File] = files![
     CSS "style.css",
+    CSS "v3.css",
     CSS "views.css",
     JAVASCRIPT "cluster/chart.js",
     JAVASCRIPT "cluster/monitor.js",
@@ -47,6 +48,12 @@ pub(super) const FILES: &[File] = files![
     JAVASCRIPT "main.js",
     JAVASCRIPT "services/refreshes.js",
     JAVASCRIPT "services/view.js",
+    JAVASCRIPT "v3/bytes.js",
+    JAVASCRIPT "v3/keys.js",
+    JAVASCRIPT "v3/leases.js",
+    JAVASCRIPT "v3/pages.js",
+    JAVASCRIPT "v3/parts.js",
+    JAVASCRIPT "v3/view.js",
     JAVASCRIPT "vendor/hooks.mjs",
     JAVASCRIPT "vendor/htm.mjs",
     JAVASCRIPT "vendor/preact.mjs",

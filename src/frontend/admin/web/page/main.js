@@ -13,8 +13,11 @@ import { KeysView } from "./keys/view.js";
 import { Login } from "./login.js";
 import { Services } from "./services/refreshes.js";
 import { ServicesView } from "./services/view.js";
+import { V3View } from "./v3/view.js";
 
-const VIEWS = [["cluster", "Cluster"], ["keys", "Keys"], ["events", "Events"], ["services", "Services"], ["help", "Help"]];
+const VIEWS = [["cluster", "Cluster"], ["keys", "Keys"], ["events", "Events"], ["services", "Services"], ["v3", "v3"], ["help", "Help"]];
+/** The views that read `/v2/keys`. */
+const NEED_V2 = ["Keys", "Events", "Services"];
 
 const client = new Client(location.origin);
 const monitor = new Monitor(client, location.origin);
@@ -51,6 +54,8 @@ function Page() {
   const { view, argument } = useRoute();
   const title = VIEWS.find(([name]) => name === view)?.[1] ?? "Cluster";
   const isKnown = monitor.members.length > 0 && !client.needsLogin;
+  const isOffered = (label) => monitor.hasV2 || !NEED_V2.includes(label);
+  const shown = isKnown && isOffered(title) && title;
   const { level, text, leader } = isKnown ? headline(monitor.members) : { level: "", text: "Connecting…", leader: "" };
   useEffect(() => {
     document.title = `${["", "good"].includes(level) ? "" : "⚠ "}${title} – Quorate`;
@@ -59,7 +64,7 @@ function Page() {
     <a class="skip" href="#main" onClick=${skipToMain}>Skip to the content</a>
     <header class="top">
       <a class="brand" href="#/cluster"><img src="/web/icon.svg" alt="" width="22" height="22" />Quorate</a>
-      <nav aria-label="Views">${VIEWS.map(([name, label]) => html`
+      <nav aria-label="Views">${VIEWS.filter(([, label]) => isOffered(label)).map(([name, label]) => html`
         <a href="#/${name}" aria-current=${label === title ? "page" : undefined}>${label}</a>`)}</nav>
       ${isKnown && html`<a class="state ${level}" href="#/cluster" title=${text}>${level === "good" ? "Healthy" : "Problem"}</a>`}
       ${client.user && html`<button type="button" class="quiet" onClick=${logout}>Log out ${client.user}</button>`}
@@ -69,11 +74,14 @@ function Page() {
       ${client.needsLogin && html`<${Login} client=${client} />`}
       ${!isKnown && !client.needsLogin && html`<p class="note">${monitor.error ? `${monitor.error.message}. Trying again…` : text}</p>`}
       ${level === "bad" && title !== "Cluster" && html`<p class="message bad" role="alert">${text} The page may show old keys.</p>`}
-      ${isKnown && title === "Cluster" && html`<${ClusterView} monitor=${monitor} />`}
-      ${isKnown && title === "Keys" && html`<${KeysView} browser=${browser} monitor=${monitor} path=${argument} navigate=${showKey} />`}
-      ${isKnown && title === "Events" && html`<${EventsView} events=${events} client=${client} filter=${argument.slice(1)} navigate=${filterEvents} />`}
-      ${isKnown && title === "Services" && html`<${ServicesView} services=${services} />`}
-      ${isKnown && title === "Help" && html`<${HelpView} monitor=${monitor} />`}
+      ${shown === "Cluster" && html`<${ClusterView} monitor=${monitor} />`}
+      ${shown === "Keys" && html`<${KeysView} browser=${browser} monitor=${monitor} path=${argument} navigate=${showKey} />`}
+      ${shown === "Events" && html`<${EventsView} events=${events} client=${client} filter=${argument.slice(1)} navigate=${filterEvents} />`}
+      ${shown === "Services" && html`<${ServicesView} services=${services} />`}
+      ${shown === "v3" && html`<${V3View} monitor=${monitor} path=${argument} />`}
+      ${isKnown && !shown && html`<h1>${title}</h1><p class="note">This view needs the v2 API, but the member runs with
+        ${" "}<code>--enable-v2=false</code>. <a href="#/v3/keys">Show the keys through v3</a>.</p>`}
+      ${shown === "Help" && html`<${HelpView} monitor=${monitor} />`}
     </main>`;
 }
 

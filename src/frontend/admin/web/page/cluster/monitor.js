@@ -72,6 +72,16 @@ export class Monitor extends Store {
     return Math.max(0, ...this.members.filter((member) => member.responds).map((member) => member.status.index));
   }
 
+  /** The member that has served the page. */
+  get own() {
+    return this.members.find((member) => member.url === this.origin);
+  }
+
+  /** Whether that member serves the keys through v2. */
+  get hasV2() {
+    return this.own?.status.v2Enabled !== false;
+  }
+
   /** Whether changing keys is allowed on the page. */
   get isEditable() {
     return this.members.some((member) => member.url === this.origin && member.status?.webEditing);

@@ -92,10 +92,11 @@ function Numbers({ members }) {
     .sort((a, b) => b.applied - a.applied)[0];
   if (!newest) return null;
   const items = [
-    ["Keys", count(newest.keys)],
+    ["Keys", count(newest.keys + (newest.v3?.flatKeys ?? 0))],
     ["with a TTL", count(newest.keysWithTtl)],
     ["Size", bytes(newest.bytes)],
     ["Index", count(newest.index)],
+    ...(newest.v3?.state === "on" ? [["Revision", count(newest.v3.revision)], ["Leases", count(newest.v3.leases)]] : []),
     ["Raft term", count(newest.term)],
   ];
   return html`<dl class="numbers">${items.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;

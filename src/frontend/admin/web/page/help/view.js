@@ -4,7 +4,7 @@ import { html, useStore } from "../lib/ui.js";
 import { CommandList, quote } from "./commands.js";
 
 export function HelpView({ monitor }) {
-  const { members, client, isEditable } = useStore(monitor);
+  const { members, client, isEditable, hasV2 } = useStore(monitor);
   const stopped = members.find((member) => member.url && !member.responds);
   const usesTls = client.urls[0].startsWith("https:");
   return html`<section class="help" aria-labelledby="help-title">
@@ -12,13 +12,13 @@ export function HelpView({ monitor }) {
     <h2>Use the keys</h2>
     ${usesTls && html`<p>If your computer does not know the authority of the certificates, add <code>--cacert FILE</code> to
       <code>curl</code> and <code>--ca-file FILE</code> to <code>etcdctl</code>.</p>`}
-    <${CommandList} client=${client} items=${[
+    <${CommandList} client=${client} items=${!hasV2 ? v3Commands(client) : [
       { what: "Set a key", curl: ["/v2/keys/hello", "-XPUT", "-d", "value=world"], etcdctl: "set /hello world" },
       { what: "Read it", curl: ["/v2/keys/hello"], etcdctl: "get /hello" },
       { what: "Register a service for 60 seconds. Repeat this every 20 seconds while it runs", curl: ["/v2/keys/services/web", "-XPUT", "-d", "value=10.0.0.7:80", "-d", "ttl=60"], etcdctl: "set /services/web 10.0.0.7:80 --ttl 60" },
       { what: "Wait for the next change of a service", curl: ["/v2/keys/services?wait=true&recursive=true"], etcdctl: "watch --recursive /services" },
     ]} />
-    ${!isEditable && html`<p>This page only reads. To change keys on it, start the member with <code>-web-editing</code>.</p>`}
+    ${hasV2 && !isEditable && html`<p>This page only reads. To change keys on it, start the member with <code>-web-editing</code>.</p>`}
     <h2>Add a machine</h2>
     <p>First tell the cluster, then start the new member. It copies the data, and then gets its vote. Replace the words in
       capitals. An odd number of members is best: three members survive the loss of one, five the loss of two.</p>
@@ -33,6 +33,16 @@ export function HelpView({ monitor }) {
     <p>In the list of keys, the arrow keys move, open and close. <kbd>Enter</kbd> shows a key, and <kbd>End</kbd> goes to
       the last one, and loads all keys before it.</p>
   </section>`;
+}
+
+/** For a member without the v2 API. The `etcdctl` of Quorate speaks only v2. */
+function v3Commands({ urls, user }) {
+  const etcdctl = ["ETCDCTL_API=3 etcdctl --endpoints", quote(urls.join(",")), ...(user ? ["--user", quote(user)] : [])].join(" ");
+  return [
+    { what: "Set a key with the etcdctl of etcd", shell: `${etcdctl} put /hello world` },
+    { what: "Read it", shell: `${etcdctl} get /hello` },
+    { what: "Follow the changes of all services", shell: `${etcdctl} watch --prefix /services/` },
+  ];
 }
 
 /** The commands that add a member to this cluster. */

@@ -6,6 +6,9 @@ import { html, useEffect, useState } from "../lib/ui.js";
 /** Number of bytes of a binary value that the page shows. */
 const BYTES_SHOWN = 16_384;
 
+/** Deeper JSON is not indented further, because the spaces would grow with the square of its size. */
+const LEVELS_INDENTED = 32;
+
 /** Characters that text does not contain, and the one that the API returns for invalid UTF-8. */
 const BINARY = /[\0-\x08\x0b\x0c\x0e-\x1f\x7f\ufffd]/;
 
@@ -34,7 +37,7 @@ export function indent(json) {
   for (const token of json.match(/"(?:[^"\\]|\\.)*"|[[\]{},:]|[^\s[\]{},:"]+/g)) {
     if (isClosing(token)) level--;
     const isEmpty = isOpening(last) && isClosing(token);
-    if (!isEmpty && (isOpening(last) || last === "," || isClosing(token))) result += `\n${"  ".repeat(level)}`;
+    if (!isEmpty && (isOpening(last) || last === "," || isClosing(token))) result += `\n${"  ".repeat(Math.min(level, LEVELS_INDENTED))}`;
     if (isOpening(token)) level++;
     result += token === ":" ? ": " : token;
     last = token;
@@ -54,15 +57,17 @@ export function hexDump(bytes) {
   return lines.join("\n");
 }
 
+/** A node of v3 already has its first `bytes`, and the `size` of the whole value. */
 export function Value({ client, node }) {
   const { value } = node;
   const kind = kindOf(value);
   const [isRaw, setRaw] = useState(false);
   if (kind === "empty") return html`<p class="note">The value is empty.</p>`;
-  if (kind === "url") {
+  if (kind === "url" && !(node.bytes?.length < node.size)) {
     return html`<pre class="value"><a href=${value} target="_blank" rel="noopener noreferrer">${value}</a></pre>`;
   }
-  if (kind === "text") return html`<pre class="value" tabindex="0">${value}</pre>`;
+  const cut = node.bytes && html`<${Cut} shown=${node.bytes.length} size=${node.size} />`;
+  if (kind === "text" || kind === "url") return html`<pre class="value" tabindex="0">${value}</pre>${cut}`;
   const name = kind === "json" ? "JSON" : "Binary";
   return html`<div class="formats" role="group" aria-label="Format">
       <button type="button" aria-pressed=${!isRaw} onClick=${() => setRaw(false)}>${name}</button>
@@ -70,18 +75,23 @@ export function Value({ client, node }) {
     </div>
     ${kind === "binary" && !isRaw
       ? html`<${Bytes} client=${client} node=${node} />`
-      : html`<pre class="value" tabindex="0">${isRaw ? value : indent(value)}</pre>`}`;
+      : html`<pre class="value" tabindex="0">${isRaw ? value : indent(value)}</pre>${cut}`}`;
 }
 
 /** Reads the bytes of the value, because JSON cannot contain all of them. */
 function Bytes({ client, node }) {
-  const [bytes, setBytes] = useState(null);
+  const [read, setRead] = useState(null);
   const [error, setError] = useState(null);
   useEffect(() => {
-    client.getBytes(node.key).then(setBytes, setError);
+    if (!node.bytes) client.getBytes(node.key).then(setRead, setError);
   }, [node.modifiedIndex]);
+  const bytes = node.bytes ?? read;
   if (error) return html`<p class="message bad" role="alert">${error.message}</p>`;
   if (!bytes) return html`<p class="note">Loading…</p>`;
   return html`<pre class="value bytes" tabindex="0">${hexDump(bytes.slice(0, BYTES_SHOWN))}</pre>
-    ${bytes.length > BYTES_SHOWN && html`<p class="note">These are the first ${count(BYTES_SHOWN)} of ${count(bytes.length)} bytes.</p>`}`;
+    <${Cut} shown=${BYTES_SHOWN} size=${node.size ?? bytes.length} />`;
+}
+
+function Cut({ shown, size }) {
+  return size > shown && html`<p class="note">These are the first ${count(shown)} of ${count(size)} bytes.</p>`;
 }

@@ -1,6 +1,6 @@
 // The keys: a tree, a search by path, and the selected key.
 
-import { printable } from "../lib/format.js";
+import { plural, printable } from "../lib/format.js";
 import { html, useEffect, useRef, useState, useStore } from "../lib/ui.js";
 import { Scope } from "../login.js";
 import { Detail } from "./detail.js";
@@ -10,6 +10,7 @@ import { KeyList } from "./list.js";
 export function KeysView({ browser, monitor, path, navigate }) {
   const { selected, error, showsHidden, client } = useStore(browser);
   const { directory } = useStore(client);
+  const flatKeys = monitor.own.status.v3?.flatKeys;
   const [isCreating, setCreating] = useState(false);
   useEffect(() => browser.follow(), [browser, directory]);
   useEffect(() => {
@@ -20,6 +21,7 @@ export function KeysView({ browser, monitor, path, navigate }) {
     <div class="toolbar">
       <h1 id="keys-title">Keys</h1>
       <${Search} browser=${browser} onSelect=${navigate} />
+      ${flatKeys > 0 && html`<a href="#/v3/flat">${plural(flatKeys, "key")} only in v3</a>`}
       <label class="check"><input type="checkbox" checked=${showsHidden}
         onChange=${(event) => browser.setShowsHidden(event.target.checked)} /> Hidden keys</label>
       ${monitor.isEditable && html`<button type="button" onClick=${() => setCreating(true)}>New key</button>`}

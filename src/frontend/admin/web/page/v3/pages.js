@@ -1,0 +1,79 @@
+// A list of `/debug/v3`. Only the page that is shown is in memory, and it is read again and again.
+
+import { Store } from "../lib/ui.js";
+import { percentEncode } from "./bytes.js";
+
+/** Time between two reads, in milliseconds. */
+const INTERVAL = 2000;
+/** After a slow read, the pause is this many times as long, so that the member is mostly idle. */
+const PAUSE_FACTOR = 10;
+const PAUSE_MAX = 10_000;
+
+/** The parameters with which a list begins at this key or lease. */
+export function positionOf({ id, key, skip }) {
+  return id ? `from=${id}` : `from=${percentEncode(atob(key))}&skip=${skip}`;
+}
+
+export class Pages extends Store {
+  /** The keys or leases of the page; `null` before the first response, and after a failure. */
+  items = null;
+  /** When they arrived. */
+  readAt = 0;
+  error = null;
+  /** The position of the next page; `null` on the last one. */
+  next = null;
+  /** The positions of the pages from the second one to the one that is shown. */
+  #positions = [];
+  #stop = new AbortController();
+
+  /** `path` ends with `?` or with parameters. */
+  constructor(client, path) {
+    super();
+    this.client = client;
+    this.path = path;
+  }
+
+  get number() {
+    return this.#positions.length + 1;
+  }
+
+  /** Reads the page until the returned function is called. */
+  follow() {
+    this.#restart();
+    return () => this.#stop.abort();
+  }
+
+  forward() {
+    if (this.next) this.#positions.push(this.next);
+    this.#restart();
+  }
+
+  back() {
+    this.#positions.pop();
+    this.#restart();
+  }
+
+  async #restart() {
+    this.#stop.abort();
+    this.#stop = new AbortController();
+    this.next = null;
+    const { signal } = this.#stop;
+    while (!signal.aborted) {
+      const started = Date.now();
+      if (!document.hidden) await this.#read(signal);
+      const pause = Math.min(PAUSE_MAX, Math.max(INTERVAL, PAUSE_FACTOR * (Date.now() - started)));
+      await new Promise((resolve) => setTimeout(resolve, this.error ? INTERVAL : pause));
+    }
+  }
+
+  async #read(signal) {
+    const { json, error = null } = await this.client.get(`${this.path}&${this.#positions.at(-1) ?? ""}`, signal)
+      .catch((error) => ({ error }));
+    if (signal.aborted) return;
+    this.error = error;
+    this.items = json?.items ?? null;
+    this.next = json?.next ? positionOf(json.next) : null;
+    this.readAt = Date.now();
+    this.changed();
+  }
+}

@@ -1,0 +1,43 @@
+// What the lists of keys and of leases share.
+
+import { html, useEffect, useMemo, useStore } from "../lib/ui.js";
+import { escapeBytes } from "./bytes.js";
+import { Pages } from "./pages.js";
+
+/** Reads a list while the component is shown. */
+export function usePages(client, path) {
+  const pages = useStore(useMemo(() => new Pages(client, path), [client, path]));
+  useEffect(() => pages.follow(), [pages]);
+  return pages;
+}
+
+/** A key of a response as text. The member cuts long keys. */
+export function keyText({ key, keySize }) {
+  const bytes = atob(key);
+  return escapeBytes(bytes) + (bytes.length < keySize ? "…" : "");
+}
+
+/** Says why there is nothing to show. */
+export function Notice({ pages, empty }) {
+  if (pages.error) return html`<p class="message bad" role="alert">${pages.error.message}</p>`;
+  if (!pages.items) return html`<p class="note">Loading…</p>`;
+  return pages.items.length === 0 && html`<p class="note">${pages.number > 1 ? "Nothing is left on this page." : empty}</p>`;
+}
+
+export function Pager({ pages }) {
+  if (pages.number === 1 && !pages.next) return null;
+  return html`<div class="pager" role="group" aria-label="Pages">
+    <button type="button" disabled=${pages.number === 1} onClick=${() => pages.back()}>Previous</button>
+    <span role="status">Page ${pages.number}</span>
+    <button type="button" disabled=${!pages.next} onClick=${() => pages.forward()}>Next</button>
+  </div>`;
+}
+
+export function LeaseLink({ id }) {
+  return html`<a class="bytes" href="#/v3/leases/${id}">${id}</a>`;
+}
+
+/** `items` are pairs of a name and a value. */
+export function Numbers({ items }) {
+  return html`<dl class="numbers">${items.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
+}

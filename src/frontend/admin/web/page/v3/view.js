@@ -1,0 +1,67 @@
+// What clients of the v3 API see: the history, the keys and the leases.
+
+import { count, duration, plural } from "../lib/format.js";
+import { html, useStore } from "../lib/ui.js";
+import { Commands } from "../help/commands.js";
+import { Keys } from "./keys.js";
+import { Lease, Leases } from "./leases.js";
+import { Numbers } from "./parts.js";
+
+/** `path` is `/flat`, `/keys`, `/leases` or `/leases/ID`. */
+export function V3View({ monitor, path }) {
+  const { client, members } = useStore(monitor);
+  // The lists come from the same member. Each member has its own history.
+  const member = members.find(({ url, status }) => url === client.urls[0] && status?.v3) ?? monitor.own;
+  const { v3 } = member.status;
+  return html`<section class="v3" aria-labelledby="v3-title">
+    <h1 id="v3-title">The v3 API</h1>
+    ${v3?.state === "on" ? html`
+      <${History} v3=${v3} name=${member.name} />
+      <${Lists} client=${client} v3=${v3} hasV2=${monitor.hasV2} path=${path} />`
+    : html`<${Unavailable} client=${client} state=${v3?.state} />`}
+  </section>`;
+}
+
+function Unavailable({ client, state }) {
+  if (state === "migrating") {
+    return html`<p class="message warning" role="status">v3 is off while this cluster copies the keys of an etcd. It starts after the cut-over.</p>`;
+  }
+  if (state !== "off") {
+    return html`<p class="message warning" role="status">The program of this member was built without the cargo feature <code>v3</code>, or is too old.</p>`;
+  }
+  return html`
+    <p class="message warning" role="status">v3 is off. A new cluster turns it on when all its members have started. After an
+      upgrade, or if a member started late, run <code>etcdctl upgrade finish</code>. Older versions of Quorate cannot use the data afterwards.</p>
+    <${Commands} client=${client} items=${[{ what: "Turn v3 on", curl: ["/v2/upgrade", "-XPOST"], etcdctl: "upgrade finish" }]} />`;
+}
+
+function History({ v3: { revision, oldestRevision, compactedRevision, historyAge }, name }) {
+  return html`
+    <${Numbers} items=${[
+      ["Revision", count(revision)],
+      ["Oldest revision", count(oldestRevision)],
+      ["History", plural(revision - oldestRevision + 1, "revision") + (historyAge === null ? "" : `, ${duration(historyAge)}`)],
+      ["Last compaction", compactedRevision === null ? "none" : `at ${count(compactedRevision)}`],
+    ]} />
+    <p class="note">Clients of ${name} can read and watch from the oldest revision on.</p>`;
+}
+
+function Lists({ client, v3, hasV2, path }) {
+  const lists = [
+    ...(hasV2 ? [["flat", "Keys only in v3", v3.flatKeys]] : []),
+    ["keys", "All keys", v3.keys],
+    ["leases", "Leases", v3.leases],
+  ];
+  const [, wanted, id] = path.split("/");
+  const [shown] = lists.find(([name]) => name === wanted) ?? lists[0];
+  const readable = client.user ? " that this user may read" : "";
+  return html`
+    <nav class="tabs" aria-label="Lists">${lists.map(([name, label, number]) => html`
+      <a href="#/v3/${name}" aria-current=${name === shown ? "page" : undefined}>${label} <small>${count(number)}</small></a>`)}</nav>
+    ${client.user && client.user !== "root" && html`<p class="note">The numbers are those of the cluster. The lists contain only what ${client.user} may read.</p>`}
+    ${shown === "flat" && html`
+      <p class="note">These keys have no place in the tree of v2: they are no clean path, name a directory, or are below another key.</p>
+      <${Keys} client=${client} filter="flat=true" empty="There are no such keys${readable}." />`}
+    ${shown === "keys" && html`<${Keys} client=${client} filter="flat=false" empty="There are no keys${readable}." />`}
+    ${shown === "leases" && (id ? html`<${Lease} key=${id} client=${client} id=${id} />` : html`<${Leases} client=${client} />`)}`;
+}
