@@ -58,6 +58,9 @@ impl Credentials {
     /// Describes what is unwise about the files.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings: Vec<String> = self.files.identities().flat_map(Identity::warnings).collect();
+        warnings.extend(self.files.damaged().map(|file| {
+            format!("{} has a damaged PEM block, which is skipped: copy the file again", file.path.display())
+        }));
         if let Some(file) = self.files.crl.as_ref().filter(|_| self.authorities.has_foreign_list()) {
             warnings.push(format!(
                 "no trusted authority has signed a revocation list in {}, so its serial numbers can revoke \

@@ -40,7 +40,7 @@ impl File {
         Ok(file)
     }
 
-    fn invalid(&self, reason: String) -> TlsError {
+    pub(super) fn invalid(&self, reason: String) -> TlsError {
         TlsError::Invalid { path: self.path.clone(), reason }
     }
 
@@ -121,6 +121,12 @@ impl Files {
 
     pub(super) fn identities(&self) -> impl Iterator<Item = &Identity> {
         self.identity.iter().chain(&self.client)
+    }
+
+    /// The files with certificates in which a block is skipped.
+    pub(super) fn damaged(&self) -> impl Iterator<Item = &File> {
+        let files = self.identities().map(|identity| &identity.cert).chain(&self.trusted_ca);
+        files.filter(|file| pem::has_damaged_block(&file.content))
     }
 
     /// The certificate and key for connections that this member opens.

@@ -3,44 +3,52 @@
 //! An error describes the content as "it", and the caller names the file.
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use openssl::x509::{X509, X509Crl};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::pki_types::PrivateKeyDer;
 
-/// Returns the certificates, at least one. The text may also contain other things.
+pub(super) const DAMAGED_BLOCK: &str = "a PEM block in it is incomplete or damaged: copy the file again";
+
+/// Returns the certificates, at least one. The text may also contain other things. As in Go, a block
+/// that is not valid PEM is skipped: see [`has_damaged_block`].
 pub(super) fn certificates(content: &[u8]) -> Result<Vec<X509>, String> {
-    let blocks = blocks::<CertificateDer<'_>>(content)?;
+    let blocks: Vec<Vec<u8>> =
+        blocks(content, |label| label == "CERTIFICATE").into_iter().flatten().collect();
     if blocks.is_empty() {
-        return Err(
-            "it contains no certificate in the PEM format: use a file with \"BEGIN CERTIFICATE\"".to_owned()
-        );
+        let none = "it contains no certificate in the PEM format: use a file with \"BEGIN CERTIFICATE\"";
+        return Err(if has_damaged_block(content) { DAMAGED_BLOCK } else { none }.to_owned());
     }
-    let parse = |(der, number): (&CertificateDer<'_>, usize)| {
+    let parse = |(der, number): (&Vec<u8>, usize)| {
         X509::from_der(der)
             .map_err(|_| format!("its certificate number {number} is damaged: copy the file again"))
     };
     blocks.iter().zip(1..).map(parse).collect()
 }
 
-/// Returns the first private key.
+pub(super) fn has_damaged_block(content: &[u8]) -> bool {
+    blocks(content, |label| label == "CERTIFICATE").contains(&None)
+}
+
+/// Returns the first private key. As in Go, its content decides about its format, and not its label.
 pub(super) fn private_key(content: &[u8]) -> Result<PrivateKeyDer<'static>, String> {
-    let text = ascii(content);
-    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|_| {
-        let reason = if text.contains("ENCRYPTED") {
-            "the private key is encrypted: remove its password with `openssl pkey`"
-        } else {
-            "it contains no private key in the PEM format: use a file with \"BEGIN PRIVATE KEY\""
-        };
-        reason.to_owned()
-    })
+    let blocks = blocks(content, |label| label.ends_with("PRIVATE KEY"));
+    let reason = if ascii(content).contains("ENCRYPTED") {
+        "the private key is encrypted: remove its password with `openssl pkey`"
+    } else if blocks.is_empty() {
+        "it contains no private key in the PEM format: use a file with \"BEGIN PRIVATE KEY\""
+    } else {
+        "the private key is damaged or not supported: copy the file again, or convert it with `openssl pkey`"
+    };
+    let key = blocks.into_iter().flatten().find_map(|der| PrivateKeyDer::try_from(der).ok());
+    key.ok_or_else(|| reason.to_owned())
 }
 
 /// Returns the revocation lists, at least one. A single list may also be in the DER format, as in
 /// etcd, or in base64, as `cfssl gencrl` prints it.
 pub(super) fn revocation_lists(content: &[u8]) -> Result<Vec<X509Crl>, String> {
     const DAMAGED: &str = "a revocation list in it is damaged: create the list again";
-    let blocks = blocks::<CertificateRevocationListDer<'_>>(content)?;
+    let blocks: Option<Vec<Vec<u8>>> = blocks(content, |label| label == "X509 CRL").into_iter().collect();
+    let blocks = blocks.ok_or(DAMAGED)?;
     if !blocks.is_empty() {
         return blocks.iter().map(|der| X509Crl::from_der(der).map_err(|_| DAMAGED.to_owned())).collect();
     }
@@ -58,9 +66,21 @@ pub(super) fn revocation_lists(content: &[u8]) -> Result<Vec<X509Crl>, String> {
     Ok(vec![list])
 }
 
-fn blocks<T: PemObject>(content: &[u8]) -> Result<Vec<T>, String> {
-    let blocks: Result<Vec<T>, _> = T::pem_slice_iter(ascii(content).as_bytes()).collect();
-    blocks.map_err(|_| "a PEM block in it is incomplete or damaged: copy the file again".to_owned())
+/// Decodes the blocks with a wanted label. A damaged one is `None`.
+///
+/// The parser of rustls fails for headers, and cannot continue after a damaged block.
+fn blocks(content: &[u8], is_wanted: fn(&str) -> bool) -> Vec<Option<Vec<u8>>> {
+    let decode = |label: &str, rest: &str| {
+        let (body, _) = rest.split_once(&format!("-----END {label}-----"))?;
+        let base64: String =
+            body.lines().filter(|line| !line.contains(':')).flat_map(str::split_whitespace).collect();
+        STANDARD_NO_PAD.decode(base64.trim_end_matches('=')).ok()
+    };
+    let block = |text: &str| match text.split_once("-----\n").filter(|(label, _)| !label.contains('\n')) {
+        Some((label, rest)) => is_wanted(label).then(|| decode(label, rest)),
+        None => Some(None),
+    };
+    format!("\n{}", ascii(content)).split("\n-----BEGIN ").skip(1).filter_map(block).collect()
 }
 
 /// Removes what editors add to PEM, which is ASCII: byte order marks, also in the middle of joined

@@ -82,6 +82,29 @@ async fn invalid_files_are_named() {
     }
 }
 
+#[test]
+fn a_damaged_block_is_skipped_unless_it_is_a_revocation_list() {
+    let temp = tempfile::tempdir().unwrap();
+    Authority::new(temp.path(), "ca");
+    let good = fs::read_to_string(temp.path().join("ca.crt")).unwrap();
+    let commented: String = good.lines().flat_map(|line| ["# ", line, "\n"]).collect();
+    for (text, count, is_damaged) in [
+        (good.repeat(2), 2, false),
+        (good.replacen('\n', "\nComment: old\n\n", 1), 1, false),
+        (format!("{commented}{good}"), 1, false),
+        (format!("{good}{}", &good[..100]), 1, true),
+        (format!("{}\n{good}", &good[..100]), 1, true),
+        (format!("{}\n{good}", &good[..15]), 1, true),
+        (format!("{}{good}", good.replacen("MI", "!!", 1)), 1, true),
+    ] {
+        assert_eq!(pem::certificates(text.as_bytes()).unwrap().len(), count, "{text}");
+        assert_eq!(pem::has_damaged_block(text.as_bytes()), is_damaged, "{text}");
+    }
+    assert_eq!(pem::certificates(&good.as_bytes()[..100]).unwrap_err(), pem::DAMAGED_BLOCK);
+    let list = pem::revocation_lists(b"-----BEGIN X509 CRL-----\nMIIB\n");
+    assert!(list.is_err_and(|reason| reason.contains("damaged")));
+}
+
 #[tokio::test]
 async fn both_sides_check_certificates() {
     let temp = tempfile::tempdir().unwrap();
@@ -314,6 +337,9 @@ async fn invalid_new_files_are_not_used() {
     fs::write(dir.join("a.key"), new_key).unwrap();
     timeout(TIMEOUT, until(false)).await.unwrap();
     assert!(connect(&port, "new.example", &port).await.is_ok());
+    let authority = fs::read_to_string(dir.join("ca.crt")).unwrap();
+    fs::write(dir.join("ca.crt"), format!("{authority}{}", &authority[..100])).unwrap();
+    timeout(TIMEOUT, until(true)).await.expect("a half-written file is not used");
     following.abort();
 }
 
