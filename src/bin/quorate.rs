@@ -21,9 +21,9 @@ fn main() -> ExitCode {
         Ok(args) => args,
         Err(arg) => return usage(&format!("{} is not UTF-8", arg.display())),
     };
-    // Variables that are not UTF-8 are ignored: they cannot be valid settings.
+    // The parser refuses a setting with a replaced byte. Without `ETCD_DATA_DIR`, a member would start empty.
     let env = std::env::vars_os()
-        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)));
+        .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())));
     match parse(args, env, &read_text) {
         Err(error) => usage(&error.to_string()),
         Ok(Invocation::Help(text)) => print(&text),

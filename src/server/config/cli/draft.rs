@@ -84,15 +84,22 @@ impl Draft {
 
     /// Reads `URL[,URL...]` without the Unix sockets, if there are other URLs.
     pub(super) fn tcp_urls(&mut self, text: &str) -> Result<Vec<HttpUrl>, String> {
-        let is_socket = |url: &&str| url.starts_with("unix:") || url.starts_with("unixs:");
-        let (sockets, others): (Vec<&str>, Vec<&str>) = text.split(',').map(str::trim).partition(is_socket);
-        if others.is_empty() {
+        let urls = self.without_sockets(text)?;
+        if urls.is_empty() {
             return Err("quorate has no Unix sockets, so use an http:// or https:// URL".to_owned());
         }
-        let warning =
-            |url| format!("{url} has no effect, because quorate has no Unix sockets: use the other URLs");
+        Ok(urls)
+    }
+
+    /// Reads `URL[,URL...]`, and skips Unix sockets with a warning.
+    pub(super) fn without_sockets(&mut self, text: &str) -> Result<Vec<HttpUrl>, String> {
+        let is_socket = |url: &&str| url.starts_with("unix:") || url.starts_with("unixs:");
+        let (sockets, others): (Vec<&str>, Vec<&str>) = text.split(',').map(str::trim).partition(is_socket);
+        let warning = |url| {
+            format!("{url} has no effect, because quorate has no Unix sockets: use http:// or https://")
+        };
         self.warnings.extend(sockets.into_iter().map(warning));
-        urls(&others.join(","))
+        if others.is_empty() { Ok(Vec::new()) } else { urls(&others.join(",")) }
     }
 
     /// Returns the configuration, and warnings for the user.

@@ -49,10 +49,12 @@ impl Setting {
                 self.described()
             ));
         }
-        let off = flag.is_boolean() && !boolean(value).map_err(invalid)?;
         match flag.effect {
+            Effect::Text(_) if value.contains(char::REPLACEMENT_CHARACTER) => {
+                return Err(format!("the value of {} must be UTF-8", self.described()));
+            }
             Effect::Text(set) => set(draft, value).map_err(invalid)?,
-            Effect::Switch(set) => set(draft, !off).map_err(invalid)?,
+            Effect::Switch(set) => set(draft, boolean(value).map_err(invalid)?).map_err(invalid)?,
             Effect::Rejected(remedy) => {
                 let text = format!("{} is not supported: {remedy}", self.described());
                 draft.warnings.push(text.clone());

@@ -2,7 +2,7 @@
 //! the rights of clients without credentials, reads without a leader, and the connections of one address.
 
 use super::flag::{Flag, Group::Clients, switch, text, valued};
-use crate::server::config::cli::draft::{Draft, list, number, urls};
+use crate::server::config::cli::draft::{Draft, list, number};
 use std::time::Duration;
 
 pub(super) static CLIENT_FLAGS: &[Flag] = &[
@@ -88,7 +88,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "3.4",
         "Further URLs that serve only metrics and health checks, also to clients without a user",
         |d, v| {
-            d.config.listen_metrics_urls = if v.is_empty() { Vec::new() } else { urls(v)? };
+            d.config.listen_metrics_urls = d.without_sockets(v)?;
             Ok(())
         },
     ),

@@ -1,7 +1,7 @@
 //! The flags for this member alone.
 
 use super::flag::{Flag, Group::Member, switch, text, valued};
-use crate::server::config::cli::draft::{list, path, urls};
+use crate::server::config::cli::draft::{list, path};
 use crate::server::log::parse_level;
 
 pub(super) static MEMBER_FLAGS: &[Flag] = &[
@@ -67,7 +67,7 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         "2.0",
         "Where to listen for other members",
         |d, v| {
-            d.peer.listen = Some(urls(v)?);
+            d.peer.listen = Some(d.tcp_urls(v)?);
             Ok(())
         },
     ),

@@ -30,7 +30,7 @@ pub(super) fn find(name: &str) -> Option<(&'static Flag, Option<&'static str>)> 
 }
 
 /// Names that etcd 0.4 deprecated.
-const ALIASES: &[(&str, &str)] = &[
+pub(super) const ALIASES: &[(&str, &str)] = &[
     ("C", "peers"),
     ("CF", "peers-file"),
     ("n", "name"),

@@ -158,7 +158,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "batch-scheduling",
         |c| c.batch_scheduling,
         "quorate",
-        "Run the threads that serve clients with SCHED_BATCH. Up to 17 % faster on a dedicated machine, up to 28 % slower if other programs keep the processors busy",
+        "Run the threads that serve clients with SCHED_BATCH. Faster on a dedicated machine, slower if other programs keep the processors busy",
         |d, on| {
             d.config.batch_scheduling = on;
             Ok(())

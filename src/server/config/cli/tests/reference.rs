@@ -43,8 +43,14 @@ fn page() -> String {
     page += &section("Flags that only cause a warning", &["why it has no effect"], |flag| {
         if let Effect::Ignored(why) = flag.effect { Some(cell(why)) } else { None }
     });
-    page + &section("Unsupported ways to find a cluster", &["remedy"], |flag| {
+    page += &section("Unsupported ways to find a cluster", &["remedy"], |flag| {
         if let Effect::Rejected(remedy) = flag.effect { Some(cell(remedy)) } else { None }
+    });
+    page + &section("Old names", &["also works as"], |flag| {
+        let aliases = table::ALIASES.iter().filter(|(_, current)| *current == flag.name);
+        let variables = flag.variables.iter().map(|name| format!("`{name}`"));
+        let names: Vec<String> = aliases.map(|(old, _)| format!("`-{old}`")).chain(variables).collect();
+        (!names.is_empty()).then(|| names.join(", "))
     })
 }
 

@@ -1,6 +1,6 @@
 //! Settings that etcd accepts, although they are unusual, unwise or without effect.
 
-use super::{bootstrap_error, config, parse_config};
+use super::{bootstrap_error, config, error_message, parse_config};
 use crate::server::config::cli::draft::number;
 
 #[test]
@@ -16,6 +16,9 @@ fn each_unwise_setting_causes_one_warning() {
         ("-peer-cert-file c -peer-key-file k", "callers without a certificate"),
         ("-cipher-suites TLS_AES_128_GCM_SHA256,TLS_RSA_WITH_RC4_128_SHA", "remove TLS_RSA_WITH_RC4_128_SHA"),
         ("-addr h:1 -advertise-client-urls http://127.0.0.1:1", "-addr has no effect"),
+        ("-snapshot=/backups/etcd.db", "-snapshot has no effect"),
+        ("-listen-metrics-urls unix://metrics:0", "no Unix sockets"),
+        ("-listen-peer-urls http://127.0.0.1:1,unix://peers:0", "no Unix sockets"),
         ("-max-request-bytes 1e9", "lower -max-request-bytes"),
         ("-peers a:1 -discovery http://localhost/t", "-peers is not supported"),
         ("-cors https://UI.example:443/", "write https://ui.example"),
@@ -36,6 +39,12 @@ fn a_new_member_does_not_ignore_its_only_way_to_the_cluster() {
             format!("{flag} is not supported: use -initial-cluster or -discovery")
         );
     }
+}
+
+#[test]
+fn a_variable_in_another_encoding_is_not_ignored() {
+    let error = error_message("", &[("ETCD_DATA_DIR", "/gr\u{fffd}n")]);
+    assert_eq!(error, "the value of ETCD_DATA_DIR must be UTF-8");
 }
 
 #[test]
