@@ -34,25 +34,60 @@ pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(
 pub fn dry_run(mut config: Config, warnings: &mut Vec<String>) -> Result<(), StartError> {
     super::log::check_outputs(&config.log_outputs).map_err(ConfigError)?;
     check(&mut config, warnings)?;
-    let mut taken = BTreeSet::new();
+    let mut taken: Vec<SocketAddr> = Vec::new();
     for (urls, fallback, what) in [
-        (&config.listen_client_urls, config.client_listen_fallback, "clients"),
+        (&config.client_sockets(), config.client_listen_fallback, "clients"),
         (&config.listen_peer_urls, config.peer_listen_fallback, "peers"),
         (&config.listen_metrics_urls, false, "metrics"),
     ] {
         for url in urls {
             let address = url.listen_address();
-            if url.port() != 0 && !taken.insert(address.clone()) {
+            let bound = match try_to_bind(&address) {
+                Ok(bound) => bound,
+                Err(error) if fallback && error.kind() == std::io::ErrorKind::AddrNotAvailable => {
+                    (std::net::Ipv4Addr::UNSPECIFIED, url.port()).into()
+                }
+                Err(source) => return Err(StartError::Listen { address, what, source }),
+            };
+            let includes = |one: &SocketAddr, other: &SocketAddr| {
+                let is_all = one.ip().is_unspecified() && (one.is_ipv6() || other.is_ipv4());
+                one.port() == other.port() && (is_all || one.ip() == other.ip())
+            };
+            if url.port() != 0 && taken.iter().any(|other| includes(other, &bound) || includes(&bound, other))
+            {
                 return Err(
                     ConfigError(format!("cannot listen on {address} twice: choose another port")).into()
                 );
             }
-            if !fallback && let Err(source) = std::net::TcpListener::bind(url.with_port(0).listen_address()) {
-                return Err(StartError::Listen { address, what, source });
+            taken.push(bound);
+            // Like the member, which then has a single socket for all interfaces.
+            if fallback && bound.ip().is_unspecified() {
+                break;
             }
         }
     }
     Ok(())
+}
+
+/// Returns the first address of a host on which this user could listen, if its port was free. The socket
+/// does not listen, so it does not disturb a member that starts at the same time.
+#[cfg(feature = "server")]
+fn try_to_bind(address: &str) -> std::io::Result<SocketAddr> {
+    use std::io::ErrorKind::{AddrInUse, AddrNotAvailable};
+    use tokio::net::TcpSocket;
+    let bind = |address: SocketAddr| {
+        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
+        socket.set_reuseaddr(true)?;
+        socket.bind(address)
+    };
+    let mut failure = AddrNotAvailable.into();
+    for address in address.to_socket_addrs()? {
+        match bind(address) {
+            Err(error) if error.kind() != AddrInUse => failure = error,
+            _ => return Ok(address),
+        }
+    }
+    Err(failure)
 }
 
 /// As in etcd, `-initial-cluster` may name the addresses of this member differently, for example

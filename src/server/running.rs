@@ -160,8 +160,11 @@ impl Server {
         // Listen first: a port in use is the most common mistake, and must be noticed before the
         // member registers at the discovery service.
         let tls = TlsPorts::open(&config)?;
-        let (urls, fallback) = (&config.listen_client_urls, config.client_listen_fallback);
-        let mut client_listeners = listen(urls, fallback, tls.clients.as_ref(), "clients").await?;
+        let (urls, fallback) = (config.client_sockets(), config.client_listen_fallback);
+        let mut client_listeners = listen(&urls, fallback, tls.clients.as_ref(), "clients").await?;
+        let bound = addresses_of(&client_listeners).into_iter().zip(&urls);
+        let optional_tls_addresses =
+            bound.filter_map(|(address, url)| config.has_both_schemes(url).then_some(address)).collect();
         let (urls, fallback) = (&config.listen_peer_urls, config.peer_listen_fallback);
         let peer_listeners = listen(urls, fallback, tls.members.as_ref(), "peers").await?;
         config.set_ports(&addresses_of(&client_listeners), &addresses_of(&peer_listeners));
@@ -192,6 +195,7 @@ impl Server {
             watch_progress_interval: config.watch_progress_interval,
             election_timeout: config.election_timeout,
             metrics_addresses,
+            optional_tls_addresses,
             client_tls: config.client_tls.clone(),
             certified_users: config.client_cert_auth,
             max_connections_per_address: config.max_connections_per_address,

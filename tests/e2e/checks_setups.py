@@ -82,6 +82,14 @@ class Trial:
             return connection.getresponse().status
         return None
 
+    def plain_status(self):
+        """Like `status`, for a request to the client port without TLS."""
+        connection = http.client.HTTPConnection("127.0.0.1", self.ports["client"], timeout=20)
+        with contextlib.closing(connection), contextlib.suppress(OSError, http.client.HTTPException):
+            connection.request("GET", "/version")
+            return connection.getresponse().status
+        return None
+
     def is_healthy(self):
         return self.status("client", "/health") == 200
 

@@ -90,6 +90,14 @@ TLS = [
           probe=lambda member: accepted_callers(member, ("good", "revoked")), outcome=[["good"]] * 4),
     Setup("byte order mark in PEM", f"{CLIENT} --trusted-ca-file bom.crt", "client",
           prepare=r"(printf '\357\273\277'; cat other.crt ca.crt) | sed 's/$/\r/' > bom.crt"),
+    Setup("damaged PEM block", f"{CLIENT} --trusted-ca-file cut.crt", "client", message="cut.crt has a damaged PEM block",
+          prepare="(head -n 4 other.crt; cat ca.crt) > cut.crt"),
+    Setup("header in PEM", CLIENT, "client", prepare=r"sed -i '1a Comment: old\n' server.crt"),
+    Setup("key with a wrong label", f"{CLIENT} --key-file label.key", "client", prepare="sed 's/PRIV/ECDSA PRIV/' server.key > label.key"),
+    Setup("both schemes on one port", f"{MUTUAL} {TRUSTED} --listen-client-urls http://127.0.0.1:{{client}},https://127.0.0.1:{{client}}",
+          BOTH, probe=lambda member: (member.writes(), accepted_callers(member, ("good", "foreign")), member.plain_status()),
+          outcome=(True, [["good"]] * 4, 200)),
+    Setup("https refuses http", CLIENT, "client", probe=lambda member: member.plain_status() == 200, outcome=False),
     Setup("key with mode 644", CLIENT, "client", prepare="chmod 644 server.key", message="chmod o="),
     Setup("foreign key with mode 444", CLIENT, "client", prepare="chmod 444 server.key", unprivileged=True, message="chmod o="),
     Setup("expired certificate", f"{CLIENT} --cert-file expired.crt", "client", message="expired.crt has expired"),
@@ -137,6 +145,8 @@ FLAGS = [
     # etcd resolves every name except "localhost".
     Setup("other name of the own address", "--initial-cluster m0=http://LOCALHOST:{peer}"),
     Setup("Unix socket too", "--listen-client-urls http://127.0.0.1:{client},unix://socket:0", message="no Unix sockets"),
+    Setup("Unix socket for metrics", "--listen-metrics-urls unix://socket:0", message="no Unix sockets"),
+    Setup("variable of another program", env={"ETCD_SNAPSHOT": "/backups/etcd.db"}, message="ETCD_SNAPSHOT has no effect"),
     Setup("origin with its default port", "--cors https://ui.example:443", message="can never match"),
     Setup("discovery proxy", "--discovery-proxy http://127.0.0.1:{spare}", message="-discovery-proxy has no effect"),
     Setup("variables of etcd 0.4", env={"ETCD_ADDR": "127.0.0.1:1", "ETCD_PEERS": "127.0.0.1:2"}, message="ETCD_PEERS"),
@@ -144,8 +154,9 @@ FLAGS = [
     Setup("not in the list", "--name stranger", outcome=REFUSED, message="couldn't find local name"),
     Setup("other port in the list", "--initial-cluster m0=http://localhost:{spare}", outcome=REFUSED, message="different advertised"),
     Setup("one port for both", "--listen-peer-urls http://127.0.0.1:{client}", outcome=REFUSED, message="cannot listen"),
+    Setup("one port by two names", "--listen-metrics-urls http://localhost:{client}", outcome=REFUSED, message="cannot listen"),
     Setup("port 0", "--advertise-client-urls http://127.0.0.1:0", refusal="port 0", message="cannot be dialled"),
-    Setup("Unix socket for members", "--listen-peer-urls unix://socket:0", refusal="Unix socket", message="http or https"),
+    Setup("Unix socket for members", "--listen-peer-urls unix://socket:0", refusal="Unix socket", message="no Unix sockets"),
 ]
 
 FILES = [

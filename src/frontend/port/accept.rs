@@ -86,8 +86,9 @@ async fn accept<B: Backend>(
     core: Option<&CoreRuntime>,
 ) {
     let log_limit = LogLimit::new(1);
-    let is_monitor =
-        listener.socket.local_addr().is_ok_and(|own| app.config.metrics_addresses.contains(&own));
+    let is_in = |addresses: &[_]| listener.socket.local_addr().is_ok_and(|own| addresses.contains(&own));
+    let is_monitor = is_in(&app.config.metrics_addresses);
+    let is_tls_optional = is_in(&app.config.optional_tls_addresses);
     let own_places =
         is_monitor.then(|| Arc::new(Places::new(MONITORS_MAX, MONITORS_MAX, app.config.header_timeout)));
     let places = own_places.as_ref().unwrap_or(places);
@@ -104,7 +105,8 @@ async fn accept<B: Backend>(
                 let (app, server) = (Arc::clone(app), server.clone());
                 let client =
                     (socket, Client { is_monitor, ..Client::plain(address.ip()) }, listener.tls.clone());
-                let connection = |affinity| connection::serve(client, app, place, server, affinity);
+                let connection =
+                    |affinity| connection::serve(client, is_tls_optional, app, place, server, affinity);
                 match core {
                     Some(core) => core.spawn(connection),
                     None => _ = tokio::spawn(connection(Arc::default())),

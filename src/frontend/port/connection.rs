@@ -37,13 +37,17 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
+/// The first byte that a client sends with TLS.
+const TLS_HANDSHAKE: u8 = 22;
+
 /// The socket, its client, and TLS if the connection is encrypted.
 type Accepted = (TcpStream, Client, Option<Arc<TlsPort>>);
 
 /// Serves a connection until the client disconnects, the server shuts down, or another client needs the
 /// place.
 pub(super) async fn serve<B: Backend>(
-    (socket, client, tls): Accepted,
+    (socket, client, mut tls): Accepted,
+    is_tls_optional: bool,
     app: Arc<App<B>>,
     mut place: Place,
     mut server: watch::Receiver<ServerState>,
@@ -64,6 +68,9 @@ pub(super) async fn serve<B: Backend>(
     };
     if !place.first_use(used).await || *server.borrow() != ServerState::Running {
         return;
+    }
+    if is_tls_optional && byte != [TLS_HANDSHAKE] {
+        tls = None;
     }
     tokio::select! {
         biased;

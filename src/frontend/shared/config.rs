@@ -73,6 +73,8 @@ pub struct ServeConfig {
     pub election_timeout: Duration,
     /// The addresses of the listeners that only serve metrics and health checks.
     pub metrics_addresses: Vec<SocketAddr>,
+    /// The addresses of the listeners with TLS that also serve clients without it.
+    pub optional_tls_addresses: Vec<SocketAddr>,
     /// The certificates for connections to an etcd whose keys this cluster takes over.
     pub client_tls: TlsFiles,
     /// Whether a client needs no password if the common name of its certificate is the name of a user.
@@ -111,6 +113,7 @@ impl Default for ServeConfig {
             watch_progress_interval: Duration::from_secs(600),
             election_timeout: Duration::from_secs(1),
             metrics_addresses: Vec::new(),
+            optional_tls_addresses: Vec::new(),
             client_tls: TlsFiles::default(),
             certified_users: false,
             core_runtime: None,

@@ -50,6 +50,26 @@ impl Config {
         [clients, members]
     }
 
+    /// Whether clients can use this URL's address with both schemes, as in etcd.
+    pub(in crate::server) fn has_both_schemes(&self, url: &HttpUrl) -> bool {
+        let is_twin = |other: &HttpUrl| {
+            other.is_https() != url.is_https() && other.listen_address() == url.listen_address()
+        };
+        url.port() != 0 && self.listen_client_urls.iter().any(is_twin)
+    }
+
+    /// Returns the client URLs that need a socket, and moves them to the front of the list. An https URL
+    /// also serves the http URL with the same address.
+    pub(in crate::server) fn client_sockets(&mut self) -> Vec<HttpUrl> {
+        let (sockets, twins): (Vec<HttpUrl>, Vec<HttpUrl>) = self
+            .listen_client_urls
+            .iter()
+            .cloned()
+            .partition(|url| url.is_https() || !self.has_both_schemes(url));
+        self.listen_client_urls = [&sockets[..], &twins[..]].concat();
+        sockets
+    }
+
     pub(super) fn check_tls(&self) -> Result<(), String> {
         let TlsProtocol { min_version, max_version, .. } = self.tls_protocol;
         if max_version.is_some_and(|max| max < min_version) {
