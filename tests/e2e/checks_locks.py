@@ -8,6 +8,7 @@ import pty
 import shlex
 import signal
 import subprocess
+import sys
 import threading
 import time
 import types
@@ -159,6 +160,22 @@ def lock_until_all_end(ctx):
         pid = owner.stdout.readline().strip()
         ctx.http("DELETE", members[0].key(own[1], recursive="true"))
         expect_equal((owner.wait(timeout=20), is_running(pid)), (4, False), f"{own[0]} after its key was deleted")
+
+
+@check("lock-with-a-lone-thread")
+def lock_with_a_lone_thread(ctx):
+    """A process whose first thread has ended looks like a zombie, but must end with the lock."""
+    members = ctx.static_cluster(1)
+    program = (
+        "import ctypes, os, threading, time; print(os.getpid(), flush=True);"
+        "threading.Thread(target=time.sleep, args=[60]).start(); ctypes.CDLL(None).pthread_exit(None)"
+    )
+    owner = Tool(ctx, members).start("lock", "/lock", "--", sys.executable, "-c", program)
+    pid = owner.stdout.readline().strip()
+    eventually(lambda: not is_running(pid), 20, "the first thread ends")
+    ctx.http("DELETE", members[0].key("/lock", recursive="true"))
+    expect_equal(owner.wait(timeout=20), 4, "the exit code")
+    expect(not os.path.exists(f"/proc/{pid}/task") or os.listdir(f"/proc/{pid}/task") == [pid], "a thread still runs")
 
 
 @check("elect-after-a-late-response")

@@ -47,5 +47,7 @@ fn parent(pid: Pid) -> Option<Pid> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     let is_zombie = fields.next()? == "Z";
     let parent = Pid::from_raw(fields.next()?.parse().ok()?);
-    parent.filter(|_| !is_zombie)
+    // A process whose first thread has ended looks like a zombie, although its other threads run.
+    let threads = fields.nth(15)?;
+    parent.filter(|_| !is_zombie || threads != "1")
 }
