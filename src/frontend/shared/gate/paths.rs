@@ -129,6 +129,13 @@ pub(crate) async fn check_command<B: Backend>(
             return Err(Refusal::Denied);
         }
     }
+    if matches!(command, Command::Update { .. }) && !permit.allows(Access::Write, &path(key, true), true) {
+        // In v3, the right to `/a` says nothing about `/a/b`, which would expire with the directory.
+        let view = app.backend.read(Consistency::Linearizable).await?;
+        if view.store.get(key).is_ok_and(|node| node.dir && node.v3.by_v3) {
+            return Err(Refusal::Denied);
+        }
+    }
     Ok(permit)
 }
 
