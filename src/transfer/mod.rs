@@ -9,6 +9,7 @@ mod deep_json;
 #[cfg(feature = "server")]
 mod import;
 pub mod migration;
+pub(crate) mod progress;
 mod report;
 pub(crate) mod snapshot;
 mod source;

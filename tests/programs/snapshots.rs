@@ -264,6 +264,81 @@ fn snapshots_and_data_directories_of_etcd_move_in() {
 }
 
 #[test]
+#[ignore = "needs etcd 3.4 and ETCD_V3_DIR"]
+fn a_lost_database_is_rebuilt_from_a_complete_log_and_otherwise_refused() {
+    for [server, ..] in etcds() {
+        let temp = tempfile::tempdir().unwrap();
+        let dir = temp.path();
+        let database = dir.join("etcd/member/snap/db");
+        let import = || run(dir, QUORATE, "import --v3 --from-dir etcd --out import.gz");
+        let put = |etcd: &Member, keys: std::ops::Range<u32>| {
+            for key in keys {
+                etcd.call("kv/put", &json!({"key": BASE64.encode(format!("/{key}"))}));
+            }
+        };
+        let mut etcd = Member::new(dir, &server, "etcd", "--snapshot-count=20").start();
+        put(&etcd, 0..3);
+        etcd.process.kill();
+        fs::remove_file(&database).unwrap();
+        assert!(import().unwrap().contains(": 3 keys"));
+
+        let mut etcd = etcd.start();
+        put(&etcd, 3..50);
+        etcd.stop();
+        assert!(import().unwrap().contains(": 50 keys"));
+        fs::remove_file(&database).unwrap();
+        assert!(import().unwrap_err().contains("missing or empty"));
+        // This start fails, and leaves a database without keys.
+        etcd.process.start().unwrap();
+        while etcd.process.is_running() {
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        assert!(database.exists() && import().unwrap_err().contains("missing or empty"));
+    }
+}
+
+#[test]
+#[ignore = "needs etcd 3.4"]
+fn the_right_to_a_v3_key_does_not_reach_the_keys_below_it() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path();
+    let mut etcd = Member::new(dir, "etcd", "etcd", "").start();
+    for key in ["/a/own/x", "/b/foreign"] {
+        etcd.call("kv/put", &json!({"key": BASE64.encode(key)}));
+    }
+    etcd.enable_users("app");
+    etcd.log_in("root");
+    etcd.call(
+        "auth/role/grant",
+        &json!({"name": "app", "perm": {"permType": "WRITE", "key": BASE64.encode("/b")}}),
+    );
+    etcd.ctl("etcdctl", "--user=root:pw snapshot save snapshot.db").unwrap();
+    let new = Member::restored(dir, "new", "snapshot.db");
+    for (key, form, status) in [("a/own", "ttl=9", 200), ("b", "ttl=9", 401), ("b", "", 401)] {
+        let request = Request::put(&format!("/v2/keys/{key}?dir=true&prevExist=true"), form);
+        let request = request.header("Authorization", "Basic YW5uOnB3"); // ann:pw
+        assert_eq!(Connection::new(new.address).request(&request).unwrap().status, status, "{key} {form}");
+    }
+}
+
+#[test]
+#[ignore = "needs etcd 3.4"]
+fn damage_that_no_hash_reveals_leaves_no_data_directory() {
+    let temp = tempfile::tempdir().unwrap();
+    let dir = temp.path();
+    let old = Member::new(dir, QUORATE, "old", "").start();
+    old.v2(Request::put("/v2/keys/parent/child", "dir=true"));
+    old.ctl("etcdctl", "snapshot save snapshot.db").unwrap();
+    let mut bytes = fs::read(dir.join("snapshot.db")).unwrap();
+    let at = bytes.windows(13).position(|name| name == b"/parent/child").unwrap();
+    bytes[at + 1] = b'q';
+    fs::write(dir.join("bad.db"), bytes).unwrap();
+    run(dir, QUORATE, "import --from-dir bad.db --skip-hash-check --out bad.gz").unwrap();
+    let error = run(dir, QUORATE, "restore bad.gz --data-dir=bad").unwrap_err();
+    assert!(error.contains("bad.gz is damaged") && !dir.join("bad").exists(), "{error}");
+}
+
+#[test]
 #[ignore = "needs etcd 3.4"]
 fn the_operator_decides_conflicts_between_the_two_apis() {
     let temp = tempfile::tempdir().unwrap();

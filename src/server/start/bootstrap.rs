@@ -10,6 +10,7 @@ use super::member::RecoveredMember;
 use super::resume::resume;
 use super::{dns, ids, join, notes};
 use crate::discovery::{self, DiscoveryError, DiscoveryRequest, FoundMember};
+use crate::proto::state::Record;
 use crate::replica::{LogPosition, MemberInfo, Recovered, State};
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, InitialMember};
@@ -120,7 +121,7 @@ async fn create_member(
     };
     let founding = FoundingMember::new(config, own_urls, members, token);
     let state = State::founding(founding.identity.cluster_id, founding.members, limits);
-    initialize(dir, founding.identity, state, initial_hard_state())
+    initialize(dir, founding.identity, state, initial_hard_state(), |_| ())
 }
 
 /// The identity of a founding member, and the members that it knows.
@@ -163,7 +164,7 @@ fn create_joining_member(
     let join::Joined { cluster_id, member_id, members } = joined;
     let identity = new_identity(config, cluster_id, member_id, own_peer_urls(config));
     let state = State::joining(cluster_id, members, limits);
-    initialize(dir, identity, state, HardState::default())
+    initialize(dir, identity, state, HardState::default(), |_| ())
 }
 
 /// Returns the identity of a new data directory, with a random key.
@@ -194,12 +195,13 @@ pub(super) fn initial_hard_state() -> HardState {
 }
 
 /// Writes the first checkpoint, the empty log after it, and finally the identity. Replaces what an
-/// interrupted first start has written, but nothing else.
+/// interrupted first start has written, but nothing else. `observe` gets each record that is written.
 pub(super) fn initialize(
     dir: &DataDir,
     identity: Identity,
     state: State,
     hard_state: HardState,
+    observe: impl FnMut(&Record),
 ) -> Result<RecoveredMember, StartError> {
     let (mut storage, found) = dir.open_storage(|_| ())?;
     let log = storage.log.summary();
@@ -211,7 +213,7 @@ pub(super) fn initialize(
         dir.remove_storage()?;
         (storage, _) = dir.open_storage(|_| ())?;
     }
-    storage.checkpoints.save(state.applied, state.clone().into_records())?;
+    storage.checkpoints.save(state.applied, state.clone().into_records().inspect(observe))?;
     crash_point!("begin.checkpointed");
     storage.log.reset(state.applied, &hard_state)?;
     crash_point!("begin.reset");

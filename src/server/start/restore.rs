@@ -12,10 +12,14 @@ use crate::proto::state::record::Body;
 use crate::replica::State;
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, ConfigError};
-use crate::storage::DataDir;
-use crate::transfer::backup::BackupError;
+use crate::storage::{DataDir, Owner};
+use crate::transfer::backup::{BackupError, Records};
 use crate::transfer::open_saved;
+use crate::transfer::progress::Progress;
 use std::path::Path;
+
+/// No cluster counts this far, and one that continued from there could overflow.
+const COUNTER_MAX: u64 = 1 << 62;
 
 /// A data directory that was created from a backup.
 #[derive(Debug)]
@@ -60,27 +64,19 @@ pub fn restore(file: &Path, config: &Config) -> Result<Restored, RestoreError> {
             return Err(RestoreError::NoNewCluster);
         }
     };
+    let path = config.data_dir();
+    let not_empty = || RestoreError::NotEmpty(path.display().to_string());
+    // The member may still run, so fail before the backup takes its memory.
+    if Owner::of(&path).is_ok_and(|owner| owner.is_some()) {
+        return Err(not_empty());
+    }
     // A damaged backup must not leave a data directory behind.
     let (records, checksum) = open_saved(file)?;
-    let path = config.data_dir();
+    let (saved, nodes) = load(file, records, config)?;
     let dir = DataDir::open_with_wal(&path, config.wal_dir.as_deref()).map_err(StartError::from)?;
     if dir.identity().map_err(StartError::from)?.is_some() {
-        return Err(RestoreError::NotEmpty(path.display().to_string()));
+        return Err(not_empty());
     }
-    let mut nodes = 0;
-    let records = records.map(|record| {
-        let mut record = record.map_err(|error| error.to_string())?;
-        if let Some(Body::Head(head)) = &mut record.body {
-            head.store_index = head.store_index.saturating_add(INDEX_MARGIN);
-        }
-        if let Some(Body::Page(page) | Body::Flat(page)) = &record.body {
-            nodes += page.nodes.len();
-        }
-        Ok(record)
-    });
-    let saved = State::from_stream(records, history_limits(config), None);
-    let mut saved = saved.map_err(|reason| BackupError::Damaged { path: file.to_owned(), reason })?;
-    saved.store.skip_revisions(INDEX_MARGIN);
     let token = format!("{token} restored from {checksum:016x}");
     let members = with_ids(members.iter().map(name_and_urls).collect(), &token);
     let FoundingMember { identity, members } =
@@ -96,6 +92,42 @@ pub fn restore(file: &Path, config: &Config) -> Result<Restored, RestoreError> {
         enabled_version: saved.command_version,
         ..founding
     };
-    initialize(&dir, identity, state, initial_hard_state())?;
+    let mut progress = Progress::new("writing the data directory");
+    initialize(&dir, identity, state, initial_hard_state(), |record| progress.add_record(record))?;
     Ok(Restored { cluster_id, nodes })
+}
+
+/// Builds the state with the margin for indexes and revisions. Also returns the number of nodes.
+fn load(file: &Path, records: Records, config: &Config) -> Result<(State, usize), BackupError> {
+    let (mut nodes, mut unreadable, mut progress) = (0, None, Progress::new("loading the keys"));
+    let records = records.map(|record| {
+        let mut record = record.map_err(|error| unreadable.insert(error).to_string())?;
+        progress.add_record(&record);
+        match &mut record.body {
+            Some(Body::Head(head)) => {
+                let revision = head.v3.map_or(0, |v3| v3.revision.unsigned_abs());
+                if head.store_index.max(revision).max(head.time_ms) > COUNTER_MAX {
+                    return Err("its index, revision or time is too high".to_owned());
+                }
+                head.store_index += INDEX_MARGIN;
+            }
+            Some(Body::Page(page) | Body::Flat(page)) => nodes += page.nodes.len(),
+            _ => {}
+        }
+        Ok(record)
+    });
+    let saved = State::from_stream(records, history_limits(config), None);
+    let damaged = |reason| BackupError::Damaged { path: file.to_owned(), reason };
+    let mut saved = saved.map_err(|reason| unreadable.unwrap_or_else(|| damaged(reason)))?;
+    saved.store.skip_revisions(INDEX_MARGIN);
+    Ok((saved, nodes))
+}
+
+#[cfg(test)]
+#[test]
+fn an_index_that_would_overflow_is_damage() {
+    use crate::proto::state::{Head, Record};
+    let head = Record { body: Some(Body::Head(Head { store_index: u64::MAX - 1, ..Head::default() })) };
+    let loaded = load(Path::new("file"), Box::new(std::iter::once(Ok(head))), &Config::default());
+    assert!(matches!(loaded, Err(BackupError::Damaged { .. })));
 }

@@ -12,6 +12,7 @@ use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Record};
 use crate::replica::{auth_record, node_pages};
 use crate::transfer::backup::{BackupFile, Contents, Records};
+use crate::transfer::progress::Progress;
 use crate::transfer::report;
 use clap::Args;
 use etcd_dir::Directory;
@@ -56,7 +57,9 @@ pub(super) fn import_dir(args: &DirArgs) -> Result<String, ImportError> {
         report::warn(warning);
     }
     let (records, log_end) = found?;
-    let contents = BackupFile::create(&args.out)?.write_all(records)?;
+    let mut progress = Progress::new("writing the backup");
+    let records = records.inspect(move |record| record.iter().for_each(|record| progress.add_record(record)));
+    let contents = BackupFile::create(&args.out)?.write_all(Box::new(records))?;
     let Contents { head, nodes, .. } = &contents;
     let auth = head.auth.clone().unwrap_or_default();
     let state = if auth.enabled { "enabled" } else { "disabled" };

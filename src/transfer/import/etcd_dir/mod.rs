@@ -94,10 +94,7 @@ pub(super) fn read(
         ));
     }
     let v3 = match v3 {
-        Ok(Some(database)) => catch_up(database, &snap, &log).map(Some),
-        Ok(None) if !replay.has_version("2.") => {
-            Err(ImportError::damaged(&snap, "its file db is missing or empty"))
-        }
+        Ok(found) if found.is_some() || !replay.has_version("2.") => catch_up(found, &snap, &log).map(Some),
         other => other,
     };
     Ok(Directory {
@@ -123,18 +120,20 @@ fn open_database(path: &Path) -> Result<Option<Database>, ImportError> {
     Database::read(file).map(Some).map_err(|error| ImportError::io(path, error))
 }
 
-/// Applies the entries that the database lacks.
-fn catch_up(mut database: Database, snap: &Path, log: &Log) -> Result<Database, ImportError> {
+/// Applies the entries that the database lacks. Like etcd, this needs no file while the log is complete.
+fn catch_up(found: Option<Database>, snap: &Path, log: &Log) -> Result<Database, ImportError> {
     let (path, since) = (snap.join("db"), log.since.index);
-    if database.applied < since {
+    let applied = found.as_ref().map_or(0, |database| database.applied);
+    let mut database = if applied < since {
+        let problem =
+            if applied == 0 { "is missing or empty".into() } else { format!("ends with entry {applied}") };
+        let reason = format!("it {problem}, but the log begins after entry {since}");
         // The member may have stopped before it renamed a database that the leader had sent.
-        if let Some(received) = open_database(&snap.join(format!("{since:016x}.snap.db")))? {
-            database = received;
-        } else if database.applied > 0 {
-            let reason = format!("it ends with entry {}, but the log begins after {since}", database.applied);
-            return Err(ImportError::damaged(&path, reason));
-        }
-    }
+        let received = open_database(&snap.join(format!("{since:016x}.snap.db")))?;
+        received.ok_or_else(|| ImportError::damaged(&path, reason))?
+    } else {
+        found.map_or_else(Database::empty, Ok).map_err(|error| ImportError::io(&path, error))?
+    };
     log.entries
         .iter()
         .try_for_each(|entry| database.apply(entry))

@@ -5,7 +5,6 @@
 //! the layout shrinks meanwhile, so a restore needs little more memory than the store that it builds.
 
 use super::database::{Database, Place};
-use super::progress::Progress;
 use super::rights::Api;
 use crate::auth::Auth;
 use crate::proto::etcd::Lease;
@@ -127,11 +126,7 @@ pub(in crate::transfer::import) fn convert(
         iter::once(Ok(Record { body: Some(Body::Head(head)) }))
             .chain(records(leases, |leases| Body::Leases(Leases { leases })))
             .chain(records(tree, |nodes| Body::Page(Page { nodes })))
-            .chain(records(flat, |nodes| Body::Flat(Page { nodes })))
-            .scan(Progress::new("loading the values"), |progress, record| {
-                progress.add(record.as_ref().map_or(0, Message::encoded_len));
-                Some(record)
-            }),
+            .chain(records(flat, |nodes| Body::Flat(Page { nodes }))),
     ))
 }
 

@@ -1,15 +1,15 @@
 //! The newest state in the buckets of an etcd.
 
-use super::progress::Progress;
 use super::users::Users;
 use crate::proto::etcd::{Alarm, KeyValue, Lease, Role, User};
-use crate::transfer::bolt::{Reader, invalid};
+use crate::transfer::bolt::{Reader, Writer, invalid};
+use crate::transfer::progress::Progress;
 use crate::transfer::report;
 use bytes::{Buf as _, Bytes};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::io;
+use std::io::{self, Write as _};
 
 /// Length of a key in the bucket `key`: the revision, `_`, and the position within the revision.
 /// A `t` follows if the key was deleted.
@@ -77,6 +77,19 @@ impl Database {
         };
         database.find_keys()?;
         Ok(database)
+    }
+
+    /// The database of a member that has not applied anything.
+    pub(in crate::transfer::import) fn empty() -> io::Result<Self> {
+        let mut pages = Vec::new();
+        let mut out = |page: Vec<u8>| {
+            pages.extend(page);
+            Ok(())
+        };
+        let (meta, _) = Writer::new(&mut out).finish()?;
+        let mut file = tempfile::tempfile()?;
+        file.write_all(&[meta, pages].concat())?;
+        Self::read(file)
     }
 
     fn find_keys(&mut self) -> io::Result<()> {

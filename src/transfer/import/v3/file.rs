@@ -2,7 +2,6 @@
 
 use super::convert::{Converted, convert};
 use super::database::{Database, decode};
-use super::progress::Progress;
 use super::rights;
 use crate::proto::state::Record;
 use crate::proto::state::record::Body;
@@ -10,6 +9,7 @@ use crate::replica::COMMAND_VERSION;
 use crate::store::{HistoryLimits, Store};
 use crate::transfer::backup::{BackupError, Records};
 use crate::transfer::bolt::invalid;
+use crate::transfer::progress::Progress;
 use crate::transfer::report::{self, warn};
 use crate::transfer::snapshot::{OWN_BUCKET, is_shared};
 use bytes::Buf as _;
@@ -93,7 +93,6 @@ fn own_records(mut database: Database) -> io::Result<Converted> {
     }
     let places: Vec<_> =
         pairs.map(|pair| pair.map(|pair| (pair.offset, pair.value.len()))).collect::<io::Result<_>>()?;
-    let mut progress = Progress::new("loading the values");
     let rest = places.into_iter().map(move |(offset, length)| {
         let mut record: Record = decode(database.file.read_at(offset, length)?)?;
         if let Some(Body::Page(page) | Body::Flat(page)) = &mut record.body {
@@ -101,7 +100,6 @@ fn own_records(mut database: Database) -> io::Result<Converted> {
                 let missing = || invalid(format!("the value of {} is missing", report::name(&node.key)));
                 let (_, place) = database.keys.remove(&*node.key).ok_or_else(missing)?;
                 node.value = place.load(&database.file)?.value;
-                progress.add(node.value.len());
             }
         }
         Ok(record)

@@ -7,7 +7,6 @@
 mod convert;
 mod database;
 mod file;
-mod progress;
 mod replay;
 mod rights;
 mod users;

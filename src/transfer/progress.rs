@@ -1,19 +1,25 @@
 //! Shows the progress of a long step.
 
+use crate::proto::state::Record;
+use prost::Message as _;
 use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// Prints a line to stderr from time to time. A short step prints nothing.
-pub(super) struct Progress {
+pub(crate) struct Progress {
     what: &'static str,
     bytes: usize,
     shown: Instant,
 }
 
 impl Progress {
-    pub(super) fn new(what: &'static str) -> Self {
+    pub(crate) fn new(what: &'static str) -> Self {
         Self { what, bytes: 0, shown: Instant::now() }
+    }
+
+    pub(crate) fn add_record(&mut self, record: &Record) {
+        self.add(record.encoded_len());
     }
 
     pub(super) fn add(&mut self, bytes: usize) {
