@@ -81,16 +81,19 @@ struct Options {
     puts: bool,
     deletes: bool,
     prev_kv: bool,
+    /// The compacted revision when the watch began. As in etcd, its events have no `prev_kv`.
+    compacted: i64,
     fragment: bool,
     progress_notify: bool,
 }
 
 impl Options {
-    fn of(request: &pb::WatchCreateRequest) -> Self {
+    fn of(request: &pb::WatchCreateRequest, compacted: i64) -> Self {
         Self {
             puts: !request.filters.contains(&FilterType::Noput.into()),
             deletes: !request.filters.contains(&FilterType::Nodelete.into()),
             prev_kv: request.prev_kv,
+            compacted,
             fragment: request.fragment,
             progress_notify: request.progress_notify,
         }
@@ -165,7 +168,7 @@ impl<B: Backend> Session<B> {
             return Ok(self.refusal("mvcc: duplicate watch ID provided on the WatchStream"));
         }
         let counted = (WatcherCount::new(&self.call.app.counters), memory);
-        let options = Options::of(request);
+        let options = Options::of(request, view.store.revisions().counters().compacted);
         self.watches.insert(id, Watch { key, range_end, options, is_idle: true, permit, _counted: counted });
         Ok(WatchResponse { created: true, ..response(&self.call, id, view.store.revision()) })
     }
@@ -299,10 +302,11 @@ impl Delivery {
 
     /// Returns the events that fit into `bytes_max`, at least one, and whether more follow.
     fn next_events(&self, bytes_max: usize) -> (Vec<mvccpb::Event>, bool) {
-        let Options { puts, deletes, prev_kv, .. } = self.options;
+        let Options { puts, deletes, prev_kv, compacted, .. } = self.options;
         let wanted = self.batch.events().filter(|event| if event.after.is_some() { puts } else { deletes });
         let (mut events, mut bytes) = (Vec::new(), 0);
         for event in wanted.skip(self.sent) {
+            let prev_kv = prev_kv && event.revision > compacted;
             bytes += render::node_bytes(event.node(), event.after.is_none());
             bytes += event.before.filter(|_| prev_kv).map_or(0, |node| render::node_bytes(node, false));
             if bytes > bytes_max && !events.is_empty() {
