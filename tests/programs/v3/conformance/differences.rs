@@ -16,7 +16,7 @@ pub fn explain(step: &Step, etcd: &mut Value, ours: &mut Value) -> Reasons {
         }
         Step::Call { method, request, .. } if method == "Txn" => txn(request, etcd, ours, &mut reasons),
         Step::Call { method, .. } if method == "Campaign" => campaign(etcd, ours, &mut reasons),
-        Step::EndWatches { compacted } => events(*compacted, etcd, ours, &mut reasons),
+        Step::EndWatches {} => events(etcd, ours, &mut reasons),
         _ => {}
     }
     reasons
@@ -96,7 +96,7 @@ fn txn(request: &Value, etcd: &mut Value, ours: &mut Value, reasons: &mut Reason
     }
 }
 
-fn events(compacted: i64, etcd: &mut Value, ours: &mut Value, reasons: &mut Reasons) {
+fn events(etcd: &mut Value, ours: &mut Value, reasons: &mut Reasons) {
     fn all(received: &mut Value) -> impl Iterator<Item = &mut Value> {
         let revisions =
             received.as_object_mut().unwrap().values_mut().filter_map(Value::as_array_mut).flatten();
@@ -107,10 +107,6 @@ fn events(compacted: i64, etcd: &mut Value, ours: &mut Value, reasons: &mut Reas
             remove(etcd, "prev_kv");
             remove(ours, "prev_kv");
             reasons.push("the second change of a key in a revision has the first as `prev_kv`");
-        }
-        let is_oldest = number(&etcd["kv"]["mod_revision"]) == compacted;
-        if is_oldest && etcd["prev_kv"].is_null() && remove(ours, "prev_kv").is_some() {
-            reasons.push("events of the compacted revision keep `prev_kv`");
         }
     }
 }

@@ -59,7 +59,7 @@ impl Generator {
         for _ in 0..FUTURE_MAX {
             self.call("Put", json!({"key": b64(self.keys[0])})).await;
         }
-        self.play(Step::EndWatches { compacted: self.compacted }).await;
+        self.play(Step::EndWatches {}).await;
         for _ in 0..2 {
             let revision = self.revision();
             if self.call("Compact", json!({"revision": revision, "physical": true})).await["code"].is_null() {

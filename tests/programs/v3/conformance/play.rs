@@ -18,9 +18,7 @@ pub enum Step {
         request: Value,
     },
     /// Ends all watches after they have caught up. The response has all that they received.
-    EndWatches {
-        compacted: i64,
-    },
+    EndWatches {},
 }
 
 #[derive(Serialize, Deserialize)]
@@ -57,7 +55,7 @@ impl Player {
             Step::Watch { gateway: true, request } => {
                 self.watches.add_by_gateway(&self.client, request).await
             }
-            Step::EndWatches { .. } => {
+            Step::EndWatches {} => {
                 let watches = std::mem::replace(&mut self.watches, Watches::new(&self.client));
                 let received = watches.end(self.revision).await;
                 self.events += received.values().flatten().map(|item| list(item).len()).sum::<usize>();
