@@ -289,6 +289,7 @@ fn a_lost_database_is_rebuilt_from_a_complete_log_and_otherwise_refused() {
         fs::remove_file(&database).unwrap();
         assert!(import().unwrap_err().contains("missing or empty"));
         // This start fails, and leaves a database without keys.
+        etcd.process.kill();
         etcd.process.start().unwrap();
         while etcd.process.is_running() {
             std::thread::sleep(Duration::from_millis(20));
