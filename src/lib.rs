@@ -34,6 +34,7 @@
 //! | read, write, compare and swap | [`Client::get`], [`Client::set`], [`Set::if_index`](request::Set::if_index) |
 //! | register a service and find others | [`Client::keep_alive`] |
 //! | elect a leader | [`Client::campaign`] |
+//! | use the v3 API: bytes, ranges, transactions, leases | [`v3`] |
 //! | add and remove members | [`Client::add_member`] |
 //! | connect with TLS or a password | [`Client::builder`] |
 //! | use the features of a new version | [`Client::finish_upgrade`] |
@@ -48,7 +49,7 @@
 //! ```
 //!
 //! - `server` contains the command line, the log and other parts that only the two programs need.
-//! - `v3` serves the v3 API on the client port.
+//! - `v3` serves the v3 API on the client port, and adds its client, [`v3`].
 //! - `web` adds the web page at `/` of the client port.
 
 // Without `internals`, the parts of the modules that only programs and tests use are not reachable.
@@ -88,6 +89,8 @@ const COMMIT: &str = match option_env!("QUORATE_COMMIT") {
 };
 
 pub use api::Member;
+#[cfg(feature = "v3")]
+pub use embed::v3;
 pub use embed::{Client, ClientBuilder, Error, Event, KeepAlive, Leadership, Listing, Node, Watch};
 pub use server::config::Config;
 pub use server::{Server, ServerError, StartError};

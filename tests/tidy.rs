@@ -21,7 +21,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("transfer", &["api", "auth", "v2_client", "proto", "replica", "storage", "store", "tls"]),
     ("discovery", &["v2_client", "tls"]),
     ("legacy", &["api", "v2_client", "replica", "server", "store"]),
-    ("embed", &["api", "v2_client", "replica", "server", "store"]),
+    ("embed", &["api", "frontend", "v2_client", "proto", "replica", "server", "store", "tls"]),
     ("v2_client", &["tls"]),
     ("tools", &["v2_client", "discovery", "embed", "tls", "transfer"]),
     ("crash", &[]),

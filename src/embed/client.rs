@@ -1,6 +1,8 @@
 //! The client.
 
 use super::error::Error;
+#[cfg(feature = "v3")]
+use super::v3;
 use crate::server::{Handle, Server};
 use crate::v2_client;
 use std::fmt;
@@ -36,6 +38,8 @@ use tokio::task::JoinHandle;
 pub struct Client {
     pub(super) connection: Connection,
     member_sync: Option<Arc<MemberSync>>,
+    #[cfg(feature = "v3")]
+    v3: v3::Client,
 }
 
 /// The task that looks for new members.
@@ -56,7 +60,8 @@ pub(super) enum Connection {
 
 impl Client {
     /// Creates a client of the cluster with these endpoints, which are the client URLs of some of its
-    /// members. Works with Quorate, and with every etcd that has the v2 API.
+    /// members. Works with Quorate, and with every etcd that has the v2 API. For `Client::v3`, an
+    /// etcd needs only the v3 API.
     ///
     /// # Errors
     /// [`Error::Invalid`] if an endpoint is not a URL.
@@ -72,7 +77,24 @@ impl Client {
 
     /// The same API for a client that the programs have configured.
     pub(crate) fn over_http(client: v2_client::Client) -> Self {
-        Self { connection: Connection::Http(client), member_sync: None }
+        Self::remote(client, None)
+    }
+
+    /// With `given`, the client looks for new members, and always keeps these endpoints.
+    fn remote(client: v2_client::Client, given: Option<Vec<String>>) -> Self {
+        Self {
+            #[cfg(feature = "v3")]
+            v3: v3::Client::remote(client.clone(), given.clone()),
+            connection: Connection::Http(client),
+            member_sync: given.map(|given| Arc::new(MemberSync { given, task: Mutex::default() })),
+        }
+    }
+
+    /// Returns the client of the [v3 API](crate::v3), for the same cluster and with the same settings.
+    #[cfg(feature = "v3")]
+    #[must_use]
+    pub fn v3(&self) -> v3::Client {
+        self.v3.clone()
     }
 
     /// Returns the connection for a request.
@@ -92,7 +114,12 @@ impl Server {
     /// Returns a client that sends its requests directly to this member. It needs no credentials.
     #[must_use]
     pub fn client(&self) -> Client {
-        Client { connection: Connection::Member(self.handle()), member_sync: None }
+        Client {
+            connection: Connection::Member(self.handle()),
+            member_sync: None,
+            #[cfg(feature = "v3")]
+            v3: v3::Client::embedded(self.v3.clone()),
+        }
     }
 }
 
@@ -165,7 +192,7 @@ impl ClientBuilder {
         self
     }
 
-    /// Sends this user and password with each request.
+    /// Sends this user and password with each request. The v3 client logs in with them.
     #[must_use]
     pub fn credentials(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
         self.settings = self.settings.credentials(user, password);
@@ -178,8 +205,7 @@ impl ClientBuilder {
     /// [`Error::Invalid`] if an endpoint is not a URL, or if there is none.
     pub fn build<S: AsRef<str>>(self, endpoints: impl IntoIterator<Item = S>) -> Result<Client, Error> {
         let client = self.settings.build(endpoints).map_err(|error| Error::from_http(error, false))?;
-        let sync = MemberSync { given: client.endpoints(), task: Mutex::default() };
-        let member_sync = (!self.fixed_endpoints).then(|| Arc::new(sync));
-        Ok(Client { connection: Connection::Http(client), member_sync })
+        let given = (!self.fixed_endpoints).then(|| client.endpoints());
+        Ok(Client::remote(client, given))
     }
 }

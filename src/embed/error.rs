@@ -15,7 +15,7 @@ const MEMBER: &str = "the member";
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The key, or the member of the cluster, does not exist.
+    /// The key, the lease, or the member of the cluster does not exist.
     #[error("{0} does not exist")]
     NotFound(String),
     /// The key exists already.
@@ -55,6 +55,9 @@ pub enum Error {
     /// another reason.
     #[error("{0}")]
     Invalid(String),
+    /// The cluster no longer has the revision that a request of the v3 API names.
+    #[error("the revision was compacted")]
+    Compacted,
 }
 
 impl Error {

@@ -1,8 +1,10 @@
 //! The API for Rust programs: one [`Client`] for an embedded member and for a cluster elsewhere.
 //!
 //! [`local`] sends requests to a member in the same process, [`remote`] sends them over HTTP.
-//! Everything else is written once, on top of these two: conditions, leases, elections.
+//! Everything else is written once, on top of these two: conditions, leases, elections. `v3` is the
+//! client of the v3 API, with the same two ways.
 
+mod awaited;
 mod client;
 mod election;
 mod error;
@@ -15,6 +17,8 @@ mod registration;
 mod remote;
 mod requests;
 mod types;
+#[cfg(feature = "v3")]
+pub mod v3;
 mod watch;
 
 pub use client::{Client, ClientBuilder};

@@ -1,11 +1,11 @@
 //! Requests for keys. Each is a builder that sends the request when it is awaited.
 
+use super::awaited::send_when_awaited;
 use super::client::{Client, Connection};
 use super::error::Error;
 use super::operations::{Condition, Depth, Read, Write};
 use super::types::{Listing, Node};
 use super::{local, remote};
-use futures_util::future::BoxFuture;
 use std::time::Duration;
 
 impl Client {
@@ -205,20 +205,6 @@ impl Delete {
             }
         }
     }
-}
-
-/// Lets a request be awaited.
-macro_rules! send_when_awaited {
-    ($($request:ty => $response:ty),*) => {$(
-        impl IntoFuture for $request {
-            type Output = Result<$response, Error>;
-            type IntoFuture = BoxFuture<'static, Self::Output>;
-
-            fn into_future(self) -> Self::IntoFuture {
-                Box::pin(self.send())
-            }
-        }
-    )*};
 }
 
 send_when_awaited!(Get => Node, List => Listing, Set => Node, Delete => Node);

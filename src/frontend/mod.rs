@@ -35,3 +35,5 @@ mod v3;
 pub use port::serve;
 pub use shared::config::ServeConfig;
 pub use v2::legacy::{config_json, machines_json};
+#[cfg(feature = "v3")]
+pub(crate) use v3::in_process::InProcess;

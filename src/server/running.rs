@@ -125,6 +125,9 @@ pub struct Server {
     /// Keeps the directory locked until every thread has ended.
     data_dir: Option<Arc<DataDir>>,
     tls: TlsPorts,
+    /// The v3 services for [`Server::client`].
+    #[cfg(feature = "v3")]
+    pub(crate) v3: frontend::InProcess,
 }
 
 impl Server {
@@ -211,6 +214,8 @@ impl Server {
         };
         let frontend =
             Frontend::new(tls.clone(), phase.subscribe(), bootstrap::is_founding(&config, &data_dir)?);
+        #[cfg(feature = "v3")]
+        let v3 = frontend::InProcess::new(frontend.clone(), &serve_config);
         http.spawn(frontend::serve(client_listeners, frontend.clone(), serve_config, shutdown));
         http.spawn(until_stopped(tls.clone().follow_files(), stopped.clone()));
 
@@ -274,6 +279,8 @@ impl Server {
             threads: started.threads,
             data_dir: Some(data_dir),
             tls,
+            #[cfg(feature = "v3")]
+            v3,
         })
     }
 

@@ -33,14 +33,19 @@ impl Client {
     pub async fn sync_and_keep(&self, kept: &[String]) -> Result<(), Error> {
         let (responded, announced) = self.announced_urls().await?;
         let responded = parse_endpoint(&responded)?;
-        let mut urls = kept.iter().map(|url| parse_endpoint(url)).collect::<Result<Vec<_>, _>>()?;
+        let kept = kept.iter().map(|url| parse_endpoint(url)).collect::<Result<Vec<_>, _>>()?;
+        self.replace_endpoints(kept, responded, announced);
+        Ok(())
+    }
+
+    pub(super) fn replace_endpoints(&self, kept: Vec<Url>, responded: Url, announced: Vec<Url>) {
+        let mut urls = kept;
         for url in usable(announced, &responded).into_iter().chain([responded]) {
             if !urls.contains(&url) {
                 urls.push(url);
             }
         }
         self.transport.set_endpoints(urls.into());
-        Ok(())
     }
 }
 

@@ -26,6 +26,8 @@ mod encode;
 mod error;
 mod failover;
 mod follow;
+#[cfg(feature = "v3")]
+mod for_v3;
 mod http;
 mod http_client;
 mod keys;

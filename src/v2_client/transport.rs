@@ -55,7 +55,7 @@ pub(super) struct Transport {
     /// Created for the first https request, because this fails if the system has no CA
     /// certificates.
     tls: OnceLock<Result<reqwest::Client, String>>,
-    settings: Settings,
+    pub(super) settings: Settings,
 }
 
 impl Transport {

@@ -9,6 +9,7 @@ mod call;
 mod error;
 pub(crate) mod gateway;
 pub(crate) mod grpc;
+pub(crate) mod in_process;
 mod invoke;
 mod json;
 mod messages;

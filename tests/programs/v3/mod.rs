@@ -8,5 +8,6 @@ mod locks;
 mod members;
 mod metrics;
 mod port;
+mod rust_client;
 mod streams;
 mod users;

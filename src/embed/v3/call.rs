@@ -1,0 +1,125 @@
+//! One call of a method, and the meaning of its errors.
+
+use crate::api::BackendError;
+use crate::embed::error::Error;
+use crate::proto::v3::etcdserverpb as pb;
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, StreamExt as _};
+use prost::Message;
+use std::time::Duration;
+use tonic::{Code, Status};
+
+/// How often a watch asks for the revision that it has reached. Without that, a watch of keys that
+/// rarely change would continue at a revision that was compacted long ago.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// What does not exist, if a request names an unknown lease.
+pub(super) const LEASE: &str = "the lease";
+
+/// The errors after which a new token can help. The request has changed nothing.
+const STALE_LOGIN: [&str; 3] = ["invalid auth token", "user name is empty", "revision of auth store is old"];
+
+/// Encoded messages, without the prefix of gRPC. Nothing follows an error.
+pub(super) type Messages = BoxStream<'static, Result<Bytes, Status>>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// It does no harm if the request is served twice.
+    Repeatable,
+    Write,
+    Watch,
+}
+
+pub(super) struct Call {
+    /// `/package.Service/Method`
+    pub(super) path: &'static str,
+    pub(super) kind: Kind,
+    request: Bytes,
+}
+
+impl Call {
+    pub(super) fn new(path: &'static str, kind: Kind, request: &impl Message) -> Self {
+        Self { path, kind, request: request.encode_to_vec().into() }
+    }
+
+    /// The messages to the member.
+    pub(super) fn requests(&self) -> Messages {
+        let first = stream::iter([Ok(self.request.clone())]);
+        if self.kind != Kind::Watch {
+            return first.boxed();
+        }
+        let progress = stream::repeat(()).then(|()| async {
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+            let request = pb::watch_request::RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+            Ok(pb::WatchRequest { request_union: Some(request) }.encode_to_vec().into())
+        });
+        first.chain(progress).boxed()
+    }
+
+    /// Waits for the first response. Also returns the later ones, which only a watch has.
+    pub(super) async fn receive(&self, mut responses: Messages) -> Result<(Bytes, Messages), Status> {
+        let first = responses.next().await.ok_or_else(|| Status::unavailable("there was no response"))??;
+        if self.kind != Kind::Watch {
+            // The member would count a call that is dropped before its end as canceled.
+            responses.next().await;
+            return Ok((first, responses));
+        }
+        let response: pb::WatchResponse = decode(first.clone())?;
+        if response.canceled && response.compact_revision == 0 {
+            let reason = &response.cancel_reason;
+            return Err(Status::invalid_argument(reason.split_once("desc = ").map_or(&**reason, |it| it.1)));
+        }
+        Ok((first, responses))
+    }
+
+    /// The error of this call after it was sent.
+    pub(super) fn error(&self, status: &Status) -> Error {
+        error(status, self.kind == Kind::Write)
+    }
+}
+
+pub(super) fn decode<T: Message + Default>(message: Bytes) -> Result<T, Status> {
+    T::decode(message).map_err(|error| Status::internal(format!("invalid response: {error}")))
+}
+
+pub(super) fn needs_login(status: &Status) -> bool {
+    STALE_LOGIN.contains(&status.message().trim_start_matches("etcdserver: "))
+}
+
+/// Whether another member may serve the request, and sending it there is safe.
+pub(super) fn is_transient(error: &Error) -> bool {
+    matches!(error, Error::Unavailable(_) | Error::NoQuorum(_))
+}
+
+/// Translates a status. etcd uses the same codes for very different errors, so the text comes first.
+pub(super) fn error(status: &Status, is_write: bool) -> Error {
+    if let Some(known) = BackendError::from_text(status.message()) {
+        return Error::from_member(&known, is_write);
+    }
+    let text = status.message().trim_start_matches("etcdserver: ").to_owned();
+    let is_refusal = matches!(
+        status.code(),
+        Code::InvalidArgument
+            | Code::FailedPrecondition
+            | Code::OutOfRange
+            | Code::NotFound
+            | Code::ResourceExhausted
+            | Code::Unimplemented
+    );
+    // Quorate or tonic has found the response too large.
+    let was_served = text.ends_with("the request was applied") || text.contains("decoded message length");
+    match text.as_str() {
+        "requested lease not found" => Error::NotFound(LEASE.to_owned()),
+        "mvcc: required revision has been compacted" => Error::Compacted,
+        "permission denied" | "authentication failed, invalid user ID or password" => {
+            Error::PermissionDenied(text)
+        }
+        _ if needs_login(status) || status.code() == Code::PermissionDenied => Error::PermissionDenied(text),
+        // Quorate has not started this API yet.
+        _ if text.contains("the v3 API") => Error::Unavailable(text),
+        _ if is_refusal && !(is_write && was_served) => Error::Invalid(text),
+        _ if is_write => Error::MaybeApplied(text),
+        _ if text.starts_with("request timed out") || text == "leader changed" => Error::NoQuorum(text),
+        _ => Error::Unavailable(text),
+    }
+}

@@ -1,0 +1,88 @@
+//! The client, and its two ways to a member.
+
+use super::call::{self, Call, Kind, Messages};
+use super::remote::Remote;
+use crate::embed::error::Error;
+use crate::frontend::InProcess;
+use crate::v2_client;
+use bytes::Bytes;
+use prost::Message;
+use std::fmt;
+use std::sync::Arc;
+
+/// Reads, writes and watches keys with the v3 API. Created by [`Client::v3`](crate::Client::v3).
+///
+/// Clones are cheap, and share one connection. The endpoints, timeouts, certificates and credentials are
+/// those of the [`ClientBuilder`](crate::ClientBuilder). The client logs in at its first request, and again
+/// when its token has expired. The client of an embedded member needs no credentials.
+///
+/// # When members fail or change
+///
+/// The client stays with one member until that fails. It looks for new members every 10 seconds; see
+/// [`ClientBuilder::follow_members`](crate::ClientBuilder::follow_members).
+///
+/// | request | if the member fails or does not respond in time |
+/// | --- | --- |
+/// | reads, transactions that only read, [`renew`](Self::renew) | The client asks each other member once. |
+/// | all other writes | The client asks the next member only if the write has certainly changed nothing. Otherwise the call fails with [`Error::MaybeApplied`]. **A write is applied at most once.** |
+/// | [`watch`](Self::watch) | It continues at another member, and neither misses nor repeats an event. |
+///
+/// A write can be repeated safely in a [`txn`](Self::txn) that compares the `mod_revision` of its key.
+#[derive(Clone)]
+pub struct Client(Transport);
+
+#[derive(Clone)]
+enum Transport {
+    Member(InProcess),
+    Grpc(Arc<Remote>),
+}
+
+impl Client {
+    pub(crate) fn embedded(member: InProcess) -> Self {
+        Self(Transport::Member(member))
+    }
+
+    /// With `given`, the client looks for new members, and always keeps these endpoints.
+    pub(crate) fn remote(settings: v2_client::Client, given: Option<Vec<String>>) -> Self {
+        Self(Transport::Grpc(Arc::new(Remote::new(settings, given))))
+    }
+
+    pub(super) fn is_embedded(&self) -> bool {
+        matches!(self.0, Transport::Member(_))
+    }
+
+    /// Returns the first response, and the later ones.
+    pub(super) async fn start(&self, call: &Call) -> Result<(Bytes, Messages), Error> {
+        match &self.0 {
+            Transport::Member(member) => {
+                let responses = member.call(call.path, call.requests());
+                call.receive(responses).await.map_err(|status| call.error(&status))
+            }
+            Transport::Grpc(remote) => {
+                remote.follow_members();
+                Box::pin(remote.start(call)).await
+            }
+        }
+    }
+
+    /// Calls a method that has one response.
+    pub(super) async fn call<R: Message + Default>(
+        &self,
+        path: &'static str,
+        kind: Kind,
+        request: &impl Message,
+    ) -> Result<R, Error> {
+        let call = Call::new(path, kind, request);
+        let (response, _) = self.start(&call).await?;
+        call::decode(response).map_err(|status| call.error(&status))
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.0 {
+            Transport::Member(_) => f.write_str("Client(embedded member)"),
+            Transport::Grpc(remote) => f.debug_tuple("Client").field(&remote.settings.endpoints()).finish(),
+        }
+    }
+}

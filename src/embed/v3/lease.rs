@@ -1,0 +1,114 @@
+//! Leases: a time to live that any number of keys share.
+
+use super::call::{self, Kind, LEASE};
+use super::client::Client;
+use super::types::{Lease, LeaseId};
+use crate::embed::error::Error;
+use crate::proto::v3::etcdserverpb as pb;
+use bytes::Bytes;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Time until a renewal is repeated after an error.
+const RETRY: Duration = Duration::from_millis(100);
+
+impl Client {
+    /// Creates a lease that expires after `ttl`, unless it is renewed. The time is rounded up to whole
+    /// seconds. [`Put::lease`](super::request::Put::lease) attaches keys to it.
+    pub async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
+        let ttl = ttl.as_nanos().div_ceil(1_000_000_000).try_into().unwrap_or(i64::MAX);
+        let request = pb::LeaseGrantRequest { ttl, id: 0 };
+        let granted: pb::LeaseGrantResponse =
+            self.call("/etcdserverpb.Lease/LeaseGrant", Kind::Write, &request).await?;
+        Ok(Lease { id: LeaseId(granted.id), ttl: seconds(granted.ttl) })
+    }
+
+    /// Restarts the time of a lease once, and returns that time.
+    ///
+    /// Fails with [`Error::NotFound`] if the lease has ended.
+    pub async fn renew(&self, lease: LeaseId) -> Result<Duration, Error> {
+        let request = pb::LeaseKeepAliveRequest { id: lease.0 };
+        let renewed: pb::LeaseKeepAliveResponse =
+            self.call("/etcdserverpb.Lease/LeaseKeepAlive", Kind::Repeatable, &request).await?;
+        if renewed.ttl > 0 { Ok(seconds(renewed.ttl)) } else { Err(Error::NotFound(LEASE.to_owned())) }
+    }
+
+    /// Renews a lease now and after each third of its time, until it is lost. Returns the reason.
+    ///
+    /// That is [`Error::NotFound`] if the lease has ended. If the cluster cannot be reached, this tries until
+    /// the lease may have expired. At first, that time counts from this call, so call it right after
+    /// [`grant`](Self::grant). Dropping the future stops the renewals, and does not revoke the lease.
+    ///
+    /// ```
+    /// # async fn serve() {}
+    /// # async fn example(v3: quorate::v3::Client) -> Result<(), quorate::Error> {
+    /// let lease = v3.grant(std::time::Duration::from_secs(30)).await?;
+    /// v3.put("/services/web", "10.0.0.7:80").lease(lease.id).await?;
+    /// tokio::select! {
+    ///     lost = v3.keep_alive(lease) => Err(lost),
+    ///     () = serve() => v3.revoke(lease.id).await,
+    /// }
+    /// # }
+    /// ```
+    pub async fn keep_alive(&self, lease: Lease) -> Error {
+        // When the last renewal that was confirmed was sent.
+        let mut renewed = Instant::now();
+        let mut reason = None;
+        loop {
+            let sent = Instant::now();
+            let time_left = lease.ttl.saturating_sub(renewed.elapsed());
+            if time_left.is_zero() {
+                return reason.unwrap_or_else(|| Error::NoQuorum("the lease was not renewed in time".into()));
+            }
+            match timeout(time_left, self.renew(lease.id)).await {
+                Ok(Ok(_)) => {
+                    (renewed, reason) = (sent, None);
+                    sleep((lease.ttl / 3).saturating_sub(sent.elapsed())).await;
+                }
+                Ok(Err(error)) if call::is_transient(&error) => {
+                    reason = Some(error);
+                    sleep(RETRY.min(lease.ttl.saturating_sub(renewed.elapsed()))).await;
+                }
+                Ok(Err(error)) => return error,
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Returns the time until a lease expires, rounded down to seconds.
+    ///
+    /// Fails with [`Error::NotFound`] if the lease has ended.
+    pub async fn time_to_live(&self, lease: LeaseId) -> Result<Duration, Error> {
+        Ok(seconds(self.read_lease(lease, false).await?.ttl))
+    }
+
+    /// Returns the keys of a lease in the order of their bytes. The user needs the right to read them.
+    ///
+    /// Fails with [`Error::NotFound`] if the lease has ended.
+    pub async fn lease_keys(&self, lease: LeaseId) -> Result<Vec<Bytes>, Error> {
+        let mut keys = self.read_lease(lease, true).await?.keys;
+        keys.sort_unstable();
+        Ok(keys)
+    }
+
+    /// Ends a lease, and deletes its keys in one revision.
+    ///
+    /// Fails with [`Error::NotFound`] if the lease has ended already.
+    pub async fn revoke(&self, lease: LeaseId) -> Result<(), Error> {
+        let request = pb::LeaseRevokeRequest { id: lease.0 };
+        let revoked =
+            self.call::<pb::LeaseRevokeResponse>("/etcdserverpb.Lease/LeaseRevoke", Kind::Write, &request);
+        revoked.await.map(drop)
+    }
+
+    async fn read_lease(&self, lease: LeaseId, keys: bool) -> Result<pb::LeaseTimeToLiveResponse, Error> {
+        let request = pb::LeaseTimeToLiveRequest { id: lease.0, keys };
+        let found: pb::LeaseTimeToLiveResponse =
+            self.call("/etcdserverpb.Lease/LeaseTimeToLive", Kind::Repeatable, &request).await?;
+        if found.ttl < 0 { Err(Error::NotFound(LEASE.to_owned())) } else { Ok(found) }
+    }
+}
+
+fn seconds(seconds: i64) -> Duration {
+    Duration::from_secs(seconds.try_into().unwrap_or(0))
+}

@@ -1,0 +1,208 @@
+//! One gRPC connection to one member.
+//!
+//! It uses hyper, because a channel of tonic reconnects by itself, and so hides whether a write was sent.
+
+use super::call::{Call, Kind, Messages};
+use crate::embed::error::Error;
+use bytes::{Buf as _, Bytes};
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Frame;
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper::header::{CONTENT_TYPE, HeaderValue, TE};
+use hyper::{Request, StatusCode};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use reqwest::Url;
+use rustls::pki_types::ServerName;
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::oneshot;
+use tokio_rustls::TlsConnector;
+use tonic::body::Body;
+use tonic::codec::{DecodeBuf, Decoder};
+use tonic::metadata::GRPC_CONTENT_TYPE;
+use tonic::{Code, Status, Streaming};
+
+/// A machine that is down does not refuse a connection. Enough for a second attempt if a packet is lost.
+const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
+
+/// Pings let a watch notice a frozen member. etcd disconnects clients that ping every 5 s or faster.
+const PING_INTERVAL: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How much a member may send before the program has read it, in bytes. The connection allows much more
+/// than a stream, so that watches that nobody reads do not block other calls.
+const STREAM_WINDOW: u32 = 1 << 20;
+const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
+
+/// Upper bound of a response, in bytes. Protects the client's memory from a broken server.
+const RESPONSE_BYTES_MAX: usize = 512 << 20;
+
+pub(super) struct Link {
+    pub(super) endpoint: Url,
+    sender: SendRequest<Body>,
+    is_left: AtomicBool,
+}
+
+/// Why a call has no response.
+pub(super) enum Failure {
+    /// The member has not received the request.
+    NotSent(Error),
+    Sent(Status),
+}
+
+impl Link {
+    /// Connects, and waits until the member has responded to a health check. So no write is sent to a
+    /// member that is frozen or refuses the client's certificate, where its fate would be unknown.
+    pub(super) async fn open(endpoint: &Url, tls: Option<TlsConnector>) -> Result<Self, Error> {
+        let handshake = connect(endpoint, tls).await.map_err(|error| unavailable(endpoint, &error))?;
+        let sender = handshake.map_err(|error| rejected(endpoint, &describe(endpoint, &error)))?;
+        let link = Self { endpoint: endpoint.clone(), sender, is_left: AtomicBool::new(false) };
+        let check = Call::new("/grpc.health.v1.Health/Check", Kind::Repeatable, &());
+        match link.send(&check, None).await {
+            Err(Failure::NotSent(Error::Unavailable(text))) => Err(rejected(endpoint, &text)),
+            Err(Failure::NotSent(error)) => Err(error),
+            Err(Failure::Sent(status)) if status.code() == Code::Unavailable => {
+                Err(rejected(endpoint, status.message()))
+            }
+            // A proxy may not know this method.
+            Ok(_) | Err(Failure::Sent(_)) => Ok(link),
+        }
+    }
+
+    pub(super) fn is_usable(&self) -> bool {
+        !self.is_left.load(Ordering::Relaxed) && !self.sender.is_closed()
+    }
+
+    /// Lets later calls use another member. Running calls continue.
+    pub(super) fn leave(&self) {
+        self.is_left.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns the first response, and the later ones.
+    pub(super) async fn send(
+        &self,
+        call: &Call,
+        token: Option<&HeaderValue>,
+    ) -> Result<(Bytes, Messages), Failure> {
+        // hyper keeps a stream open until its requests end, also if nobody reads the responses.
+        let (wanted, unwanted) = oneshot::channel::<()>();
+        let frames = call.requests().take_until(unwanted).map_ok(|message| frame(&message));
+        let mut request = Request::post(format!("{}{}", origin(&self.endpoint), call.path))
+            .header(CONTENT_TYPE, GRPC_CONTENT_TYPE)
+            .header(TE, "trailers");
+        if let Some(token) = token {
+            request = request.header("token", token);
+        }
+        if call.kind == Kind::Watch {
+            // A member that is cut off from the others ends the watch, instead of staying silent.
+            request = request.header("hasleader", "true");
+        }
+        let request = request.body(Body::new(StreamBody::new(frames)));
+        let request = request.map_err(|error| Failure::NotSent(unavailable(&self.endpoint, &error)))?;
+        let response =
+            self.sender.clone().try_send_request(request).await.map_err(|mut failed| {
+                match failed.take_message() {
+                    Some(_) => Failure::NotSent(unavailable(&self.endpoint, &failed.into_error())),
+                    None => {
+                        Failure::Sent(Status::unavailable(describe(&self.endpoint, &failed.into_error())))
+                    }
+                }
+            })?;
+        let refusal = Status::from_header_map(response.headers());
+        if let Some(status) = refusal.filter(|status| status.code() != Code::Ok) {
+            return Err(Failure::Sent(status));
+        }
+        if response.status() != StatusCode::OK {
+            let text = format!("{} responds with status {}", origin(&self.endpoint), response.status());
+            return Err(Failure::Sent(Status::unknown(text)));
+        }
+        let endpoint = self.endpoint.clone();
+        let body =
+            response.into_body().map_err(move |error| Status::unavailable(describe(&endpoint, &error)));
+        let responses =
+            Streaming::new_response(Undecoded, body, StatusCode::OK, None, Some(RESPONSE_BYTES_MAX));
+        let responses = responses.map(move |response| {
+            let _ = &wanted; // it is dropped with the responses
+            response
+        });
+        call.receive(responses.boxed()).await.map_err(Failure::Sent)
+    }
+}
+
+/// Opens the socket, and returns the result of the handshake of HTTP/2.
+async fn connect(endpoint: &Url, tls: Option<TlsConnector>) -> io::Result<hyper::Result<SendRequest<Body>>> {
+    let host = endpoint.host_str().unwrap_or_default().trim_matches(['[', ']']);
+    let socket = TcpStream::connect((host, endpoint.port_or_known_default().unwrap_or_default()));
+    let socket = tokio::time::timeout(CONNECT_TIMEOUT, socket).await??;
+    socket.set_nodelay(true)?;
+    let Some(tls) = tls else { return Ok(handshake(socket).await) };
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    Ok(handshake(Box::pin(tls.connect(name, socket)).await?).await)
+}
+
+async fn handshake<S>(socket: S) -> hyper::Result<SendRequest<Body>>
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder
+        .timer(TokioTimer::new())
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(PING_TIMEOUT)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW);
+    let (sender, connection) = Box::pin(builder.handshake(TokioIo::new(socket))).await?;
+    tokio::spawn(connection);
+    Ok(sender)
+}
+
+/// Puts the prefix of gRPC before a message: no compression, and the length.
+fn frame(message: &[u8]) -> Frame<Bytes> {
+    // Members refuse a message of this length.
+    let length = u32::try_from(message.len()).unwrap_or(u32::MAX);
+    Frame::data([&[0][..], &length.to_be_bytes(), message].concat().into())
+}
+
+/// The scheme, host and port.
+pub(super) fn origin(endpoint: &Url) -> String {
+    endpoint.origin().ascii_serialization()
+}
+
+/// A new connection has ended. With TLS 1.3, a client learns only now that its certificate was refused,
+/// and the reason is lost if the member closes the socket first.
+fn rejected(endpoint: &Url, text: &str) -> Error {
+    let hint = if endpoint.scheme() == "http" {
+        "if it uses TLS, its URL begins with https://"
+    } else {
+        "it may require another client certificate"
+    };
+    Error::Unavailable(format!("{text}; {hint}"))
+}
+
+fn unavailable(endpoint: &Url, error: &(dyn std::error::Error + 'static)) -> Error {
+    Error::Unavailable(describe(endpoint, error))
+}
+
+fn describe(endpoint: &Url, error: &(dyn std::error::Error + 'static)) -> String {
+    let root = std::iter::successors(Some(error), |&error| error.source()).last().unwrap_or(error);
+    format!("{}: {}", origin(endpoint), crate::tls::explain(error).unwrap_or_else(|| root.to_string()))
+}
+
+/// Leaves the decoding to the caller, which knows the type.
+struct Undecoded;
+
+impl Decoder for Undecoded {
+    type Item = Bytes;
+    type Error = Status;
+
+    /// Copies the message. Otherwise, each key that the program keeps would keep a whole buffer.
+    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
+        let mut copy = vec![0; message.remaining()];
+        message.copy_to_slice(&mut copy);
+        Ok(Some(copy.into()))
+    }
+}

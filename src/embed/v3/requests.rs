@@ -1,0 +1,181 @@
+//! Requests for keys. Each is a builder that sends the request when it is awaited.
+
+use super::call::Kind;
+use super::client::Client;
+use super::keys::Keys;
+use super::types::{DeleteResult, KeyValue, LeaseId, PutResult, RangeResult};
+use crate::embed::awaited::send_when_awaited;
+use crate::embed::error::Error;
+use crate::proto::v3::etcdserverpb as pb;
+use bytes::Bytes;
+
+impl Client {
+    /// Reads one key. The result contains every write that was confirmed before.
+    pub async fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
+        Ok(self.range(key).await?.kvs.pop())
+    }
+
+    /// Reads keys. The result contains every write that was confirmed before.
+    pub fn range(&self, keys: impl Into<Keys>) -> Range {
+        let Keys { key, range_end } = keys.into();
+        Range { client: self.clone(), request: pb::RangeRequest { key, range_end, ..Default::default() } }
+    }
+
+    /// Writes a key. Without [`Put::lease`], this takes the key off its lease.
+    pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Put {
+        let (key, value) = (Bytes::copy_from_slice(key.as_ref()), Bytes::copy_from_slice(value.as_ref()));
+        Put { client: self.clone(), request: pb::PutRequest { key, value, ..Default::default() } }
+    }
+
+    /// Deletes keys. It is no error if there are none.
+    pub fn delete(&self, keys: impl Into<Keys>) -> Delete {
+        let Keys { key, range_end } = keys.into();
+        Delete { client: self.clone(), request: pb::DeleteRangeRequest { key, range_end, prev_kv: false } }
+    }
+
+    /// Drops the history before this revision. Quorate also drops old revisions by itself.
+    ///
+    /// Fails with [`Error::Compacted`] if this was done already.
+    pub async fn compact(&self, revision: i64) -> Result<(), Error> {
+        let request = pb::CompactionRequest { revision, physical: false };
+        self.call::<pb::CompactionResponse>("/etcdserverpb.KV/Compact", Kind::Write, &request).await.map(drop)
+    }
+}
+
+/// A request that reads keys. Created by [`Client::range`].
+#[derive(Clone, Debug)]
+#[must_use = "the request is sent when it is awaited"]
+pub struct Range {
+    client: Client,
+    pub(super) request: pb::RangeRequest,
+}
+
+impl Range {
+    /// Returns at most this many keys. 0 means no limit.
+    pub fn limit(mut self, keys: usize) -> Self {
+        self.request.limit = keys.try_into().unwrap_or(0);
+        self
+    }
+
+    /// Reads the keys as they were at this revision. Fails with [`Error::Compacted`] if the cluster no
+    /// longer has it.
+    pub fn at_revision(mut self, revision: i64) -> Self {
+        self.request.revision = revision;
+        self
+    }
+
+    /// Leaves out the values.
+    pub fn keys_only(mut self) -> Self {
+        self.request.keys_only = true;
+        self
+    }
+
+    /// Returns no keys, but only their [`count`](RangeResult::count).
+    pub fn count_only(mut self) -> Self {
+        self.request.count_only = true;
+        self
+    }
+
+    /// Reads the state of one member, which may be old. This also works without a quorum.
+    #[doc(alias = "serializable")]
+    pub fn allow_stale(mut self) -> Self {
+        self.request.serializable = true;
+        self
+    }
+
+    /// Reads the range in pages of this many keys, instead of a [`limit`](Self::limit). All pages have the
+    /// revision of the first, so writes in between do not show.
+    ///
+    /// ```
+    /// # async fn example(v3: quorate::v3::Client) -> Result<(), quorate::Error> {
+    /// let mut pages = v3.range(quorate::v3::Keys::prefix("/pods/")).pages(500);
+    /// while let Some(page) = pages.next().await? {
+    ///     println!("{} keys at revision {}", page.kvs.len(), page.revision);
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn pages(self, keys: usize) -> Pages {
+        Pages { rest: Some(self.limit(keys)) }
+    }
+
+    async fn send(self) -> Result<RangeResult, Error> {
+        let response = self.client.call("/etcdserverpb.KV/Range", Kind::Repeatable, &self.request).await?;
+        Ok(RangeResult::new(&self.request, response))
+    }
+}
+
+/// The pages of a range. Created by [`Range::pages`].
+#[derive(Clone, Debug)]
+#[must_use = "a page is read when `next` is called"]
+pub struct Pages {
+    rest: Option<Range>,
+}
+
+impl Pages {
+    /// Reads the next page. Returns `None` after the last one. The `count` of a page includes the later
+    /// pages. After an error, another call asks for the same page.
+    pub async fn next(&mut self) -> Result<Option<RangeResult>, Error> {
+        let Some(rest) = &mut self.rest else { return Ok(None) };
+        let page = rest.clone().await?;
+        match page.kvs.last().filter(|_| page.more) {
+            Some(last) => {
+                rest.request.key = [&last.key[..], b"\0"].concat().into();
+                rest.request.revision = page.revision;
+            }
+            None => self.rest = None,
+        }
+        Ok(Some(page))
+    }
+}
+
+/// A request that writes a key. Created by [`Client::put`].
+#[derive(Clone, Debug)]
+#[must_use = "the request is sent when it is awaited"]
+pub struct Put {
+    client: Client,
+    pub(super) request: pb::PutRequest,
+}
+
+impl Put {
+    /// Deletes the key when this lease ends. Fails with [`Error::NotFound`] if it has ended already.
+    pub fn lease(mut self, lease: LeaseId) -> Self {
+        self.request.lease = lease.0;
+        self
+    }
+
+    /// Also returns the key as it was before. The user needs the right to read it.
+    pub fn with_previous(mut self) -> Self {
+        self.request.prev_kv = true;
+        self
+    }
+
+    async fn send(self) -> Result<PutResult, Error> {
+        self.client.call("/etcdserverpb.KV/Put", Kind::Write, &self.request).await.map(PutResult::new)
+    }
+}
+
+/// A request that deletes keys. Created by [`Client::delete`].
+#[derive(Clone, Debug)]
+#[must_use = "the request is sent when it is awaited"]
+pub struct Delete {
+    client: Client,
+    pub(super) request: pb::DeleteRangeRequest,
+}
+
+impl Delete {
+    /// Also returns the deleted keys. The user needs the right to read them.
+    pub fn with_previous(mut self) -> Self {
+        self.request.prev_kv = true;
+        self
+    }
+
+    async fn send(self) -> Result<DeleteResult, Error> {
+        self.client
+            .call("/etcdserverpb.KV/DeleteRange", Kind::Write, &self.request)
+            .await
+            .map(DeleteResult::new)
+    }
+}
+
+send_when_awaited!(Range => RangeResult, Put => PutResult, Delete => DeleteResult);
