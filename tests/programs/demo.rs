@@ -45,7 +45,9 @@ fn the_demo_succeeds() {
         &format!("open http://127.0.0.1:{client}/ in a browser"),
         "2. Services announce themselves",
         "set /announce/services/apache80 = 10.0.0.11:80",
+        "v3 client: PUT /announce/services/mail25 = 10.0.0.14:25",
         "3. A service dies",
+        "v3 client: DELETE /announce/services/mail25",
         "expire /announce/services/mail25",
         "4. The leader dies",
         "5. The dead member comes back",
@@ -55,11 +57,12 @@ fn the_demo_succeeds() {
         "two watchers received the same",
         "time(s); 0 events were missing, repeated or out of order",
         "acknowledged writes are missing in these events",
+        "a v3 client saw the v2 announcements of 4 services and the expiry of mail25",
         "All checks passed.",
     ] {
         assert!(text.contains(line), "no {line:?} in\n{text}");
     }
-    assert_eq!(text.matches("  ok  ").count(), 9, "{text}");
+    assert_eq!(text.matches("  ok  ").count(), 10, "{text}");
     assert!(!text.contains('\u{1b}'), "plain lines have no escape sequences");
     assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 0, "the demo must delete its directory");
     assert!((client..client + 3).all(|port| !is_open(port)), "the demo must stop its members");

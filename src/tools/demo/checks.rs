@@ -2,9 +2,9 @@
 
 use super::clients::{SERVICES, TTL};
 use super::scenario::{Measurements, STOPPED_SERVICE, seconds};
-use super::state::State;
-use super::watch_log::WatchLog;
-use std::collections::HashSet;
+use super::state::{ServiceState, State};
+use super::watch_log::{V3Change, WatchLog};
+use std::collections::{BTreeMap, HashSet};
 use std::time::{Duration, Instant};
 
 /// Maximum time without writes or linearizable reads. An election takes one to two seconds, and
@@ -24,7 +24,7 @@ pub(super) struct Check {
 
 pub(super) fn check_all(state: &State, measured: &Measurements) -> Vec<Check> {
     let [old_leader, new_leader] = &measured.leaders;
-    vec![
+    let mut checks = vec![
         Check {
             passed: true,
             text: format!(
@@ -54,7 +54,39 @@ pub(super) fn check_all(state: &State, measured: &Measurements) -> Vec<Check> {
                 seconds(measured.caught_up)
             ),
         },
-    ]
+    ];
+    checks.extend(state.v3_changes.as_deref().map(|changes| check_v3(&state.services, changes)));
+    checks
+}
+
+/// Checks that the v3 client saw each write of v2 once, and only the stopped service expire, not early.
+fn check_v3(services: &BTreeMap<&'static str, ServiceState>, changes: &[V3Change]) -> Check {
+    let is_complete = |name: &str, service: &ServiceState| {
+        let mut own: Vec<&V3Change> = changes.iter().filter(|change| change.service == name).collect();
+        let expiry = own.pop_if(|change| change.address.is_none());
+        let is_due = |expiry: &V3Change| {
+            service.last_refresh.is_some_and(|last| expiry.received >= last + Duration::from_secs(TTL))
+        };
+        let is_next = |(version, put): (i64, &&V3Change)| {
+            put.version == version && put.address.as_deref() == Some(service.address)
+        };
+        let ends_right = if service.stopped { expiry.is_some_and(is_due) } else { expiry.is_none() };
+        // A refresh that was sent again can be applied twice.
+        ends_right && own.len() as u64 >= service.refreshes && (1..).zip(&own).all(is_next)
+    };
+    let wrong = services.iter().filter(|(name, service)| !is_complete(name, service));
+    let wrong: Vec<&str> = wrong.map(|(name, _)| *name).collect();
+    let text = if wrong.is_empty() {
+        format!(
+            "a v3 client saw the v2 announcements of {} services and the expiry of {STOPPED_SERVICE}: {} events, \
+             none missing or repeated",
+            services.len(),
+            changes.len()
+        )
+    } else {
+        format!("a v3 client saw WRONG events of {}", wrong.join(", "))
+    };
+    Check { passed: wrong.is_empty(), text }
 }
 
 fn check_expiry(measured: &Measurements) -> Check {
@@ -175,6 +207,33 @@ mod tests {
         assert!(check_acknowledged(&[log(&[1, 2, 3]), log(&[1, 2, 3])], &[1, 3]).passed);
         assert!(!check_acknowledged(&[log(&[1, 2, 3]), log(&[1, 2])], &[1, 3]).passed, "one misses a write");
         assert!(!check_acknowledged(&[log(&[1])], &[]).passed, "no writes");
+    }
+
+    #[test]
+    fn the_v3_client_must_see_each_refresh_once_and_then_the_expiry() {
+        let start = Instant::now();
+        // The version 0 is a removal.
+        let passes = |stopped: bool, versions: &[i64], seconds: u64| {
+            let service = ServiceState {
+                last_refresh: Some(start),
+                refreshes: 2,
+                stopped,
+                ..ServiceState::new("host", 0)
+            };
+            let change = |&version: &i64| V3Change {
+                service: "web".to_owned(),
+                address: (version > 0).then(|| "host".to_owned()),
+                version,
+                received: start + Duration::from_secs(seconds),
+            };
+            check_v3(&[("web", service)].into(), &versions.iter().map(change).collect::<Vec<_>>()).passed
+        };
+        assert!(passes(true, &[1, 2, 0], TTL) && passes(false, &[1, 2, 3], 0));
+        assert!(!passes(true, &[1, 2, 0], TTL - 1), "it expired early");
+        assert!(!passes(true, &[1, 2], TTL), "it did not expire");
+        for versions in [&[1][..], &[1, 3], &[1, 1, 2], &[1, 2, 0], &[1, 0, 1]] {
+            assert!(!passes(false, versions, TTL), "{versions:?}");
+        }
     }
 
     #[test]

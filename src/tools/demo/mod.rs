@@ -3,10 +3,10 @@
 //!
 //! The members are separate processes of this program, so that one can be killed. The clients of
 //! the cluster (services that register themselves, watchers, readers and writers) are tasks of the
-//! demonstration. They use HTTP like any other client. All figures are measured by these clients.
+//! demonstration. They use the network like any other client, and measure all figures.
 //!
 //! - `scenario` runs the five steps of the demonstration.
-//! - `clients` contains the tasks. They record their results in `state`.
+//! - `clients` and `v3_watcher` contain the tasks. They record their results in `state`.
 //! - `checks` compares the recorded state with the guarantees of the store. The exit status is the
 //!   result.
 //! - `view` draws the state on a terminal.
@@ -24,6 +24,8 @@ mod process;
 mod scenario;
 mod setup;
 mod state;
+#[cfg(feature = "v3")]
+mod v3_watcher;
 mod view;
 mod watch_log;
 

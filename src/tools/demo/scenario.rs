@@ -22,6 +22,8 @@ const SERVICE_LIST: [(&str, &str); 4] = [
     ("redis6379", "10.0.0.13:6379"),
     ("mail25", "10.0.0.14:25"),
 ];
+/// The name of the task that watches with the v3 API.
+const V3_CLIENT: &str = "the v3 client";
 /// The service that stops in step 3.
 pub(super) const STOPPED_SERVICE: &str = SERVICE_LIST[SERVICE_LIST.len() - 1].0;
 
@@ -154,6 +156,8 @@ async fn register_services(cluster: &mut Cluster) -> Result<Arc<Notify>, Failure
         let watch = clients::watch(cluster.api.clone(), Arc::clone(&state), watcher, member);
         cluster.clients.start(format!("watcher {}", watcher + 1), watch);
     }
+    #[cfg(feature = "v3")]
+    start_v3_client(cluster, leader).await?;
     let stop = Arc::new(Notify::new());
     state.log(format!(
         "{} services: PUT /v2/keys{SERVICES}/NAME -d value=ADDRESS -d ttl={TTL}",
@@ -189,6 +193,20 @@ async fn register_services(cluster: &mut Cluster) -> Result<Arc<Notify>, Failure
     Ok(stop)
 }
 
+/// Starts the v3 client at the leader, so that it has to continue at another member in step 4.
+#[cfg(feature = "v3")]
+async fn start_v3_client(cluster: &mut Cluster, leader: usize) -> Result<(), Failure> {
+    let mut urls: Vec<String> = cluster.members.iter().map(|member| member.ports.client_url()).collect();
+    urls.rotate_left(leader);
+    cluster.clients.start(V3_CLIENT, super::v3_watcher::watch(urls, Arc::clone(&cluster.state)));
+    let watches = |state: &State| state.v3_changes.is_some().then_some(());
+    cluster.wait_until("the v3 client watches", TIMEOUT, watches).await?;
+    cluster
+        .state
+        .log(format!("a v3 client at m{} (the leader): gRPC Watch of the prefix {SERVICES}/", leader + 1));
+    Ok(())
+}
+
 /// Step 3: a service stops without deleting its key. Returns [`Measurements::expired`].
 async fn stop_service(cluster: &mut Cluster, stop: &Notify) -> Result<Vec<Duration>, Failure> {
     let state = Arc::clone(&cluster.state);
@@ -212,6 +230,11 @@ async fn stop_service(cluster: &mut Cluster, stop: &Notify) -> Result<Vec<Durati
             seconds(*time)
         ));
     }
+    let v3_notified = |state: &State| {
+        let changes = state.v3_changes.as_ref();
+        changes.is_none_or(|changes| changes.iter().any(|change| change.address.is_none())).then_some(())
+    };
+    cluster.wait_until("the v3 client sees the key expire", TIMEOUT, v3_notified).await?;
     Ok(expired)
 }
 
@@ -310,6 +333,12 @@ async fn stop_clients(cluster: &mut Cluster) -> Result<(), Failure> {
     cluster.wait_until("the watchers receive the last writes", TIMEOUT, all_received).await?;
     cluster.clients.stop("watcher 1");
     cluster.clients.stop("watcher 2");
+    let v3_received = |state: &State| {
+        let refreshes: u64 = state.services.values().map(|service| service.refreshes).sum();
+        state.v3_changes.as_ref().is_none_or(|changes| changes.len() as u64 > refreshes).then_some(())
+    };
+    cluster.wait_until("the v3 client receives all refreshes and the expiry", TIMEOUT, v3_received).await?;
+    cluster.clients.stop(V3_CLIENT);
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 //! and the view read it.
 
 use super::api::RaftStatus;
-use super::watch_log::WatchLog;
+use super::watch_log::{V3Change, WatchLog};
 use crate::text::printable;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::Write as _;
@@ -37,6 +37,8 @@ pub(super) struct State {
     /// The index of every acknowledged write.
     pub(super) acknowledged: Vec<u64>,
     pub(super) watchers: Vec<WatchLog>,
+    /// The events of the v3 client; `None` until it watches, and in a program without the v3 API.
+    pub(super) v3_changes: Option<Vec<V3Change>>,
     /// An error in a task, which ends the demonstration.
     pub(super) error: Option<String>,
 }
@@ -128,6 +130,7 @@ impl SharedState {
                 missing_services: 0,
                 acknowledged: Vec::new(),
                 watchers: Vec::new(),
+                v3_changes: None,
                 error: None,
             }),
             prints,

@@ -10,6 +10,17 @@ use std::time::Instant;
 /// Maximum number of events that are kept for the view.
 const MAX_RECENT: usize = 12;
 
+/// An event that the client of the v3 API received.
+#[derive(Clone, Debug)]
+pub(super) struct V3Change {
+    pub(super) service: String,
+    /// `None` if the key was removed.
+    pub(super) address: Option<String>,
+    /// The number of writes of the key so far.
+    pub(super) version: i64,
+    pub(super) received: Instant,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct WatchLog {
     /// The member that the watcher is connected to.
