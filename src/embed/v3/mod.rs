@@ -68,7 +68,7 @@ pub use watch::Watch;
 
 /// The requests that the methods of a [`Client`] return. They are sent when they are awaited.
 pub mod request {
-    pub use super::requests::{Delete, Pages, Put, Range};
-    pub use super::txn::Txn;
-    pub use super::watch::WatchRequest;
+    pub use crate::embed::v3::requests::{Delete, Pages, Put, Range};
+    pub use crate::embed::v3::txn::Txn;
+    pub use crate::embed::v3::watch::WatchRequest;
 }
