@@ -7,7 +7,7 @@ import shutil
 import ssl
 
 import yaml
-from checking import eventually, expect, expect_equal
+from checking import eventually, expect_equal
 from cluster import START_TIMEOUT, Member, free_port, request, use_tls
 from programs import etcdctl, etcdctl_command
 
