@@ -14,6 +14,7 @@ pub(crate) enum Unit {
     Cores,
     /// A number without a unit.
     Ratio,
+    Count,
 }
 
 #[derive(Clone, Debug)]
@@ -96,5 +97,6 @@ fn show(unit: Unit, value: f64) -> String {
         Unit::Bytes => format!("{:.0} MiB", value / 1024.0 / 1024.0),
         Unit::Cores => format!("{:.1} %", value * 100.0),
         Unit::Ratio => format!("{value:.2}"),
+        Unit::Count => format!("{value:.0}"),
     }
 }

@@ -1,4 +1,4 @@
-//! Compares a cluster of Quorate with a cluster of etcd 3.4 (v2 API) on this machine.
+//! Compares a cluster of Quorate with a cluster of etcd on this machine.
 //!
 //! `cargo bench --bench cluster -- --help` lists the options; `benches/README.md` explains the
 //! results.
@@ -24,6 +24,7 @@ mod process;
 mod report;
 mod scenarios;
 mod steps;
+mod v3;
 mod watchers;
 
 use clap::{Parser, ValueEnum as _};
@@ -41,7 +42,7 @@ use steps::Step;
 /// An error message for the user of the benchmark.
 pub(crate) type Failure = Box<dyn Error + Send + Sync>;
 
-/// Compare Quorate with a real etcd (v2 API) on this machine.
+/// Compare Quorate with a real etcd on this machine.
 #[derive(Parser, Debug)]
 #[command(name = "cluster")]
 struct Options {
@@ -64,6 +65,10 @@ struct Options {
     /// Scenarios to measure after the rounds, once for each cluster, separated by commas
     #[arg(long, value_delimiter = ',', value_enum)]
     scenarios: Vec<Scenario>,
+    /// Measure the v3 API instead of v2: these kinds of work, separated by commas, or all
+    #[arg(long, value_delimiter = ',', value_enum, num_args = 0..=1)]
+    #[arg(conflicts_with_all = ["rows", "scenarios", "keys", "value_size"])]
+    v3: Option<Vec<v3::Work>>,
     /// Members of each cluster: 1, 3 or 5
     #[arg(long, default_value_t = 3, value_parser = parse_members)]
     members: usize,
@@ -148,6 +153,37 @@ impl Options {
         }
     }
 
+    /// Starts a new cluster with additional flags.
+    async fn start(&self, product: Product, flags: &[&str], data_root: &Path) -> Result<Cluster, Failure> {
+        let own: &[&str] = match (product, &self.v3) {
+            (Product::Quorate, _) => &[],
+            (Product::Etcd, None) => &members::ETCD_FLAGS,
+            (Product::Etcd, Some(_)) => &["--log-level=error"],
+        };
+        Cluster::start(product, self.program(product), self.members, &[own, flags].concat(), data_root).await
+    }
+
+    fn setting(&self) -> report::Setting {
+        report::Setting {
+            rounds: self.rounds,
+            seconds: self.seconds,
+            members: self.members,
+            keys: self.keys,
+            value_size: self.value_size,
+            machine: machine::describe(),
+        }
+    }
+
+    /// Writes a file into the directory for reports.
+    fn write(&self, name: &str, text: &str) -> Result<(), Failure> {
+        let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("benches").join("results");
+        let out = self.out.clone().unwrap_or_else(default);
+        std::fs::create_dir_all(&out)?;
+        std::fs::write(out.join(name), text)?;
+        eprintln!("written to {}", out.join(name).display());
+        Ok(())
+    }
+
     /// The directory of the build, which contains this program.
     fn data_root(&self) -> Result<PathBuf, Failure> {
         if let Some(dir) = &self.data {
@@ -202,6 +238,9 @@ async fn compare(options: &Options) -> Result<(), Failure> {
     for &product in &products {
         versions.push((product, process::version(product, options.program(product))?));
     }
+    if let Some(works) = &options.v3 {
+        return compare_v3(options, works, Report::new(Vec::new(), versions), &data_root).await;
+    }
     let rows = if options.rows.is_empty() { ROWS.to_vec() } else { options.rows.clone() };
     let mut report = Report::new(if options.no_rows { Vec::new() } else { rows }, versions);
     for round in 1..=if options.no_rows { 0 } else { options.rounds } {
@@ -219,15 +258,7 @@ async fn compare(options: &Options) -> Result<(), Failure> {
         report.fsync.merge(&machine::measure_fsync(&data_root)?);
     }
     let found = measure_scenarios(options, &products, &data_root).await?;
-    let setting = report::Setting {
-        rounds: options.rounds,
-        seconds: options.seconds,
-        members: options.members,
-        keys: options.keys,
-        value_size: options.value_size,
-        machine: machine::describe(),
-    };
-    let mut text = report.render(&setting);
+    let mut text = report.render(&options.setting());
     if !found.figures.is_empty() {
         text.push_str("\nScenarios, measured once on a new cluster each:\n\n");
         text.push_str(&found.figures.render());
@@ -237,28 +268,49 @@ async fn compare(options: &Options) -> Result<(), Failure> {
         let _ = write!(text, "\nNot completed: {what}.\n");
     }
     println!("\n{text}");
-    let out = options
-        .out
-        .clone()
-        .unwrap_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("benches").join("results"));
-    std::fs::create_dir_all(&out)?;
     for (points, name, title) in [
         (&found.puts, "put", "PUT: latency against load"),
         (&found.gets, "get", "GET linearizable: latency against load"),
     ] {
         if !points.is_empty() {
-            std::fs::write(out.join(format!("{name}.svg")), plot::render(title, points))?;
+            options.write(&format!("{name}.svg"), &plot::render(title, points))?;
         }
     }
     let names: Vec<String> = options.scenarios.iter().map(|scenario| format!("{scenario:?}")).collect();
     let kind = if options.no_rows { names.join("-").to_lowercase() } else { "cluster".to_owned() };
-    let file = out.join(format!("{kind}.md"));
-    std::fs::write(&file, &text)?;
-    eprintln!("written to {}", file.display());
+    options.write(&format!("{kind}.md"), &text)?;
     match report.failed_requests() {
         0 => Ok(()),
         failed => Err(format!("{failed} requests failed").into()),
     }
+}
+
+/// Measures each kind of work with both products, one right after the other.
+async fn compare_v3(
+    options: &Options,
+    works: &[v3::Work],
+    mut report: Report,
+    data_root: &Path,
+) -> Result<(), Failure> {
+    let works = if works.is_empty() { v3::Work::value_variants() } else { works };
+    let length = Duration::from_secs_f64(options.seconds);
+    let sizes = v3::Sizes { length, divisor: if options.quick { 20 } else { 1 } };
+    let mut products = options.products();
+    for round in 1..=options.rounds {
+        report.fsync.merge(&machine::measure_fsync(data_root)?);
+        for &work in works.iter().filter(|work| round == 1 || **work != v3::Work::Leases) {
+            for &product in &products {
+                let mut cluster = options.start(product, &[], data_root).await?;
+                let done = v3::run(work, product, cluster.members(), sizes, &mut report.figures).await;
+                done.map_err(|error| format!("{work:?}, {}: {error}\n{}", product.name(), cluster.logs()))?;
+                cluster.kill();
+            }
+        }
+        products.reverse();
+    }
+    let text = report.render(&options.setting());
+    println!("\n{text}");
+    options.write("v3.md", &text)
 }
 
 /// Measures all rows and steps on a new cluster.
@@ -269,8 +321,7 @@ async fn measure_round(
     round: u32,
     report: &mut Report,
 ) -> Result<(), Failure> {
-    let mut cluster =
-        Cluster::start(product, options.program(product), options.members, &[], data_root).await?;
+    let mut cluster = options.start(product, &[], data_root).await?;
     let value_size = options.value_size as usize;
     let work = load::Workload { keys: options.keys, value_size, shape: load::Shape::Flat };
     let result = async {
@@ -311,8 +362,7 @@ async fn measure_scenarios(
     for scenarios in options.scenarios.chunks(together) {
         let flags: Vec<&str> = scenarios.iter().flat_map(|scenario| scenario.flags()).copied().collect();
         for &product in products {
-            let program = options.program(product);
-            let mut cluster = Cluster::start(product, program, options.members, &flags, data_root).await?;
+            let mut cluster = options.start(product, &flags, data_root).await?;
             for &scenario in scenarios {
                 eprintln!("{scenario:?}, {}", product.name());
                 let done = scenarios::run(scenario, product, &mut cluster, options.sizes(), &mut found).await;

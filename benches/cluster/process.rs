@@ -2,7 +2,7 @@
 
 use crate::Failure;
 use crate::http::{self, Connection};
-use crate::members::{ETCD_FLAGS, Process, flags, free_port};
+use crate::members::{Process, flags, free_port};
 use rustix::process::Signal;
 use std::ffi::OsString;
 use std::fmt::Write;
@@ -111,9 +111,6 @@ impl Cluster {
             let mut command: Vec<OsString> = vec![program.into()];
             let flags = flags(&name, &data, &format!("http://{client}"), peer_url, &initial.join(","));
             command.extend(flags.into_iter().map(OsString::from));
-            if product == Product::Etcd {
-                command.extend(ETCD_FLAGS.map(OsString::from));
-            }
             command.extend(extra.iter().map(OsString::from));
             let mut process = Process::new(command, cluster.dir.join(format!("{name}.log")));
             process.start().map_err(|error| format!("cannot start {}: {error}", program.display()))?;
@@ -148,6 +145,11 @@ impl Cluster {
             let _ = writeln!(text, "--- {} ({state})\n{}", member.name, member.process.log_tail());
         }
         text
+    }
+
+    /// Ends the members at once. The leader of etcd would wait for seconds for a successor.
+    pub(crate) fn kill(mut self) {
+        self.members.iter_mut().for_each(|member| member.process.kill());
     }
 
     /// Restarts the last member. Returns the time from its start until it answers a local read.
@@ -199,8 +201,10 @@ impl Cluster {
             if status != 200 || !health.contains("true") {
                 return None;
             }
+            // The first release of Quorate lacks the metric, and the current etcd lacks the statistics.
+            let (_, metrics) = connection.read(&http::get("/metrics")).await.ok()?;
             let (_, stats) = connection.read(&http::get("/v2/stats/self")).await.ok()?;
-            if stats.contains("\"StateLeader\"") {
+            if metrics.contains("\netcd_server_is_leader 1") || stats.contains("\"StateLeader\"") {
                 leader = Some(index);
             }
         }
