@@ -6,6 +6,7 @@
 //! - A connection without streams gets GOAWAY after the idle timeout. Clients may ping at any rate.
 
 use super::authority::AnyAuthority;
+use super::corked::Corked;
 use super::dispatch;
 use super::stream::TimedStream;
 use super::unsent::{Message, Unsent};
@@ -83,6 +84,7 @@ pub(super) async fn serve<B: Backend>(
     let streams = Arc::new(Streams { open: AtomicUsize::new(0), has_ended: AtomicBool::new(false), unsent });
     let service =
         service_fn(|request| respond(Arc::clone(app), request, state.clone(), Arc::clone(&streams)));
+    let socket = Corked::new(socket);
     let connection = http2::Builder::new(TokioExecutor::new())
         .max_concurrent_streams(app.config.max_streams)
         // A client may cancel all its calls at once, before the server has seen them.
@@ -92,18 +94,18 @@ pub(super) async fn serve<B: Backend>(
         .max_send_buf_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX)
         .auto_date_header(false)
-        .serve_connection(TokioIo::new(AnyAuthority::new(socket)), service);
+        .serve_connection(TokioIo::new(AnyAuthority::new(&socket)), service);
     let mut connection = pin!(connection);
     let mut lost = pin!(streams.unsent.lost(CONNECTION_WINDOW as usize));
     tokio::select! {
-        result = connection.as_mut() => return tracing::debug!(?result, "an HTTP/2 connection ended"),
+        result = socket.drive(connection.as_mut()) => return tracing::debug!(?result, "an HTTP/2 connection ended"),
         () = lost.as_mut() => return,
         () = streams.idle(app.config.idle_timeout) => {}
         _ = server.wait_for(|state| *state != ServerState::Running) => {}
     }
     connection.as_mut().graceful_shutdown();
     tokio::select! {
-        _ = connection => {}
+        _ = socket.drive(connection) => {}
         () = lost => {}
         () = streams.idle(app.config.header_timeout) => {} // the client ignores GOAWAY
         _ = server.wait_for(|state| *state == ServerState::Aborting) => {}

@@ -8,6 +8,7 @@ mod accept;
 mod authority;
 mod body;
 mod connection;
+mod corked;
 mod detached;
 mod dispatch;
 mod handshake;

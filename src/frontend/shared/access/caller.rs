@@ -142,10 +142,20 @@ impl Caller {
         auth: Arc<Auth>,
         is_allowed: impl Fn(&Permit) -> bool + Send,
     ) -> Result<Permit, Refusal> {
-        if let Some(permit) = self.known_permit(app, &auth).filter(&is_allowed) {
-            return Ok(permit);
+        match self.known_permit(app, &auth).filter(&is_allowed) {
+            Some(permit) => Ok(permit),
+            // Boxed, because the future of each request would have the size of this rare one.
+            None => Box::pin(self.check_newest(app, auth, is_allowed)).await,
         }
-        let auth = newest(app, auth).await;
+    }
+
+    async fn check_newest<B: Backend>(
+        &self,
+        app: &App<B>,
+        known: Arc<Auth>,
+        is_allowed: impl Fn(&Permit) -> bool + Send,
+    ) -> Result<Permit, Refusal> {
+        let auth = newest(app, known).await;
         let user = match &self.credentials {
             Some(credentials) if auth.enabled => {
                 let login = credentials.login(&auth).ok_or(Refusal::Denied)?;
