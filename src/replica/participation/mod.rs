@@ -20,6 +20,9 @@
 //! cluster of three or more that have announced their data directories, a single faulty member can
 //! at worst suspend another one, and only while no other member answers.
 //!
+//! If one of two voters is removed, only the other one can confirm that. A learner may know of the
+//! commit before that voter has it on its disk.
+//!
 //! The answers also contain members that were added while this one was away. One of them may be the
 //! leader, so this member accepts their messages before its own state lists them
 //! ([`Roster`](super::Roster)).

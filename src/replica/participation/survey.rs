@@ -136,10 +136,20 @@ impl Replica {
                 }
                 // A learner whose state differs must not stop a voter.
                 Some(Problem::Diverged) if !self.state.membership.voters.contains(from) => None,
+                Some(Problem::Removed) if self.may_be_needed(*from, report) => None,
                 problem => Some((*from, problem)),
             }
         });
         opinions.collect()
+    }
+
+    /// Whether a learner reports that this member was the second of two voters. The remaining voter may have
+    /// lost the commit of the removal in a crash, and then needs this member's vote. Only its report counts.
+    fn may_be_needed(&self, reporter: u64, report: &Report) -> bool {
+        let was_voter = |id: &u64| self.state.membership.voters.contains(id);
+        let remaining = report.membership.as_ref().map(|membership| &membership.voters[..]);
+        was_voter(&self.config.id)
+            && matches!(remaining, Some([only]) if *only != reporter && was_voter(only))
     }
 
     /// Applies the table in the documentation of `participation`.

@@ -298,6 +298,41 @@ fn a_removed_voter_reports_the_commit_of_its_removal_when_it_refuses_a_vote() {
     assert!(net.write(stays, "after"));
 }
 
+/// One of two voters is removed. A learner applies that, but the remaining voter crashes before the commit
+/// index is on its disk. It then needs the vote of the removed member.
+#[test]
+fn a_removed_voter_does_not_stop_on_the_word_of_a_learner() {
+    let mut net = Net::founded(1..=2);
+    let stays = net.leader();
+    let leaves = 3 - stays;
+    net.change(stays, MemberChange::Add { id: 3, peer_urls: vec!["http://m3:1".into()], standby: true })
+        .unwrap();
+    net.join(3);
+    net.run(30);
+    let (state, hard_state) =
+        (net.members[&stays].state().clone(), net.members[&stays].raw.raft.hard_state());
+    net.slow.insert(stays);
+    net.step(stays, Input::Change { token: Token(99), change: MemberChange::Remove { id: leaves } });
+    net.finish_one();
+    for _ in 0..3 {
+        net.now += TICK;
+        net.step(stays, Input::Tick);
+    }
+    assert_eq!(net.members[&3].state().membership.voters, [stays]);
+
+    let (base, mut entries) = (state.applied, net.members[&stays].log_entries());
+    entries.retain(|entry| entry.index > base.index);
+    net.slow.clear();
+    net.cut.insert(stays);
+    net.restart(stays, Recovered { state, base, entries, hard_state, clock: None, lost_entries: false });
+    net.run(60);
+    assert!(net.stopped.is_empty());
+    net.cut.clear();
+    net.run(100);
+    assert_eq!(net.voters(), [stays]);
+    assert!(net.write(stays, "after") && net.stopped.contains(&leaves));
+}
+
 /// One of four members is removed, and switched off as soon as the client has the answer. The
 /// leader fails at the same time. The other two are a majority of the remaining three, although one
 /// of them has not received the removal yet.
