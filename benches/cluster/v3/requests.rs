@@ -86,7 +86,9 @@ async fn drive(
     window: Range<Instant>,
 ) -> Result<Histogram, Failure> {
     let mut latencies = Histogram::default();
-    clients.iter_mut().for_each(|client| client.send(&mut connection));
+    for client in &mut clients {
+        client.send(&mut connection);
+    }
     loop {
         let (stream, response) = connection.receive().await?;
         let now = Instant::now();
