@@ -20,6 +20,8 @@ NOT_RUN = {
     "etcdctl elect": "The checks `elect-*` run this command.",
     "etcdctl member promote": "The check `members-standby` promotes a member.",
     "quorate import": "The suites `migration` and `import` run these commands with real etcd servers.",
+    "kube-apiserver": "The checks `kubernetes-*` start the API server with these flags.",
+    "quorate restore FILE FLAGS": "The check `kubernetes-with-cache` restores a snapshot on three members.",
     "cp -a /var/lib/etcd": "The suite `import` converts copies of data directories.",
 }
 
