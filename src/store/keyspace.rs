@@ -206,9 +206,14 @@ impl Keyspace {
         if keys.is_single() {
             return Box::new(self.pair(keys.start()).into_iter());
         }
+        Box::new(self.walk(keys).filter(|node| keys.shows(node)))
+    }
+
+    /// The nodes that a search for [`Self::pairs`] visits. They include directories and hidden keys.
+    pub(super) fn walk<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = &'a Arc<Node>> {
         let tree = byte_order::Cursor::new(&self.nodes, keys.start());
         let all = byte_order::merge(tree, self.flat.range(Bound::Included(keys.start())));
-        Box::new(all.take_while(|node| keys.ends_after(node.key.as_bytes())).filter(|node| keys.shows(node)))
+        all.take_while(|node| keys.ends_after(node.key.as_bytes()))
     }
 
     /// The number of [`Self::pairs`]. Visits them only if they are below a hidden segment.

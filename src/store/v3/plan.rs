@@ -7,8 +7,8 @@ use crate::store::event::{Node, is_reserved};
 use crate::store::key_range::KeyRange;
 use crate::store::state_machine::Store;
 
-/// Maximum number of keys that a transaction compares or reads. Comparisons delay all other writes,
-/// and results need memory. All members must use the same value.
+/// Maximum number of keys that a transaction visits, including directories and hidden keys. Comparisons
+/// and deletes delay all other writes, and results need memory. All members must use the same value.
 pub(super) const KEYS_MAX: usize = 2_000_000;
 
 /// The operations that will run. None of them can fail.
@@ -29,12 +29,13 @@ pub(super) struct Planner<'a> {
     writable: Option<&'a [KeyRange]>,
     readable: (i64, i64),
     keys_left: usize,
+    has_deleted_range: bool,
 }
 
 impl<'a> Planner<'a> {
     /// See [`Write`](super::Write) for the arguments.
     pub(super) fn new(store: &'a Store, writable: Option<&'a [KeyRange]>, readable: (i64, i64)) -> Self {
-        Self { store, writable, readable, keys_left: KEYS_MAX }
+        Self { store, writable, readable, keys_left: KEYS_MAX, has_deleted_range: false }
     }
 
     pub(super) fn plan<'t>(&mut self, txn: &'t Txn) -> Result<Plan<'t>, Error> {
@@ -45,7 +46,7 @@ impl<'a> Planner<'a> {
         let steps = if succeeded { &txn.success } else { &txn.failure }.iter().map(|op| match op {
             Op::Range(range) => self.check_range(range).map(|()| Step::Range(range)),
             Op::Put(put) => self.check_put(put).map(|()| Step::Put(put)),
-            Op::Delete(keys) => Ok(Step::Delete(keys)),
+            Op::Delete(keys) => self.check_delete(keys).map(|()| Step::Delete(keys)),
             Op::Txn(txn) => self.plan(txn).map(Step::Txn),
         });
         Ok(Plan { succeeded, steps: steps.collect::<Result<_, _>>()? })
@@ -56,10 +57,20 @@ impl<'a> Planner<'a> {
         Ok(())
     }
 
+    fn spend_walk(&mut self, keys: &KeyRange) -> Result<(), Error> {
+        self.spend(self.store.nodes.walk(keys).take(self.keys_left + 1).count())
+    }
+
     fn holds(&mut self, compare: &Compare) -> Result<bool, Error> {
+        if compare.keys.is_single() {
+            return Ok(meets(self.store.nodes.pair(compare.keys.start()).map(|node| &**node), compare));
+        }
         let mut found = false;
-        for node in self.store.nodes.pairs(&compare.keys) {
+        for node in self.store.nodes.walk(&compare.keys) {
             self.spend(1)?;
+            if !compare.keys.shows(node) {
+                continue;
+            }
             if !meets(Some(node), compare) {
                 return Ok(false);
             }
@@ -79,8 +90,19 @@ impl<'a> Planner<'a> {
             oldest.max(self.store.compacted()),
             newest.min(self.store.revision()),
         )?;
-        let keys = if range.keys.is_single() { 1 } else { self.store.nodes.count(&range.keys) };
-        self.spend(range.visits(keys))
+        if range.keys.is_single() {
+            self.spend(1)
+        } else if range.keys.may_show_hidden() {
+            self.spend_walk(&range.keys)
+        } else {
+            self.spend(range.visits(self.store.nodes.count(&range.keys)))
+        }
+    }
+
+    /// The first range may have any size, so that a client can always delete all its keys.
+    fn check_delete(&mut self, keys: &KeyRange) -> Result<(), Error> {
+        let is_free = keys.is_single() || !std::mem::replace(&mut self.has_deleted_range, true);
+        if is_free { Ok(()) } else { self.spend_walk(keys) }
     }
 
     fn check_put(&self, put: &Put) -> Result<(), Error> {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::store::tests::{LIMITS, check_invariants, ok, remove, set, set_ttl};
-use crate::store::v3::{Next, StreamId, WatchHub, WatchItem};
+use crate::store::v3::{Compare, Next, Relation, StreamId, Target, WatchHub, WatchItem};
 
 fn drain(hub: &mut WatchHub, stream: StreamId) -> Vec<String> {
     let mut items = Vec::new();
@@ -159,4 +159,24 @@ fn a_small_transaction_cannot_need_much_memory() {
     let old = Range { revision: store.revision(), ..Range::default() };
     apply(&mut store, delete(KeyRange::all())).unwrap();
     assert_eq!(store.read_txn(&repeated(Op::Range(old), 2001)).err(), Some(Error::TooManyOps));
+}
+
+#[test]
+fn nodes_that_a_range_does_not_show_count_towards_the_limit_of_a_transaction() {
+    let mut store = started();
+    for number in 0..1000 {
+        ok(&mut store, &set(&format!("/_a/_hidden/{number}"), ""));
+    }
+    let keys = prefix("/_a/");
+    let compare = Compare { keys: keys.clone(), relation: Relation::Equal, target: Target::Version(0) };
+    let count = Op::Range(Range { keys: keys.clone(), count_only: true, ..Range::default() });
+    for (repeats, error) in [(10, None), (2001, Some(Error::TooManyOps))] {
+        for txn in [
+            Txn { compare: vec![compare.clone(); repeats], ..Txn::default() },
+            Txn { success: vec![count.clone(); repeats], ..Txn::default() },
+            Txn { success: vec![Op::Delete(keys.clone()); repeats], ..Txn::default() },
+        ] {
+            assert_eq!(apply(&mut store, Command::Txn(txn)).err(), error);
+        }
+    }
 }
