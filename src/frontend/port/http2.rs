@@ -16,6 +16,7 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::state::{ConnectionState, Phase, ServerState};
 use crate::tls::Socket;
+use bytes::Bytes;
 use hyper::body::{Body, Frame, Incoming};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
@@ -25,7 +26,7 @@ use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::sync::watch;
 use tonic::Status;
@@ -40,6 +41,9 @@ const STREAM_WINDOW: u32 = CONNECTION_WINDOW / 4;
 
 /// A stream produces no further message while this much of it is unsent, in bytes.
 const SEND_BUFFER_BYTES: usize = 64 << 10;
+
+/// Messages are joined up to this size, in bytes. For the library, each costs more than its encoding.
+const JOINED_BYTES: usize = 16 << 10;
 
 /// Maximum size of the metadata of a call, in bytes.
 const HEAD_BYTES_MAX: u32 = 16 << 10;
@@ -127,7 +131,7 @@ async fn respond<B: Backend>(
     } else {
         Status::from(BackendError::Overloaded).into_http()
     };
-    Ok(response.map(|body| StreamBody { body, stream }))
+    Ok(response.map(|body| StreamBody { body, stream, postponed: None }))
 }
 
 /// Counts a stream until it is dropped.
@@ -143,24 +147,52 @@ impl Drop for OpenStream {
     }
 }
 
+type NextFrame = Option<Result<Frame<Message>, Status>>;
+
+/// Counts the messages of a response as unsent, and joins the small ones that are ready.
 struct StreamBody {
     body: tonic::body::Body,
     stream: OpenStream,
+    /// What the body returned after the last joined message.
+    postponed: Option<NextFrame>,
+}
+
+impl StreamBody {
+    fn count(&self, next: Option<Result<Frame<Bytes>, Status>>) -> NextFrame {
+        next.map(|frame| Ok(frame?.map_data(|bytes| self.stream.streams.unsent.add(bytes))))
+    }
+
+    fn join(&mut self, first: Bytes, context: &mut Context<'_>) -> Bytes {
+        let mut joined = Vec::new();
+        while first.len() + joined.len() < JOINED_BYTES
+            && let Poll::Ready(next) = Pin::new(&mut self.body).poll_frame(context)
+        {
+            let data = next.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
+            let Some(data) = data.filter(|data| data.len() < JOINED_BYTES) else {
+                self.postponed = Some(self.count(next));
+                break;
+            };
+            joined.extend_from_slice(data);
+        }
+        if joined.is_empty() { first } else { [&first[..], &joined].concat().into() }
+    }
 }
 
 impl Body for StreamBody {
     type Data = Message;
     type Error = Status;
 
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Message>, Status>>> {
-        let frame = Pin::new(&mut self.body).poll_frame(context);
-        frame.map_ok(|frame| frame.map_data(|bytes| self.stream.streams.unsent.add(bytes)))
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<NextFrame> {
+        let this = self.get_mut();
+        if let Some(next) = this.postponed.take() {
+            return Poll::Ready(next);
+        }
+        let next = ready!(Pin::new(&mut this.body).poll_frame(context));
+        let next = next.map(|frame| Ok(frame?.map_data(|first| this.join(first, context))));
+        Poll::Ready(this.count(next))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
+        self.postponed.is_none() && self.body.is_end_stream()
     }
 }

@@ -22,6 +22,9 @@ pub(super) async fn unless<T: Send + 'static>(
     if is_cheap {
         return work();
     }
+    // The port polls once for further small messages before a client has read the last one. That must not
+    // start the work, or its large result would wait here without being counted.
+    tokio::task::yield_now().await;
     let share = BuildHasherDefault::<DefaultHasher>::new().hash_one(client) as usize % SHARES.len();
     let permits = (SHARES[share].acquire().await, THREADS.acquire().await);
     let (sender, result) = tokio::sync::oneshot::channel();
@@ -53,4 +56,13 @@ async fn one_client_cannot_take_all_threads() {
     };
     let (busy, other) = futures_util::future::join(busy, other).await;
     assert!(other.is_ok() && busy.iter().all(Result::is_ok));
+}
+
+#[cfg(test)]
+#[tokio::test]
+async fn the_first_poll_does_not_start_the_work() {
+    let (sender, started) = tokio::sync::oneshot::channel();
+    let work = unless(IpAddr::from([192, 0, 2, 3]), false, move || Ok(sender.send(())));
+    assert!(futures_util::FutureExt::now_or_never(work).is_none());
+    assert!(started.await.is_err());
 }
