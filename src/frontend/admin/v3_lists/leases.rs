@@ -2,7 +2,6 @@
 
 use super::keys::encode;
 use super::query::{KEY_BYTES, PAGE_LEN, Query, lease_id};
-use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
 use crate::store::v3::Lease;
 use crate::store::{ClusterTime, Store};
@@ -12,17 +11,10 @@ use serde_json::{Value, json};
 const FIRST_KEYS: usize = 3;
 
 pub(super) fn page(store: &Store, permit: &Permit, query: &Query, now: ClusterTime) -> Value {
-    // The rule of `LeaseLeases`.
-    let is_visible = |lease: &Lease| {
-        permit.is_root()
-            || store
-                .lease_keys(lease.id)
-                .all(|node| permit.allows_range(Access::Read, node.key.as_bytes(), b""))
-    };
     let mut rest = store
         .leases_from(query.lease.or(query.from_lease).unwrap_or(i64::MIN))
         .take_while(|lease| query.lease.is_none_or(|id| id == lease.id))
-        .filter(is_visible);
+        .filter(|lease| permit.may_read_lease(store, lease.id));
     let items: Vec<Value> = rest.by_ref().take(PAGE_LEN).map(|lease| describe(store, lease, now)).collect();
     json!({"items": items, "next": rest.next().map(|lease| json!({"id": lease_id(lease.id)}))})
 }

@@ -6,7 +6,7 @@ use crate::api::{Backend, BackendError, Consistency};
 use crate::auth::{Access, Auth, KeyRange};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
-use crate::store::Key;
+use crate::store::{Key, Store};
 use hyper::header::AUTHORIZATION;
 use hyper::{HeaderMap, Request, StatusCode};
 use std::borrow::Cow;
@@ -208,6 +208,12 @@ impl Permit {
     /// Whether the user may access a range in the notation of the v3 API.
     pub(crate) fn allows_range(&self, access: Access, key: &[u8], range_end: &[u8]) -> bool {
         !self.auth.enabled || self.auth.allows_range(self.user.as_deref(), access, key, range_end)
+    }
+
+    /// Whether the user may read all keys of a lease.
+    pub(crate) fn may_read_lease(&self, store: &Store, id: i64) -> bool {
+        self.is_root()
+            || store.lease_keys(id).all(|node| self.allows_range(Access::Read, node.key.as_bytes(), b""))
     }
 
     /// The keys that the user may change; `None` for all.

@@ -2,14 +2,12 @@
 //! only known when the command is applied.
 
 use crate::api::{Backend, Consistency};
-use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::v3::blocking;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::proto::v3::etcdserverpb as pb;
-use crate::store::Store;
 use crate::store::v3::{Command, Error};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use std::time::Duration;
@@ -78,7 +76,7 @@ pub(crate) async fn time_to_live<B: Backend>(
             response.granted_ttl = lease.ttl;
         }
         if request.keys {
-            if !may_read_keys(&permit, store, id) {
+            if !permit.may_read_lease(store, id) {
                 return Err(Error::PermissionDenied.into());
             }
             let visible = store.lease_keys(id).filter(|node| !node.is_hidden());
@@ -93,7 +91,7 @@ pub(crate) async fn time_to_live<B: Backend>(
 pub(crate) async fn leases<B: Backend>(call: Call<B>, _: pb::LeaseLeasesRequest) -> Result<Encoded> {
     let (view, permit) = call.read(Consistency::Linearizable, &may_use_leases).await?;
     blocking::unless(call.caller.address(), false, move || {
-        let visible = view.store.leases().filter(|lease| may_read_keys(&permit, &view.store, lease.id));
+        let visible = view.store.leases().filter(|lease| permit.may_read_lease(&view.store, lease.id));
         let leases = visible.map(|lease| pb::LeaseStatus { id: lease.id }).collect();
         call.encode(pb::LeaseLeasesResponse { header: call.header(view.store.revision()), leases })
     })
@@ -103,9 +101,4 @@ pub(crate) async fn leases<B: Backend>(call: Call<B>, _: pb::LeaseLeasesRequest)
 /// A guest needs leases only if it may write some key.
 fn may_use_leases(permit: &Permit) -> bool {
     permit.is_user() || permit.write_ranges().is_none_or(|ranges| !ranges.is_empty())
-}
-
-fn may_read_keys(permit: &Permit, store: &Store, id: i64) -> bool {
-    permit.is_root()
-        || store.lease_keys(id).all(|node| permit.allows_range(Access::Read, node.key.as_bytes(), b""))
 }
