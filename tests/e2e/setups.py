@@ -96,7 +96,7 @@ TLS = [
     Setup("key with a wrong label", f"{CLIENT} --key-file label.key", "client", prepare="sed 's/PRIV/ECDSA PRIV/' server.key > label.key"),
     Setup("both schemes on one port", f"{MUTUAL} {TRUSTED} --listen-client-urls http://127.0.0.1:{{client}},https://127.0.0.1:{{client}}",
           BOTH, probe=lambda member: (member.writes(), accepted_callers(member, ("good", "foreign")), member.plain_status()),
-          outcome=(True, [["good"]] * 4, 200)),
+          outcome=(True, [["good"]] * 4, 200), message="need no certificate"),
     Setup("https refuses http", CLIENT, "client", probe=lambda member: member.plain_status() == 200, outcome=False),
     Setup("key with mode 644", CLIENT, "client", prepare="chmod 644 server.key", message="chmod o="),
     Setup("foreign key with mode 444", CLIENT, "client", prepare="chmod 444 server.key", unprivileged=True, message="chmod o="),

@@ -172,6 +172,13 @@ impl Port<'_> {
                 format!("the TLS settings do not protect the {name} port: use an https:// URL in -listen-{name}-urls")
             });
         }
+        let is_open = |url: &&HttpUrl| !url.is_https() && self.config.has_both_schemes(url);
+        if self.role == Role::Clients
+            && self.restricts_callers()
+            && let Some(url) = self.config.listen_client_urls.iter().find(is_open)
+        {
+            return Some(format!("clients need no certificate at {url}: remove it from -listen-client-urls"));
+        }
         let problem = match (self.verified(), self.role) {
             (Verified::Nobody, _) => {
                 let text = "-peer-auto-tls encrypts, but authenticates nobody, and ignores the other TLS files of \
