@@ -1,6 +1,6 @@
 //! The services Cluster and Maintenance.
 
-use super::client::{Client, TIMEOUT, b64, list, prefix, start};
+use super::client::{Client, TIMEOUT, b64, list, number, prefix, start};
 use crate::support::cluster::{Cluster, configs};
 use quorate::Server;
 use quorate::config::ClusterState;
@@ -75,7 +75,26 @@ async fn an_alarm_ends_with_its_cause() {
     let refused = client.call("Put", json!({"key": b64("/more")})).await;
     assert_eq!(refused["message"], "etcdserver: mvcc: database space exceeded");
     assert_eq!(list(&client.ok("Status", json!({})).await["errors"]).len(), 1);
+    client.ok("Defragment", json!({})).await;
+    assert_eq!(alarm().await, "NOSPACE", "there is nothing to defragment");
     client.ok("DeleteRange", prefix("/")).await;
     eventually("the alarm ends", async || alarm().await.is_null()).await;
     client.put("/more", "1").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_does_not_restart_a_lease() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    let client = connect(&cluster, (leader + 1) % 3).await;
+    client.grant(7, 600).await;
+    let ttl = async || number(&client.ok("LeaseTimeToLive", json!({"ID": 7})).await["TTL"]);
+    eventually("time passes", async || ttl().await < 596).await;
+    client.put("/k", "the log records this time").await;
+    cluster.stop(leader).await;
+    eventually("there is a new leader", async || {
+        client.call("Put", json!({"key": b64("/k")})).await["code"].is_null()
+    })
+    .await;
+    assert!((1..598).contains(&ttl().await));
 }
