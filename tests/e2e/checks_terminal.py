@@ -15,6 +15,8 @@ def on_terminal(tool, *arguments, typed=b""):
     """Returns the exit code and the output. Types when the echo is off."""
     pid, terminal = pty.fork()
     if pid == 0:
+        # A shell starts its background jobs with this signal ignored.
+        signal.signal(signal.SIGINT, signal.SIG_DFL)
         os.execve(tool.argv[0], [*tool.argv, *arguments], tool.env)
     tool.ctx.cleanups.append(lambda: os.close(terminal))
 
