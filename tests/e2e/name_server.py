@@ -21,19 +21,25 @@ class NameServer:
             self.records[(name, SRV)] = [struct.pack(">HHH", 10, 1, port) + encode(host) for host, port in servers]
         self.socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self.socket.bind((address, 53))
-        threading.Thread(target=self.run, daemon=True).start()
+        self.socket.settimeout(0.1)
+        self.thread = threading.Thread(target=self.run, daemon=True)
+        self.thread.start()
 
     def remove_services(self):
         self.records = {(name, kind): found for (name, kind), found in self.records.items() if kind != SRV}
 
     def close(self):
         self.socket.close()
+        # The port is in use until the thread's `recvfrom` has returned.
+        self.thread.join()
 
     def run(self):
         while True:
             try:
                 query, client = self.socket.recvfrom(512)
                 self.socket.sendto(self.answer(query), client)
+            except TimeoutError:
+                continue
             except OSError:
                 return
 
