@@ -167,7 +167,8 @@ def alerts(ctx):
     while not any(name == "QuorateSlowNetwork" for name, _ in prometheus.firing()):
         expect(time.monotonic() < deadline, "the alert QuorateSlowNetwork does not fire")
         follower.pause()
-        time.sleep(0.4)
+        # Members measure once a second, so shorter pauses could miss every measurement.
+        time.sleep(1.5)
         follower.resume()
         time.sleep(0.1)
 
