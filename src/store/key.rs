@@ -227,15 +227,16 @@ pub(super) fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
 ///
 /// Preserves the order of keys: if `a <= b`, then `abbreviate(a) <= abbreviate(b)`. `/` and missing
 /// bytes become 0, and the bytes below `/` are increased by one.
-#[inline]
 pub(super) fn abbreviate(path: &[u8]) -> u64 {
-    const ONES: u64 = u64::from_be_bytes([1; 8]);
-    const SLASH: u64 = b'/' as u64;
-    let padded = || path.iter().rev().fold(SLASH * ONES, |word, byte| word >> 8 | u64::from(*byte) << 56);
-    let word = path.first_chunk().map_or_else(padded, |first| u64::from_be_bytes(*first));
-    // 1 in each byte that is below the limit. Each search needs this for each page, so it has no loop.
-    let below = |limit: u64| !(((word & (0x7f * ONES)) + (0x80 - limit) * ONES) | word) >> 7 & ONES;
-    word + below(SLASH) - (below(SLASH + 1) - below(SLASH)) * SLASH
+    let mut bytes = [0; size_of::<u64>()];
+    for (digit, byte) in bytes.iter_mut().zip(path) {
+        *digit = match *byte {
+            b'/' => 0,
+            byte if byte < b'/' => byte + 1,
+            byte => byte,
+        };
+    }
+    u64::from_be_bytes(bytes)
 }
 
 /// The length of the common prefix, in bytes.
@@ -243,7 +244,6 @@ pub(super) fn abbreviate(path: &[u8]) -> u64 {
 /// Every search of the tree compares keys with long common prefixes. This function therefore
 /// compares blocks first, then words, then bytes. It compares nothing if both slices start at the
 /// same address, such as those of a path and its ancestor.
-#[inline]
 pub(super) fn common_prefix_len(left: &[u8], right: &[u8]) -> usize {
     const BLOCK: usize = 32;
     const WORD: usize = size_of::<u64>();
@@ -362,20 +362,6 @@ mod tests {
         let sorted = ["/", "/a", "/a/b", "/a/b/c", "/a/b\x00", "/a\x00", "/a b", "/a.b", "/ab", "/b"];
         for pair in sorted.windows(2) {
             assert!(key(pair[0]) < key(pair[1]), "{pair:?}");
-        }
-    }
-
-    #[test]
-    fn each_byte_of_an_abbreviation_is_independent_of_the_others() {
-        let digit = |byte: u8| if byte == b'/' { 0 } else { byte + u8::from(byte < b'/') };
-        for (byte, other) in
-            (0..=u8::MAX).flat_map(|byte| [0, b'.', b'/', 0xaf, 0xff].map(|other| (byte, other)))
-        {
-            for len in 0..10 {
-                let path: Vec<u8> = [byte, other].into_iter().cycle().take(len).collect();
-                let expected = std::array::from_fn(|at| path.get(at).copied().map_or(0, digit));
-                assert_eq!(abbreviate(&path), u64::from_be_bytes(expected), "{path:?}");
-            }
         }
     }
 
