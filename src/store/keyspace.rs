@@ -4,13 +4,13 @@
 //! every subtree is a contiguous range, so no function recurses into directories. The root is not
 //! stored. A second set contains the flat keys. A flat key never has the name of a file.
 
-use super::btree::{Iter, Order, Run, Span, Tree};
+use super::btree::{Iter, Order, Run, Span, Totals, Tree};
 use super::byte_order;
 use super::event::{NODE_BYTES, Node};
 use super::key::{self, Key};
 use super::key_range::KeyRange;
 use super::orders::{ByBytes, ByDeadline, ByKey, ByLease};
-use super::removed::{Removed, Totals};
+use super::removed::Removed;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -129,15 +129,13 @@ impl Keyspace {
     /// Removes all nodes below a directory, but not the directory itself.
     pub(super) fn remove_below(&mut self, dir: &Key) -> Removed {
         let (start, end) = ([dir.stem(), b"/"].concat(), dir.after_subtree());
-        let mut totals = Totals::default();
-        let runs = self.nodes.prune((Some(&start), Some(end.as_bytes())), |node| totals.add_if(true, node));
-        self.on_pruned(runs, totals, |node| !node.is_flat() && node.key.as_bytes().starts_with(&start))
+        let runs = self.nodes.cut((Some(&start), Some(end.as_bytes())));
+        self.on_pruned(runs, |node| !node.is_flat() && node.key.as_bytes().starts_with(&start))
     }
 
     /// Removes the pairs within `keys` that `select` chooses, and the directories that only existed
     /// for them. For many keys, this is much faster than removing them one by one.
     pub(super) fn remove_pairs(&mut self, keys: &KeyRange, select: impl Fn(&Node) -> bool) -> Removed {
-        let mut totals = Totals::default();
         let (prefix, tree) = (keys.common_prefix(), self.nodes.clone());
         // The walk goes backwards, so it reaches a directory right after its descendants.
         let (mut kept, mut removed): (Option<&Node>, Option<&Node>) = (None, None);
@@ -146,15 +144,15 @@ impl Keyspace {
             let selected =
                 if node.dir { node.v3.by_v3 && holds(removed) && !holds(kept) } else { select(node) };
             *(if selected { &mut removed } else { &mut kept }) = Some(node);
-            totals.add_if(selected, node)
+            selected
         });
         self.nodes = rest;
         if let Some(first) = removed {
             self.remove_empty_parents(&first.key);
         }
         let span = (Some(&keys.start()[..]), keys.end().map(|end| &end[..]));
-        runs.extend(self.flat.prune(span, |node| totals.add_if(select(node), node)));
-        self.on_pruned(runs, totals, select)
+        runs.extend(self.flat.prune(span, &select));
+        self.on_pruned(runs, select)
     }
 
     /// Removes the directories above a removed key that v3 created and that are empty now.
@@ -168,7 +166,8 @@ impl Keyspace {
     }
 
     /// Updates the size and the indexes after many nodes were removed. `is_removed` recognizes them.
-    fn on_pruned(&mut self, runs: Vec<Run>, totals: Totals, is_removed: impl Fn(&Node) -> bool) -> Removed {
+    fn on_pruned(&mut self, runs: Vec<Run>, is_removed: impl Fn(&Node) -> bool) -> Removed {
+        let totals: Totals = runs.iter().map(|run| run.totals()).sum();
         self.bytes -= totals.bytes;
         self.replaced_bytes += totals.memory_bytes();
         let nodes = || runs.iter().flat_map(|run| run.nodes());
@@ -322,8 +321,8 @@ fn remove_from_index<'a, O: Order>(
     /// A walk visits about this many nodes in the time of one search.
     const VISITS_PER_SEARCH: usize = 32;
     if count * VISITS_PER_SEARCH > index.len() {
-        let all = count == index.len();
-        return index.prune(Span::default(), |node| all || is_removed(node));
+        let all = Span::default();
+        return if count == index.len() { index.cut(all) } else { index.prune(all, is_removed) };
     }
     for node in nodes.take(count) {
         index.remove(O::key(node));

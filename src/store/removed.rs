@@ -2,44 +2,13 @@
 //!
 //! There may be millions. The thread that applies the log neither sorts nor frees them.
 
-use super::btree::Run;
-use super::event::{NODE_BYTES, Node};
+use super::btree::{Run, Totals};
+use super::event::Node;
 use super::key_range::KeyRange;
 use std::sync::{Arc, OnceLock};
 
 /// More nodes are freed by another thread. This many take a few milliseconds.
 const FREE_INLINE_MAX: usize = 10_000;
-
-/// Numbers of removed nodes.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Totals {
-    pub nodes: usize,
-    pub files: usize,
-    pub flat: usize,
-    pub expiring: usize,
-    pub leased: usize,
-    /// Size of the keys and values.
-    pub bytes: u64,
-}
-
-impl Totals {
-    /// Counts a node if it is `selected`, and returns `selected`.
-    pub(super) fn add_if(&mut self, selected: bool, node: &Node) -> bool {
-        if selected {
-            self.nodes += 1;
-            self.files += usize::from(!node.dir && !node.is_flat());
-            self.flat += usize::from(node.is_flat());
-            self.expiring += usize::from(node.deadline.is_some());
-            self.leased += usize::from(node.lease() != 0);
-            self.bytes += node.size();
-        }
-        selected
-    }
-
-    pub(super) fn memory_bytes(&self) -> u64 {
-        self.bytes + self.nodes as u64 * NODE_BYTES
-    }
-}
 
 /// The nodes that one command has removed.
 #[derive(Debug)]
@@ -58,10 +27,7 @@ impl Removed {
 
     /// `pairs` must be in byte order.
     pub(super) fn from_sorted(pairs: Vec<Arc<Node>>) -> Self {
-        let mut totals = Totals::default();
-        for pair in &pairs {
-            totals.add_if(true, pair);
-        }
+        let totals = Totals::of_all(&pairs);
         Self { runs: Vec::new(), index_pages: Vec::new(), sorted: pairs.into(), totals }
     }
 

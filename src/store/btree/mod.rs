@@ -31,9 +31,11 @@ mod page;
 mod prune;
 #[cfg(test)]
 mod tests;
+mod totals;
 mod tree;
 
 pub(super) use iter::Iter;
 pub(super) use order::Order;
 pub(super) use prune::{Run, Span};
+pub(super) use totals::Totals;
 pub(super) use tree::Tree;

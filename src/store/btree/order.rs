@@ -9,7 +9,7 @@ pub(in crate::store) trait Order: Copy + Debug + 'static {
     /// The sort key, borrowed from a node. Unique within a tree.
     type Key<'a>: Copy;
     /// An owned key that separates two neighbouring pages.
-    type Separator: Clone + Debug;
+    type Separator: Clone + Debug + Send + Sync;
 
     /// Whether [`Tree::rank`](super::Tree::rank) counts this node.
     fn counts(_: &Node) -> bool {

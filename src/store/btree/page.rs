@@ -2,6 +2,7 @@
 
 use super::abbreviated_keys::{AbbreviatedKeys, SLOTS};
 use super::order::Order;
+use super::totals::Totals;
 use crate::store::event::Node;
 use arrayvec::ArrayVec;
 use std::marker::PhantomData;
@@ -29,6 +30,7 @@ pub(super) struct Leaf<O> {
     keys: AbbreviatedKeys,
     pub(super) nodes: ArrayVec<Arc<Node>, SLOTS>,
     counted: usize,
+    totals: Totals,
     order: PhantomData<fn() -> O>,
 }
 
@@ -40,6 +42,7 @@ pub(super) struct Branch<O: Order> {
     pub(super) separators: ArrayVec<O::Separator, SLOTS>,
     pub(super) children: ArrayVec<Page<O>, SLOTS>,
     counted: usize,
+    totals: Totals,
 }
 
 impl<O: Order> Default for Leaf<O> {
@@ -52,7 +55,7 @@ impl<O: Order> Leaf<O> {
     pub(super) fn new(nodes: ArrayVec<Arc<Node>, SLOTS>) -> Self {
         let keys = AbbreviatedKeys::new::<O>(nodes.len(), |slot| O::key(&nodes[slot]));
         let counted = nodes.iter().filter(|node| O::counts(node)).count();
-        Self { keys, nodes, counted, order: PhantomData }
+        Self { keys, totals: Totals::of_all(&nodes), nodes, counted, order: PhantomData }
     }
 
     /// Returns the slot of a key. The error is the slot where the key would be inserted.
@@ -65,11 +68,14 @@ impl<O: Order> Leaf<O> {
         if O::may_count_differently(old, &node) {
             self.counted = self.counted + usize::from(O::counts(&node)) - usize::from(O::counts(old));
         }
+        self.totals -= Totals::of(old);
+        self.totals += Totals::of(&node);
         std::mem::replace(old, node)
     }
 
     fn insert(&mut self, slot: usize, node: Arc<Node>) {
         self.counted += usize::from(O::counts(&node));
+        self.totals += Totals::of(&node);
         self.nodes.insert(slot, node);
         self.keys.insert::<O>(slot, |slot| O::key(&self.nodes[slot]));
     }
@@ -99,7 +105,8 @@ impl<O: Order> Branch<O> {
     pub(super) fn new(separators: ArrayVec<O::Separator, SLOTS>, children: ArrayVec<Page<O>, SLOTS>) -> Self {
         let keys = AbbreviatedKeys::new::<O>(separators.len(), |slot| O::separator_key(&separators[slot]));
         let counted = children.iter().map(Page::counted).sum();
-        Self { keys, separators, children, counted }
+        let totals = children.iter().map(Page::totals).sum();
+        Self { keys, separators, children, counted, totals }
     }
 
     /// The index of the child whose range includes a key.
@@ -115,6 +122,7 @@ impl<O: Order> Branch<O> {
         self.separators.insert(child, separator);
         self.keys.insert::<O>(child, |slot| O::separator_key(&self.separators[slot]));
         self.counted += right.counted();
+        self.totals += right.totals();
         self.children.insert(child + 1, right);
     }
 
@@ -175,6 +183,14 @@ impl<O: Order> Page<O> {
         }
     }
 
+    /// The sums over all nodes below this page.
+    pub(super) fn totals(&self) -> Totals {
+        match self {
+            Self::Leaf(leaf) => leaf.totals,
+            Self::Branch(branch) => branch.totals,
+        }
+    }
+
     pub(super) fn len(&self) -> usize {
         match self {
             Self::Leaf(leaf) => leaf.nodes.len(),
@@ -197,8 +213,10 @@ impl<O: Order> Page<O> {
                 let child = branch.child_of(O::key(&node));
                 let page = &mut branch.children[child];
                 branch.counted -= page.counted();
+                branch.totals -= page.totals();
                 let (old, split) = page.insert(node);
                 branch.counted += page.counted();
+                branch.totals += page.totals();
                 (old, split.and_then(|(separator, right)| branch.insert_or_split(child, separator, right)))
             }
         }
@@ -212,6 +230,7 @@ impl<O: Order> Page<O> {
                 let slot = leaf.find(key).expect("the node exists");
                 leaf.keys.remove(slot);
                 leaf.counted -= usize::from(O::counts(&leaf.nodes[slot]));
+                leaf.totals -= Totals::of(&leaf.nodes[slot]);
                 leaf.nodes.remove(slot)
             }
             Self::Branch(branch) => {
@@ -220,6 +239,7 @@ impl<O: Order> Page<O> {
                 branch.counted -= branch.children[child].counted();
                 let old = branch.children[child].remove(key);
                 branch.counted += branch.children[child].counted();
+                branch.totals -= Totals::of(&old);
                 if branch.children[child].len() < MERGE_BELOW {
                     branch.merge_child(child);
                 }
@@ -283,6 +303,7 @@ impl<O: Order> Page<O> {
             Self::Leaf(leaf) => {
                 leaf_depths.insert(depth);
                 assert_eq!(leaf.counted, leaf.nodes.iter().filter(|node| O::counts(node)).count());
+                assert_eq!(leaf.totals, Totals::of_all(&leaf.nodes));
                 leaf.keys.check::<O>(leaf.nodes.len(), |slot| O::key(&leaf.nodes[slot]));
                 let keys: Vec<_> = leaf.nodes.iter().map(|node| O::key(node)).collect();
                 let less = |a, b| O::compare(a, b).0.is_lt();
@@ -294,6 +315,7 @@ impl<O: Order> Page<O> {
             Self::Branch(branch) => {
                 let (separators, children) = (&branch.separators, &branch.children);
                 assert_eq!(branch.counted, children.iter().map(Self::counted).sum::<usize>());
+                assert_eq!(branch.totals, children.iter().map(Self::totals).sum());
                 assert_eq!(separators.len() + 1, children.len());
                 branch.keys.check::<O>(separators.len(), |slot| O::separator_key(&separators[slot]));
                 let separator = |slot: usize| separators.get(slot).map(O::separator_key);

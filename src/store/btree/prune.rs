@@ -1,14 +1,18 @@
 //! Removes many nodes in one walk.
 //!
 //! A leaf that loses all its nodes is detached as a whole. Its nodes are only read: changing a
-//! million reference counts, or freeing the nodes, takes many times longer.
+//! million reference counts, or freeing the nodes, takes many times longer. If a span loses all its
+//! nodes, the pages within it are not even read.
 
 use super::abbreviated_keys::SLOTS;
+use super::iter::Iter;
 use super::order::Order;
 use super::page::{Branch, Leaf, Page};
+use super::totals::Totals;
 use crate::store::event::Node;
 use arrayvec::ArrayVec;
 use std::fmt::Debug;
+use std::ops::Bound;
 use std::sync::Arc;
 
 /// The first key and the exclusive end of a part of a tree. `None` means no limit.
@@ -18,30 +22,43 @@ pub(in crate::store) type Span<K> = (Option<K>, Option<K>);
 pub(in crate::store) type Run = Arc<dyn Nodes>;
 
 pub(in crate::store) trait Nodes: Debug + Send + Sync {
-    fn nodes(&self) -> &[Arc<Node>];
+    fn nodes(&self) -> Box<dyn Iterator<Item = &Arc<Node>> + '_>;
+    fn totals(&self) -> Totals;
 }
 
-impl<O: Order> Nodes for Leaf<O> {
-    fn nodes(&self) -> &[Arc<Node>] {
-        &self.nodes
+impl<O: Order> Nodes for Page<O> {
+    fn nodes(&self) -> Box<dyn Iterator<Item = &Arc<Node>> + '_> {
+        Box::new(Iter::new(self, Bound::Unbounded))
+    }
+
+    fn totals(&self) -> Totals {
+        Self::totals(self)
     }
 }
 
 impl Nodes for Vec<Arc<Node>> {
-    fn nodes(&self) -> &[Arc<Node>] {
-        self
+    fn nodes(&self) -> Box<dyn Iterator<Item = &Arc<Node>> + '_> {
+        Box::new(self.iter())
+    }
+
+    fn totals(&self) -> Totals {
+        Totals::of_all(self)
     }
 }
 
 impl<O: Order> Page<O> {
     /// Returns this page without the selected nodes, or `None` if none was selected. The new page may
-    /// be empty. Visits nodes and appends runs in descending order.
+    /// be empty. Visits nodes and appends runs in descending order. Without `select`, all are selected.
     pub(super) fn without<'a>(
         &'a self,
         span: Span<O::Key<'_>>,
-        select: &mut impl FnMut(&'a Node) -> bool,
+        select: &mut Option<impl FnMut(&'a Node) -> bool>,
         runs: &mut Vec<Run>,
     ) -> Option<Self> {
+        if select.is_none() && matches!(span, (None, None)) {
+            runs.push(Arc::new(self.clone()));
+            return Some(Self::Leaf(Arc::default()));
+        }
         match self {
             Self::Leaf(leaf) => Some(Self::Leaf(Arc::new(leaf.without(span, select, runs)?))),
             Self::Branch(branch) => Some(Self::Branch(Arc::new(branch.without(span, select, runs)?))),
@@ -53,13 +70,13 @@ impl<O: Order> Leaf<O> {
     fn without<'a>(
         self: &'a Arc<Self>,
         (start, end): Span<O::Key<'_>>,
-        select: &mut impl FnMut(&'a Node) -> bool,
+        select: &mut Option<impl FnMut(&'a Node) -> bool>,
         runs: &mut Vec<Run>,
     ) -> Option<Self> {
         let slot = |key| self.find(key).unwrap_or_else(|slot| slot);
         let mut selected = [false; SLOTS];
         for slot in (start.map_or(0, slot)..end.map_or(self.nodes.len(), slot)).rev() {
-            selected[slot] = select(&self.nodes[slot]);
+            selected[slot] = select.as_mut().is_none_or(|select| select(&self.nodes[slot]));
         }
         let selected = &selected[..self.nodes.len()];
         if !selected.contains(&true) {
@@ -75,7 +92,7 @@ impl<O: Order> Leaf<O> {
         if selected.contains(&false) {
             runs.push(Arc::new(part(true).collect::<Vec<_>>()));
         } else {
-            runs.push(self.clone());
+            runs.push(Arc::new(Page::Leaf(Arc::clone(self))));
         }
         Some(Self::new(part(false).collect()))
     }
@@ -85,7 +102,7 @@ impl<O: Order> Branch<O> {
     fn without<'a>(
         &'a self,
         (start, end): Span<O::Key<'_>>,
-        select: &mut impl FnMut(&'a Node) -> bool,
+        select: &mut Option<impl FnMut(&'a Node) -> bool>,
         runs: &mut Vec<Run>,
     ) -> Option<Self> {
         let first = start.map_or(0, |key| self.child_of(key));

@@ -12,18 +12,17 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub(in crate::store) struct Tree<O: Order> {
     root: Page<O>,
-    len: usize,
 }
 
 impl<O: Order> Default for Tree<O> {
     fn default() -> Self {
-        Self { root: Page::Leaf(Arc::new(Leaf::default())), len: 0 }
+        Self { root: Page::Leaf(Arc::new(Leaf::default())) }
     }
 }
 
 impl<O: Order> Tree<O> {
     pub(in crate::store) fn len(&self) -> usize {
-        self.len
+        self.root.totals().nodes
     }
 
     pub(in crate::store) fn get(&self, key: O::Key<'_>) -> Option<&Arc<Node>> {
@@ -53,7 +52,6 @@ impl<O: Order> Tree<O> {
         if let Some((separator, right)) = split {
             self.root.grow_root(separator, right);
         }
-        self.len += usize::from(old.is_none());
         old
     }
 
@@ -63,7 +61,6 @@ impl<O: Order> Tree<O> {
         self.get(key)?;
         let old = self.root.remove(key);
         self.root.shrink_root();
-        self.len -= 1;
         Some(old)
     }
 
@@ -80,18 +77,32 @@ impl<O: Order> Tree<O> {
         runs
     }
 
+    /// Like [`Self::prune`] with all nodes of the span. The time does not depend on their number.
+    pub(in crate::store) fn cut(&mut self, span: Span<O::Key<'_>>) -> Vec<Run> {
+        let (rest, runs) = self.split(span, None::<fn(&Node) -> bool>);
+        *self = rest;
+        runs
+    }
+
     /// Like [`Self::prune`], but returns a new tree.
     pub(in crate::store) fn without<'a>(
         &'a self,
         span: Span<O::Key<'_>>,
-        mut select: impl FnMut(&'a Node) -> bool,
+        select: impl FnMut(&'a Node) -> bool,
+    ) -> (Self, Vec<Run>) {
+        self.split(span, Some(select))
+    }
+
+    fn split<'a>(
+        &'a self,
+        span: Span<O::Key<'_>>,
+        mut select: Option<impl FnMut(&'a Node) -> bool>,
     ) -> (Self, Vec<Run>) {
         let mut runs = Vec::new();
         let mut root = self.root.without(span, &mut select, &mut runs).unwrap_or_else(|| self.root.clone());
         root.shrink_root();
         runs.reverse();
-        let removed: usize = runs.iter().map(|run| run.nodes().len()).sum();
-        (Self { root, len: self.len - removed }, runs)
+        (Self { root }, runs)
     }
 
     /// The number of nodes before `end` that [count](Order::counts). `None` is after all nodes.
@@ -128,7 +139,7 @@ impl<O: Order> Tree<O> {
     pub(in crate::store) fn check(&self) {
         let mut leaf_depths = std::collections::BTreeSet::new();
         let counted = self.root.check(None, None, 0, &mut leaf_depths);
-        assert_eq!(counted, self.len);
+        assert_eq!(counted, self.len());
         assert_eq!(leaf_depths.len(), 1, "leaves have the depths {leaf_depths:?}");
     }
 }

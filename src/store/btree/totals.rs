@@ -1,0 +1,71 @@
+//! Sums over nodes. Each page keeps those of its nodes, so a removal need not visit them.
+
+use crate::store::event::{NODE_BYTES, Node};
+use std::iter::Sum;
+use std::ops::{AddAssign, SubAssign};
+use std::sync::Arc;
+
+/// Numbers of nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::store) struct Totals {
+    pub nodes: usize,
+    pub files: usize,
+    pub flat: usize,
+    pub expiring: usize,
+    pub leased: usize,
+    /// Size of the keys and values.
+    pub bytes: u64,
+}
+
+impl Totals {
+    pub(super) fn of(node: &Node) -> Self {
+        Self {
+            nodes: 1,
+            files: usize::from(!node.dir && !node.is_flat()),
+            flat: usize::from(node.is_flat()),
+            expiring: usize::from(node.deadline.is_some()),
+            leased: usize::from(node.lease() != 0),
+            bytes: node.size(),
+        }
+    }
+
+    pub(in crate::store) fn of_all(nodes: &[Arc<Node>]) -> Self {
+        nodes.iter().map(|node| Self::of(node)).sum()
+    }
+
+    pub(in crate::store) fn memory_bytes(&self) -> u64 {
+        self.bytes + self.nodes as u64 * NODE_BYTES
+    }
+}
+
+// Each write runs these on each level of the tree. Without checks for overflow, they are a few vector
+// instructions.
+impl AddAssign for Totals {
+    fn add_assign(&mut self, other: Self) {
+        self.nodes = self.nodes.wrapping_add(other.nodes);
+        self.files = self.files.wrapping_add(other.files);
+        self.flat = self.flat.wrapping_add(other.flat);
+        self.expiring = self.expiring.wrapping_add(other.expiring);
+        self.leased = self.leased.wrapping_add(other.leased);
+        self.bytes = self.bytes.wrapping_add(other.bytes);
+    }
+}
+
+impl SubAssign for Totals {
+    fn sub_assign(&mut self, other: Self) {
+        self.nodes = self.nodes.wrapping_sub(other.nodes);
+        self.files = self.files.wrapping_sub(other.files);
+        self.flat = self.flat.wrapping_sub(other.flat);
+        self.expiring = self.expiring.wrapping_sub(other.expiring);
+        self.leased = self.leased.wrapping_sub(other.leased);
+        self.bytes = self.bytes.wrapping_sub(other.bytes);
+    }
+}
+
+impl Sum for Totals {
+    fn sum<I: Iterator<Item = Self>>(parts: I) -> Self {
+        let mut sum = Self::default();
+        parts.for_each(|part| sum += part);
+        sum
+    }
+}
