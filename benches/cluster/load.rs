@@ -180,8 +180,20 @@ pub(crate) async fn run(
     work: Workload,
     length: Duration,
 ) -> Result<Outcome, Failure> {
+    run_after(WARM_UP, row, product, members, work, length).await
+}
+
+/// Like [`run`], with another time for the warm-up.
+pub(crate) async fn run_after(
+    warm_up: Duration,
+    row: Row,
+    product: Product,
+    members: &[Member],
+    work: Workload,
+    length: Duration,
+) -> Result<Outcome, Failure> {
     let form = Arc::new(work.form());
-    let from = Instant::now() + WARM_UP;
+    let from = Instant::now() + warm_up;
     let window = Window { from, until: from + length };
     let mut tasks = JoinSet::new();
     for index in 0..row.connections {

@@ -24,6 +24,7 @@ mod process;
 mod report;
 mod scenarios;
 mod steps;
+mod turns;
 mod v3;
 mod watchers;
 
@@ -69,6 +70,11 @@ struct Options {
     #[arg(long, value_delimiter = ',', value_enum, num_args = 0..=1)]
     #[arg(conflicts_with_all = ["rows", "scenarios", "keys", "value_size"])]
     v3: Option<Vec<v3::Work>>,
+    /// Compare with these other builds of Quorate instead of etcd, in short turns; for --rows, or for
+    /// the requests of --v3
+    #[arg(long, value_name = "PATH", value_delimiter = ',')]
+    #[arg(conflicts_with_all = ["steps", "scenarios", "quorate_only", "etcd_only"])]
+    builds: Vec<PathBuf>,
     /// Members of each cluster: 1, 3 or 5
     #[arg(long, default_value_t = 3, value_parser = parse_members)]
     members: usize,
@@ -130,6 +136,14 @@ impl Options {
             products.push(Product::Quorate);
         }
         products
+    }
+
+    fn rows(&self) -> &[Row] {
+        if self.rows.is_empty() { ROWS } else { &self.rows }
+    }
+
+    fn workload(&self) -> load::Workload {
+        load::Workload { keys: self.keys, value_size: self.value_size as usize, shape: load::Shape::Flat }
     }
 
     fn steps(&self) -> &[Step] {
@@ -233,6 +247,9 @@ fn main() -> ExitCode {
 async fn compare(options: &Options) -> Result<(), Failure> {
     let data_root = options.data_root()?;
     machine::require_real_disk(&data_root)?;
+    if !options.builds.is_empty() {
+        return turns::compare(options, &data_root).await;
+    }
     let mut products = options.products();
     let mut versions = Vec::new();
     for &product in &products {
@@ -241,8 +258,8 @@ async fn compare(options: &Options) -> Result<(), Failure> {
     if let Some(works) = &options.v3 {
         return compare_v3(options, works, Report::new(Vec::new(), versions), &data_root).await;
     }
-    let rows = if options.rows.is_empty() { ROWS.to_vec() } else { options.rows.clone() };
-    let mut report = Report::new(if options.no_rows { Vec::new() } else { rows }, versions);
+    let mut report =
+        Report::new(if options.no_rows { Vec::new() } else { options.rows().to_vec() }, versions);
     for round in 1..=if options.no_rows { 0 } else { options.rounds } {
         report.fsync.merge(&machine::measure_fsync(&data_root)?);
         report.floor.merge(&floor::measure(&data_root)?);
@@ -322,8 +339,7 @@ async fn measure_round(
     report: &mut Report,
 ) -> Result<(), Failure> {
     let mut cluster = options.start(product, &[], data_root).await?;
-    let value_size = options.value_size as usize;
-    let work = load::Workload { keys: options.keys, value_size, shape: load::Shape::Flat };
+    let work = options.workload();
     let result = async {
         load::fill(product, cluster.members(), work).await?;
         for &row in &report.rows() {

@@ -1,14 +1,15 @@
 //! Starts and stops the compared clusters.
 
-use crate::Failure;
 use crate::http::{self, Connection};
 use crate::members::{Process, flags, free_port};
+use crate::{Failure, machine};
 use rustix::process::Signal;
 use std::ffi::OsString;
 use std::fmt::Write;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -47,6 +48,11 @@ impl Member {
             None => Ok(()),
         }
     }
+}
+
+/// Processor time of all members together, in seconds.
+pub(crate) fn cpu_time(members: &[Member]) -> f64 {
+    members.iter().map(|member| machine::cpu_time_of(member.pid())).sum()
 }
 
 /// Members on this machine, each with its own data directory.
@@ -98,8 +104,9 @@ impl Cluster {
         extra: &[&str],
         root: &Path,
     ) -> Result<Self, Failure> {
-        let dir =
-            root.join(format!("cluster-bench-{}-{}", product.name().to_lowercase(), std::process::id()));
+        static STARTED: AtomicUsize = AtomicUsize::new(0);
+        let number = STARTED.fetch_add(1, Ordering::Relaxed);
+        let dir = root.join(format!("cluster-bench-{}-{number}", std::process::id()));
         fs::create_dir_all(&dir)?;
         let mut cluster = Self { members: Vec::new(), program: program.to_owned(), dir };
         let peer_urls: Vec<_> = (0..size).map(|_| format!("http://127.0.0.1:{}", free_port())).collect();

@@ -6,12 +6,13 @@ mod pages;
 mod requests;
 mod watchers;
 
+use crate::Failure;
 use crate::figures::{Figures, Unit};
-use crate::process::{Member, Product};
-use crate::{Failure, machine};
+use crate::process::{Member, Product, cpu_time};
 use bytes::Bytes;
 use grpc::Connection;
 use quorate::internals::proto::v3::etcdserverpb as pb;
+pub(crate) use requests::Clients;
 use requests::Kind;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -46,6 +47,34 @@ pub(crate) enum Work {
     Leases,
 }
 
+impl Work {
+    /// The kind of requests and the number of clients, if this is a closed loop of requests.
+    fn requests(self) -> Option<(Kind, usize)> {
+        match self {
+            Self::Put1 => Some((Kind::Put, 1)),
+            Self::Put64 => Some((Kind::Put, 64)),
+            Self::Put1000 => Some((Kind::Put, 1_000)),
+            Self::Swap1 => Some((Kind::Swap, 1)),
+            Self::Swap64 => Some((Kind::Swap, 64)),
+            Self::Swap1000 => Some((Kind::Swap, 1_000)),
+            Self::Range1 => Some((Kind::Range, 1)),
+            Self::Range64 => Some((Kind::Range, 64)),
+            Self::Pages | Self::Watchers | Self::WatcherConnections | Self::Leases => None,
+        }
+    }
+
+    /// The title of a closed loop of requests.
+    pub(crate) fn title(self) -> Option<String> {
+        let (kind, clients) = self.requests()?;
+        let name = match kind {
+            Kind::Put => "Put",
+            Kind::Swap => "compare-and-put of 2 KiB",
+            Kind::Range => "linearizable Range of one key",
+        };
+        Some(format!("{name}, {clients} client{}", if clients == 1 { "" } else { "s" }))
+    }
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sizes {
     /// Duration of a measurement of requests.
@@ -75,27 +104,14 @@ pub(crate) async fn run(
     figures: &mut Figures,
 ) -> Result<(), Failure> {
     let results = Results { figures, product, title: String::new() };
-    let (kind, clients) = match work {
-        Work::Put1 => (Kind::Put, 1),
-        Work::Put64 => (Kind::Put, 64),
-        Work::Put1000 => (Kind::Put, 1_000),
-        Work::Swap1 => (Kind::Swap, 1),
-        Work::Swap64 => (Kind::Swap, 64),
-        Work::Swap1000 => (Kind::Swap, 1_000),
-        Work::Range1 => (Kind::Range, 1),
-        Work::Range64 => (Kind::Range, 64),
-        Work::Pages => return pages::measure(members, 100_000 / divisor, results).await,
-        Work::Watchers => {
-            return watchers::measure(members, 10_000 / divisor, CONNECTIONS_MAX, results).await;
-        }
-        Work::WatcherConnections => {
-            return watchers::measure(members, 10_000 / divisor, 10_000 / divisor, results).await;
-        }
-        Work::Leases => {
-            return leases::measure(members, 100_000 / divisor, 60 / divisor as u32, results).await;
-        }
-    };
-    requests::measure(members, kind, clients, length, results).await
+    let (watchers, leases) = (10_000 / divisor, 100_000 / divisor);
+    match work {
+        Work::Pages => pages::measure(members, 100_000 / divisor, results).await,
+        Work::Watchers => watchers::measure(members, watchers, CONNECTIONS_MAX, results).await,
+        Work::WatcherConnections => watchers::measure(members, watchers, watchers, results).await,
+        Work::Leases => leases::measure(members, leases, 60 / divisor as u32, results).await,
+        _ => requests::measure(members, work, length, results).await,
+    }
 }
 
 fn key(prefix: &str, number: usize) -> Bytes {
@@ -146,9 +162,4 @@ async fn join<T: Send + 'static>(
     const TIMEOUT: Duration = Duration::from_secs(300);
     let all = tasks.into_iter().collect::<JoinSet<_>>().join_all();
     tokio::time::timeout(TIMEOUT, all).await?.into_iter().collect()
-}
-
-/// Processor time of all members together, in seconds.
-fn cpu_time(members: &[Member]) -> f64 {
-    members.iter().map(|member| machine::cpu_time_of(member.pid())).sum()
 }

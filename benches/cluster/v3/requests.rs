@@ -2,7 +2,7 @@
 
 use super::grpc::Connection;
 use super::{
-    CONNECTIONS_MAX, PUT, RANGE, Results, TXN, VALUE, connect, cpu_time, fill, join, key, put, put_op,
+    CONNECTIONS_MAX, PUT, RANGE, Results, TXN, VALUE, Work, connect, cpu_time, fill, join, key, put, put_op,
 };
 use crate::figures::Unit;
 use crate::histogram::Histogram;
@@ -79,64 +79,80 @@ impl Client {
     }
 }
 
+/// A connection, and the clients that share it.
+type Shared = (Connection, Vec<Client>);
+
 /// Runs the clients of one connection. Returns the latencies of the responses within `window`.
 async fn drive(
-    mut connection: Connection,
-    mut clients: Vec<Client>,
+    (mut connection, mut clients): Shared,
     window: Range<Instant>,
-) -> Result<Histogram, Failure> {
-    let mut latencies = Histogram::default();
+) -> Result<(Shared, Histogram), Failure> {
+    let (mut latencies, mut running) = (Histogram::default(), clients.len());
     for client in &mut clients {
         client.send(&mut connection);
     }
-    loop {
+    while running > 0 {
         let (stream, response) = connection.receive().await?;
         let now = Instant::now();
-        if now >= window.end {
-            return Ok(latencies);
-        }
         let client = clients.iter_mut().find(|client| client.stream == stream).ok_or("an unknown stream")?;
         client.check(response)?;
-        if now >= window.start {
+        if window.contains(&now) {
             latencies.record((now - client.sent).as_nanos() as u64);
         }
-        client.send(&mut connection);
+        if now < window.end {
+            client.send(&mut connection);
+        } else {
+            running -= 1;
+        }
+    }
+    Ok(((connection, clients), latencies))
+}
+
+/// All clients of one kind of work.
+pub(crate) struct Clients(Vec<Shared>);
+
+impl Clients {
+    /// Writes the keys, and connects.
+    pub(crate) async fn prepare(members: &[Member], work: Work) -> Result<Self, Failure> {
+        let (kind, clients) = work.requests().ok_or("this work has no rate of requests")?;
+        // The first swap of a key creates it.
+        fill(members, PREFIX, if kind == Kind::Swap { 0 } else { KEYS }).await?;
+        let client = |number| {
+            let keys = (number..KEYS).step_by(clients).map(|at| (key(PREFIX, at), 0)).collect();
+            Client { kind, keys, at: 0, stream: 0, sent: Instant::now() }
+        };
+        let shares = (0..).map(|first| (first..clients).step_by(CONNECTIONS_MAX).map(client).collect());
+        Ok(Self(connect(members, clients.min(CONNECTIONS_MAX)).await?.into_iter().zip(shares).collect()))
+    }
+
+    /// Sends requests until the end of `window`. Returns the latencies of the responses within it.
+    pub(crate) async fn run(&mut self, window: Range<Instant>) -> Result<Histogram, Failure> {
+        let mut latencies = Histogram::default();
+        for (shared, part) in join(self.0.drain(..).map(|shared| drive(shared, window.clone()))).await? {
+            self.0.push(shared);
+            latencies.merge(&part);
+        }
+        Ok(latencies)
     }
 }
 
 pub(super) async fn measure(
     members: &[Member],
-    kind: Kind,
-    clients: usize,
+    work: Work,
     length: Duration,
     mut results: Results<'_>,
 ) -> Result<(), Failure> {
-    // The first swap of a key creates it.
-    fill(members, PREFIX, if kind == Kind::Swap { 0 } else { KEYS }).await?;
-    let connections = connect(members, clients.min(CONNECTIONS_MAX)).await?;
-    let client = |number| {
-        let keys = (number..KEYS).step_by(clients).map(|at| (key(PREFIX, at), 0)).collect();
-        Client { kind, keys, at: 0, stream: 0, sent: Instant::now() }
-    };
+    let mut clients = Clients::prepare(members, work).await?;
     let start = Instant::now() + WARM_UP;
-    let tasks = connections.into_iter().enumerate().map(|(first, connection)| {
-        let clients = (first..clients).step_by(CONNECTIONS_MAX).map(client).collect();
-        drive(connection, clients, start..start + length)
-    });
     let cpu_at = async |time: Instant| {
         tokio::time::sleep_until(time.into()).await;
         (cpu_time(members), machine::own_cpu_time())
     };
-    let (done, before, after) = tokio::join!(join(tasks), cpu_at(start), cpu_at(start + length));
-    let mut latencies = Histogram::default();
-    done?.iter().for_each(|part| latencies.merge(part));
+    let (latencies, before, after) =
+        tokio::join!(clients.run(start..start + length), cpu_at(start), cpu_at(start + length));
+    let latencies = latencies?;
 
-    let name = match kind {
-        Kind::Put => "Put",
-        Kind::Swap => "compare-and-put of 2 KiB",
-        Kind::Range => "linearizable Range of one key",
-    };
-    results.title = format!("{name}, {clients} client{}", if clients == 1 { "" } else { "s" });
+    results.title = work.title().unwrap_or_default();
     let (count, seconds) = (latencies.total().max(1) as f64, length.as_secs_f64());
     results.add("rate", Unit::PerSecond, count / seconds);
     results.add("p99", Unit::Time, latencies.quantile(0.99) as f64);
