@@ -5,10 +5,8 @@
 //! without hyper. `http2` serves gRPC. `dispatch` passes each request to its handler.
 
 mod accept;
-mod authority;
 mod body;
 mod connection;
-mod corked;
 mod detached;
 mod dispatch;
 mod handshake;
@@ -17,6 +15,5 @@ mod large_head;
 mod places;
 mod rights;
 pub(super) mod stream;
-mod unsent;
 
 pub use accept::serve;

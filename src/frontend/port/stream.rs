@@ -137,7 +137,7 @@ impl<S> TimedStream<S> {
 
     /// Registers the socket with the current runtime if the task has moved there, and drops the
     /// timers of the old one.
-    fn follow_task(&mut self) -> io::Result<()>
+    pub(super) fn follow_task(&mut self) -> io::Result<()>
     where
         S: Migrate,
     {

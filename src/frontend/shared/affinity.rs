@@ -11,6 +11,7 @@
 //! - Some requests pin their connection to the workers: long ones (a watch, a listing, a large
 //!   value), requests that do not need Raft (a read of the member's own state, a health check), and
 //!   invalid ones. So the core thread is never busy for longer than a short response takes.
+//! - `port::http2::placement` has the rules for gRPC.
 //! - Pinned connections do not count as active, so thousands of watchers do not affect the other
 //!   connections.
 //!
@@ -82,34 +83,45 @@ impl Affinity {
     /// Moves the task to the core thread for repeated requests, or to the workers if too many
     /// connections are active. Await this at the beginning of a request for a key.
     pub(crate) async fn prefer_core(&self) {
+        self.prefer_core_later();
+        self.moved().await;
+    }
+
+    /// Like [`Self::prefer_core`], but the task moves when it waits the next time.
+    pub(crate) fn prefer_core_later(&self) {
         let Some(active) = self.active.as_ref().filter(|active| !active.is_pinned()) else { return };
         let is_repeated =
             self.has_requested.load(Ordering::Relaxed) || self.has_requested.swap(true, Ordering::Relaxed);
-        let prefers_core = is_repeated && active.count.load(Ordering::Relaxed) <= CORE_CONNECTIONS_MAX;
-        if prefers_core != self.on_core.load(Ordering::Relaxed) {
-            self.move_task().await;
-        }
+        self.choose(is_repeated && active.count.load(Ordering::Relaxed) <= CORE_CONNECTIONS_MAX);
     }
 
     /// Moves the task to the workers permanently. Await this before work that takes long or does
     /// not need Raft.
     pub(crate) async fn pin_to_workers(&self) {
+        self.pin_to_workers_later();
+        self.moved().await;
+    }
+
+    /// Like [`Self::pin_to_workers`], but the task moves when it waits the next time.
+    pub(crate) fn pin_to_workers_later(&self) {
         if let Some(active) = &self.active {
             active.pin();
         }
-        if self.on_core.load(Ordering::Relaxed) {
-            self.move_task().await;
-        }
+        self.choose(false);
     }
 
-    async fn move_task(&self) {
-        self.must_move.store(true, Ordering::Relaxed);
-        // `ConnectionTask` checks the flag after this poll, and spawns itself on the other runtime,
-        // which polls this future again.
-        std::future::poll_fn(|_| {
-            if self.must_move.load(Ordering::Relaxed) { Poll::Pending } else { Poll::Ready(()) }
-        })
-        .await;
+    fn choose(&self, core: bool) {
+        self.must_move.store(core != self.on_core.load(Ordering::Relaxed), Ordering::Relaxed);
+    }
+
+    /// Whether the task should wait now, so that it can move. It needs no waker: `ConnectionTask`
+    /// spawns itself on the other runtime, which polls it again.
+    pub(crate) fn must_move(&self) -> bool {
+        self.must_move.load(Ordering::Relaxed)
+    }
+
+    fn moved(&self) -> impl Future<Output = ()> {
+        std::future::poll_fn(|_| if self.must_move() { Poll::Pending } else { Poll::Ready(()) })
     }
 
     /// Returns whether the task has moved since the last call.
@@ -177,7 +189,7 @@ impl<F: Future<Output = ()> + Send + 'static> Future for ConnectionTask<F> {
         if connection.as_mut().poll(context).is_ready() {
             return Poll::Ready(());
         }
-        if !self.affinity.must_move.load(Ordering::Relaxed) {
+        if !self.affinity.must_move() {
             return Poll::Pending;
         }
         let (connection, affinity) = (self.connection.take(), Arc::clone(&self.affinity));

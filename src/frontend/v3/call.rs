@@ -9,6 +9,7 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::calls::ObservedCall;
 use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::gate;
+use crate::frontend::shared::state::ConnectionState;
 use crate::proto::v3::etcdserverpb::ResponseHeader;
 use crate::store::v3::{Applied, Command, Error, KeyRange, Write};
 use std::sync::Arc;
@@ -24,6 +25,7 @@ pub(crate) type IsAllowed<'a> = &'a (dyn Fn(&Permit) -> bool + Send + Sync);
 pub(crate) struct Call<B> {
     pub(super) app: Arc<App<B>>,
     pub(super) caller: Caller,
+    pub(super) connection: ConnectionState,
     pub(super) observed: Arc<ObservedCall>,
     pub(super) format: Format,
 }
@@ -67,6 +69,9 @@ impl<B: Backend> Call<B> {
         consistency: Consistency,
         is_allowed: IsAllowed<'_>,
     ) -> Result<(Arc<View>, Permit)> {
+        if consistency == Consistency::Local {
+            self.connection.affinity().pin_to_workers_later();
+        }
         loop {
             let (view, permit) = gate::read(&self.app, &self.caller, consistency, is_allowed).await?;
             if view.store.revision() != 0 {

@@ -40,7 +40,13 @@ pub(super) async fn invoke<B: Backend>(
     let timeout = headers.get("grpc-timeout").and_then(|value| parse_timeout(value.to_str().ok()?));
     // Other calls end by themselves within the timeout for requests.
     let interruption = method.waits.then(|| interruption(Arc::clone(app), timeout, needs_leader).boxed());
-    let call = Call { app: Arc::clone(app), caller, observed: Arc::clone(&observed), format };
+    let call = Call {
+        app: Arc::clone(app),
+        caller,
+        connection: connection.clone(),
+        observed: Arc::clone(&observed),
+        format,
+    };
     let counter = Arc::clone(&observed);
     let requests = requests.inspect_ok(move |request| counter.received(request.len())).boxed();
     let messages = Some((method.run)(call, requests));

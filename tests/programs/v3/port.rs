@@ -67,6 +67,16 @@ impl Frames {
         self.send(HEADERS, END_HEADERS, stream, &block).await;
     }
 
+    /// Returns whether a call got a response and its trailers.
+    async fn call(&mut self, stream: u32, path: &str, request: &[u8]) -> bool {
+        self.open(stream, path).await;
+        for part in frame(request).chunks(16 << 10) {
+            self.send(DATA, 0, stream, part).await;
+        }
+        self.send(DATA, END_STREAM, stream, b"").await;
+        self.next(DATA).await.is_some() && self.next(HEADERS).await.is_some()
+    }
+
     /// Returns the payload of the next frame of this type, or `None` if the connection ends first.
     async fn next(&mut self, kind: u8) -> Option<Vec<u8>> {
         loop {
@@ -192,6 +202,54 @@ async fn a_client_that_takes_no_responses_loses_its_connection() {
     frames.closed().await;
     for _ in 0..10 {
         assert_eq!(client.keys("k").await, ["k"], "responses that were read do not count");
+    }
+}
+
+/// The end of the core thread shows which connections it served.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_core_thread_serves_only_small_calls_for_keys_one_at_a_time() {
+    const RANGE: &str = "/etcdserverpb.KV/Range";
+    const SMALL: &[u8] = b"\x0a\x01k";
+    let core = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let config = ServeConfig { core_runtime: Some(core.handle().clone()), ..ServeConfig::default() };
+    let (running, stopped) = tokio::sync::oneshot::channel::<()>();
+    let core = std::thread::spawn(move || drop(core.block_on(stopped)));
+    let (_cluster, address) = start_port(config).await;
+    Client::connect(address).await.put("L", &"x".repeat(20_000)).await;
+
+    let mut clients = Vec::new();
+    for case in ["small", "large response", "large request", "own state", "status", "two calls", "frames"] {
+        let mut frames = Frames::connect(address).await;
+        for stream in [1, 3, 5] {
+            assert!(frames.call(stream, RANGE, SMALL).await);
+        }
+        clients.push((case, frames));
+    }
+    // Timers that start in this time must outlast the core thread.
+    tokio::time::sleep(Duration::from_millis(1100)).await;
+    for (case, frames) in &mut clients {
+        let (path, request) = match *case {
+            "large response" => (RANGE, b"\x0a\x01L".to_vec()),
+            "large request" => (RANGE, SMALL.repeat(6000)),
+            "own state" => (RANGE, [SMALL, b"\x38\x01"].concat()),
+            "status" => ("/etcdserverpb.Maintenance/Status", Vec::new()),
+            _ => (RANGE, SMALL.to_vec()),
+        };
+        match *case {
+            "two calls" => frames.open(7, RANGE).await,
+            "frames" => {
+                for _ in 0..2000 {
+                    frames.send(WINDOW_UPDATE, 0, 0, &[0, 0, 0, 1]).await;
+                }
+            }
+            _ => {}
+        }
+        assert!(frames.call(9, path, &request).await && frames.call(11, RANGE, SMALL).await, "{case}");
+    }
+    drop(running);
+    core.join().unwrap();
+    for (case, frames) in &mut clients {
+        assert_eq!(frames.call(13, RANGE, SMALL).await, *case != "small", "{case}");
     }
 }
 

@@ -1,35 +1,46 @@
 //! Connections that begin with the preface of HTTP/2. They serve only gRPC.
 //!
-//! Each stream is a task on the workers. The limits are those of HTTP/1.1, by stream:
+//! The streams run in the task of their connection (`tasks`), and `placement` chooses its thread.
+//! The limits are those of HTTP/1.1, by stream:
 //! - Streams reserve memory, and unread responses count as those of a slow client (`unsent`).
 //! - A socket that takes no bytes is closed (`stream`).
 //! - A connection without streams gets GOAWAY after the idle timeout. Clients may ping at any rate.
 
-use super::authority::AnyAuthority;
-use super::corked::Corked;
+mod authority;
+mod corked;
+mod placement;
+mod tasks;
+mod unsent;
+
 use super::dispatch;
 use super::stream::TimedStream;
-use super::unsent::{Message, Unsent};
 use crate::api::{Backend, BackendError};
 use crate::frontend::http::request_body::head_bytes;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::state::{ConnectionState, Phase, ServerState};
 use crate::tls::Socket;
+use authority::AnyAuthority;
 use bytes::Bytes;
+use corked::Corked;
 use hyper::body::{Body, Frame, Incoming};
 use hyper::server::conn::http2;
 use hyper::service::service_fn;
 use hyper::{Request, Response};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
+use placement::Placement;
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
+use tasks::Tasks;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tonic::Status;
+use unsent::{Message, Unsent};
 
 /// The beginning of the preface (RFC 9113, section 3.4).
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n";
@@ -82,14 +93,39 @@ pub(super) async fn serve<B: Backend>(
     state: &ConnectionState,
     server: &mut watch::Receiver<ServerState>,
 ) {
-    state.affinity().pin_to_workers().await;
     state.set_phase(Phase::Multiplexed);
+    let placement = Placement::new(state.affinity());
+    let socket = Corked::new(placement.count(socket));
+    let mut serving = pin!(serve_streams(&socket, &placement, app, state, server));
+    let workers = Handle::current();
+    std::future::poll_fn(|context| {
+        if socket.with(|socket| socket.get_mut().follow_task()).is_err() {
+            return Poll::Ready(());
+        }
+        // Only the socket follows the task. Timers must outlast the runtime of the core thread.
+        let _entered = workers.enter();
+        serving.as_mut().poll(context)
+    })
+    .await;
+}
+
+async fn serve_streams<B: Backend>(
+    socket: &Corked<impl AsyncRead + AsyncWrite + Unpin>,
+    placement: &Placement<'_>,
+    app: &Arc<App<B>>,
+    state: &ConnectionState,
+    server: &mut watch::Receiver<ServerState>,
+) {
     let unsent = Unsent::new(Arc::clone(&app.client_memory));
     let streams = Arc::new(Streams { open: AtomicUsize::new(0), has_ended: AtomicBool::new(false), unsent });
-    let service =
-        service_fn(|request| respond(Arc::clone(app), request, state.clone(), Arc::clone(&streams)));
-    let socket = Corked::new(socket);
-    let connection = http2::Builder::new(TokioExecutor::new())
+    let service = service_fn(|request: Request<Incoming>| {
+        let others = streams.open.fetch_add(1, Ordering::Relaxed);
+        placement.on_call(request.uri().path(), others);
+        let stream = OpenStream { streams: Arc::clone(&streams), reserved: None };
+        respond(Arc::clone(app), request, state.clone(), stream, others < FREE_STREAMS)
+    });
+    let mut tasks = Tasks::default();
+    let connection = http2::Builder::new(tasks.spawner())
         .max_concurrent_streams(app.config.max_streams)
         // A client may cancel all its calls at once, before the server has seen them.
         .max_pending_accept_reset_streams(1024)
@@ -98,18 +134,18 @@ pub(super) async fn serve<B: Backend>(
         .max_send_buf_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX)
         .auto_date_header(false)
-        .serve_connection(TokioIo::new(AnyAuthority::new(&socket)), service);
-    let mut connection = pin!(connection);
+        .serve_connection(TokioIo::new(AnyAuthority::new(socket)), service);
+    let (mut connection, must_move) = (pin!(connection), || state.affinity().must_move());
     let mut lost = pin!(streams.unsent.lost(CONNECTION_WINDOW as usize));
     tokio::select! {
-        result = socket.drive(connection.as_mut()) => return tracing::debug!(?result, "an HTTP/2 connection ended"),
+        result = async { tasks.run(pin!(socket.drive(connection.as_mut())), must_move).await } => return tracing::debug!(?result, "an HTTP/2 connection ended"),
         () = lost.as_mut() => return,
         () = streams.idle(app.config.idle_timeout) => {}
         _ = server.wait_for(|state| *state != ServerState::Running) => {}
     }
     connection.as_mut().graceful_shutdown();
     tokio::select! {
-        _ = socket.drive(connection) => {}
+        _ = async { tasks.run(pin!(socket.drive(connection)), must_move).await } => {}
         () = lost => {}
         () = streams.idle(app.config.header_timeout) => {} // the client ignores GOAWAY
         _ = server.wait_for(|state| *state == ServerState::Aborting) => {}
@@ -120,12 +156,11 @@ async fn respond<B: Backend>(
     app: Arc<App<B>>,
     request: Request<Incoming>,
     state: ConnectionState,
-    streams: Arc<Streams>,
+    mut stream: OpenStream,
+    is_free: bool,
 ) -> Result<Response<StreamBody>, Infallible> {
-    let is_free = streams.open.fetch_add(1, Ordering::Relaxed) < FREE_STREAMS;
-    let reserved =
+    stream.reserved =
         if is_free { None } else { app.client_memory.reserve(STREAM_BYTES + head_bytes(&request)) };
-    let stream = OpenStream { streams, reserved };
     let response = if is_free || stream.reserved.is_some() {
         dispatch::respond_to_call(&app, request, &state).await
     } else {

@@ -67,6 +67,10 @@ impl<S: AsyncWrite + Unpin> Corked<S> {
 }
 
 impl<S> Corked<S> {
+    pub(super) fn with<T>(&self, action: impl FnOnce(&mut S) -> T) -> T {
+        action(&mut self.lock().socket)
+    }
+
     /// Only one task uses the socket, so this never waits.
     fn lock(&self) -> MutexGuard<'_, Buffered<S>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
