@@ -33,7 +33,8 @@
 //! Members also ask periodically without a claim. This also detects a leader whose state differs.
 //!
 //! Two members that were removed while they were away may confirm each other's membership. They
-//! have no leader, so they acknowledge no writes, and wait for an answer of another member.
+//! have no leader, so they acknowledge no writes. Such a confirmation stops counting when two other
+//! members report that its sender was removed.
 //!
 //! `rollback` describes a member whose disk was restored from an old copy.
 

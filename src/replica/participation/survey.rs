@@ -137,6 +137,7 @@ impl Replica {
                 // A learner whose state differs must not stop a voter.
                 Some(Problem::Diverged) if !self.state.membership.voters.contains(from) => None,
                 Some(Problem::Removed) if self.may_be_needed(*from, report) => None,
+                None if is_reported_removed(*from, reports) => None,
                 problem => Some((*from, problem)),
             }
         });
@@ -251,4 +252,12 @@ impl Replica {
             std::mem::take(&mut self.effects);
         Effects { publish, participation, lost_entries, split, ask_members, replies, ..Effects::default() }
     }
+}
+
+/// Whether two members report that this one was removed. A single report does not count, or a faulty
+/// member could silence all that contradict it.
+fn is_reported_removed(id: u64, reports: &BTreeMap<u64, &Report>) -> bool {
+    let memberships =
+        reports.values().filter(|report| report.participates).flat_map(|report| &report.membership);
+    memberships.filter(|membership| membership.removed.contains(&id)).count() >= 2
 }
