@@ -108,8 +108,16 @@ impl EventHistory {
     /// The event at an index, if it is kept.
     #[must_use]
     pub fn get(&self, index: u64) -> Option<&Arc<Event>> {
-        let position = self.events.binary_search_by_key(&index, |event| event.index).ok()?;
-        self.events.get(position)
+        if index < self.first_index {
+            return None;
+        }
+        let age = usize::try_from(self.last_index.checked_sub(index)?).ok()?;
+        // A checkpoint asks for each event. Only a history with gaps needs the search.
+        let expected =
+            self.events.len().checked_sub(age.saturating_add(1)).and_then(|at| self.events.get(at));
+        expected
+            .filter(|event| event.index == index)
+            .or_else(|| self.events.get(self.events.binary_search_by_key(&index, |event| event.index).ok()?))
     }
 
     /// The events from `index` to the last one. Starts with the oldest event if the event at

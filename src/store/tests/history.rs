@@ -69,6 +69,8 @@ fn the_index_can_be_advanced_without_events() {
     ok(&mut store, &set("/k", "c")); // 31
     ok(&mut store, &set("/k", "d")); // 32, drops 11
     assert_eq!([11, 12].map(|since| scan(&store, since)), [Err(12), Ok(Some(21))]);
+    let found = (0..40).filter_map(|index| Some((index, store.history().get(index)?.index)));
+    assert_eq!(found.collect::<Vec<_>>(), [(21, 21), (31, 31), (32, 32)]);
 }
 
 #[test]
