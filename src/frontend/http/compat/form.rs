@@ -30,8 +30,11 @@ pub(crate) fn pairs<'a>(
     mut each: impl FnMut(Cow<'a, [u8]>, Cow<'a, [u8]>),
 ) -> Result<(), FormError> {
     let mut failure = None;
-    for pair in source.split(|&byte| byte == b'&') {
-        if pair.contains(&b';') {
+    let mut start = 0;
+    for end in memchr::memchr_iter(b'&', source).chain([source.len()]) {
+        let pair = &source[start..end];
+        start = end + 1;
+        if memchr::memchr(b';', pair).is_some() {
             failure = Some(FormError::Semicolon);
             continue;
         }

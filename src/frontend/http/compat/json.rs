@@ -89,18 +89,8 @@ const SPECIAL: [bool; 256] = {
 };
 
 /// Returns whether the block contains no [`SPECIAL`] byte.
-#[expect(clippy::needless_bitwise_bool, reason = "without branches the compiler vectorizes the loop")]
 fn is_plain(block: &[u8; 16]) -> bool {
-    let special = |byte: u8| {
-        (byte < 0x20)
-            | (byte == b'"')
-            | (byte == b'\\')
-            | (byte == b'<')
-            | (byte == b'>')
-            | (byte == b'&')
-            | (byte == 0xe2)
-    };
-    !block.iter().fold(false, |found, byte| found | special(*byte))
+    !block.iter().fold(false, |found, byte| found | SPECIAL[usize::from(*byte)])
 }
 
 /// Writes a number in decimal.

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 /// Returns the text from the first `%` that is not followed by two hexadecimal digits.
 pub(crate) fn percent_decode(text: &[u8], plus_is_space: bool) -> Result<Cow<'_, [u8]>, &[u8]> {
     let is_plus = |byte: u8| plus_is_space && byte == b'+';
-    if !text.iter().any(|&byte| byte == b'%' || is_plus(byte)) {
+    if memchr::memchr2(b'%', if plus_is_space { b'+' } else { b'%' }, text).is_none() {
         return Ok(Cow::Borrowed(text));
     }
     let mut decoded = Vec::with_capacity(text.len());
