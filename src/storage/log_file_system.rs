@@ -17,7 +17,7 @@
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, LazyLock, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use raft_engine::env::{DefaultFileSystem, FileSystem, Handle, Permission, WriteExt};
 
@@ -221,7 +221,10 @@ impl Seek for LogFileReader {
 /// Number of zeros that are written after the end of the log at once, in bytes. Few fsyncs must
 /// write zeros, and 512 KiB do not slow them down much.
 const ZEROS_AHEAD: usize = 512 << 10;
-static ZEROS: LazyLock<Vec<u8>> = LazyLock::new(|| vec![0; ZEROS_AHEAD]);
+
+/// The zeros of one system call. Linux creates pages of the cache as large as the write, and counts
+/// a whole page for each later append to it.
+static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
 /// Appends to a file of the log.
 pub(crate) struct LogFileWriter {
@@ -243,8 +246,9 @@ impl LogFileWriter {
         }
         let until = from.saturating_add(ZEROS_AHEAD).min(self.allocated);
         self.written_end = until.max(from);
-        let zeros = &ZEROS[..until.saturating_sub(from)];
-        let filled = self.inner.seek(SeekFrom::Start(from as u64)).and_then(|_| self.inner.write_all(zeros));
+        let mut pieces = (from..until).step_by(ZEROS.len()).map(|at| &ZEROS[..ZEROS.len().min(until - at)]);
+        let start = self.inner.seek(SeekFrom::Start(from as u64));
+        let filled = start.and_then(|_| pieces.try_for_each(|zeros| self.inner.write_all(zeros)));
         // An error is harmless, because the zeros only make later fsyncs faster.
         if let Err(error) = filled {
             tracing::debug!(%error, "cannot fill the log with zeros");
