@@ -1,6 +1,6 @@
 //! Connections that begin with the preface of HTTP/2. They serve only gRPC.
 //!
-//! The streams run in the task of their connection (`tasks`), and `placement` chooses its thread.
+//! Short calls run in the task of their connection (`tasks`), and `placement` chooses its thread.
 //! The limits are those of HTTP/1.1, by stream:
 //! - Streams reserve memory, and unread responses count as those of a slow client (`unsent`).
 //! - A socket that takes no bytes is closed (`stream`).
@@ -118,13 +118,17 @@ async fn serve_streams<B: Backend>(
 ) {
     let unsent = Unsent::new(Arc::clone(&app.client_memory));
     let streams = Arc::new(Streams { open: AtomicUsize::new(0), has_ended: AtomicBool::new(false), unsent });
+    let mut tasks = Tasks::default();
+    let spawner = tasks.spawner();
     let service = service_fn(|request: Request<Incoming>| {
         let others = streams.open.fetch_add(1, Ordering::Relaxed);
-        placement.on_call(request.uri().path(), others);
+        let is_short = placement::is_short(request.uri().path());
+        placement.on_call(is_short, others);
+        spawner.announce(is_short);
         let stream = OpenStream { streams: Arc::clone(&streams), reserved: None };
-        respond(Arc::clone(app), request, state.clone(), stream, others < FREE_STREAMS)
+        // Boxed, because hyper keeps the memory of this future as long as the stream exists.
+        Box::pin(respond(Arc::clone(app), request, state.clone(), stream, others < FREE_STREAMS))
     });
-    let mut tasks = Tasks::default();
     let connection = http2::Builder::new(tasks.spawner())
         .max_concurrent_streams(app.config.max_streams)
         // A client may cancel all its calls at once, before the server has seen them.
@@ -138,7 +142,9 @@ async fn serve_streams<B: Backend>(
     let (mut connection, must_move) = (pin!(connection), || state.affinity().must_move());
     let mut lost = pin!(streams.unsent.lost(CONNECTION_WINDOW as usize));
     tokio::select! {
-        result = async { tasks.run(pin!(socket.drive(connection.as_mut())), must_move).await } => return tracing::debug!(?result, "an HTTP/2 connection ended"),
+        result = async { tasks.run(pin!(socket.drive(connection.as_mut())), must_move).await } => {
+            return tracing::debug!(?result, "an HTTP/2 connection ended");
+        }
         () = lost.as_mut() => return,
         () = streams.idle(app.config.idle_timeout) => {}
         _ = server.wait_for(|state| *state != ServerState::Running) => {}

@@ -11,16 +11,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-const SHORT_METHODS: [&str; 4] = [
-    "/etcdserverpb.KV/Range",
-    "/etcdserverpb.KV/Put",
-    "/etcdserverpb.KV/Txn",
-    "/etcdserverpb.KV/DeleteRange",
-];
-
-/// Maximum traffic from one call to the next, in bytes. The library handles this many bytes of the
-/// smallest frames in about a millisecond.
+/// Maximum traffic from one call to the next, in bytes. It bounds the frames that the core thread
+/// handles in one turn of a connection.
 const CALL_BYTES_MAX: usize = 16 << 10;
+
+/// Whether a method does little work in its task. A large range is read on another thread.
+pub(super) fn is_short(path: &str) -> bool {
+    matches!(path.strip_prefix("/etcdserverpb.KV/"), Some("Range" | "Put" | "Txn" | "DeleteRange"))
+}
 
 pub(super) struct Placement<'a> {
     affinity: &'a Affinity,
@@ -34,8 +32,8 @@ impl<'a> Placement<'a> {
     }
 
     /// `others` is the number of calls that are already running on this connection.
-    pub(super) fn on_call(&self, path: &str, others: usize) {
-        if others == 0 && SHORT_METHODS.contains(&path) {
+    pub(super) fn on_call(&self, is_short: bool, others: usize) {
+        if is_short && others == 0 {
             self.bytes.store(0, Ordering::Relaxed);
             self.affinity.prefer_core_later();
         } else {
@@ -73,6 +71,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Counted<'_, S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         if self.placement.affinity.must_move() {
+            context.waker().wake_by_ref(); // the move may still be called off
             return Poll::Pending;
         }
         let before = buffer.filled().len();

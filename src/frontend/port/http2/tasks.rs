@@ -1,9 +1,10 @@
-//! Runs the streams of a connection in the task of the connection.
+//! Runs short calls in the task of their connection.
 //!
-//! With a task for each stream, a call would go back and forth between tasks, and often between
-//! threads: the connection reads it, the stream answers it, and the connection writes the answer. The
-//! library locks the whole connection for each step, so more threads would gain little. Long
-//! computations run on other threads anyway (`v3::blocking`).
+//! With its own task, a call goes back and forth between tasks, and often between threads: the
+//! connection reads it, the stream answers it, and the connection writes the answer.
+//!
+//! Other calls keep their own task. tokio gives each task a budget per turn, and a busy stream, such
+//! as a watch that searches the history, would use up that of the connection again and again.
 
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
@@ -20,18 +21,34 @@ const PASSES_MAX: usize = 3;
 
 /// Takes the new streams from the library.
 #[derive(Clone, Default)]
-pub(super) struct Spawner(Arc<Mutex<Vec<BoxFuture<'static, ()>>>>);
+pub(super) struct Spawner(Arc<Mutex<NewStreams>>);
+
+#[derive(Default)]
+struct NewStreams {
+    is_next_short: bool,
+    short: Vec<BoxFuture<'static, ()>>,
+}
 
 impl Spawner {
-    /// Only one task uses the list, so this never waits.
-    fn lock(&self) -> MutexGuard<'_, Vec<BoxFuture<'static, ()>>> {
+    /// Describes the next stream. hyper spawns a stream right after it has passed the request on.
+    pub(super) fn announce(&self, is_short: bool) {
+        self.lock().is_next_short = is_short;
+    }
+
+    /// Only one task uses this, so it never waits.
+    fn lock(&self) -> MutexGuard<'_, NewStreams> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Spawner {
     fn execute(&self, stream: F) {
-        self.lock().push(Box::pin(stream));
+        let mut new = self.lock();
+        if std::mem::take(&mut new.is_next_short) {
+            new.short.push(Box::pin(stream));
+        } else {
+            tokio::spawn(stream);
+        }
     }
 }
 
@@ -60,7 +77,7 @@ impl Wake for Signal {
     }
 }
 
-/// The streams of one connection. Dropping this cancels them.
+/// The short streams of one connection. Dropping this cancels them.
 #[derive(Default)]
 pub(super) struct Tasks {
     spawner: Spawner,
@@ -91,7 +108,7 @@ impl Tasks {
                 if must_pause() {
                     return Poll::Pending;
                 }
-                let new = std::mem::take(&mut *self.spawner.lock());
+                let new = std::mem::take(&mut self.spawner.lock().short);
                 if streams_signal.take() || !new.is_empty() {
                     self.streams.extend(new);
                     let mut context = Context::from_waker(&streams_waker);
@@ -145,6 +162,7 @@ mod tests {
     /// A connection with one stream, which passes on what it receives.
     async fn forward(spawner: Spawner, input: oneshot::Receiver<u8>) -> u8 {
         let (sender, output) = oneshot::channel();
+        spawner.announce(true);
         spawner.execute(async move { sender.send(input.await.unwrap()).unwrap() });
         output.await.unwrap()
     }
@@ -164,6 +182,7 @@ mod tests {
     #[test]
     fn a_busy_stream_lets_other_tasks_run() {
         let (mut tasks, wakes) = (Tasks::default(), Arc::<Wakes>::default());
+        tasks.spawner().announce(true);
         tasks.spawner().execute(std::future::poll_fn(|context| {
             context.waker().wake_by_ref();
             Poll::Pending
@@ -171,6 +190,20 @@ mod tests {
         let connection = pin!(std::future::pending::<()>());
         assert_eq!(wakes.poll(pin!(tasks.run(connection, || false))), Poll::Pending);
         assert_eq!(wakes.count(), 1);
+    }
+
+    #[tokio::test]
+    async fn a_long_stream_does_not_use_the_budget_of_the_connection() {
+        let mut tasks = Tasks::default();
+        tasks.spawner().announce(false);
+        tasks.spawner().execute(async {
+            loop {
+                tokio::task::coop::consume_budget().await;
+            }
+        });
+        let connection = pin!(tokio::time::sleep(std::time::Duration::from_millis(1)));
+        tasks.run(connection, || false).await;
+        assert!(tasks.streams.is_empty());
     }
 
     #[test]
