@@ -104,10 +104,11 @@ impl Affinity {
 
     /// Like [`Self::pin_to_workers`], but the task moves when it waits the next time.
     pub(crate) fn pin_to_workers_later(&self) {
-        if let Some(active) = &self.active {
+        // Other tasks call this only for a pinned connection. They must not interfere with its move.
+        if let Some(active) = self.active.as_ref().filter(|active| !active.is_pinned()) {
             active.pin();
+            self.choose(false);
         }
-        self.choose(false);
     }
 
     fn choose(&self, core: bool) {

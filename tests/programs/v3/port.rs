@@ -218,7 +218,17 @@ async fn the_core_thread_serves_only_small_calls_for_keys_one_at_a_time() {
     Client::connect(address).await.put("L", &"x".repeat(20_000)).await;
 
     let mut clients = Vec::new();
-    for case in ["small", "large response", "large request", "own state", "status", "two calls", "frames"] {
+    for case in [
+        "small",
+        "large response",
+        "large request",
+        "own state",
+        "status",
+        "two calls",
+        "frames",
+        "error",
+        "unread",
+    ] {
         let mut frames = Frames::connect(address).await;
         for stream in [1, 3, 5] {
             assert!(frames.call(stream, RANGE, SMALL).await);
@@ -237,6 +247,19 @@ async fn the_core_thread_serves_only_small_calls_for_keys_one_at_a_time() {
         };
         match *case {
             "two calls" => frames.open(7, RANGE).await,
+            "error" => {
+                frames.open(7, RANGE).await;
+                frames.send(DATA, END_STREAM, 7, &frame(b"")).await;
+                frames.next(HEADERS).await.unwrap();
+            }
+            "unread" => {
+                frames.send(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]).await; // streams have no window
+                frames.open(7, RANGE).await;
+                frames.send(DATA, END_STREAM, 7, &frame(b"\x0a\x01L")).await;
+                frames.next(HEADERS).await.unwrap();
+                frames.send(RST_STREAM, 0, 7, &[0, 0, 0, 8]).await;
+                frames.send(SETTINGS, 0, 0, &[0, 4, 0, 1, 0, 0]).await;
+            }
             "frames" => {
                 for _ in 0..2000 {
                     frames.send(WINDOW_UPDATE, 0, 0, &[0, 0, 0, 1]).await;

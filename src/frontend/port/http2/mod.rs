@@ -141,20 +141,24 @@ async fn serve_streams<B: Backend>(
         .serve_connection(TokioIo::new(AnyAuthority::new(socket)), service);
     let (mut connection, must_move) = (pin!(connection), || state.affinity().must_move());
     let mut lost = pin!(streams.unsent.lost(CONNECTION_WINDOW as usize));
+    // The server comes first: if it is gone, so may be the runtime of the timers. The
+    // connection comes last, because it may use up the budget of the task.
     tokio::select! {
+        biased;
+        _ = server.wait_for(|state| *state != ServerState::Running) => {}
+        () = lost.as_mut() => return,
+        () = streams.idle(app.config.idle_timeout) => {}
         result = async { tasks.run(pin!(socket.drive(connection.as_mut())), must_move).await } => {
             return tracing::debug!(?result, "an HTTP/2 connection ended");
         }
-        () = lost.as_mut() => return,
-        () = streams.idle(app.config.idle_timeout) => {}
-        _ = server.wait_for(|state| *state != ServerState::Running) => {}
     }
     connection.as_mut().graceful_shutdown();
     tokio::select! {
-        _ = async { tasks.run(pin!(socket.drive(connection)), must_move).await } => {}
+        biased;
+        _ = server.wait_for(|state| *state == ServerState::Aborting) => {}
         () = lost => {}
         () = streams.idle(app.config.header_timeout) => {} // the client ignores GOAWAY
-        _ = server.wait_for(|state| *state == ServerState::Aborting) => {}
+        _ = async { tasks.run(pin!(socket.drive(connection)), must_move).await } => {}
     }
 }
 

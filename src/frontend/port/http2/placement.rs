@@ -1,8 +1,8 @@
 //! Decides whether the core thread may serve a gRPC connection (see `affinity`).
 //!
-//! It may while the client makes one call for keys at a time, with small messages. Anything else pins
-//! the connection to the workers. The limit is on the bytes of the socket, so it also covers frames
-//! that belong to no call.
+//! It may while the client makes one call for keys at a time, with small messages. Anything else
+//! pins the connection to the workers. The limit is on the bytes of the socket, so it also covers
+//! frames that belong to no call.
 
 use crate::frontend::shared::affinity::Affinity;
 use std::io;

@@ -3,8 +3,8 @@
 //! With its own task, a call goes back and forth between tasks, and often between threads: the
 //! connection reads it, the stream answers it, and the connection writes the answer.
 //!
-//! Other calls keep their own task. tokio gives each task a budget per turn, and a busy stream, such
-//! as a watch that searches the history, would use up that of the connection again and again.
+//! Other calls keep their own task. tokio gives each task a budget per turn, and a busy stream,
+//! such as a watch that searches the history, would use up that of the connection again and again.
 
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
@@ -91,8 +91,8 @@ impl Tasks {
         self.spawner.clone()
     }
 
-    /// Runs the connection and its streams, until the connection ends. While `must_pause` returns true,
-    /// this does nothing and arranges no wake-up.
+    /// Runs the connection and its streams, until the connection ends. While `must_pause` returns
+    /// true, this does nothing and arranges no wake-up.
     pub(super) async fn run<F: Future>(
         &mut self,
         mut connection: Pin<&mut F>,

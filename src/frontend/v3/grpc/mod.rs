@@ -35,7 +35,10 @@ pub(crate) async fn respond<B: Backend>(
     if let Some(service) = reflection::find(request.uri().path()) {
         return Box::pin(reflection::respond(service, request)).await;
     }
-    call(app, request, connection).await.unwrap_or_else(Status::into_http)
+    call(app, request, connection).await.unwrap_or_else(|status| {
+        connection.affinity().pin_to_workers_later(); // Raft does not slow down such a client
+        status.into_http()
+    })
 }
 
 async fn call<B: Backend>(

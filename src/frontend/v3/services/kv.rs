@@ -1,7 +1,7 @@
 //! The service KV: ranges, puts, deletes, transactions and compaction.
 
 use super::render::{self, Renderer, SMALL_RESPONSE_BYTES};
-use crate::api::{Backend, Consistency};
+use crate::api::{Backend, Consistency, View};
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::v3::call::Call;
@@ -9,9 +9,10 @@ use crate::frontend::v3::error::Result;
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::frontend::v3::{blocking, validate};
 use crate::proto::v3::etcdserverpb as pb;
-use crate::store::v3::{Command, Op, OpResult, RangeResult, Txn};
+use crate::store::v3::{Command, Op, OpResult, Range, RangeResult, Txn};
 use futures_util::{StreamExt as _, stream};
 use pb::request_op::Request;
+use prost::Message;
 use std::sync::Arc;
 use tonic::Status;
 
@@ -20,11 +21,36 @@ const OP_BYTES: usize = size_of::<pb::RequestOp>() + 2 * size_of::<Op>();
 /// The memory of a transaction with more operations is counted.
 const SMALL_TXN_OPS: usize = 16;
 
+/// A larger response pins its connection to the workers, in bytes.
+const CORE_RESPONSE_BYTES: usize = 16 << 10;
+
+/// Renders and encodes a response. What is not cheap or not small runs on another thread.
+async fn respond<B: Backend, R: Message + 'static>(
+    call: Call<B>,
+    is_cheap: bool,
+    render: impl FnOnce(&Call<B>) -> Result<R> + Send + 'static,
+) -> Result<Encoded> {
+    let (address, affinity) = (call.caller.address(), call.connection.affinity());
+    if !is_cheap {
+        affinity.pin_to_workers_later();
+        return blocking::unless(address, false, move || call.encode(render(&call)?)).await;
+    }
+    // Rendering shares the values, but encoding copies them.
+    let response = render(&call)?;
+    let bytes = response.encoded_len();
+    if bytes > CORE_RESPONSE_BYTES {
+        affinity.pin_to_workers_later();
+    }
+    blocking::unless(address, bytes <= SMALL_RESPONSE_BYTES, move || call.encode(response)).await
+}
+
 pub(crate) async fn range<B: Backend>(call: Call<B>, request: pb::RangeRequest) -> Result<Encoded> {
-    let keys_only = request.keys_only;
-    read_range(call, request, move |call, result| {
-        let response = Renderer::new(call.response_bytes_max()).range(&result, keys_only)?;
-        call.encode(pb::RangeResponse { header: call.header(result.revision), ..response })
+    let (view, range) = begin_range(&call, &request).await?;
+    respond(call, range.is_cheap(), move |call| {
+        let result = view.store.range(&range)?;
+        drop(view);
+        let response = Renderer::new(call.response_bytes_max()).range(&result, request.keys_only)?;
+        Ok(pb::RangeResponse { header: call.header(result.revision), ..response })
     })
     .await
 }
@@ -33,10 +59,12 @@ pub(crate) async fn range_stream<B: Backend>(
     call: Call<B>,
     request: pb::RangeRequest,
 ) -> Result<Messages<pb::RangeStreamResponse>> {
-    let keys_only = request.keys_only;
-    read_range(call, request, move |call, result| {
+    let (view, range) = begin_range(&call, &request).await?;
+    blocking::unless(call.caller.address(), range.is_cheap(), move || {
+        let result = view.store.range(&range)?;
+        drop(view);
         let memory = call.reserve(result.pairs.capacity() * size_of::<Arc<()>>())?;
-        let parts = split(call.header(result.revision), result, keys_only).map(move |part| {
+        let parts = split(call.header(result.revision), result, request.keys_only).map(move |part| {
             let _ = &memory; // it counts until the stream is dropped
             Ok(pb::RangeStreamResponse { range_response: Some(part) })
         });
@@ -45,22 +73,13 @@ pub(crate) async fn range_stream<B: Backend>(
     .await
 }
 
-/// Reads a range, and passes it to `respond` on the same thread.
-async fn read_range<B: Backend, T: Send + 'static>(
-    call: Call<B>,
-    request: pb::RangeRequest,
-    respond: impl FnOnce(Call<B>, RangeResult) -> Result<T> + Send + 'static,
-) -> Result<T> {
-    let range = validate::range(&request)?;
+/// Checks a request, and returns the state to read.
+async fn begin_range<B: Backend>(call: &Call<B>, request: &pb::RangeRequest) -> Result<(Arc<View>, Range)> {
+    let range = validate::range(request)?;
     call.observed.key(&request.key);
     let (view, _) =
-        call.read(consistency(request.serializable), &|permit| may_range(permit, &request)).await?;
-    blocking::unless(call.caller.address(), range.is_cheap(), move || {
-        let result = view.store.range(&range)?;
-        drop(view);
-        respond(call, result)
-    })
-    .await
+        call.read(consistency(request.serializable), &|permit| may_range(permit, request)).await?;
+    Ok((view, range))
 }
 
 /// Splits a range into small responses. Only the last has more than keys.
@@ -103,13 +122,13 @@ pub(crate) async fn delete_range<B: Backend>(
     validate::write_size(&request, &call.app.config)?;
     call.observed.key(&request.key);
     let applied = call.write(command, &|permit| may_delete(permit, &request)).await?;
-    blocking::unless(call.caller.address(), render::is_small(&applied.txn), move || {
+    respond(call, render::is_small(&applied.txn), move |call| {
         let [OpResult::Delete { deleted, .. }] = &applied.txn.results[..] else {
             return Err(render::mismatch());
         };
         let previous = if request.prev_kv { deleted.pairs() } else { &[] };
         let prev_kvs = Renderer::new(call.response_bytes_max()).pairs(previous, false);
-        call.encode(pb::DeleteRangeResponse {
+        Ok(pb::DeleteRangeResponse {
             header: call.header(applied.revision),
             deleted: deleted.len().try_into().unwrap_or(i64::MAX),
             prev_kvs: prev_kvs.map_err(|status| after_write(&status))?,
@@ -131,16 +150,12 @@ async fn read_txn<B: Backend>(call: Call<B>, request: pb::TxnRequest, txn: Txn) 
     let is_serializable = operations(&request).next().is_some()
         && operations(&request).all(|op| matches!(op, Request::RequestRange(range) if range.serializable));
     let (view, _) = call.read(consistency(is_serializable), &|permit| may_txn(permit, &request)).await?;
-    blocking::unless(
-        call.caller.address(),
-        txn.is_cheap() && validate::total_ops(&request) <= SMALL_TXN_OPS,
-        move || {
-            let (result, header) = (view.store.read_txn(&txn)?, call.header(view.store.revision()));
-            drop(view);
-            let response = Renderer::new(call.response_bytes_max()).txn(&request, &result)?;
-            call.encode(pb::TxnResponse { header, ..response })
-        },
-    )
+    respond(call, txn.is_cheap() && validate::total_ops(&request) <= SMALL_TXN_OPS, move |call| {
+        let (result, header) = (view.store.read_txn(&txn)?, call.header(view.store.revision()));
+        drop(view);
+        let response = Renderer::new(call.response_bytes_max()).txn(&request, &result)?;
+        Ok(pb::TxnResponse { header, ..response })
+    })
     .await
 }
 
@@ -150,10 +165,10 @@ async fn write_txn<B: Backend>(call: Call<B>, request: pb::TxnRequest, txn: Txn)
     let _turn = if txn.is_cheap() { None } else { LARGE.acquire().await.ok() };
     validate::write_size(&request, &call.app.config)?;
     let applied = call.write(Command::Txn(txn), &|permit| may_txn(permit, &request)).await?;
-    blocking::unless(call.caller.address(), render::is_small(&applied.txn), move || {
+    respond(call, render::is_small(&applied.txn), move |call| {
         let response = Renderer::new(call.response_bytes_max()).txn(&request, &applied.txn);
         let response = response.map_err(|status| after_write(&status))?;
-        call.encode(pb::TxnResponse { header: call.header(applied.revision), ..response })
+        Ok(pb::TxnResponse { header: call.header(applied.revision), ..response })
     })
     .await
 }
