@@ -34,7 +34,7 @@
 //!
 //! Two members that were removed while they were away may confirm each other's membership. They
 //! have no leader, so they acknowledge no writes. Such a confirmation stops counting when two other
-//! members report that its sender was removed.
+//! members of one cluster report that its sender was removed.
 //!
 //! `rollback` describes a member whose disk was restored from an old copy.
 

@@ -254,10 +254,16 @@ impl Replica {
     }
 }
 
-/// Whether two members report that this one was removed. A single report does not count, or a faulty
-/// member could silence all that contradict it.
+/// Whether two members that list each other report the removal of `id`. A single report does not
+/// count, or a faulty member could silence all that contradict it. Neither do the reports of
+/// members that were each started with `-force-new-cluster`.
 fn is_reported_removed(id: u64, reports: &BTreeMap<u64, &Report>) -> bool {
-    let memberships =
-        reports.values().filter(|report| report.participates).flat_map(|report| &report.membership);
-    memberships.filter(|membership| membership.removed.contains(&id)).count() >= 2
+    let reports_and_lists = |from: u64, other: u64| {
+        let report = reports.get(&from).filter(|report| report.participates);
+        report.and_then(|report| report.membership.as_ref()).is_some_and(|membership| {
+            membership.removed.contains(&id) && membership.members.iter().any(|member| member.id == other)
+        })
+    };
+    let mut pairs = reports.keys().flat_map(|a| reports.range(..a).map(move |(b, _)| (*a, *b)));
+    pairs.any(|(a, b)| reports_and_lists(a, b) && reports_and_lists(b, a))
 }

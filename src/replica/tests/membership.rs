@@ -261,6 +261,21 @@ fn a_removed_member_cannot_confirm_the_membership_of_another() {
     }
 }
 
+/// Members 1 and 2 claim to be alone, as after `-force-new-cluster`.
+#[test]
+fn two_forced_clusters_do_not_suspend_the_majority() {
+    use crate::replica::participation::verdict::Participation;
+    let mut net = Net::founded(1..=5);
+    let mut reports = [1, 2, 4, 5].map(|id| (id, net.members[&id].report()));
+    for (id, report) in &mut reports[..2] {
+        let membership = report.membership.as_mut().unwrap();
+        membership.members.retain(|member| member.id == *id);
+        (membership.voters, membership.removed) = (vec![*id], (1..=5).filter(|other| other != id).collect());
+    }
+    net.step(3, Input::Reports { reports: reports.into(), complete: true });
+    assert_eq!(net.members[&3].participation(), Participation::Full);
+}
+
 /// One of two voters is removed. It knows that the removal is committed, so `raft` does not let it
 /// campaign. The remaining voter has lost the commit index in a crash, and its log is shorter, so
 /// the removed member does not vote for it. But its refusal contains the commit index.
