@@ -94,7 +94,7 @@ class V2Client(Client):
         connection.request(method, f"/v2/keys{path}", urllib.parse.urlencode(form) if form else None, FORM)
         answer = connection.getresponse()
         body = answer.read()
-        if answer.status >= 500:
+        if answer.status >= 300 and not (answer.status == 404 and method in ("GET", "DELETE")):
             self.fail(body)
         return "v2 read" if method == "GET" else "v2 write"
 
@@ -160,18 +160,20 @@ class Watcher(Load):
 
 
 class V2Watcher(Watcher):
-    """Waits for events, one request for each. Abandons every tenth watch of a key that does not change."""
+    """Waits for events, one request for each. After every 100, it abandons a watch of a key that does not change."""
 
     def run(self):
         index = 0
         while not self.stopped.is_set():
-            with contextlib.suppress(OSError, ValueError, KeyError):
+            try:
                 answer = request("GET", self.member.key("/services", wait="true", recursive="true", waitIndex=index), timeout=30)
-                node = json.loads(answer.text).get("node")
-                # The history may not contain the index any more.
-                index = node["modifiedIndex"] + 1 if node else answer.index + 1
+                index = json.loads(answer.text)["node"]["modifiedIndex"] + 1
                 self.events += 1
-            if self.events % 10 == 0:
+            except (OSError, ValueError, KeyError) as error:
+                self.fail(repr(error))
+                index = 0
+                self.stopped.wait(1)
+            if self.events % PER_CONNECTION == 0:
                 with contextlib.suppress(OSError):
                     request("GET", self.member.key("/never", wait="true"), timeout=0.2)
 
