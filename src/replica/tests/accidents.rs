@@ -148,3 +148,36 @@ fn a_restored_member_also_waits_for_the_answer_of_a_member_that_joined_after_the
     net.run(100);
     assert_eq!(net.members[&2].status().leader, 0, "member 3 may have acknowledged writes that both lack");
 }
+
+/// Members 4 and 5 were removed while they were away, so each of them still lists the other.
+#[test]
+fn a_removed_member_cannot_confirm_the_membership_of_another() {
+    let mut net = Net::founded(1..=5);
+    announce(&mut net, &[1, 2, 3, 4, 5]);
+    net.cut.extend([4, 5]);
+    net.run(60);
+    for id in [4, 5] {
+        net.change(net.leader(), MemberChange::Remove { id }).unwrap();
+    }
+    // One report may be false, and two of four are no majority.
+    for (reporters, expected) in [(&[1][..], Full), (&[1, 2], Suspended(Problem::Removed))] {
+        let reports = reporters.iter().chain(&[4]).map(|id| (*id, net.members[id].report())).collect();
+        net.step(5, Input::Reports { reports, complete: true });
+        assert_eq!(net.members[&5].participation(), expected, "{reporters:?}");
+    }
+}
+
+/// Members 1 and 2 claim to be alone, as after `-force-new-cluster`.
+#[test]
+fn two_forced_clusters_do_not_suspend_the_majority() {
+    let mut net = Net::founded(1..=5);
+    announce(&mut net, &[1, 2, 3, 4, 5]);
+    let mut reports = [1, 2, 4, 5].map(|id| (id, net.members[&id].report()));
+    for (id, report) in &mut reports[..2] {
+        let membership = report.membership.as_mut().unwrap();
+        membership.members.retain(|member| member.id == *id);
+        (membership.voters, membership.removed) = (vec![*id], (1..=5).filter(|other| other != id).collect());
+    }
+    net.step(3, Input::Reports { reports: reports.into(), complete: true });
+    assert_eq!(net.members[&3].participation(), Full);
+}

@@ -242,40 +242,6 @@ fn a_removed_member_stops_only_after_a_remaining_member_confirms_it() {
     }
 }
 
-/// Members 4 and 5 were removed while they were away, so each of them still lists the other.
-#[test]
-fn a_removed_member_cannot_confirm_the_membership_of_another() {
-    use crate::replica::participation::verdict::{Participation, Problem};
-    let mut net = Net::founded(1..=5);
-    net.cut.extend([4, 5]);
-    net.run(60);
-    for id in [4, 5] {
-        net.change(net.leader(), MemberChange::Remove { id }).unwrap();
-    }
-    let suspended = Participation::Suspended(Problem::Removed);
-    // One report may be false, and two of four are no majority.
-    for (reporters, expected) in [(&[1][..], Participation::Full), (&[1, 2], suspended)] {
-        let reports = reporters.iter().chain(&[4]).map(|id| (*id, net.members[id].report())).collect();
-        net.step(5, Input::Reports { reports, complete: true });
-        assert_eq!(net.members[&5].participation(), expected, "{reporters:?}");
-    }
-}
-
-/// Members 1 and 2 claim to be alone, as after `-force-new-cluster`.
-#[test]
-fn two_forced_clusters_do_not_suspend_the_majority() {
-    use crate::replica::participation::verdict::Participation;
-    let mut net = Net::founded(1..=5);
-    let mut reports = [1, 2, 4, 5].map(|id| (id, net.members[&id].report()));
-    for (id, report) in &mut reports[..2] {
-        let membership = report.membership.as_mut().unwrap();
-        membership.members.retain(|member| member.id == *id);
-        (membership.voters, membership.removed) = (vec![*id], (1..=5).filter(|other| other != id).collect());
-    }
-    net.step(3, Input::Reports { reports: reports.into(), complete: true });
-    assert_eq!(net.members[&3].participation(), Participation::Full);
-}
-
 /// One of two voters is removed. It knows that the removal is committed, so `raft` does not let it
 /// campaign. The remaining voter has lost the commit index in a crash, and its log is shorter, so
 /// the removed member does not vote for it. But its refusal contains the commit index.
