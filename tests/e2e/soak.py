@@ -37,8 +37,8 @@ LIMITS = {
     "memory": ("MiB", 1.05, 8),
     "files": ("", 1.0, 8),
     "threads": ("", 1.0, 2),
-    # The rule of deploy/install.md, for 64 MiB of keys and revisions. The log may grow for hours before the member removes its beginning.
-    "disk": ("MiB", 0, 512),
+    # The limit of benches/disk_use.py. The log grows for hours before the member removes its beginning.
+    "disk": ("MiB", 0, 256),
     **{f"{kind} {name}": limit for kind in KINDS for name, limit in (("p50", ("ms", 1.5, 2)), ("p99", ("ms", 2.0, 20)))},
 }
 

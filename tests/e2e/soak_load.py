@@ -160,7 +160,7 @@ class Watcher(Load):
 
 
 class V2Watcher(Watcher):
-    """Waits for events, one request for each. After every 100, it abandons a watch of a key that does not change."""
+    """Waits for events, one request for each. After every ten, it abandons a watch of a key that does not change."""
 
     def run(self):
         index = 0
@@ -173,7 +173,7 @@ class V2Watcher(Watcher):
                 self.fail(repr(error))
                 index = 0
                 self.stopped.wait(1)
-            if self.events % PER_CONNECTION == 0:
+            if self.events % 10 == 0:
                 with contextlib.suppress(OSError):
                     request("GET", self.member.key("/never", wait="true"), timeout=0.2)
 
