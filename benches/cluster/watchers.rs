@@ -134,16 +134,21 @@ pub(crate) async fn measure_floor(count: u32) -> Result<(u32, Duration), Failure
         watching.push(Connection::open(&address).await?);
     }
     let sockets = Arc::new(accepting.join().map_err(|_| "a thread panicked")??);
-    let response = format!("HTTP/1.1 200 OK\r\nContent-Length: {EVENT}\r\n\r\n{}", "e".repeat(EVENT));
-    let response: Arc<str> = response.into();
+    let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {EVENT}\r\n\r\n");
     let mut worst = Duration::ZERO;
     for _ in 0..EVENTS {
+        // As a server does, send the heads before the event. `notify` changes the order of the
+        // connections, so all heads must be sent before the first one is read.
+        sockets.iter().try_for_each(|mut socket| socket.write_all(head.as_bytes()))?;
+        for connection in &mut watching {
+            connection.begin(b"").await?;
+        }
         let mut writers = Vec::new();
         let writing = async {
             writers.extend((0..2).map(|first| {
-                let (sockets, response) = (Arc::clone(&sockets), Arc::clone(&response));
+                let sockets = Arc::clone(&sockets);
                 let mut half = (first..sockets.len()).step_by(2);
-                thread::spawn(move || half.try_for_each(|at| (&sockets[at]).write_all(response.as_bytes())))
+                thread::spawn(move || half.try_for_each(|at| (&sockets[at]).write_all(&[b'e'; EVENT])))
             }));
             Ok(())
         };
