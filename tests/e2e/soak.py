@@ -21,7 +21,7 @@ import sys
 import threading
 import time
 
-from cluster import Context, use_ports
+from cluster import Context, request, use_ports
 from soak_load import LeaseHolder, V2Client, V2Watcher, V3Client, V3Watcher, compact
 
 MIB = 1 << 20
@@ -32,13 +32,13 @@ KINDS = ("v2 write", "v2 read", "v3 write", "v3 read")
 COMPACTION_ROWS = 5
 
 # Column: (unit, allowed factor, allowed increase). A value may exceed the earlier one by both. Other programs on the machine
-# influence the latency.
+# influence the latency. The log can grow for hours before a member removes its beginning, so the disk has `disk_limit` instead.
 LIMITS = {
     "memory": ("MiB", 1.05, 8),
     "files": ("", 1.0, 8),
     "threads": ("", 1.0, 2),
-    # The limit of benches/disk_use.py. The log grows for hours before the member removes its beginning.
-    "disk": ("MiB", 0, 256),
+    "keys and history": ("MiB", 1.05, 1),
+    "disk": ("MiB", None, None),
     **{f"{kind} {name}": limit for kind in KINDS for name, limit in (("p50", ("ms", 1.5, 2)), ("p99", ("ms", 2.0, 20)))},
 }
 
@@ -53,13 +53,25 @@ def disk_use(directory):
     return total
 
 
+def disk_limit(state):
+    """The rule of deploy/install.md, for keys and a v3 history of this size. In MiB."""
+    return 4 * state + 256
+
+
+def state_size(member):
+    """Bytes of all keys and values, and of the v3 history."""
+    lines = request("GET", f"http://{member.host}:{member.client_port}/metrics").text.splitlines()
+    metrics = dict(line.rsplit(" ", 1) for line in lines if line.startswith("quorate_"))
+    return float(metrics["quorate_store_bytes"]) + float(metrics["quorate_v3_history_bytes"])
+
+
 def milliseconds(times, share):
     return 1000 * sorted(times)[int(share * (len(times) - 1))] if times else 0.0
 
 
 def measure(members, clients):
     """Returns the highest values of all members, and the latency since the last call."""
-    row = dict.fromkeys(("memory", "files", "threads", "disk"), 0)
+    row = dict.fromkeys(("memory", "files", "threads", "keys and history", "disk"), 0)
     for member in members:
         if not member.alive:
             sys.exit(f"soak: {member.name} has ended:\n{member.output()[-2000:]}")
@@ -68,6 +80,7 @@ def measure(members, clients):
         row["memory"] = max(row["memory"], int(status["VmRSS"].split()[0]) * 1024 / MIB)
         row["threads"] = max(row["threads"], int(status["Threads"]))
         row["files"] = max(row["files"], len(os.listdir(process / "fd")))
+        row["keys and history"] = max(row["keys and history"], state_size(member) / MIB)
         row["disk"] = max(row["disk"], disk_use(member.data) / MIB)
     for kind in KINDS:
         times = [taken for client in clients for taken in client.take(kind)]
@@ -85,7 +98,7 @@ def summarize(rows):
         # Files and memory: the peak. The latency of a single minute says more about the machine.
         combine = statistics.median if unit == "ms" else max
         values = [combine(row[name] for row in part) for part in thirds]
-        limit = values[1] * factor + increase
+        limit = disk_limit(max(row["keys and history"] for row in rows)) if name == "disk" else values[1] * factor + increase
         label = f"{name}, {unit}" if unit else name
         print(f"| {label} | " + " | ".join(f"{value:.1f}" if unit else f"{value:.0f}" for value in (*values, limit)) + " |")
         if values[2] > limit:
