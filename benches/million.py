@@ -12,22 +12,18 @@ import argparse
 import base64
 import concurrent.futures
 import contextlib
-import http.client
 import json
 import pathlib
 import socket
-import subprocess
 import sys
-import tempfile
 import threading
 import time
-from collections.abc import Iterator
-from typing import Any
+
+from members import FORM, cluster, send
 
 VALUE = "v" * 256
 LEASE = 7
 PUTS_PER_TXN = 128
-FORM = "application/x-www-form-urlencoded"
 
 
 def encoded(text: str) -> str:
@@ -47,44 +43,6 @@ REMOVALS = {
     "range": (0, ("POST", "/v3/kv/deleterange", json.dumps(RANGE))),
     "lease": (LEASE, ("POST", "/v3/lease/revoke", json.dumps({"ID": LEASE}))),
 }
-
-
-def send(port: int, method: str, path: str, body: str = "") -> Any:
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
-        connection.request(method, path, body.encode(), {"Content-Type": FORM})
-        response = connection.getresponse()
-        text = response.read().decode()
-    if response.status >= 300:
-        raise OSError(f"{method} {path}: {text}")
-    return json.loads(text)
-
-
-def await_health(port: int) -> None:
-    for _ in range(300):
-        with contextlib.suppress(OSError):
-            send(port, "GET", "/health")
-            return
-        time.sleep(0.1)
-    sys.exit(f"million: the member at port {port} is not healthy")
-
-
-@contextlib.contextmanager
-def cluster(program: str, size: int, port: int) -> Iterator[list[subprocess.Popen[bytes]]]:
-    """Starts members whose client ports begin at `port`."""
-    peers = [f"http://127.0.0.1:{port + size + at}" for at in range(size)]
-    initial = ",".join(f"m{at}={peer}" for at, peer in enumerate(peers))
-    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as running:
-        members = []
-        for at, peer in enumerate(peers):
-            url = f"http://127.0.0.1:{port + at}"
-            flags = ["-name", f"m{at}", "-data-dir", f"{directory}/{at}", "-initial-cluster", initial]
-            flags += ["-listen-client-urls", url, "-advertise-client-urls", url, "-log-level", "error"]
-            flags += ["-listen-peer-urls", peer, "-initial-advertise-peer-urls", peer]
-            members.append(running.enter_context(subprocess.Popen([program, *flags])))
-            running.callback(members[-1].kill)
-        for at in range(size):
-            await_health(port + at)
-        yield members
 
 
 def fill_v3(port: int, keys: int, lease: int) -> None:
