@@ -4,7 +4,7 @@
     python3 benches/disk_use.py --quorate target/release/quorate --minutes 60
 
 Writes a CSV, a plot and a report to benches/results. Fails if a member ever needs more disk space than
-4 x the size of all keys and values + 256 MiB.
+4 x the size of all keys and values and of the v3 history + 256 MiB.
 """
 
 import argparse
@@ -21,6 +21,8 @@ import tempfile
 import threading
 import time
 import urllib.request
+
+from members import send
 
 MIB = 1 << 20
 FACTOR, CONSTANT = 4, 256 * MIB
@@ -178,7 +180,7 @@ def measure(options, members, loads):
             worst[member.name] = tuple(map(max, before, new))
         if time.monotonic() >= next_row:
             next_row += ROW_SECONDS
-            live = int(members[0].metric("quorate_store_bytes"))
+            live = int(members[0].metric("quorate_store_bytes") + members[0].metric("quorate_v3_history_bytes"))
             writes = sum(load.done for load in loads)
             for member in members:
                 total, log, state, memory = worst[member.name]
@@ -214,7 +216,7 @@ def plot(rows, path, title):
         if limit:
             points = " ".join(place(*point) for point in limit)
             out.append(f'<polyline fill="none" stroke="black" stroke-dasharray="6 4" points="{points}"/>')
-            out.append(f'<text x="{left + width - 4}" y="{base - height * limit[-1][1] / highest - 5}" text-anchor="end">4 x live data + 256 MiB</text>')
+            out.append(f'<text x="{left + width - 4}" y="{base - height * limit[-1][1] / highest - 5}" text-anchor="end">4 x (keys + history) + 256 MiB</text>')
     out.append("</svg>")
     path.write_text("\n".join(out) + "\n")
 
@@ -233,7 +235,7 @@ def report(options, rows, members, loads, seconds):
         "",
         f"- {sum(load.done for load in loads):,} writes of {options.value_size} bytes over {options.keys:,} keys,"
         f" {sum(load.done for load in loads) / seconds:.0f}/s; {sum(load.failed for load in loads)} failed, the slowest took {max(load.slowest for load in loads):.2f} s",
-        f"- live data {rows[-1][6] / MIB:.1f} MiB; limit {(FACTOR * rows[-1][6] + CONSTANT) / MIB:.0f} MiB",
+        f"- keys and v3 history {rows[-1][6] / MIB:.1f} MiB; limit {(FACTOR * rows[-1][6] + CONSTANT) / MIB:.0f} MiB",
         f"- disk of one member: at most {highest / MIB:.0f} MiB (log {max(row[3] for row in rows) / MIB:.0f}, checkpoints {max(row[4] for row in rows) / MIB:.0f}),"
         f" median {statistics.median(row[2] for row in rows) / MIB:.0f} MiB; at most {max(row[2] for row in early) / MIB:.0f} in the first half, {max(row[2] for row in late) / MIB:.0f} in the second",
         f"- resident memory of one member: at most {max(row[5] for row in early) / MIB:.0f} MiB in the first half, {max(row[5] for row in late) / MIB:.0f} in the second",
@@ -265,6 +267,8 @@ def main():
     members, loads, stop = [], [], threading.Event()
     try:
         members = start(options, directory)
+        # The v3 history has its full size only after a v3 client has written.
+        send(members[0].client, "POST", "/v3/kv/put", '{"key": "djM="}')
         loads = [Load(number, members[number % len(members)].client, options, stop) for number in range(CONNECTIONS)]
         for load in loads:
             load.start()
