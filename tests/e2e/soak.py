@@ -32,13 +32,14 @@ KINDS = ("v2 write", "v2 read", "v3 write", "v3 read")
 COMPACTION_ROWS = 5
 
 # Column: (unit, allowed factor, allowed increase). A value may exceed the earlier one by both. Other programs on the machine
-# influence the latency. The log can grow for hours before a member removes its beginning, so the disk has `disk_limit` instead.
+# influence the latency.
 LIMITS = {
     "memory": ("MiB", 1.05, 8),
     "files": ("", 1.0, 8),
     "threads": ("", 1.0, 2),
     "keys and history": ("MiB", 1.05, 1),
-    "disk": ("MiB", None, None),
+    # A fixed limit, because the log can grow for hours before a member removes its beginning.
+    "disk": ("MiB", 0, 256),
     **{f"{kind} {name}": limit for kind in KINDS for name, limit in (("p50", ("ms", 1.5, 2)), ("p99", ("ms", 2.0, 20)))},
 }
 
@@ -51,11 +52,6 @@ def disk_use(directory):
             with contextlib.suppress(FileNotFoundError):
                 total += os.stat(os.path.join(where, name)).st_blocks * 512
     return total
-
-
-def disk_limit(state):
-    """The rule of deploy/install.md, for keys and a v3 history of this size. In MiB."""
-    return 4 * state + 256
 
 
 def state_size(member):
@@ -98,7 +94,7 @@ def summarize(rows):
         # Files and memory: the peak. The latency of a single minute says more about the machine.
         combine = statistics.median if unit == "ms" else max
         values = [combine(row[name] for row in part) for part in thirds]
-        limit = disk_limit(max(row["keys and history"] for row in rows)) if name == "disk" else values[1] * factor + increase
+        limit = values[1] * factor + increase
         label = f"{name}, {unit}" if unit else name
         print(f"| {label} | " + " | ".join(f"{value:.1f}" if unit else f"{value:.0f}" for value in (*values, limit)) + " |")
         if values[2] > limit:
