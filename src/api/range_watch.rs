@@ -1,7 +1,7 @@
 //! Streams of v3 watches. This module lets tasks wait for a [`WatchHub`], which contains the logic.
 
 use crate::store::Store;
-use crate::store::v3::{KeyRange, Next, Revision, Revisions, StreamId, WatchHub, WatchItem};
+use crate::store::v3::{Batch, KeyRange, Next, Revision, Revisions, StreamId, WatchHub, WatchItem};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -102,6 +102,11 @@ impl WatchStream {
     /// future is dropped.
     pub async fn next(&mut self) -> Option<WatchItem> {
         std::future::poll_fn(|context| self.poll_next(context)).await
+    }
+
+    /// See [`WatchHub::take_sharers`].
+    pub fn take_sharers(&mut self, batch: &Batch) -> Vec<i64> {
+        self.watches.lock().hub.take_sharers(self.id, batch)
     }
 
     fn poll_next(&self, context: &Context<'_>) -> Poll<Option<WatchItem>> {

@@ -49,9 +49,9 @@ impl ObservedCall {
         self.counters.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Counts a message to the client.
-    pub(crate) fn sent(&self, bytes: usize) {
-        self.counters.sent.fetch_add(1, Ordering::Relaxed);
+    /// Counts messages to the client.
+    pub(crate) fn sent(&self, messages: u64, bytes: usize) {
+        self.counters.sent.fetch_add(messages, Ordering::Relaxed);
         self.counters.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 

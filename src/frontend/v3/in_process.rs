@@ -1,7 +1,7 @@
 //! Calls of the program that embeds the member. They use the same services as gRPC, without a socket.
 
 use super::invoke::invoke;
-use super::messages::{Format, Messages, PREFIX_BYTES};
+use super::messages::{Format, Messages, split};
 use super::methods;
 use crate::api::Backend;
 use crate::frontend::shared::app::App;
@@ -34,7 +34,8 @@ impl InProcess {
                 let method = methods::find(path).ok_or_else(|| Status::unimplemented(path))?;
                 invoke(&app, &method, &HeaderMap::new(), &connection, Format::Grpc, requests).await
             };
-            stream::once(responses).try_flatten().map_ok(|frame| frame.slice(PREFIX_BYTES..)).boxed()
+            let messages = |frames| stream::iter(split(frames).map(Ok));
+            stream::once(responses).try_flatten().map_ok(messages).try_flatten().boxed()
         }))
     }
 

@@ -97,7 +97,7 @@ fn parse_timeout(text: &str) -> Option<Duration> {
     unit.checked_mul(count.parse().ok()?)
 }
 
-/// The encoded responses of a call. Nothing follows an error.
+/// The encoded responses of a call, one or more in each item. Nothing follows an error.
 pub(super) struct Responses {
     /// `None` after the end.
     messages: Option<Messages<Encoded>>,
@@ -124,8 +124,8 @@ impl Stream for Responses {
             _ => ready!(messages.poll_next_unpin(context)),
         };
         match &next {
-            Some(Ok(Encoded(message))) => {
-                this.observed.sent(message.len());
+            Some(Ok(encoded)) => {
+                this.observed.sent(encoded.count, encoded.bytes.len());
                 if this.is_unary {
                     this.finish(Code::Ok);
                 }
@@ -133,7 +133,7 @@ impl Stream for Responses {
             Some(Err(status)) => this.finish(status.code()),
             None => this.finish(Code::Ok),
         }
-        Poll::Ready(next.map(|next| next.map(|Encoded(message)| message)))
+        Poll::Ready(next.map(|next| next.map(|encoded| encoded.bytes.into())))
     }
 }
 

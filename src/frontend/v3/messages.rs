@@ -2,7 +2,7 @@
 
 use super::error::Result;
 use super::json;
-use bytes::Bytes;
+use bytes::{Buf as _, BufMut as _, Bytes};
 use futures_util::stream::BoxStream;
 use prost::Message;
 use prost_reflect::MessageDescriptor;
@@ -23,9 +23,64 @@ pub(crate) enum Format {
     JsonLines(MessageDescriptor),
 }
 
-/// A response in the format of its call. A service returns this instead of a message if it has to
-/// choose the thread that encodes it.
-pub(crate) struct Encoded(pub(super) Bytes);
+/// Responses in the format of their call. A service returns this instead of a message if it has to
+/// choose the thread that encodes it, or has many small messages at once.
+#[derive(Default)]
+pub(crate) struct Encoded {
+    pub(super) bytes: Vec<u8>,
+    /// The number of messages.
+    pub(super) count: u64,
+}
+
+impl Encoded {
+    /// Adds a message. After an error, the bytes must not be sent.
+    pub(super) fn push(&mut self, message: &impl Message, format: &Format) -> Result<()> {
+        self.count += 1;
+        let encoded = match format {
+            Format::Grpc => self.push_frame(message),
+            Format::Json(descriptor) => self.push_json(message, descriptor, "", ""),
+            Format::JsonLines(descriptor) => self.push_json(message, descriptor, "{\"result\":", "}\n"),
+        };
+        encoded.ok_or_else(|| Status::internal("the response cannot be encoded"))
+    }
+
+    fn push_frame(&mut self, message: &impl Message) -> Option<()> {
+        let length = message.encoded_len();
+        self.bytes.reserve(PREFIX_BYTES + length);
+        self.bytes.put_u8(0); // not compressed
+        self.bytes.put_u32(length.try_into().ok()?);
+        message.encode(&mut self.bytes).ok()
+    }
+
+    fn push_json(
+        &mut self,
+        message: &impl Message,
+        descriptor: &MessageDescriptor,
+        before: &str,
+        after: &str,
+    ) -> Option<()> {
+        let protobuf = message.encode_to_vec();
+        let mut text = String::with_capacity(2 * protobuf.len() + 128);
+        text.push_str(before);
+        json::write_message(&mut text, descriptor, &protobuf)?;
+        text.push_str(after);
+        if self.bytes.is_empty() {
+            self.bytes = text.into(); // it may be large
+        } else {
+            self.bytes.extend_from_slice(text.as_bytes());
+        }
+        Some(())
+    }
+}
+
+/// The messages in responses of [`Format::Grpc`], without their prefixes.
+pub(super) fn split(mut frames: Bytes) -> impl Iterator<Item = Bytes> {
+    std::iter::from_fn(move || {
+        let length = frames.get(1..PREFIX_BYTES)?.get_u32() as usize;
+        frames.advance(PREFIX_BYTES);
+        Some(frames.split_to(length))
+    })
+}
 
 /// What a service can respond with.
 pub(super) trait Reply: Send + 'static {
@@ -40,30 +95,9 @@ impl Reply for Encoded {
 
 impl<T: Message + 'static> Reply for T {
     fn into_encoded(self, format: &Format) -> Result<Encoded> {
-        let mut frame = Vec::with_capacity(PREFIX_BYTES + self.encoded_len());
-        frame.resize(PREFIX_BYTES, 0);
-        let encoded = self.encode(&mut frame).ok().and_then(|()| format.finish(frame));
-        encoded.ok_or_else(|| Status::internal("the response cannot be encoded"))
-    }
-}
-
-impl Format {
-    /// Converts a message that follows an empty prefix.
-    fn finish(&self, mut frame: Vec<u8>) -> Option<Encoded> {
-        let (descriptor, before, after) = match self {
-            Self::Grpc => {
-                let length = u32::try_from(frame.len() - PREFIX_BYTES).ok()?;
-                frame[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
-                return Some(Encoded(frame.into()));
-            }
-            Self::Json(descriptor) => (descriptor, "", ""),
-            Self::JsonLines(descriptor) => (descriptor, "{\"result\":", "}\n"),
-        };
-        let mut text = String::with_capacity(2 * frame.len() + 128);
-        text.push_str(before);
-        json::write_message(&mut text, descriptor, &frame[PREFIX_BYTES..])?;
-        text.push_str(after);
-        Some(Encoded(text.into()))
+        let mut encoded = Encoded::default();
+        encoded.push(&self, format)?;
+        Ok(encoded)
     }
 }
 

@@ -154,6 +154,14 @@ async fn watch_and_compact(v3: &Client) -> Result<(), Error> {
     }
     assert_eq!(next(&mut v3.watch("/w/old").after(old - 1).await?).await?.kv.mod_revision, old);
 
+    // These events are ready at the same time.
+    let mut unread = v3.watch("/unread").await?;
+    try_join_all((0..20).map(|_| v3.put("/unread", "1").into_future())).await?;
+    for version in 1..=20 {
+        assert_eq!(next(&mut unread).await?.kv.version, version);
+    }
+    v3.delete("/unread").await?;
+
     // This revision needs several messages, and is larger than the default limit of gRPC.
     try_join_all((0..5).map(|at| v3.put(format!("/large/{at}"), vec![at; 1 << 20]).into_future())).await?;
     assert_eq!(v3.range(Keys::prefix("/large/")).await?.kvs.len(), 5);

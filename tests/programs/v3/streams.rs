@@ -32,6 +32,46 @@ async fn large_responses_are_split_only_on_request() {
 }
 
 #[tokio::test]
+async fn many_watches_of_a_stream_get_small_and_large_events_in_order() {
+    const WATCHES: usize = 200;
+    let (member, client) = client::start(&[]).await;
+    // Only the first watch has the large event, and the second one drops all events.
+    let requests = (0..WATCHES).map(|id| match id {
+        0 => json!({"create_request": prefix("")}),
+        1 => json!({"create_request": with(prefix("s"), json!({"filters": ["NOPUT"]}))}),
+        _ => json!({"create_request": prefix("s")}),
+    });
+    let mut stream = client.open("Watch");
+    requests.clone().for_each(|request| stream.send(request));
+    let mut lines = client.post("/v3/watch", requests.map(|request| request.to_string()).collect()).await;
+    let mut next = async || [stream.next().await, lines.next().await["result"].take()];
+    for _ in 0..WATCHES {
+        assert!(next().await.iter().all(|response| response["created"] == true));
+    }
+    let first = client.put("small", "1").await;
+    client.put("large", &"x".repeat(300_000)).await;
+    client.put("small", "2").await;
+
+    let mut expected = vec![vec![first, first + 2]; WATCHES];
+    (expected[0], expected[1]) = (vec![first, first + 1, first + 2], vec![]);
+    let mut received = [vec![vec![]; WATCHES], vec![vec![]; WATCHES]];
+    let (mut events, mut responses) = ([0, 0], 2 * WATCHES);
+    while let Some(api) = events.iter().position(|count| *count < 2 * WATCHES - 1) {
+        let response = if api == 0 { stream.next().await } else { lines.next().await["result"].take() };
+        let revisions = list(&response["events"]).iter().map(|event| number(&event["kv"]["mod_revision"]));
+        events[api] += revisions.len();
+        responses += 1;
+        received[api][usize::try_from(number(&response["watch_id"])).unwrap()].extend(revisions);
+    }
+    assert_eq!(received, [expected.clone(), expected]);
+    let metrics = member.connect().get("/metrics").unwrap().text();
+    let sent = metrics.lines().find(|line| {
+        line.starts_with("grpc_server_msg_sent_total") && line.contains("\"etcdserverpb.Watch\"")
+    });
+    assert!(sent.unwrap().ends_with(&format!(" {responses}")), "{sent:?}, not {responses}");
+}
+
+#[tokio::test]
 async fn renewals_are_answered_in_order() {
     let (_member, client) = client::start(&[]).await;
     assert_eq!(client.ok("LeaseGrant", json!({"TTL": -3})).await["TTL"], "2");

@@ -127,6 +127,29 @@ async fn a_watch_ends_with_its_right() {
 }
 
 #[tokio::test]
+async fn a_watch_continues_if_the_remaining_rights_cover_all_its_keys() {
+    let (_member, guest) = start(&[]).await;
+    let (root, ann) = set_up(&guest).await;
+    root.ok("RoleGrantPermission", grant("app", "READ", range("/x", "\0"))).await;
+    let mut watches = Vec::new();
+    for end in ["", "/xz", "/z", "\0"] {
+        watches.push(ann.watch(range("/xa", end)).await);
+    }
+    // Each right replaces the one before, and is too small for the last watch that is left.
+    for (old, new) in
+        [(("/x", "\0"), ("/xa", "/z")), (("/xa", "/z"), ("/x", "/xz")), (("/x", "/xz"), ("/xa", ""))]
+    {
+        root.ok("RoleGrantPermission", grant("app", "READ", range(new.0, new.1))).await;
+        root.ok("RoleRevokePermission", with(range(old.0, old.1), json!({"role": "app"}))).await;
+        root.put("/xa", "1").await;
+        assert_eq!(watches.pop().unwrap().next().await["canceled"], true, "{new:?}");
+        for watch in &mut watches {
+            assert_eq!(list(&watch.next().await["events"]).len(), 1, "{new:?}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn not_even_root_sees_a_discovery_token() {
     let (member, guest) = start(&[]).await;
     let url = member.connect().get("/new?size=3").unwrap().text();

@@ -26,7 +26,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
-/// Responds to a call. Each data frame of the body is one message.
+/// Responds to a call. Each data frame of the body consists of whole messages.
 pub(crate) async fn respond<B: Backend>(
     app: &Arc<App<B>>,
     request: Request<Incoming>,

@@ -126,6 +126,25 @@ fn a_slow_watcher_returns_to_the_history_until_that_is_compacted() {
 }
 
 #[test]
+fn a_batch_is_shared_only_for_the_same_keys_and_revision() {
+    let (mut store, mut hub) = (started(), WatchHub::default());
+    let stream = hub.open();
+    for id in 0..200 {
+        hub.add(stream, store.revisions(), id, if id == 3 { prefix("/") } else { KeyRange::all() }, 0);
+    }
+    for _ in 0..2 {
+        ok(&mut store, &set("/k", ""));
+        hub.publish(store.revisions(), &[]);
+    }
+    let mut groups = Vec::new();
+    while let Next::Item(WatchItem::Events { id, batch }) = hub.next(stream) {
+        groups.push((batch.revision, id, hub.take_sharers(stream, &batch).len()));
+    }
+    // The watch 3 comes last, and a group has at most 129 watches.
+    assert_eq!(groups, [2, 3].map(|at| [(at, 0, 128), (at, 130, 69), (at, 3, 0)]).concat());
+}
+
+#[test]
 fn progress_waits_for_its_revision_and_never_precedes_a_watch() {
     let (mut store, mut hub) = (started(), WatchHub::default());
     let stream = hub.open();

@@ -275,7 +275,12 @@ impl Run {
                         .events()
                         .map(|event| (event.revision, pair(event.before), pair(event.after)))
                         .collect();
-                    self.received(id, batch.revision, &found);
+                    let takes_sharers = self.requests.pick(&[true, false]);
+                    let sharers =
+                        if takes_sharers { self.hub.take_sharers(self.stream, &batch) } else { vec![] };
+                    for id in [id].into_iter().chain(sharers) {
+                        self.received(id, batch.revision, &found);
+                    }
                 }
                 Next::Item(WatchItem::Compacted { id, .. }) => {
                     assert!(self.watches.remove(&id).unwrap().1 < self.model.compacted);

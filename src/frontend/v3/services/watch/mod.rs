@@ -1,9 +1,10 @@
 //! The service Watch: many watches on one stream.
 //!
-//! The backend orders events and progress. This module takes the next item only when the client
-//! reads, so it has no queue in which progress could overtake an event.
+//! The backend orders events and progress. This module takes items only when the client reads, and
+//! answers them in their order, so progress cannot overtake an event.
 
-use super::render::{self, SMALL_RESPONSE_BYTES};
+mod delivery;
+
 use crate::api::{Backend, BackendError, Consistency, WatchStream};
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
@@ -14,11 +15,10 @@ use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::proto::v3::etcdserverpb::{self as pb, WatchResponse};
-use crate::proto::v3::mvccpb;
-use crate::store::v3::{Batch, Error, KeyRange, WatchItem};
+use crate::store::v3::{Error, KeyRange, WatchItem};
 use bytes::Bytes;
+use delivery::{Delivery, Options, Rendered};
 use futures_util::{StreamExt as _, stream};
-use pb::watch_create_request::FilterType;
 use pb::watch_request::RequestUnion;
 use std::collections::HashMap;
 use std::time::Duration;
@@ -32,6 +32,9 @@ const NO_ID: i64 = -1;
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Keeps the timer from overflowing.
 const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// Responses share a buffer up to this size, in bytes. Its way to the socket costs more than their encoding.
+const BUFFER_BYTES: usize = 16 << 10;
 
 /// Estimated memory of a watch without its keys, here and in the backend, in bytes.
 const WATCH_BYTES: usize = 1024;
@@ -62,59 +65,50 @@ struct Session<B> {
     watches: HashMap<i64, Watch>,
     next_id: i64,
     progress_timer: Interval,
-    /// The rest of a batch that is sent in fragments.
+    /// Comes before all further items and requests.
     unsent: Option<Delivery>,
 }
 
 struct Watch {
-    key: Bytes,
-    range_end: Bytes,
     options: Options,
+    /// Whether the request had no `range_end`.
+    is_single: bool,
     /// Whether it got no event since the last tick of the progress timer.
     is_idle: bool,
     permit: Permit,
     _counted: (WatcherCount, Reserved),
 }
 
-#[derive(Clone, Copy)]
-struct Options {
-    puts: bool,
-    deletes: bool,
-    prev_kv: bool,
-    /// The compacted revision when the watch began. As in etcd, its events have no `prev_kv`.
-    compacted: i64,
-    fragment: bool,
-    progress_notify: bool,
-}
-
-impl Options {
-    fn of(request: &pb::WatchCreateRequest, compacted: i64) -> Self {
-        Self {
-            puts: !request.filters.contains(&FilterType::Noput.into()),
-            deletes: !request.filters.contains(&FilterType::Nodelete.into()),
-            prev_kv: request.prev_kv,
-            compacted,
-            fragment: request.fragment,
-            progress_notify: request.progress_notify,
-        }
+impl Watch {
+    /// Whether its user still has the right to its keys.
+    fn may_read(&mut self, backend: &impl Backend, keys: &KeyRange) -> bool {
+        let end = if self.is_single { b"" } else { keys.end().map_or(&b"\0"[..], |end| end) };
+        self.permit.still(backend, |permit| permit.allows_range(Access::Read, keys.start(), end))
     }
 }
 
 impl<B: Backend> Session<B> {
+    /// Waits for a response. The further ones of a small delivery share its buffer.
     async fn next(&mut self) -> Result<Encoded> {
-        loop {
-            if let Some(response) = self.step().await? {
-                return Ok(response);
-            }
+        let mut buffer = Encoded::default();
+        while buffer.bytes.len() < BUFFER_BYTES {
             tokio::task::coop::consume_budget().await;
+            let may_wait = buffer.count == 0;
+            let response = match self.unsent.take_if(|next| next.is_small || may_wait) {
+                Some(delivery) => self.deliver(delivery, &mut buffer).await?,
+                None if may_wait => self.wait().await?,
+                None => break,
+            };
+            if let Some(response) = response {
+                buffer.push(&response, &self.call.format)?;
+            }
         }
+        Ok(buffer)
     }
 
-    async fn step(&mut self) -> Result<Option<Encoded>> {
-        if let Some(delivery) = self.unsent.take() {
-            return self.deliver(delivery).await;
-        }
-        let response = tokio::select! {
+    /// Handles the next request, item or tick.
+    async fn wait(&mut self) -> Result<Option<WatchResponse>> {
+        Ok(tokio::select! {
             Some(request) = self.requests.next() => Box::pin(self.on_request(request?)).await?,
             item = self.items.next() => {
                 let stopped = || self.call.app.backend.refusal().unwrap_or(BackendError::Stopped);
@@ -125,8 +119,7 @@ impl<B: Backend> Session<B> {
                 self.notify_idle_watches();
                 None
             }
-        };
-        response.map(|response| self.call.encode(response)).transpose()
+        })
     }
 
     async fn on_request(&mut self, request: pb::WatchRequest) -> Result<Option<WatchResponse>> {
@@ -158,18 +151,19 @@ impl<B: Backend> Session<B> {
         self.call.observed.key(&key);
         let is_allowed = |permit: &Permit| permit.allows_range(Access::Read, &key, &range_end);
         let (view, permit) = self.call.read(Consistency::Local, &is_allowed).await?;
-        let keys = KeyRange::new(key.clone(), range_end.clone());
+        let (is_single, key_bytes) = (range_end.is_empty(), 2 * key.len() + range_end.len());
+        let keys = KeyRange::new(key, range_end);
         if keys.is_empty() {
             return Ok(self.refusal("mvcc: watcher range is empty"));
         }
-        let memory = self.call.reserve(WATCH_BYTES + 2 * key.len() + range_end.len())?;
+        let memory = self.call.reserve(WATCH_BYTES + key_bytes)?;
         let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
         if id == NO_ID || !self.items.add(&view.store, id, keys, request.start_revision) {
             return Ok(self.refusal("mvcc: duplicate watch ID provided on the WatchStream"));
         }
         let counted = (WatcherCount::new(&self.call.app.counters), memory);
         let options = Options::of(request, view.store.revisions().counters().compacted);
-        self.watches.insert(id, Watch { key, range_end, options, is_idle: true, permit, _counted: counted });
+        self.watches.insert(id, Watch { options, is_single, is_idle: true, permit, _counted: counted });
         Ok(WatchResponse { created: true, ..response(&self.call, id, view.store.revision()) })
     }
 
@@ -216,37 +210,42 @@ impl<B: Backend> Session<B> {
             WatchItem::Progress { id, revision } => Some(response(&self.call, id.unwrap_or(NO_ID), revision)),
             WatchItem::Compacted { id, oldest } => self.cancel_as_compacted(id, oldest),
             WatchItem::Events { id, batch } => {
-                let Watch { key, range_end, options, permit, .. } = self.watches.get_mut(&id)?;
-                let is_allowed = |permit: &Permit| permit.allows_range(Access::Read, key, range_end);
-                if !permit.still(&self.call.app.backend, is_allowed) {
-                    return self.cancel(id, reason(&Error::PermissionDenied.into()));
-                }
-                self.unsent = Some(Delivery { id, options: *options, batch, sent: 0 });
+                let has_others = self.watches.len() > 1;
+                let later_ids = if has_others { self.items.take_sharers(&batch) } else { Vec::new() };
+                self.unsent = Some(Delivery::new(batch, id, later_ids));
                 None
             }
         }
     }
 
-    async fn deliver(&mut self, delivery: Delivery) -> Result<Option<Encoded>> {
+    /// Adds the next response of a delivery to `buffer`, or returns the cancellation of its watch.
+    async fn deliver(
+        &mut self,
+        mut delivery: Delivery,
+        buffer: &mut Encoded,
+    ) -> Result<Option<WatchResponse>> {
         let (id, revision) = (delivery.id, delivery.batch.revision);
-        let rendered = if delivery.is_small() {
-            delivery.render(&self.call)?
-        } else {
-            let call = self.call.clone();
-            Box::pin(blocking::unless(call.caller.address(), false, move || delivery.render(&call))).await?
+        let watch = self.watches.get_mut(&id).and_then(|watch| {
+            (delivery.has_begun() || watch.may_read(&self.call.app.backend, delivery.batch.keys()))
+                .then_some(watch)
+        });
+        let Some(watch) = watch else {
+            self.unsent = delivery.for_next_watch();
+            return Ok(self.cancel(id, reason(&Error::PermissionDenied.into())));
         };
-        match rendered {
-            Rendered::Nothing => Ok(None),
-            Rendered::Events(response, rest) => {
-                self.unsent = rest;
-                self.watches.entry(id).and_modify(|watch| watch.is_idle = false);
-                Ok(Some(response))
-            }
-            Rendered::TooLarge => self
-                .cancel_as_compacted(id, revision + 1)
-                .map(|response| self.call.encode(response))
-                .transpose(),
+        let options = watch.options;
+        let rendered;
+        if delivery.is_small {
+            rendered = delivery.render(&self.call, options, buffer)?;
+        } else {
+            let (call, mut moved) = (self.call.clone(), std::mem::take(buffer));
+            let address = call.caller.address();
+            let render = move || Ok((delivery.render(&call, options, &mut moved)?, delivery, moved));
+            (rendered, delivery, *buffer) = Box::pin(blocking::unless(address, false, render)).await?;
         }
+        watch.is_idle &= rendered == Rendered::Nothing;
+        self.unsent = if rendered == Rendered::Fragment { Some(delivery) } else { delivery.for_next_watch() };
+        Ok(if rendered == Rendered::TooLarge { self.cancel_as_compacted(id, revision + 1) } else { None })
     }
 }
 
@@ -257,63 +256,4 @@ fn response<B: Backend>(call: &Call<B>, watch_id: i64, revision: i64) -> WatchRe
 /// An error as Go prints it. Clients look for this text to decide whether they log in again.
 fn reason(status: &Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
-}
-
-/// A batch of events on its way to a watch.
-struct Delivery {
-    id: i64,
-    options: Options,
-    batch: Batch,
-    /// Number of events in earlier fragments.
-    sent: usize,
-}
-
-enum Rendered {
-    /// The filters have dropped all events.
-    Nothing,
-    /// A response, and the rest if it is a fragment.
-    Events(Encoded, Option<Delivery>),
-    TooLarge,
-}
-
-impl Delivery {
-    fn is_small(&self) -> bool {
-        let mut bytes = 0;
-        self.batch.events().flat_map(|event| event.before.into_iter().chain(event.after)).all(|node| {
-            bytes += render::node_bytes(node, false);
-            bytes <= SMALL_RESPONSE_BYTES
-        })
-    }
-
-    fn render<B: Backend>(mut self, call: &Call<B>) -> Result<Rendered> {
-        let bytes_max =
-            if self.options.fragment { call.app.config.max_body_bytes } else { call.response_bytes_max() };
-        let (events, fragment) = self.next_events(bytes_max);
-        if events.is_empty() {
-            return Ok(Rendered::Nothing);
-        }
-        if fragment && !self.options.fragment {
-            return Ok(Rendered::TooLarge);
-        }
-        self.sent += events.len();
-        let response = WatchResponse { fragment, events, ..response(call, self.id, self.batch.revision) };
-        Ok(Rendered::Events(call.encode(response)?, fragment.then_some(self)))
-    }
-
-    /// Returns the events that fit into `bytes_max`, at least one, and whether more follow.
-    fn next_events(&self, bytes_max: usize) -> (Vec<mvccpb::Event>, bool) {
-        let Options { puts, deletes, prev_kv, compacted, .. } = self.options;
-        let wanted = self.batch.events().filter(|event| if event.after.is_some() { puts } else { deletes });
-        let (mut events, mut bytes) = (Vec::new(), 0);
-        for event in wanted.skip(self.sent) {
-            let prev_kv = prev_kv && event.revision > compacted;
-            bytes += render::node_bytes(event.node(), event.after.is_none());
-            bytes += event.before.filter(|_| prev_kv).map_or(0, |node| render::node_bytes(node, false));
-            if bytes > bytes_max && !events.is_empty() {
-                return (events, true);
-            }
-            events.push(render::event(&event, prev_kv));
-        }
-        (events, false)
-    }
 }

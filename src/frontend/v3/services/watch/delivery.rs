@@ -1,0 +1,129 @@
+//! Converts a batch of events to the responses for the watches of one stream.
+
+use super::{BUFFER_BYTES, response};
+use crate::api::Backend;
+use crate::frontend::v3::call::Call;
+use crate::frontend::v3::error::Result;
+use crate::frontend::v3::messages::Encoded;
+use crate::frontend::v3::services::render::{self, SMALL_RESPONSE_BYTES};
+use crate::proto::v3::etcdserverpb::{self as pb, WatchResponse};
+use crate::proto::v3::mvccpb;
+use crate::store::v3::Batch;
+use pb::watch_create_request::FilterType;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Options {
+    puts: bool,
+    deletes: bool,
+    prev_kv: bool,
+    /// The compacted revision when the watch began. As in etcd, its events have no `prev_kv`.
+    compacted: i64,
+    fragment: bool,
+    pub(super) progress_notify: bool,
+}
+
+impl Options {
+    pub(super) fn of(request: &pb::WatchCreateRequest, compacted: i64) -> Self {
+        Self {
+            puts: !request.filters.contains(&FilterType::Noput.into()),
+            deletes: !request.filters.contains(&FilterType::Nodelete.into()),
+            prev_kv: request.prev_kv,
+            compacted,
+            fragment: request.fragment,
+            progress_notify: request.progress_notify,
+        }
+    }
+}
+
+/// A batch on its way to one watch after the other.
+pub(super) struct Delivery {
+    pub(super) batch: Batch,
+    /// Whether it can be rendered without delaying other clients.
+    pub(super) is_small: bool,
+    /// The watch whose turn it is.
+    pub(super) id: i64,
+    later_ids: std::vec::IntoIter<i64>,
+    /// Number of events in earlier fragments for this watch.
+    sent: usize,
+    /// A small response, for later watches with these options. Threads that render the same event
+    /// slow each other down, because they count references to its key and value.
+    reusable: Option<Box<(Options, WatchResponse)>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Rendered {
+    /// The filters have dropped all events.
+    Nothing,
+    /// The same watch needs a further response.
+    Fragment,
+    Complete,
+    TooLarge,
+}
+
+impl Delivery {
+    pub(super) fn new(batch: Batch, id: i64, later_ids: Vec<i64>) -> Self {
+        let mut bytes = 0;
+        let is_small =
+            batch.events().flat_map(|event| event.before.into_iter().chain(event.after)).all(|node| {
+                bytes += render::node_bytes(node, false);
+                bytes <= SMALL_RESPONSE_BYTES
+            });
+        Self { batch, is_small, id, later_ids: later_ids.into_iter(), sent: 0, reusable: None }
+    }
+
+    /// Whether the present watch has got a fragment.
+    pub(super) fn has_begun(&self) -> bool {
+        self.sent > 0
+    }
+
+    pub(super) fn for_next_watch(mut self) -> Option<Self> {
+        Some(Self { id: self.later_ids.next()?, sent: 0, ..self })
+    }
+
+    /// Adds the next response for the present watch to `buffer`.
+    pub(super) fn render<B: Backend>(
+        &mut self,
+        call: &Call<B>,
+        options: Options,
+        buffer: &mut Encoded,
+    ) -> Result<Rendered> {
+        if let Some((_, response)) = self.reusable.as_deref_mut().filter(|(known, _)| *known == options) {
+            response.watch_id = self.id;
+            return buffer.push(response, &call.format).map(|()| Rendered::Complete);
+        }
+        let bytes_max =
+            if options.fragment { call.app.config.max_body_bytes } else { call.response_bytes_max() };
+        let (events, fragment) = self.next_events(options, bytes_max);
+        if events.is_empty() {
+            return Ok(Rendered::Nothing);
+        }
+        if fragment && !options.fragment {
+            return Ok(Rendered::TooLarge);
+        }
+        let is_whole = !fragment && !self.has_begun();
+        self.sent += events.len();
+        let response = WatchResponse { fragment, events, ..response(call, self.id, self.batch.revision) };
+        buffer.push(&response, &call.format)?;
+        if is_whole && self.later_ids.len() > 0 && buffer.bytes.len() < BUFFER_BYTES {
+            self.reusable = Some(Box::new((options, response)));
+        }
+        Ok(if fragment { Rendered::Fragment } else { Rendered::Complete })
+    }
+
+    /// Returns the events that fit into `bytes_max`, at least one, and whether more follow.
+    fn next_events(&self, options: Options, bytes_max: usize) -> (Vec<mvccpb::Event>, bool) {
+        let Options { puts, deletes, prev_kv, compacted, .. } = options;
+        let wanted = self.batch.events().filter(|event| if event.after.is_some() { puts } else { deletes });
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        for event in wanted.skip(self.sent) {
+            let prev_kv = prev_kv && event.revision > compacted;
+            bytes += render::node_bytes(event.node(), event.after.is_none());
+            bytes += event.before.filter(|_| prev_kv).map_or(0, |node| render::node_bytes(node, false));
+            if bytes > bytes_max && !events.is_empty() {
+                return (events, true);
+            }
+            events.push(render::event(&event, prev_kv));
+        }
+        (events, false)
+    }
+}
