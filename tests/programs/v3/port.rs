@@ -159,6 +159,31 @@ async fn any_authority_is_accepted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_burst_of_small_messages_is_answered() {
+    const MESSAGES: usize = 10_000;
+    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    for (path, request) in [
+        ("/etcdserverpb.Lease/LeaseKeepAlive", frame(b"\x08\x07")),
+        ("/etcdserverpb.Watch/Watch", frame(b"\x0a\x03\x0a\x01k")),
+    ] {
+        let mut client = Frames::connect(address).await;
+        client.open(1, path).await;
+        for stream in [0, 1] {
+            client.send(WINDOW_UPDATE, 0, stream, &(1u32 << 30).to_be_bytes()).await;
+        }
+        let one = [&[0, 0, request.len() as u8, DATA, 0, 0, 0, 0, 1], &request[..]].concat();
+        client.0.write_all(&one.repeat(MESSAGES)).await.unwrap();
+        let mut received = Vec::new();
+        for number in 0..MESSAGES {
+            while received.len() < 5 || received.len() < 5 + usize::from(received[4]) {
+                received.extend(client.next(DATA).await.unwrap_or_else(|| panic!("{path}: only {number}")));
+            }
+            received.drain(..5 + usize::from(received[4]));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn streams_beyond_the_limits_are_refused() {
     const REFUSED_STREAM: [u8; 4] = [0, 0, 0, 7];
     let (_cluster, address) =

@@ -7,23 +7,11 @@
 //! gets shorter. So the server drops no entry before the client does, and all indexes stay valid.
 //! Only an empty value grows, by one byte. If that evicts an entry too early, the connection fails
 //! with an unknown index, and the client opens another.
-//!
-//! Invalid frames pass unchanged, and the library refuses them.
 
-use std::io;
+use super::frame::HEAD_BYTES;
 use std::ops::Range;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-const PREFACE_BYTES: usize = 24;
-const FRAME_HEAD_BYTES: usize = 9;
-
-/// The library refuses larger frames, so they are not buffered.
-const PAYLOAD_BYTES_MAX: usize = 16 << 10;
-
-// A type of frame and its flags (RFC 9113, section 6.2).
-const HEADERS: u8 = 1;
+// Flags of a HEADERS frame (RFC 9113, section 6.2).
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
 
@@ -104,8 +92,8 @@ impl Fields<'_> {
 }
 
 /// Returns a HEADERS frame with another authority, if it contains one.
-fn replaced(frame: &[u8], flags: u8) -> Option<Vec<u8>> {
-    let mut fields = Fields { bytes: frame, at: FRAME_HEAD_BYTES };
+pub(super) fn replaced(frame: &[u8], flags: u8) -> Option<Vec<u8>> {
+    let mut fields = Fields { bytes: frame, at: HEAD_BYTES };
     if flags & PADDED != 0 {
         let padding = usize::from(fields.byte()?);
         fields.bytes = &frame[..frame.len().checked_sub(padding)?];
@@ -114,91 +102,6 @@ fn replaced(frame: &[u8], flags: u8) -> Option<Vec<u8>> {
         fields.at += 5;
     }
     let (old, new) = fields.find_authority()?;
-    let length = (frame.len() - FRAME_HEAD_BYTES - old.len() + new.len()) as u32;
+    let length = (frame.len() - HEAD_BYTES - old.len() + new.len()) as u32;
     Some([&length.to_be_bytes()[1..], &frame[3..old.start], new, &frame[old.end..]].concat())
-}
-
-/// The socket of an HTTP/2 connection, from its first byte on.
-pub(super) struct AnyAuthority<S> {
-    socket: S,
-    /// Bytes that the library has not read yet: at most one read, and one incomplete frame.
-    input: Vec<u8>,
-    /// Where the first unchecked frame begins. This may be beyond the end of `input`.
-    checked: usize,
-}
-
-impl<S> AnyAuthority<S> {
-    pub(super) fn new(socket: S) -> Self {
-        Self { socket, input: Vec::new(), checked: PREFACE_BYTES }
-    }
-
-    fn check_frames(&mut self) {
-        while let Some(&[high, middle, low, kind, flags, ..]) = self.input.get(self.checked..) {
-            let length = u32::from_be_bytes([0, high, middle, low]) as usize;
-            let (start, mut size) = (self.checked, FRAME_HEAD_BYTES + length);
-            if kind == HEADERS && length <= PAYLOAD_BYTES_MAX {
-                let old = start..start + size;
-                let Some(frame) = self.input.get(old.clone()) else { return };
-                if let Some(new) = replaced(frame, flags) {
-                    size = new.len();
-                    self.input.splice(old, new);
-                }
-            }
-            self.checked += size;
-        }
-    }
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for AnyAuthority<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        while self.input.is_empty() || self.checked == 0 {
-            let before = buffer.filled().len();
-            ready!(Pin::new(&mut self.socket).poll_read(context, buffer))?;
-            if buffer.filled().len() == before {
-                return Poll::Ready(Ok(()));
-            }
-            self.input.extend_from_slice(&buffer.filled()[before..]);
-            buffer.set_filled(before);
-            self.check_frames();
-        }
-        let count = self.checked.min(self.input.len()).min(buffer.remaining());
-        buffer.put_slice(&self.input[..count]);
-        self.input = self.input[count..].to_vec(); // an idle connection keeps no buffer
-        self.checked -= count;
-        Poll::Ready(Ok(()))
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for AnyAuthority<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        data: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write(context, data)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.socket).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.socket.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket).poll_shutdown(context)
-    }
 }

@@ -8,7 +8,10 @@
 
 mod authority;
 mod corked;
+mod frame;
 mod placement;
+mod rewritten;
+mod small_frames;
 mod tasks;
 mod unsent;
 
@@ -20,7 +23,6 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::state::{ConnectionState, Phase, ServerState};
 use crate::tls::Socket;
-use authority::AnyAuthority;
 use bytes::Bytes;
 use corked::Corked;
 use hyper::body::{Body, Frame, Incoming};
@@ -29,6 +31,7 @@ use hyper::service::service_fn;
 use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use placement::Placement;
+use rewritten::Rewritten;
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -138,7 +141,7 @@ async fn serve_streams<B: Backend>(
         .max_send_buf_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX)
         .auto_date_header(false)
-        .serve_connection(TokioIo::new(AnyAuthority::new(socket)), service);
+        .serve_connection(TokioIo::new(Rewritten::new(socket)), service);
     let (mut connection, must_move) = (pin!(connection), || state.affinity().must_move());
     let mut lost = pin!(streams.unsent.lost(CONNECTION_WINDOW as usize));
     // The server comes first: if it is gone, so may be the runtime of the timers. The

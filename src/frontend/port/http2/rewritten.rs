@@ -1,0 +1,105 @@
+//! Rewrites the frames that etcd accepts and the crate `h2` does not, before the library reads them.
+//!
+//! Invalid frames pass unchanged, and the library refuses them.
+
+use super::frame::{DATA, HEAD_BYTES, HEADERS, Head};
+use super::{authority, small_frames};
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+const PREFACE_BYTES: usize = 24;
+
+/// The library refuses larger frames, so they are not buffered.
+const PAYLOAD_BYTES_MAX: usize = 16 << 10;
+
+/// The socket of an HTTP/2 connection, from its first byte on.
+pub(super) struct Rewritten<S> {
+    socket: S,
+    /// Bytes that the library has not read yet: at most one read, and one incomplete frame.
+    input: Vec<u8>,
+    /// Where the first unchecked frame begins. This may be beyond the end of `input`.
+    checked: usize,
+}
+
+impl<S> Rewritten<S> {
+    pub(super) fn new(socket: S) -> Self {
+        Self { socket, input: Vec::new(), checked: PREFACE_BYTES }
+    }
+
+    fn check_frames(&mut self) {
+        while let Some(rest) = self.input.get(self.checked..)
+            && let Some(head) = Head::of(rest)
+        {
+            let size = HEAD_BYTES + head.length;
+            let replacement = match head.kind {
+                HEADERS if head.length <= PAYLOAD_BYTES_MAX => {
+                    let Some(frame) = rest.get(..size) else { return };
+                    authority::replaced(frame, head.flags).map(|new| (size, new))
+                }
+                DATA => small_frames::joined(rest),
+                _ => None,
+            };
+            let start = self.checked;
+            self.checked += replacement.as_ref().map_or(size, |(_, new)| new.len());
+            if let Some((old_size, new)) = replacement {
+                self.input.splice(start..start + old_size, new);
+            }
+        }
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Rewritten<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        while self.input.is_empty() || self.checked == 0 {
+            let before = buffer.filled().len();
+            ready!(Pin::new(&mut self.socket).poll_read(context, buffer))?;
+            if buffer.filled().len() == before {
+                return Poll::Ready(Ok(()));
+            }
+            self.input.extend_from_slice(&buffer.filled()[before..]);
+            buffer.set_filled(before);
+            self.check_frames();
+        }
+        let count = self.checked.min(self.input.len()).min(buffer.remaining());
+        buffer.put_slice(&self.input[..count]);
+        self.input = self.input[count..].to_vec(); // an idle connection keeps no buffer
+        self.checked -= count;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Rewritten<S> {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(context, data)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(context)
+    }
+}
