@@ -22,6 +22,7 @@ const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 const CONTINUATION: u8 = 9;
 const END_STREAM: u8 = 1;
+const ACK: u8 = 1;
 const END_HEADERS: u8 = 4;
 const PADDED_WITH_PRIORITY: u8 = 0x28;
 
@@ -167,6 +168,9 @@ async fn a_burst_of_small_messages_is_answered() {
         ("/etcdserverpb.Watch/Watch", frame(b"\x0a\x03\x0a\x01k")),
     ] {
         let mut client = Frames::connect(address).await;
+        // The burst is larger than the default windows, so it needs those of the server.
+        client.next(WINDOW_UPDATE).await.unwrap();
+        client.send(SETTINGS, ACK, 0, b"").await;
         client.open(1, path).await;
         for stream in [0, 1] {
             client.send(WINDOW_UPDATE, 0, stream, &(1u32 << 30).to_be_bytes()).await;
