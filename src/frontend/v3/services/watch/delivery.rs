@@ -1,6 +1,5 @@
 //! Converts a batch of events to the responses for the watches of one stream.
 
-use super::{BUFFER_BYTES, response};
 use crate::api::Backend;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
@@ -10,6 +9,13 @@ use crate::proto::v3::etcdserverpb::{self as pb, WatchResponse};
 use crate::proto::v3::mvccpb;
 use crate::store::v3::Batch;
 use pb::watch_create_request::FilterType;
+
+/// Responses share a buffer up to this size, in bytes. Its way to the socket costs more than their encoding.
+pub(super) const BUFFER_BYTES: usize = 16 << 10;
+
+pub(super) fn response<B: Backend>(call: &Call<B>, watch_id: i64, revision: i64) -> WatchResponse {
+    WatchResponse { header: call.header(revision), watch_id, ..WatchResponse::default() }
+}
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Options {

@@ -17,7 +17,7 @@ use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::proto::v3::etcdserverpb::{self as pb, WatchResponse};
 use crate::store::v3::{Error, KeyRange, WatchItem};
 use bytes::Bytes;
-use delivery::{Delivery, Options, Rendered};
+use delivery::{BUFFER_BYTES, Delivery, Options, Rendered, response};
 use futures_util::{StreamExt as _, stream};
 use pb::watch_request::RequestUnion;
 use std::collections::HashMap;
@@ -32,9 +32,6 @@ const NO_ID: i64 = -1;
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Keeps the timer from overflowing.
 const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
-
-/// Responses share a buffer up to this size, in bytes. Its way to the socket costs more than their encoding.
-const BUFFER_BYTES: usize = 16 << 10;
 
 /// Estimated memory of a watch without its keys, here and in the backend, in bytes.
 const WATCH_BYTES: usize = 1024;
@@ -247,10 +244,6 @@ impl<B: Backend> Session<B> {
         self.unsent = if rendered == Rendered::Fragment { Some(delivery) } else { delivery.for_next_watch() };
         Ok(if rendered == Rendered::TooLarge { self.cancel_as_compacted(id, revision + 1) } else { None })
     }
-}
-
-fn response<B: Backend>(call: &Call<B>, watch_id: i64, revision: i64) -> WatchResponse {
-    WatchResponse { header: call.header(revision), watch_id, ..WatchResponse::default() }
 }
 
 /// An error as Go prints it. Clients look for this text to decide whether they log in again.
