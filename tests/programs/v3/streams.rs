@@ -35,10 +35,10 @@ async fn large_responses_are_split_only_on_request() {
 async fn many_watches_of_a_stream_get_small_and_large_events_in_order() {
     const WATCHES: usize = 200;
     let (member, client) = client::start(&[]).await;
-    // Only the first watch has the large event, and the second one drops all events.
+    // Only the first watch has the large event, and the third must not get the response of the second.
     let requests = (0..WATCHES).map(|id| match id {
         0 => json!({"create_request": prefix("")}),
-        1 => json!({"create_request": with(prefix("s"), json!({"filters": ["NOPUT"]}))}),
+        2 => json!({"create_request": with(prefix("s"), json!({"filters": ["NOPUT"]}))}),
         _ => json!({"create_request": prefix("s")}),
     });
     let mut stream = client.open("Watch");
@@ -53,7 +53,7 @@ async fn many_watches_of_a_stream_get_small_and_large_events_in_order() {
     client.put("small", "2").await;
 
     let mut expected = vec![vec![first, first + 2]; WATCHES];
-    (expected[0], expected[1]) = (vec![first, first + 1, first + 2], vec![]);
+    (expected[0], expected[2]) = (vec![first, first + 1, first + 2], vec![]);
     let mut received = [vec![vec![]; WATCHES], vec![vec![]; WATCHES]];
     let (mut events, mut responses) = ([0, 0], 2 * WATCHES);
     while let Some(api) = events.iter().position(|count| *count < 2 * WATCHES - 1) {
