@@ -10,7 +10,7 @@ use crate::proto::v3::mvccpb;
 use crate::store::v3::Batch;
 use pb::watch_create_request::FilterType;
 
-/// Responses share a buffer up to this size, in bytes. Its way to the socket costs more than their encoding.
+/// Responses share a buffer up to this size, in bytes. Sending each alone costs more than encoding it.
 pub(super) const BUFFER_BYTES: usize = 16 << 10;
 
 pub(super) fn response<B: Backend>(call: &Call<B>, watch_id: i64, revision: i64) -> WatchResponse {
