@@ -159,7 +159,7 @@ async fn respond_to<B: Backend>(
 #[cfg_attr(not(feature = "v3"), allow(unused_variables, clippy::unused_async, reason = "only v3 has calls"))]
 pub(super) async fn respond_to_call<B: Backend>(
     app: &Arc<App<B>>,
-    request: Request<Incoming>,
+    request: Request<tonic::body::Body>,
     connection: &ConnectionState,
 ) -> hyper::Response<tonic::body::Body> {
     // Browsers get here only through a proxy. They need `-cors`, because `authority` hides the host name.

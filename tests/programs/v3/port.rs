@@ -7,6 +7,7 @@ use crate::support::http::{Connection, Request};
 use crate::support::process::free_port;
 use quorate::internals::frontend::{ServeConfig, serve};
 use serde_json::json;
+use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -35,6 +36,10 @@ async fn start_port(config: ServeConfig) -> (Cluster, SocketAddr) {
     (cluster, address)
 }
 
+fn encode(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
 /// A client that sends any frames, and never grants more of its window.
 struct Frames(TcpStream);
 
@@ -50,10 +55,17 @@ impl Frames {
         client
     }
 
+    /// Waits until the client may use the windows of the server, which are larger than the default.
+    async fn connect_with_windows(address: SocketAddr) -> Self {
+        let mut client = Self::connect(address).await;
+        client.next(WINDOW_UPDATE).await.unwrap();
+        client.send(SETTINGS, ACK, 0, b"").await;
+        client
+    }
+
     async fn send(&mut self, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
-        let length = (payload.len() as u32).to_be_bytes();
         // The server may have closed the connection already.
-        _ = self.0.write_all(&[&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()).await;
+        _ = self.0.write_all(&encode(kind, flags, stream, payload)).await;
     }
 
     async fn open(&mut self, stream: u32, path: &str) {
@@ -80,13 +92,17 @@ impl Frames {
 
     /// Returns the payload of the next frame of this type, or `None` if the connection ends first.
     async fn next(&mut self, kind: u8) -> Option<Vec<u8>> {
+        Some(self.next_with_stream(kind).await?.1)
+    }
+
+    async fn next_with_stream(&mut self, kind: u8) -> Option<(u32, Vec<u8>)> {
         loop {
             let mut head = [0; 9];
             tokio::time::timeout(TIMEOUT, self.0.read_exact(&mut head)).await.expect("a frame").ok()?;
             let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
             self.0.read_exact(&mut payload).await.ok()?;
             if head[3] == kind {
-                return Some(payload);
+                return Some((u32::from_be_bytes([head[5], head[6], head[7], head[8]]), payload));
             }
         }
     }
@@ -159,32 +175,78 @@ async fn any_authority_is_accepted() {
     }
 }
 
+/// The client reads nothing until it has sent everything, so most requests wait in the member.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_burst_of_small_messages_is_answered() {
     const MESSAGES: usize = 10_000;
+    let renew = (1, "/etcdserverpb.Lease/LeaseKeepAlive", frame(b"\x08\x07"));
+    let watch = (3, "/etcdserverpb.Watch/Watch", frame(b"\x0a\x03\x0a\x01k"));
     let (_cluster, address) = start_port(ServeConfig::default()).await;
-    for (path, request) in [
-        ("/etcdserverpb.Lease/LeaseKeepAlive", frame(b"\x08\x07")),
-        ("/etcdserverpb.Watch/Watch", frame(b"\x0a\x03\x0a\x01k")),
+    for (calls, is_one_write) in [
+        (&[&renew][..], true),
+        (&[&watch], true),
+        (&[&renew, &watch], true),
+        (&[&renew], false),
+        (&[&watch], false),
     ] {
-        let mut client = Frames::connect(address).await;
-        // The burst is larger than the default windows, so it needs those of the server.
-        client.next(WINDOW_UPDATE).await.unwrap();
-        client.send(SETTINGS, ACK, 0, b"").await;
-        client.open(1, path).await;
-        for stream in [0, 1] {
-            client.send(WINDOW_UPDATE, 0, stream, &(1u32 << 30).to_be_bytes()).await;
+        let mut client = Frames::connect_with_windows(address).await;
+        let mut each = Vec::new();
+        for (stream, path, request) in calls {
+            client.open(*stream, path).await;
+            each.extend(encode(DATA, 0, *stream, request));
         }
-        let one = [&[0, 0, request.len() as u8, DATA, 0, 0, 0, 0, 1], &request[..]].concat();
-        client.0.write_all(&one.repeat(MESSAGES)).await.unwrap();
-        let mut received = Vec::new();
-        for number in 0..MESSAGES {
-            while received.len() < 5 || received.len() < 5 + usize::from(received[4]) {
-                received.extend(client.next(DATA).await.unwrap_or_else(|| panic!("{path}: only {number}")));
+        let burst = each.repeat(MESSAGES);
+        for piece in burst.chunks(if is_one_write { burst.len() } else { each.len() }) {
+            client.0.write_all(piece).await.unwrap();
+        }
+        client.send(WINDOW_UPDATE, 0, 0, &(1u32 << 30).to_be_bytes()).await;
+        for (stream, ..) in calls {
+            client.send(WINDOW_UPDATE, 0, *stream, &(1u32 << 30).to_be_bytes()).await;
+        }
+        let mut streams = HashMap::<u32, Vec<u8>>::new();
+        let mut responses = 0;
+        while responses < calls.len() * MESSAGES {
+            let next = client.next_with_stream(DATA).await;
+            let (stream, payload) =
+                next.unwrap_or_else(|| panic!("{calls:?}, {is_one_write}: only {responses}"));
+            let received = streams.entry(stream).or_default();
+            received.extend(payload);
+            while received.len() >= 5 && received.len() >= 5 + usize::from(received[4]) {
+                received.drain(..5 + usize::from(received[4]));
+                responses += 1;
             }
-            received.drain(..5 + usize::from(received[4]));
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_that_wait_use_up_the_window_of_their_stream() {
+    const FLOW_CONTROL_ERROR: [u8; 4] = [0, 0, 0, 3];
+    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let mut client = Frames::connect_with_windows(address).await;
+    client.send(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]).await; // streams have no window for responses
+    client.open(1, "/etcdserverpb.Watch/Watch").await;
+    // 500 KB, in more time than the member needs to read them.
+    for _ in 0..50 {
+        client.send(DATA, 0, 1, &frame(b"\x0a\x03\x0a\x01k").repeat(1000)).await;
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
+    assert_eq!(client.next(RST_STREAM).await.unwrap(), FLOW_CONTROL_ERROR);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_call_that_ends_early_returns_the_window_of_its_connection() {
+    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let mut client = Frames::connect_with_windows(address).await;
+    // Three times the window.
+    for stream in (1..400).step_by(2) {
+        client
+            .open(stream, if stream % 4 == 1 { "/no.Such/Method" } else { "/etcdserverpb.Watch/Watch" })
+            .await;
+        client.send(DATA, 0, stream, &[0xff; 16 << 10]).await;
+        assert!(client.next(RST_STREAM).await.is_some(), "stream {stream}");
+    }
+    assert!(client.call(401, "/etcdserverpb.KV/Range", b"\x0a\x01k").await);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -6,18 +6,20 @@ pub(super) const HEAD_BYTES: usize = 9;
 pub(super) const DATA: u8 = 0;
 pub(super) const HEADERS: u8 = 1;
 
+/// The flag of the last frame of a request.
+pub(super) const END_STREAM: u8 = 1;
+
 pub(super) struct Head {
     /// Of the payload, in bytes.
     pub(super) length: usize,
     pub(super) kind: u8,
     pub(super) flags: u8,
-    pub(super) stream: [u8; 4],
 }
 
 impl Head {
     /// The head at the beginning of `bytes`, if it is complete.
     pub(super) fn of(bytes: &[u8]) -> Option<Self> {
-        let [high, middle, low, kind, flags, stream @ ..] = *bytes.first_chunk::<HEAD_BYTES>()?;
-        Some(Self { length: u32::from_be_bytes([0, high, middle, low]) as usize, kind, flags, stream })
+        let [high, middle, low, kind, flags, ..] = *bytes.first_chunk::<HEAD_BYTES>()?;
+        Some(Self { length: u32::from_be_bytes([0, high, middle, low]) as usize, kind, flags })
     }
 }

@@ -10,8 +10,9 @@ mod authority;
 mod corked;
 mod frame;
 mod placement;
+mod request;
+mod response;
 mod rewritten;
-mod small_frames;
 mod tasks;
 mod unsent;
 
@@ -23,26 +24,24 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::state::{ConnectionState, Phase, ServerState};
 use crate::tls::Socket;
-use bytes::Bytes;
 use corked::Corked;
-use hyper::body::{Body, Frame, Incoming};
-use hyper::server::conn::http2;
-use hyper::service::service_fn;
+use h2::RecvStream;
+use h2::server::{Builder, SendResponse};
 use hyper::{Request, Response};
-use hyper_util::rt::TokioIo;
 use placement::Placement;
 use rewritten::Rewritten;
-use std::convert::Infallible;
-use std::pin::{Pin, pin};
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::task::{Context, Poll, ready};
+use std::task::{Poll, ready};
 use std::time::Duration;
-use tasks::Tasks;
+use tasks::{Spawner, Tasks};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tonic::Status;
+use tonic::body::Body;
 use unsent::{Message, Unsent};
 
 /// The beginning of the preface (RFC 9113, section 3.4).
@@ -55,9 +54,6 @@ const STREAM_WINDOW: u32 = CONNECTION_WINDOW / 4;
 
 /// A stream produces no further message while this much of it is unsent, in bytes.
 const SEND_BUFFER_BYTES: usize = 64 << 10;
-
-/// Messages are joined up to this size, in bytes. For the library, each costs more than its encoding.
-const JOINED_BYTES: usize = 16 << 10;
 
 /// Maximum size of the metadata of a call, in bytes.
 const HEAD_BYTES_MAX: u32 = 16 << 10;
@@ -101,7 +97,7 @@ pub(super) async fn serve<B: Backend>(
     let socket = Corked::new(placement.count(socket));
     let mut serving = pin!(serve_streams(&socket, &placement, app, state, server));
     let workers = Handle::current();
-    std::future::poll_fn(|context| {
+    poll_fn(|context| {
         if socket.with(|socket| socket.get_mut().follow_task()).is_err() {
             return Poll::Ready(());
         }
@@ -123,25 +119,12 @@ async fn serve_streams<B: Backend>(
     let streams = Arc::new(Streams { open: AtomicUsize::new(0), has_ended: AtomicBool::new(false), unsent });
     let mut tasks = Tasks::default();
     let spawner = tasks.spawner();
-    let service = service_fn(|request: Request<Incoming>| {
-        let others = streams.open.fetch_add(1, Ordering::Relaxed);
-        let is_short = placement::is_short(request.uri().path());
-        placement.on_call(is_short, others);
-        spawner.announce(is_short);
-        let stream = OpenStream { streams: Arc::clone(&streams), reserved: None };
-        // Boxed, because hyper keeps the memory of this future as long as the stream exists.
-        Box::pin(respond(Arc::clone(app), request, state.clone(), stream, others < FREE_STREAMS))
-    });
-    let connection = http2::Builder::new(tasks.spawner())
-        .max_concurrent_streams(app.config.max_streams)
-        // A client may cancel all its calls at once, before the server has seen them.
-        .max_pending_accept_reset_streams(1024)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .initial_stream_window_size(STREAM_WINDOW)
-        .max_send_buf_size(SEND_BUFFER_BYTES)
-        .max_header_list_size(HEAD_BYTES_MAX)
-        .auto_date_header(false)
-        .serve_connection(TokioIo::new(Rewritten::new(socket)), service);
+    let on_call = |request: Request<RecvStream>, reply| {
+        let stream = OpenStream::new(&streams, app, &request, placement);
+        start_call(app, state, &spawner, stream, request, reply);
+    };
+    let must_close = AtomicBool::new(false);
+    let connection = accept_calls(socket, app.config.max_streams, &must_close, on_call);
     let (mut connection, must_move) = (pin!(connection), || state.affinity().must_move());
     let mut lost = pin!(streams.unsent.lost(CONNECTION_WINDOW as usize));
     // The server comes first: if it is gone, so may be the runtime of the timers. The
@@ -155,7 +138,7 @@ async fn serve_streams<B: Backend>(
             return tracing::debug!(?result, "an HTTP/2 connection ended");
         }
     }
-    connection.as_mut().graceful_shutdown();
+    must_close.store(true, Ordering::Relaxed);
     tokio::select! {
         biased;
         _ = server.wait_for(|state| *state == ServerState::Aborting) => {}
@@ -165,82 +148,103 @@ async fn serve_streams<B: Backend>(
     }
 }
 
+/// Runs the protocol until the connection ends. Sends GOAWAY when it finds `must_close` set.
+async fn accept_calls(
+    socket: impl AsyncRead + AsyncWrite + Unpin,
+    streams_max: u32,
+    must_close: &AtomicBool,
+    on_call: impl Fn(Request<RecvStream>, SendResponse<Message>),
+) -> Result<(), h2::Error> {
+    let handshake = Builder::new()
+        .max_concurrent_streams(streams_max)
+        // A client may cancel all its calls at once, before the server has seen them.
+        .max_pending_accept_reset_streams(1024)
+        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_window_size(STREAM_WINDOW)
+        .max_send_buffer_size(SEND_BUFFER_BYTES)
+        .max_header_list_size(HEAD_BYTES_MAX)
+        .handshake(Rewritten::new(socket));
+    // Boxed, because this future would keep the memory of the handshake.
+    let mut connection = Box::pin(handshake).await?;
+    poll_fn(|context| {
+        if must_close.swap(false, Ordering::Relaxed) {
+            connection.graceful_shutdown();
+        }
+        while let Some((request, reply)) = ready!(connection.poll_accept(context)).transpose()? {
+            on_call(request, reply);
+        }
+        Poll::Ready(Ok(()))
+    })
+    .await
+}
+
+fn start_call<B: Backend>(
+    app: &Arc<App<B>>,
+    state: &ConnectionState,
+    spawner: &Spawner,
+    stream: OpenStream,
+    request: Request<RecvStream>,
+    reply: SendResponse<Message>,
+) {
+    let (head, frames) = request.into_parts();
+    let (body, receiver) = request::receive(frames);
+    if let Some(receiver) = receiver {
+        spawner.spawn(true, receiver);
+    }
+    let request = Request::from_parts(head, Body::new(body));
+    // Boxed, so that a long stream does not keep the memory of this future.
+    let response = Box::pin(respond(Arc::clone(app), request, state.clone(), stream.is_admitted));
+    spawner.spawn(stream.is_short, async move {
+        if let Err(error) = response::send(response, reply, &stream.streams.unsent).await {
+            tracing::debug!(%error, "an HTTP/2 stream ended early");
+        }
+        drop(stream);
+    });
+}
+
 async fn respond<B: Backend>(
     app: Arc<App<B>>,
-    request: Request<Incoming>,
+    request: Request<Body>,
     state: ConnectionState,
-    mut stream: OpenStream,
-    is_free: bool,
-) -> Result<Response<StreamBody>, Infallible> {
-    stream.reserved =
-        if is_free { None } else { app.client_memory.reserve(STREAM_BYTES + head_bytes(&request)) };
-    let response = if is_free || stream.reserved.is_some() {
+    is_admitted: bool,
+) -> Response<Body> {
+    if is_admitted {
         dispatch::respond_to_call(&app, request, &state).await
     } else {
         Status::from(BackendError::Overloaded).into_http()
-    };
-    Ok(response.map(|body| StreamBody { body, stream, postponed: None }))
+    }
 }
 
 /// Counts a stream until it is dropped.
 struct OpenStream {
     streams: Arc<Streams>,
-    reserved: Option<Reserved>,
+    is_short: bool,
+    /// Whether there is memory for it.
+    is_admitted: bool,
+    _reserved: Option<Reserved>,
+}
+
+impl OpenStream {
+    fn new<B>(
+        streams: &Arc<Streams>,
+        app: &App<B>,
+        request: &Request<RecvStream>,
+        placement: &Placement<'_>,
+    ) -> Self {
+        let others = streams.open.fetch_add(1, Ordering::Relaxed);
+        let is_short = placement::is_short(request.uri().path());
+        placement.on_call(is_short, others);
+        let is_free = others < FREE_STREAMS;
+        let reserved =
+            if is_free { None } else { app.client_memory.reserve(STREAM_BYTES + head_bytes(request)) };
+        let is_admitted = is_free || reserved.is_some();
+        Self { streams: Arc::clone(streams), is_short, is_admitted, _reserved: reserved }
+    }
 }
 
 impl Drop for OpenStream {
     fn drop(&mut self) {
         self.streams.has_ended.store(true, Ordering::Relaxed);
         self.streams.open.fetch_sub(1, Ordering::Relaxed);
-    }
-}
-
-type NextFrame = Option<Result<Frame<Message>, Status>>;
-
-/// Counts the messages of a response as unsent, and joins the small ones that are ready.
-struct StreamBody {
-    body: tonic::body::Body,
-    stream: OpenStream,
-    /// What the body returned after the last joined message.
-    postponed: Option<NextFrame>,
-}
-
-impl StreamBody {
-    fn count(&self, next: Option<Result<Frame<Bytes>, Status>>) -> NextFrame {
-        next.map(|frame| Ok(frame?.map_data(|bytes| self.stream.streams.unsent.add(bytes))))
-    }
-
-    fn join(&mut self, first: Bytes, context: &mut Context<'_>) -> Bytes {
-        let mut joined = Vec::new();
-        while first.len() + joined.len() < JOINED_BYTES
-            && let Poll::Ready(next) = Pin::new(&mut self.body).poll_frame(context)
-        {
-            let data = next.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref());
-            let Some(data) = data.filter(|data| data.len() < JOINED_BYTES) else {
-                self.postponed = Some(self.count(next));
-                break;
-            };
-            joined.extend_from_slice(data);
-        }
-        if joined.is_empty() { first } else { [&first[..], &joined].concat().into() }
-    }
-}
-
-impl Body for StreamBody {
-    type Data = Message;
-    type Error = Status;
-
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<NextFrame> {
-        let this = self.get_mut();
-        if let Some(next) = this.postponed.take() {
-            return Poll::Ready(next);
-        }
-        let next = ready!(Pin::new(&mut this.body).poll_frame(context));
-        let next = next.map(|frame| Ok(frame?.map_data(|first| this.join(first, context))));
-        Poll::Ready(this.count(next))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.postponed.is_none() && self.body.is_end_stream()
     }
 }

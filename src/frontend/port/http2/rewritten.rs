@@ -1,9 +1,12 @@
 //! Rewrites the frames that etcd accepts and the crate `h2` does not, before the library reads them.
 //!
 //! Invalid frames pass unchanged, and the library refuses them.
+//!
+//! The library reads until the socket is empty. So this pauses after a few small DATA frames, and lets
+//! `request` take them.
 
-use super::frame::{DATA, HEAD_BYTES, HEADERS, Head};
-use super::{authority, small_frames};
+use super::authority;
+use super::frame::{DATA, END_STREAM, HEAD_BYTES, HEADERS, Head};
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -14,6 +17,12 @@ const PREFACE_BYTES: usize = 24;
 /// The library refuses larger frames, so they are not buffered.
 const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 
+/// The library limits the number of waiting DATA frames with a smaller payload, in bytes.
+const SMALL_BYTES: usize = 256;
+
+/// Small frames between two pauses. The library keeps the memory for its longest queue of frames.
+const SMALL_FRAMES_MAX: usize = 8;
+
 /// The socket of an HTTP/2 connection, from its first byte on.
 pub(super) struct Rewritten<S> {
     socket: S,
@@ -21,31 +30,32 @@ pub(super) struct Rewritten<S> {
     input: Vec<u8>,
     /// Where the first unchecked frame begins. This may be beyond the end of `input`.
     checked: usize,
+    /// The small frames that were checked since the last pause.
+    small_frames: usize,
 }
 
 impl<S> Rewritten<S> {
     pub(super) fn new(socket: S) -> Self {
-        Self { socket, input: Vec::new(), checked: PREFACE_BYTES }
+        Self { socket, input: Vec::new(), checked: PREFACE_BYTES, small_frames: 0 }
     }
 
     fn check_frames(&mut self) {
-        while let Some(rest) = self.input.get(self.checked..)
+        while self.small_frames < SMALL_FRAMES_MAX
+            && let Some(rest) = self.input.get(self.checked..)
             && let Some(head) = Head::of(rest)
         {
-            let size = HEAD_BYTES + head.length;
-            let replacement = match head.kind {
-                HEADERS if head.length <= PAYLOAD_BYTES_MAX => {
-                    let Some(frame) = rest.get(..size) else { return };
-                    authority::replaced(frame, head.flags).map(|new| (size, new))
+            let mut size = HEAD_BYTES + head.length;
+            if head.kind == HEADERS && head.length <= PAYLOAD_BYTES_MAX {
+                let Some(frame) = rest.get(..size) else { return };
+                if let Some(new) = authority::replaced(frame, head.flags) {
+                    let old = self.checked..self.checked + size;
+                    size = new.len();
+                    self.input.splice(old, new);
                 }
-                DATA => small_frames::joined(rest),
-                _ => None,
-            };
-            let start = self.checked;
-            self.checked += replacement.as_ref().map_or(size, |(_, new)| new.len());
-            if let Some((old_size, new)) = replacement {
-                self.input.splice(start..start + old_size, new);
+            } else if head.kind == DATA && head.length < SMALL_BYTES && head.flags & END_STREAM == 0 {
+                self.small_frames += 1;
             }
+            self.checked += size;
         }
     }
 }
@@ -57,6 +67,12 @@ impl<S: AsyncRead + Unpin> AsyncRead for Rewritten<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         while self.input.is_empty() || self.checked == 0 {
+            if self.small_frames == SMALL_FRAMES_MAX {
+                self.small_frames = 0;
+                self.check_frames();
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             let before = buffer.filled().len();
             ready!(Pin::new(&mut self.socket).poll_read(context, buffer))?;
             if buffer.filled().len() == before {

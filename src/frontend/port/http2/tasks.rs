@@ -10,7 +10,6 @@ use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::task::AtomicWaker;
-use hyper::rt::Executor;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,36 +18,22 @@ use std::task::{Context, Poll, Wake, Waker};
 /// The connection and its streams take turns at most this often before other tasks may run.
 const PASSES_MAX: usize = 3;
 
-/// Takes the new streams from the library.
+/// Starts the work of streams. Only their connection may use it, because it does not wake its task.
 #[derive(Clone, Default)]
-pub(super) struct Spawner(Arc<Mutex<NewStreams>>);
-
-#[derive(Default)]
-struct NewStreams {
-    is_next_short: bool,
-    short: Vec<BoxFuture<'static, ()>>,
-}
+pub(super) struct Spawner(Arc<Mutex<Vec<BoxFuture<'static, ()>>>>);
 
 impl Spawner {
-    /// Describes the next stream. hyper spawns a stream right after it has passed the request on.
-    pub(super) fn announce(&self, is_short: bool) {
-        self.lock().is_next_short = is_short;
+    pub(super) fn spawn(&self, is_short: bool, work: impl Future<Output = ()> + Send + 'static) {
+        if is_short {
+            self.lock().push(Box::pin(work));
+        } else {
+            tokio::spawn(work);
+        }
     }
 
     /// Only one task uses this, so it never waits.
-    fn lock(&self) -> MutexGuard<'_, NewStreams> {
+    fn lock(&self) -> MutexGuard<'_, Vec<BoxFuture<'static, ()>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Spawner {
-    fn execute(&self, stream: F) {
-        let mut new = self.lock();
-        if std::mem::take(&mut new.is_next_short) {
-            new.short.push(Box::pin(stream));
-        } else {
-            tokio::spawn(stream);
-        }
     }
 }
 
@@ -108,7 +93,7 @@ impl Tasks {
                 if must_pause() {
                     return Poll::Pending;
                 }
-                let new = std::mem::take(&mut self.spawner.lock().short);
+                let new = std::mem::take(&mut *self.spawner.lock());
                 if streams_signal.take() || !new.is_empty() {
                     self.streams.extend(new);
                     let mut context = Context::from_waker(&streams_waker);
@@ -162,8 +147,7 @@ mod tests {
     /// A connection with one stream, which passes on what it receives.
     async fn forward(spawner: Spawner, input: oneshot::Receiver<u8>) -> u8 {
         let (sender, output) = oneshot::channel();
-        spawner.announce(true);
-        spawner.execute(async move { sender.send(input.await.unwrap()).unwrap() });
+        spawner.spawn(true, async move { sender.send(input.await.unwrap()).unwrap() });
         output.await.unwrap()
     }
 
@@ -182,11 +166,13 @@ mod tests {
     #[test]
     fn a_busy_stream_lets_other_tasks_run() {
         let (mut tasks, wakes) = (Tasks::default(), Arc::<Wakes>::default());
-        tasks.spawner().announce(true);
-        tasks.spawner().execute(std::future::poll_fn(|context| {
-            context.waker().wake_by_ref();
-            Poll::Pending
-        }));
+        tasks.spawner().spawn(
+            true,
+            std::future::poll_fn(|context| {
+                context.waker().wake_by_ref();
+                Poll::Pending
+            }),
+        );
         let connection = pin!(std::future::pending::<()>());
         assert_eq!(wakes.poll(pin!(tasks.run(connection, || false))), Poll::Pending);
         assert_eq!(wakes.count(), 1);
@@ -195,8 +181,7 @@ mod tests {
     #[tokio::test]
     async fn a_long_stream_does_not_use_the_budget_of_the_connection() {
         let mut tasks = Tasks::default();
-        tasks.spawner().announce(false);
-        tasks.spawner().execute(async {
+        tasks.spawner().spawn(false, async {
             loop {
                 tokio::task::coop::consume_budget().await;
             }

@@ -17,7 +17,7 @@ use crate::frontend::shared::state::ConnectionState;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::StreamBody;
-use hyper::body::{Frame, Incoming};
+use hyper::body::Frame;
 use hyper::header::CONTENT_TYPE;
 use hyper::{HeaderMap, Request, Response};
 use requests::Requests;
@@ -29,7 +29,7 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 /// Responds to a call. Each data frame of the body consists of whole messages.
 pub(crate) async fn respond<B: Backend>(
     app: &Arc<App<B>>,
-    request: Request<Incoming>,
+    request: Request<Body>,
     connection: &ConnectionState,
 ) -> Response<Body> {
     if let Some(service) = reflection::find(request.uri().path()) {
@@ -43,7 +43,7 @@ pub(crate) async fn respond<B: Backend>(
 
 async fn call<B: Backend>(
     app: &Arc<App<B>>,
-    request: Request<Incoming>,
+    request: Request<Body>,
     connection: &ConnectionState,
 ) -> Result<Response<Body>> {
     let (head, body) = request.into_parts();

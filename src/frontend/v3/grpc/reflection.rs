@@ -1,7 +1,6 @@
 //! Describes the services to tools such as grpcurl.
 
 use crate::proto::v3::DESCRIPTORS;
-use hyper::body::Incoming;
 use hyper::{Request, Response};
 use std::convert::Infallible;
 use std::sync::LazyLock;
@@ -13,7 +12,7 @@ use tower::util::BoxCloneSyncService;
 /// A request contains only the name of a file or a type.
 const REQUEST_BYTES_MAX: usize = 1024;
 
-type Service = BoxCloneSyncService<Request<Incoming>, Response<Body>, Infallible>;
+type Service = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
 static V1: LazyLock<Service> = LazyLock::new(|| {
     let service = builder().build_v1().expect("the generated descriptors are valid");
@@ -39,7 +38,7 @@ pub(super) fn find(path: &str) -> Option<Service> {
     }
 }
 
-pub(super) async fn respond(service: Service, request: Request<Incoming>) -> Response<Body> {
+pub(super) async fn respond(service: Service, request: Request<Body>) -> Response<Body> {
     let Ok(response) = service.oneshot(request).await;
     response
 }

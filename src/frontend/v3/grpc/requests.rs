@@ -8,13 +8,13 @@ use crate::frontend::v3::validate;
 use bytes::{Buf as _, Bytes};
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use http_body_util::BodyExt as _;
-use hyper::body::Incoming;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Sleep;
+use tonic::body::Body;
 use tonic::codec::{BufferSettings, DecodeBuf, Decoder};
 use tonic::{Code, Status, Streaming};
 
@@ -37,12 +37,7 @@ pub(super) struct Requests {
 }
 
 impl Requests {
-    pub(super) fn new(
-        body: Incoming,
-        config: &ServeConfig,
-        memory: &Arc<ClientMemory>,
-        is_stream: bool,
-    ) -> Self {
+    pub(super) fn new(body: Body, config: &ServeConfig, memory: &Arc<ClientMemory>, is_stream: bool) -> Self {
         let buffered = Arc::<AtomicUsize>::default();
         let counter = Arc::clone(&buffered);
         let body = body.map_frame(move |frame| {

@@ -1,0 +1,125 @@
+//! Takes the DATA frames of a request from the crate `h2` as soon as they arrive.
+//!
+//! Clients send each message in its own frame, and renew all their leases at once. `h2` needs much
+//! memory for each frame that waits, and closes a connection on which about 2,000 small ones do. So the
+//! bytes wait here instead. Flow control limits them: the client gets its window back only when the
+//! call has read them.
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use h2::{FlowControl, RecvStream};
+use hyper::body::{Body, Frame};
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+use tonic::Status;
+
+/// Frames are joined up to this size, in bytes. tonic keeps a buffer for the largest part.
+const PART_BYTES: usize = 1 << 10;
+
+#[derive(Default)]
+struct Inbox {
+    /// Copies, because a slice would keep a whole buffer of the connection.
+    parts: VecDeque<Vec<u8>>,
+    /// Set when no more bytes arrive, or the call wants no more.
+    end: Option<Result<(), Status>>,
+    receiver: Option<Waker>,
+    reader: Option<Waker>,
+}
+
+fn lock(inbox: &Mutex<Inbox>) -> MutexGuard<'_, Inbox> {
+    inbox.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Returns the body of a request. Unless it has arrived completely, the task of the connection must
+/// run the receiver.
+pub(super) fn receive(mut frames: RecvStream) -> (RequestBody, Option<Receiver>) {
+    let inbox = Arc::<Mutex<Inbox>>::default();
+    let body = RequestBody { inbox: Arc::clone(&inbox), window: frames.flow_control().clone() };
+    let mut receiver = Receiver { frames, inbox };
+    (body, (&mut receiver).now_or_never().is_none().then_some(receiver))
+}
+
+/// Fills the body until the request or the call ends.
+pub(super) struct Receiver {
+    frames: RecvStream,
+    inbox: Arc<Mutex<Inbox>>,
+}
+
+impl Future for Receiver {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
+        let Self { frames, inbox } = self.get_mut();
+        let mut inbox = lock(inbox);
+        while inbox.end.is_none()
+            && let Poll::Ready(next) = frames.poll_data(context)
+        {
+            match next {
+                Some(Ok(bytes)) => match inbox.parts.back_mut() {
+                    Some(last) if last.len() + bytes.len() <= PART_BYTES => last.extend_from_slice(&bytes),
+                    _ => inbox.parts.push_back(bytes.to_vec()),
+                },
+                Some(Err(error)) => inbox.end = Some(Err(error.into())),
+                None => inbox.end = Some(Ok(())),
+            }
+            if let Some(reader) = inbox.reader.take() {
+                reader.wake();
+            }
+        }
+        inbox.receiver = inbox.end.is_none().then(|| context.waker().clone());
+        if inbox.end.is_none() { Poll::Pending } else { Poll::Ready(()) }
+    }
+}
+
+impl Drop for Receiver {
+    fn drop(&mut self) {
+        let mut inbox = lock(&self.inbox);
+        inbox.end.get_or_insert_with(|| Err(Status::unavailable("the connection has ended")));
+        if let Some(reader) = inbox.reader.take() {
+            reader.wake();
+        }
+    }
+}
+
+pub(super) struct RequestBody {
+    inbox: Arc<Mutex<Inbox>>,
+    window: FlowControl,
+}
+
+impl Body for RequestBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let Self { inbox, window } = self.get_mut();
+        let mut inbox = lock(inbox);
+        if let Some(part) = inbox.parts.pop_front() {
+            _ = window.release_capacity(part.len()); // fails only if the stream was reset
+            return Poll::Ready(Some(Ok(Frame::data(part.into()))));
+        }
+        if let Some(end) = &inbox.end {
+            return Poll::Ready(end.clone().err().map(Err));
+        }
+        inbox.parts.shrink_to_fit();
+        inbox.reader = Some(context.waker().clone());
+        Poll::Pending
+    }
+}
+
+impl Drop for RequestBody {
+    fn drop(&mut self) {
+        let mut inbox = lock(&self.inbox);
+        inbox.end = Some(Ok(()));
+        for part in inbox.parts.drain(..) {
+            _ = self.window.release_capacity(part.len());
+        }
+        if let Some(receiver) = inbox.receiver.take() {
+            receiver.wake();
+        }
+    }
+}
