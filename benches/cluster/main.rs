@@ -71,7 +71,7 @@ struct Options {
     #[arg(conflicts_with_all = ["rows", "scenarios", "keys", "value_size"])]
     v3: Option<Vec<v3::Work>>,
     /// Compare with these other builds of Quorate instead of etcd, in short turns; for --rows, or for
-    /// the requests of --v3
+    /// the requests and watchers of --v3
     #[arg(long, value_name = "PATH", value_delimiter = ',')]
     #[arg(conflicts_with_all = ["steps", "scenarios", "quorate_only", "etcd_only"])]
     builds: Vec<PathBuf>,

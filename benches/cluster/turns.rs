@@ -3,13 +3,14 @@
 //! The speed of a virtual machine changes from second to second, by more than two builds differ. So a
 //! cluster of each build runs all the time, and the clusters get the load in short turns. The result is
 //! the median of the ratios of neighbouring turns. Turns are too short for checkpoints, so the processor
-//! time is that of the whole round.
+//! time is that of the whole round. For watchers, a turn is one event, and each delivery counts as a request.
 
 use crate::figures::median;
 use crate::histogram::Histogram;
 use crate::load::{self, Row, Workload};
 use crate::process::{Cluster, Product, cpu_time};
 use crate::report::format_duration;
+use crate::v3::watchers::{self, Watchers};
 use crate::{Failure, Options, machine, v3};
 use clap::ValueEnum as _;
 use rand::seq::SliceRandom as _;
@@ -24,11 +25,20 @@ const WARM_UP: Duration = Duration::from_millis(30);
 enum Work {
     V2(Row),
     V3(v3::Work),
+    Watchers { count: usize, connections: usize },
 }
 
 enum Load {
     V2(Row, Workload),
     V3(v3::Clients),
+    Watchers(Box<Watchers>),
+}
+
+struct Turn {
+    latencies: Histogram,
+    /// In which time the measured requests ended.
+    measured: Duration,
+    warm_up: Duration,
 }
 
 impl Load {
@@ -39,39 +49,57 @@ impl Load {
                 Self::V2(row, workload)
             }
             Work::V3(work) => Self::V3(v3::Clients::prepare(cluster.members(), work).await?),
+            Work::Watchers { count, connections } => {
+                Self::Watchers(Box::new(Watchers::prepare(cluster.members(), count, connections).await?))
+            }
         })
     }
 
-    /// Runs one turn. Returns the latencies of its requests.
-    async fn turn(&mut self, cluster: &Cluster) -> Result<Histogram, Failure> {
-        match self {
+    async fn turn(&mut self, cluster: &Cluster) -> Result<Turn, Failure> {
+        let latencies = match self {
             Self::V2(row, workload) => {
                 let members = cluster.members();
                 let outcome =
                     load::run_after(WARM_UP, *row, Product::Quorate, members, *workload, TURN).await?;
-                if outcome.failed == 0 { Ok(outcome.latencies) } else { Err("requests failed".into()) }
+                if outcome.failed == 0 { outcome.latencies } else { return Err("requests failed".into()) }
             }
             Self::V3(clients) => {
                 let start = Instant::now() + WARM_UP;
-                clients.run(start..start + TURN).await
+                clients.run(start..start + TURN).await?
             }
-        }
+            Self::Watchers(watchers) => {
+                let (latencies, measured) = watchers.notify().await?;
+                return Ok(Turn { latencies, measured, warm_up: Duration::ZERO });
+            }
+        };
+        Ok(Turn { latencies, measured: TURN, warm_up: WARM_UP })
     }
 }
 
 /// What one build has done.
 #[derive(Default)]
 struct Totals {
-    /// The number of requests in each turn.
+    /// Requests per second in each turn.
     turns: Vec<f64>,
+    /// With an estimate for the warm-ups.
+    requests: f64,
     latencies: Histogram,
     cpu_seconds: f64,
+    /// Memory per watcher in each round, in bytes.
+    memory: Vec<f64>,
 }
 
 impl Totals {
-    /// Processor time per request, in nanoseconds. The requests of the warm-ups are estimated.
+    fn add(&mut self, Turn { latencies, measured, warm_up }: &Turn) {
+        let rate = latencies.total() as f64 / measured.as_secs_f64();
+        self.turns.push(rate);
+        self.requests += rate * (*measured + *warm_up).as_secs_f64();
+        self.latencies.merge(latencies);
+    }
+
+    /// Processor time per request, in nanoseconds.
     fn cpu_per_request(&self) -> f64 {
-        self.cpu_seconds * 1e9 * TURN.div_duration_f64(TURN + WARM_UP) / self.latencies.total().max(1) as f64
+        self.cpu_seconds * 1e9 / self.requests.max(1.0)
     }
 
     /// The cells of the table, after the name of the build.
@@ -81,14 +109,15 @@ impl Totals {
         let mut ratios: Vec<f64> = ratios.collect();
         ratios.sort_by(f64::total_cmp);
         format!(
-            "{:.0} | {:.2} ({:.2} to {:.2}) | {} | {} | {:.2}",
-            self.latencies.total() as f64 / self.turns.len() as f64 / TURN.as_secs_f64(),
+            "{:.0} | {:.2} ({:.2} to {:.2}) | {} | {} | {:.2} | {}",
+            self.turns.iter().sum::<f64>() / self.turns.len() as f64,
             median(&ratios).unwrap_or_default(),
             ratios[ratios.len() / 4],
             ratios[ratios.len() * 3 / 4],
             format_duration(self.latencies.quantile(0.99)),
             format_duration(self.cpu_per_request() as u64),
             self.cpu_per_request() / first.cpu_per_request(),
+            self.memory.iter().map(|bytes| format!("{bytes:.0}")).collect::<Vec<_>>().join(", "),
         )
     }
 }
@@ -99,8 +128,8 @@ pub(crate) async fn compare(options: &Options, data_root: &Path) -> Result<(), F
     let mut text = format!(
         "# Builds of Quorate\n\nMachine: {}. {} members. Rounds: {}, each with new clusters and {turns} turns of \
          {TURN:?} for each build. Ratios are to the first build: the median of the turns, and their quartiles.\n\n\
-         | | build | requests/s | ratio | p99 | processor time per request | ratio |\n\
-         | --- | --- | ---: | ---: | ---: | ---: | ---: |\n",
+         | | build | requests/s | ratio | p99 | processor time per request | ratio | bytes per watcher |\n\
+         | --- | --- | ---: | ---: | ---: | ---: | ---: | ---: |\n",
         machine::describe(),
         options.members,
         options.rounds,
@@ -121,13 +150,18 @@ pub(crate) async fn compare(options: &Options, data_root: &Path) -> Result<(), F
 }
 
 fn works(options: &Options) -> Result<Vec<(String, Work)>, Failure> {
-    let titled = |work: &v3::Work| Some((work.title()?, Work::V3(*work)));
+    let titled = |work: &v3::Work| match work.watchers(options.builds.len() + 1) {
+        Some((count, connections)) => {
+            Some((watchers::title(count, connections), Work::Watchers { count, connections }))
+        }
+        None => Some((work.title()?, Work::V3(*work))),
+    };
     match options.v3.as_deref() {
         None => Ok(options.rows().iter().map(|row| (row.title.to_owned(), Work::V2(*row))).collect()),
         Some([]) => Ok(v3::Work::value_variants().iter().filter_map(titled).collect()),
         Some(works) => {
             let works: Option<_> = works.iter().map(titled).collect();
-            works.ok_or_else(|| "--builds measures only puts, swaps and ranges".into())
+            works.ok_or_else(|| "--builds measures no pages and no leases".into())
         }
     }
 }
@@ -144,6 +178,9 @@ async fn measure_round(
     for (build, totals) in builds.iter().zip(totals) {
         let cluster = Cluster::start(Product::Quorate, build, options.members, &[], data_root).await?;
         let load = Load::prepare(work, &cluster, options.workload()).await?;
+        if let (Load::Watchers(watchers), Work::Watchers { count, .. }) = (&load, work) {
+            totals.memory.push(watchers.memory as f64 / count as f64);
+        }
         running.push((cluster, load, totals));
     }
     for (cluster, _, totals) in &mut running {
@@ -151,10 +188,7 @@ async fn measure_round(
     }
     for _ in 0..turns {
         for (cluster, load, totals) in &mut running {
-            let latencies =
-                load.turn(cluster).await.map_err(|error| format!("{error}\n{}", cluster.logs()))?;
-            totals.turns.push(latencies.total() as f64);
-            totals.latencies.merge(&latencies);
+            totals.add(&load.turn(cluster).await.map_err(|error| format!("{error}\n{}", cluster.logs()))?);
         }
         running.shuffle(&mut rand::rng());
     }

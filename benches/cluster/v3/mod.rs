@@ -4,7 +4,7 @@ mod grpc;
 mod leases;
 mod pages;
 mod requests;
-mod watchers;
+pub(crate) mod watchers;
 
 use crate::Failure;
 use crate::figures::{Figures, Unit};
@@ -23,6 +23,8 @@ const TXN: &str = "/etcdserverpb.KV/Txn";
 
 /// More clients than this share connections, as the tasks of one program do.
 const CONNECTIONS_MAX: usize = 100;
+
+const WATCHERS: usize = 10_000;
 
 const VALUE: Bytes = Bytes::from_static(&[b'v'; 256]);
 
@@ -60,6 +62,16 @@ impl Work {
             Self::Range1 => Some((Kind::Range, 1)),
             Self::Range64 => Some((Kind::Range, 64)),
             Self::Pages | Self::Watchers | Self::WatcherConnections | Self::Leases => None,
+        }
+    }
+
+    /// The numbers of watchers and of their connections for each of several clusters. These share the
+    /// connections, because the load generator may not be allowed more files.
+    pub(crate) fn watchers(self, clusters: usize) -> Option<(usize, usize)> {
+        match self {
+            Self::Watchers => Some((WATCHERS, CONNECTIONS_MAX)),
+            Self::WatcherConnections => Some((WATCHERS / clusters, WATCHERS / clusters)),
+            _ => None,
         }
     }
 
@@ -104,7 +116,7 @@ pub(crate) async fn run(
     figures: &mut Figures,
 ) -> Result<(), Failure> {
     let results = Results { figures, product, title: String::new() };
-    let (watchers, leases) = (10_000 / divisor, 100_000 / divisor);
+    let (watchers, leases) = (WATCHERS / divisor, 100_000 / divisor);
     match work {
         Work::Pages => pages::measure(members, 100_000 / divisor, results).await,
         Work::Watchers => watchers::measure(members, watchers, CONNECTIONS_MAX, results).await,
