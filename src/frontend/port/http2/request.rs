@@ -16,7 +16,7 @@ use std::task::{Context, Poll, Waker};
 use tonic::Status;
 
 /// Frames are joined up to this size, in bytes. tonic keeps a buffer for the largest part.
-const PART_BYTES: usize = 1 << 10;
+const PART_BYTES: usize = 256;
 
 #[derive(Default)]
 struct Inbox {

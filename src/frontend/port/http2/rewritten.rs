@@ -20,8 +20,9 @@ const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 /// The library limits the number of waiting DATA frames with a smaller payload, in bytes.
 const SMALL_BYTES: usize = 256;
 
-/// Small frames between two pauses. The library keeps the memory for its longest queue of frames.
-const SMALL_FRAMES_MAX: usize = 8;
+/// Small frames between two pauses. The library keeps the memory for its longest queue of frames,
+/// rounded up to a power of two, and the head of a call is in that queue too.
+const SMALL_FRAMES_MAX: usize = 7;
 
 /// The socket of an HTTP/2 connection, from its first byte on.
 pub(super) struct Rewritten<S> {
