@@ -220,13 +220,23 @@ async fn a_burst_of_small_messages_is_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn small_messages_for_a_call_that_has_ended_do_not_close_the_connection() {
+    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let mut client = Frames::connect_with_windows(address).await;
+    client.open(1, "/no.Such/Method").await;
+    client.next(HEADERS).await.unwrap();
+    client.0.write_all(&encode(DATA, 0, 1, &frame(b"\x08\x07")).repeat(10_000)).await.unwrap();
+    assert!(client.call(3, "/etcdserverpb.KV/Range", b"\x0a\x01k").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn requests_that_wait_use_up_the_window_of_their_stream() {
     const FLOW_CONTROL_ERROR: [u8; 4] = [0, 0, 0, 3];
     let (_cluster, address) = start_port(ServeConfig::default()).await;
     let mut client = Frames::connect_with_windows(address).await;
     client.send(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]).await; // streams have no window for responses
     client.open(1, "/etcdserverpb.Watch/Watch").await;
-    // 500 KB, in more time than the member needs to read them.
+    // Sends 500 KB slowly, so the member could read all of it.
     for _ in 0..50 {
         client.send(DATA, 0, 1, &frame(b"\x0a\x03\x0a\x01k").repeat(1000)).await;
         tokio::time::sleep(Duration::from_millis(2)).await;

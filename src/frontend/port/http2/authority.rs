@@ -8,11 +8,10 @@
 //! Only an empty value grows, by one byte. If that evicts an entry too early, the connection fails
 //! with an unknown index, and the client opens another.
 
-use super::frame::HEAD_BYTES;
+use super::frame::{HEAD_BYTES, PADDED};
 use std::ops::Range;
 
-// Flags of a HEADERS frame (RFC 9113, section 6.2).
-const PADDED: u8 = 0x08;
+/// A flag of a HEADERS frame (RFC 9113, section 6.2).
 const PRIORITY: u8 = 0x20;
 
 /// The index of `:authority` in the static table, and the name as a string: plain and in Huffman code.

@@ -6,8 +6,9 @@ pub(super) const HEAD_BYTES: usize = 9;
 pub(super) const DATA: u8 = 0;
 pub(super) const HEADERS: u8 = 1;
 
-/// The flag of the last frame of a request.
+// Flags.
 pub(super) const END_STREAM: u8 = 1;
+pub(super) const PADDED: u8 = 8;
 
 pub(super) struct Head {
     /// Of the payload, in bytes.

@@ -29,7 +29,7 @@ use h2::RecvStream;
 use h2::server::{Builder, SendResponse};
 use hyper::{Request, Response};
 use placement::Placement;
-use rewritten::Rewritten;
+use rewritten::{Rewritten, Turn};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -155,6 +155,7 @@ async fn accept_calls(
     must_close: &AtomicBool,
     on_call: impl Fn(Request<RecvStream>, SendResponse<Message>),
 ) -> Result<(), h2::Error> {
+    let turn = Turn::default();
     let handshake = Builder::new()
         .max_concurrent_streams(streams_max)
         // A client may cancel all its calls at once, before the server has seen them.
@@ -163,10 +164,13 @@ async fn accept_calls(
         .initial_window_size(STREAM_WINDOW)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX)
-        .handshake(Rewritten::new(socket));
+        // `Turn` limits the small frames that wait. This budget would also count discarded ones.
+        .data_frame_budget(usize::MAX)
+        .handshake(Rewritten::new(socket, &turn));
     // Boxed, because this future would keep the memory of the handshake.
     let mut connection = Box::pin(handshake).await?;
     poll_fn(|context| {
+        turn.begin();
         if must_close.swap(false, Ordering::Relaxed) {
             connection.graceful_shutdown();
         }

@@ -1,9 +1,8 @@
 //! Takes the DATA frames of a request from the crate `h2` as soon as they arrive.
 //!
 //! Clients send each message in its own frame, and renew all their leases at once. `h2` needs much
-//! memory for each frame that waits, and closes a connection on which about 2,000 small ones do. So the
-//! bytes wait here instead. Flow control limits them: the client gets its window back only when the
-//! call has read them.
+//! more memory for a small frame than its size. So the bytes wait here instead. Flow control limits
+//! them: the client gets its window back only when the call has read them.
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -99,7 +98,7 @@ impl Body for RequestBody {
         let Self { inbox, window } = self.get_mut();
         let mut inbox = lock(inbox);
         if let Some(part) = inbox.parts.pop_front() {
-            _ = window.release_capacity(part.len()); // fails only if the stream was reset
+            _ = window.release_capacity(part.len()); // fails only for more than has arrived
             return Poll::Ready(Some(Ok(Frame::data(part.into()))));
         }
         if let Some(end) = &inbox.end {

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, ready};
 use tonic::Status;
 use tonic::body::Body;
 
-/// Messages are joined up to this size, in bytes. For the library, each costs more than its encoding.
+/// Messages are joined up to this size, in bytes. For `h2`, each costs more than its encoding.
 const JOINED_BYTES: usize = 16 << 10;
 
 /// Waits for a response and sends it. Drops it as soon as the client cancels the call.

@@ -2,13 +2,14 @@
 //!
 //! Invalid frames pass unchanged, and the library refuses them.
 //!
-//! The library reads until the socket is empty. So this pauses after a few small DATA frames, and lets
-//! `request` take them.
+//! The library reads until the socket is empty, and needs over 200 bytes for each DATA frame that
+//! waits. So it gets only a few small ones in each turn. `request` takes them between the turns.
 
 use super::authority;
-use super::frame::{DATA, END_STREAM, HEAD_BYTES, HEADERS, Head};
+use super::frame::{DATA, END_STREAM, HEAD_BYTES, HEADERS, Head, PADDED};
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -17,31 +18,52 @@ const PREFACE_BYTES: usize = 24;
 /// The library refuses larger frames, so they are not buffered.
 const PAYLOAD_BYTES_MAX: usize = 16 << 10;
 
-/// The library limits the number of waiting DATA frames with a smaller payload, in bytes.
+/// A DATA frame is small if its payload is below this size, in bytes.
 const SMALL_BYTES: usize = 256;
 
-/// Small frames between two pauses. The library keeps the memory for its longest queue of frames,
-/// rounded up to a power of two, and the head of a call is in that queue too.
+/// Small frames in one turn. The library keeps the memory for its longest queue, rounded up to a
+/// power of two. With the head of their call, these frames need 8 places.
 const SMALL_FRAMES_MAX: usize = 7;
 
+/// Counts the small frames of the present turn of a connection.
+#[derive(Default)]
+pub(super) struct Turn(AtomicUsize);
+
+impl Turn {
+    pub(super) fn begin(&self) {
+        self.0.store(0, Ordering::Relaxed);
+    }
+
+    fn is_over(&self) -> bool {
+        self.0.load(Ordering::Relaxed) >= SMALL_FRAMES_MAX
+    }
+
+    fn count(&self, head: &Head) {
+        let may_be_small = head.length < SMALL_BYTES || head.flags & PADDED != 0;
+        // The limit on streams bounds the number of last frames.
+        if head.kind == DATA && may_be_small && head.flags & END_STREAM == 0 {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
+
 /// The socket of an HTTP/2 connection, from its first byte on.
-pub(super) struct Rewritten<S> {
+pub(super) struct Rewritten<'a, S> {
     socket: S,
     /// Bytes that the library has not read yet: at most one read, and one incomplete frame.
     input: Vec<u8>,
     /// Where the first unchecked frame begins. This may be beyond the end of `input`.
     checked: usize,
-    /// The small frames that were checked since the last pause.
-    small_frames: usize,
+    turn: &'a Turn,
 }
 
-impl<S> Rewritten<S> {
-    pub(super) fn new(socket: S) -> Self {
-        Self { socket, input: Vec::new(), checked: PREFACE_BYTES, small_frames: 0 }
+impl<'a, S> Rewritten<'a, S> {
+    pub(super) fn new(socket: S, turn: &'a Turn) -> Self {
+        Self { socket, input: Vec::new(), checked: PREFACE_BYTES, turn }
     }
 
     fn check_frames(&mut self) {
-        while self.small_frames < SMALL_FRAMES_MAX
+        while !self.turn.is_over()
             && let Some(rest) = self.input.get(self.checked..)
             && let Some(head) = Head::of(rest)
         {
@@ -53,24 +75,22 @@ impl<S> Rewritten<S> {
                     size = new.len();
                     self.input.splice(old, new);
                 }
-            } else if head.kind == DATA && head.length < SMALL_BYTES && head.flags & END_STREAM == 0 {
-                self.small_frames += 1;
             }
+            self.turn.count(&head);
             self.checked += size;
         }
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Rewritten<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for Rewritten<'_, S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.check_frames();
         while self.input.is_empty() || self.checked == 0 {
-            if self.small_frames == SMALL_FRAMES_MAX {
-                self.small_frames = 0;
-                self.check_frames();
+            if self.turn.is_over() {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
@@ -91,7 +111,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Rewritten<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Rewritten<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Rewritten<'_, S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -118,5 +138,44 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Rewritten<S> {
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.socket).poll_shutdown(context)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt as _;
+    use tokio::io::AsyncReadExt as _;
+
+    #[test]
+    fn a_turn_has_few_small_frames_and_any_number_of_others() {
+        const FRAMES: usize = 30;
+        for (what, kind, flags, length, per_turn) in [
+            ("small", DATA, 0, SMALL_BYTES - 1, SMALL_FRAMES_MAX),
+            ("padded", DATA, PADDED, 300, SMALL_FRAMES_MAX),
+            ("large", DATA, 0, SMALL_BYTES, FRAMES),
+            ("last", DATA, END_STREAM, 1, FRAMES),
+            ("ping", 6, 0, 8, FRAMES),
+        ] {
+            let head = [&(length as u32).to_be_bytes()[1..], &[kind, flags, 0, 0, 0, 1]].concat();
+            let frame = [head, vec![7; length]].concat();
+            let input = [vec![0; PREFACE_BYTES], frame.repeat(FRAMES)].concat();
+            for read_bytes in [1, 100, 1 << 20] {
+                let (turn, mut buffer, mut output) = (Turn::default(), vec![0; read_bytes], Vec::new());
+                let mut socket = Rewritten::new(&input[..], &turn);
+                for turns in 1..=FRAMES.div_ceil(per_turn) {
+                    turn.begin();
+                    // The library asks again after each call that it accepts.
+                    for _ in 0..3 {
+                        while let Some(Ok(count @ 1..)) = socket.read(&mut buffer).now_or_never() {
+                            output.extend_from_slice(&buffer[..count]);
+                        }
+                    }
+                    let frames = (output.len() - PREFACE_BYTES).div_ceil(frame.len());
+                    assert_eq!(frames, FRAMES.min(turns * per_turn), "{what}, {read_bytes}");
+                }
+                assert_eq!(output, input, "{what}, {read_bytes}");
+            }
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Runs short calls in the task of their connection.
+//! Runs short calls, and the receivers of all requests, in the task of their connection.
 //!
 //! With its own task, a call goes back and forth between tasks, and often between threads: the
 //! connection reads it, the stream answers it, and the connection writes the answer.
@@ -23,6 +23,7 @@ const PASSES_MAX: usize = 3;
 pub(super) struct Spawner(Arc<Mutex<Vec<BoxFuture<'static, ()>>>>);
 
 impl Spawner {
+    /// Work is short if it needs little processor time between two events of its connection.
     pub(super) fn spawn(&self, is_short: bool, work: impl Future<Output = ()> + Send + 'static) {
         if is_short {
             self.lock().push(Box::pin(work));
@@ -62,7 +63,7 @@ impl Wake for Signal {
     }
 }
 
-/// The short streams of one connection. Dropping this cancels them.
+/// The short work of one connection. Dropping this cancels it.
 #[derive(Default)]
 pub(super) struct Tasks {
     spawner: Spawner,
