@@ -3,7 +3,9 @@
 //! The speed of a virtual machine changes from second to second, by more than two builds differ. So a
 //! cluster of each build runs all the time, and the clusters get the load in short turns. The result is
 //! the median of the ratios of neighbouring turns. Turns are too short for checkpoints, so the processor
-//! time is that of the whole round. For watchers, a turn is one event, and each delivery counts as a request.
+//! time is that of the whole round.
+//!
+//! For watchers, a turn is one event, and each delivery counts as a request.
 
 use crate::figures::median;
 use crate::histogram::Histogram;
@@ -36,7 +38,7 @@ enum Load {
 
 struct Turn {
     latencies: Histogram,
-    /// In which time the measured requests ended.
+    /// The time in which these requests ended.
     measured: Duration,
     warm_up: Duration,
 }
@@ -81,7 +83,8 @@ impl Load {
 struct Totals {
     /// Requests per second in each turn.
     turns: Vec<f64>,
-    /// With an estimate for the warm-ups.
+    measured: Duration,
+    /// The number of all requests. Those of the warm-ups are estimated.
     requests: f64,
     latencies: Histogram,
     cpu_seconds: f64,
@@ -93,6 +96,7 @@ impl Totals {
     fn add(&mut self, Turn { latencies, measured, warm_up }: &Turn) {
         let rate = latencies.total() as f64 / measured.as_secs_f64();
         self.turns.push(rate);
+        self.measured += *measured;
         self.requests += rate * (*measured + *warm_up).as_secs_f64();
         self.latencies.merge(latencies);
     }
@@ -110,7 +114,7 @@ impl Totals {
         ratios.sort_by(f64::total_cmp);
         format!(
             "{:.0} | {:.2} ({:.2} to {:.2}) | {} | {} | {:.2} | {}",
-            self.turns.iter().sum::<f64>() / self.turns.len() as f64,
+            self.latencies.total() as f64 / self.measured.as_secs_f64(),
             median(&ratios).unwrap_or_default(),
             ratios[ratios.len() / 4],
             ratios[ratios.len() * 3 / 4],
@@ -127,7 +131,7 @@ pub(crate) async fn compare(options: &Options, data_root: &Path) -> Result<(), F
     let turns = Duration::from_secs_f64(options.seconds).as_millis().div_ceil(TURN.as_millis()) as u32;
     let mut text = format!(
         "# Builds of Quorate\n\nMachine: {}. {} members. Rounds: {}, each with new clusters and {turns} turns of \
-         {TURN:?} for each build. Ratios are to the first build: the median of the turns, and their quartiles.\n\n\
+         {TURN:?} or one event for each build. Ratios are to the first build: the median of the turns, and their quartiles.\n\n\
          | | build | requests/s | ratio | p99 | processor time per request | ratio | bytes per watcher |\n\
          | --- | --- | ---: | ---: | ---: | ---: | ---: | ---: |\n",
         machine::describe(),

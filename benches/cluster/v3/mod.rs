@@ -65,8 +65,8 @@ impl Work {
         }
     }
 
-    /// The numbers of watchers and of their connections for each of several clusters. These share the
-    /// connections, because the load generator may not be allowed more files.
+    /// The numbers of watchers and of their connections for each of several clusters. The sum
+    /// of the connections stays the same, because the load generator may not open more files.
     pub(crate) fn watchers(self, clusters: usize) -> Option<(usize, usize)> {
         match self {
             Self::Watchers => Some((WATCHERS, CONNECTIONS_MAX)),

@@ -55,7 +55,8 @@ impl Watchers {
         Ok(Self { writer, watching, each, events: 0, memory })
     }
 
-    /// Writes one key. Returns the time from the put to each delivery, and to the last one.
+    /// Writes one key. Returns the time until the connection of each watcher has all its events,
+    /// and the longest of these times.
     pub(crate) async fn notify(&mut self) -> Result<(Histogram, Duration), Failure> {
         self.events += 1;
         let request = put(key(PREFIX, self.events), VALUE);
