@@ -230,6 +230,16 @@ async fn small_messages_for_a_call_that_has_ended_do_not_close_the_connection() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn empty_frames_are_ignored() {
+    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let mut client = Frames::connect(address).await;
+    client.open(1, "/etcdserverpb.KV/Range").await;
+    client.0.write_all(&encode(DATA, 0, 1, b"").repeat(1000)).await.unwrap();
+    client.send(DATA, END_STREAM, 1, &frame(b"\x0a\x01k")).await;
+    assert!(client.next(DATA).await.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn requests_that_wait_use_up_the_window_of_their_stream() {
     const FLOW_CONTROL_ERROR: [u8; 4] = [0, 0, 0, 3];
     let (_cluster, address) = start_port(ServeConfig::default()).await;

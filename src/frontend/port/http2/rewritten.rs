@@ -75,6 +75,10 @@ impl<'a, S> Rewritten<'a, S> {
                     size = new.len();
                     self.input.splice(old, new);
                 }
+            } else if (head.kind, head.flags, head.length) == (DATA, 0, 0) {
+                // This frame means nothing, but the library closes a connection after 100 of them.
+                self.input.drain(self.checked..self.checked + size);
+                size = 0;
             }
             self.turn.count(&head);
             self.checked += size;
