@@ -1,7 +1,7 @@
 //! The rights of a role as ranges, which is how the v3 API shows and changes them.
 
 use super::key_range::KeyRange;
-use super::roles::{Grant, Role};
+use super::roles::{Grant, Permissions, Role};
 use std::collections::BTreeMap;
 
 impl Role {
@@ -18,11 +18,16 @@ impl Role {
         by_keys.into_iter().map(|(keys, [read, write])| Grant { keys, read, write }).collect()
     }
 
-    /// Adds a right, or replaces the one to the same keys. If a pattern can express it, it is stored
-    /// as one, so that the v2 API can revoke it.
+    /// Adds a right of the v3 API, or replaces the one to the same keys.
+    ///
+    /// It is stored as a pattern only if that allows no more. In the v2 API, a pattern for one key also
+    /// lets a directory of this name expire, and a pattern for writing also allows comparisons.
     pub fn grant(&mut self, grant: Grant) {
         self.revoke(&grant.keys);
-        let Some(pattern) = grant.keys.to_pattern() else { return self.ranges.push(grant) };
+        let means_the_same = |pattern: &String| !grant.write || (grant.read && pattern.ends_with('*'));
+        let Some(pattern) = grant.keys.to_pattern().filter(means_the_same) else {
+            return self.ranges.push(grant);
+        };
         for (is_granted, patterns) in
             [(grant.read, &mut self.permissions.read), (grant.write, &mut self.permissions.write)]
         {
@@ -43,5 +48,45 @@ impl Role {
                 .count();
         }
         removed > 0
+    }
+
+    /// Returns the rights that patterns can express, which is how the v2 API shows them.
+    pub(super) fn as_patterns(&self) -> Permissions {
+        let mut shown = self.permissions.clone();
+        for grant in &self.ranges {
+            let Some(pattern) = grant.keys.to_pattern() else { continue };
+            for (is_granted, patterns) in [(grant.read, &mut shown.read), (grant.write, &mut shown.write)] {
+                if is_granted {
+                    patterns.get_or_insert_default().push(pattern.clone());
+                }
+            }
+        }
+        for (all, stored) in
+            [(&mut shown.read, &self.permissions.read), (&mut shown.write, &self.permissions.write)]
+        {
+            if all != stored {
+                all.get_or_insert_default().sort_unstable();
+            }
+        }
+        shown
+    }
+
+    /// Stores a changed result of [`Self::as_patterns`]. The rights of the v3 API in it remain ranges.
+    pub(super) fn set_patterns(&mut self, mut shown: Permissions) {
+        self.ranges.retain_mut(|grant| {
+            let Some(pattern) = grant.keys.to_pattern() else { return true };
+            let take = |patterns: &mut Option<Vec<String>>| {
+                patterns.as_mut().is_some_and(|all| all.extract_if(.., |other| *other == pattern).count() > 0)
+            };
+            grant.read = grant.read && take(&mut shown.read);
+            grant.write = grant.write && take(&mut shown.write);
+            grant.read || grant.write
+        });
+        self.permissions = shown;
+    }
+
+    /// Returns the rights that no pattern can express.
+    pub fn other_ranges(&self) -> impl Iterator<Item = &Grant> {
+        self.ranges.iter().filter(|grant| grant.keys.to_pattern().is_none())
     }
 }

@@ -7,7 +7,8 @@
 //!
 //! A right is a pattern: a path, or the beginning of a path followed by `*`. `/a/*` covers `/a/`
 //! and everything below it, but not `/a`. `/a*` also covers `/ab`. The v3 API can also grant any
-//! other range of keys.
+//! other range of keys. A pattern allows all that it does in the v2 API of etcd. A range allows a v2
+//! request only what it would allow a v3 request; see [`Role::grant`].
 
 mod error;
 mod grants;

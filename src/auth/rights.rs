@@ -35,6 +35,16 @@ impl Auth {
         })
     }
 
+    /// Whether a pattern gives a user the right to a path. Such a right allows all that it does in the
+    /// v2 API of etcd.
+    #[must_use]
+    pub fn has_pattern(&self, user: Option<&str>, access: Access, path: &[u8]) -> bool {
+        self.is_root(user)
+            || self
+                .roles_of(user)
+                .any(|role| role.patterns(access).iter().any(|pattern| covers(pattern, path, false)))
+    }
+
     /// Whether the rights of a user together cover a range in the notation of the v3 API.
     #[must_use]
     pub fn allows_range(&self, user: Option<&str>, access: Access, key: &[u8], range_end: &[u8]) -> bool {
@@ -42,7 +52,19 @@ impl Auth {
             return self.allows(user, access, key, false);
         }
         let wanted = KeyRange::new(key, range_end);
-        self.ranges(user, access).is_none_or(|ranges| ranges.iter().any(|keys| keys.covers(&wanted)))
+        // A user can have thousands of rights, so only those that may overlap the range are copied and sorted.
+        let is_near_pattern = |pattern: &&String| {
+            let start = pattern.strip_suffix('*').unwrap_or(pattern).as_bytes();
+            wanted.start.starts_with(start) || wanted.contains(start)
+        };
+        let near = self.roles_of(user).flat_map(|role| {
+            let patterns = role.patterns(access).iter().filter(is_near_pattern);
+            let ranges = role
+                .ranges(access)
+                .filter(|keys| keys.contains(&wanted.start) || wanted.contains(&keys.start));
+            patterns.filter_map(|pattern| KeyRange::of_pattern(pattern)).chain(ranges.cloned())
+        });
+        self.is_root(user) || KeyRange::merged(near.collect()).iter().any(|keys| keys.covers(&wanted))
     }
 
     /// The keys that a user may access, sorted and without overlaps. `None` for root.
@@ -51,11 +73,15 @@ impl Auth {
         if self.is_root(user) {
             return None;
         }
-        let ranges = self.role_names(user).filter_map(|name| self.roles.get(name)).flat_map(|role| {
+        let ranges = self.roles_of(user).flat_map(|role| {
             let patterns = role.patterns(access).iter().filter_map(|pattern| KeyRange::of_pattern(pattern));
             patterns.chain(role.ranges(access).cloned())
         });
         Some(KeyRange::merged(ranges.collect()))
+    }
+
+    fn roles_of(&self, user: Option<&str>) -> impl Iterator<Item = &Role> {
+        self.role_names(user).filter_map(|name| self.roles.get(name))
     }
 
     /// The roles of a user, also those that do not exist.

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 pub struct Role {
     /// The keys that its users may access.
     pub permissions: Permissions,
-    /// Further keys, which no pattern can express.
+    /// Rights of the v3 API that no pattern can express, or for which a pattern would allow more.
     pub ranges: Vec<Grant>,
 }
 
@@ -59,7 +59,7 @@ impl Auth {
             return Ok(Permissions::all());
         }
         let role = self.roles.get(name).ok_or_else(|| AuthError::NoRole(name.to_owned()))?;
-        Ok(role.permissions.clone())
+        Ok(role.as_patterns())
     }
 
     /// Creates a role.
@@ -104,7 +104,7 @@ impl Auth {
         if new == old && !(name == GUEST && revoke.is_some_and(|revoke| !revoke.is_empty())) {
             return Err(AuthError::RoleUnchanged);
         }
-        self.roles.entry(name.to_owned()).or_default().permissions = new.clone();
+        self.roles.entry(name.to_owned()).or_default().set_patterns(new.clone());
         Ok(new)
     }
 

@@ -148,6 +148,26 @@ fn a_range_is_stored_as_a_pattern_if_there_is_one() {
 }
 
 #[test]
+fn the_v2_api_shows_and_revokes_a_right_of_v3_but_does_not_widen_it() {
+    let mut auth = auth();
+    let role = auth.roles.get_mut("app").unwrap();
+    role.grant(Grant { keys: KeyRange::new(b"/one", b""), read: true, write: true });
+    role.grant(Grant { keys: KeyRange::prefix(b"/b/"), read: false, write: true });
+    let shown = permissions(&["/a/*", "/exact", "/one"], &["/a/*", "/b/*", "/one", "/q"]);
+    assert_eq!(auth.role("app"), Ok(shown));
+    let (read_b, read_one) = (permissions(&["/b/*"], &[]), permissions(&["/one"], &[]));
+    let shown = auth.update_role("app", Some(&read_b), Some(&read_one)).unwrap();
+    assert_eq!(shown, permissions(&["/a/*", "/b/*", "/exact"], &["/a/*", "/b/*", "/one", "/q"]));
+    assert_eq!(auth.role("app"), Ok(shown));
+    for (path, is_pattern) in [("/one", false), ("/b/k", false), ("/q", true)] {
+        assert!(auth.allows(Some("ann"), Access::Write, path.as_bytes(), false), "{path}");
+        assert_eq!(auth.has_pattern(Some("ann"), Access::Write, path.as_bytes()), is_pattern, "{path}");
+    }
+    auth.update_role("app", None, Some(&permissions(&[], &["/one", "/b/*"]))).unwrap();
+    assert_eq!(auth.roles["app"].ranges, []);
+}
+
+#[test]
 fn a_range_is_allowed_if_each_of_its_keys_is() {
     const BOUNDS: [&[u8]; 6] = [b"\0", b"a", b"a\0", b"a\xff", b"b", b"\xff"];
     let keys: Vec<Vec<u8>> =

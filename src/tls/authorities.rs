@@ -118,6 +118,14 @@ impl Authorities {
         let mut problem = CertificateError::UnknownIssuer;
         for authority in self.trusted().filter(is_candidate) {
             match chain_to(authority, certificate, &presented[1..]) {
+                // OpenSSL lets a trusted certificate issue others if only its key usage allows that.
+                Ok(_) if authority != certificate && !may_issue(authority) => {
+                    problem = other(
+                        "certificate was issued by a trusted one that is no authority; create the authority with \
+                         basicConstraints=CA:TRUE"
+                            .to_owned(),
+                    );
+                }
                 Ok(chain) => return Ok(chain),
                 Err(CertificateError::UnknownIssuer) if is_namesake(certificate, authority) => {
                     match verify_namesake(certificate, authority, side) {

@@ -194,6 +194,8 @@ def add_unfit_certificates(pki):
     pki.issue("server-only", 31, "x509", "ca", extensions="extendedKeyUsage=serverAuth")
     pki.issue("signed-by-leaf", 32, "x509", "good", subject="root")
     pki.issue("namesake", 33, "x509", "good", extensions=NO_KEY_IDS)
+    pki.issue("signer", 34, "x509", "ca", extensions="keyUsage=digitalSignature,keyCertSign", subject="signer")
+    pki.issue("signed-by-signer", 35, "x509", "signer", subject="root")
     pki.join("signed-by-leaf", ["signed-by-leaf", "good"])
 
 

@@ -81,6 +81,9 @@ TLS = [
           probe=lambda member: accepted_callers(member, ("good", "sha1", "server-only", "signed-by-leaf"))),
     Setup("a trusted certificate that is no authority", f"{MUTUAL} {TRUSTED}", BOTH, prepare="cp good.crt trusted.crt",
           probe=lambda member: accepted_callers(member, ("good", "signed-by-leaf", "namesake")), outcome=[["good"]] * 4),
+    Setup("a trusted certificate that may sign, but is no authority", f"{MUTUAL} {TRUSTED}", BOTH,
+          prepare="cat signer.crt >> trusted.crt",
+          probe=lambda member: accepted_callers(member, ("good", "signer", "signed-by-signer")), outcome=[["good", "signer"]] * 4),
     Setup("members call with version 1", f"{PEER} {TRUSTED} --peer-client-cert-file good.crt --peer-client-key-file good.key",
           "peer", form="version-1", members=2, recent=True),
     Setup("members call with other hosts", f"{PEER} {TRUSTED} --peer-client-cert-file misnamed.crt --peer-client-key-file good.key "

@@ -5,7 +5,7 @@
 //! is made again.
 
 use crate::api::Backend;
-use crate::auth::{Auth, AuthError, Grant, Permissions, ROOT, User};
+use crate::auth::{Auth, AuthError, Grant, Permissions, ROOT, Role, User};
 use crate::frontend::http::compat::json;
 use crate::frontend::http::headers::CLUSTER_ID;
 use crate::frontend::http::request_body;
@@ -323,9 +323,10 @@ fn write_role(out: &mut BytesMut, auth: &Auth, name: &str, permissions: &Permiss
     out.put_slice(b",\"write\":");
     write_texts(out, permissions.write.as_deref());
     out.put_u8(b'}');
-    if let Some(role) = auth.roles.get(name).filter(|role| !role.ranges.is_empty()) {
+    let ranges: Vec<&Grant> = auth.roles.get(name).into_iter().flat_map(Role::other_ranges).collect();
+    if !ranges.is_empty() {
         out.put_slice(b",\"ranges\":");
-        write_list(out, Some(&role.ranges), write_grant);
+        write_list(out, Some(ranges), write_grant);
     }
     out.put_slice(b"}}");
 }

@@ -1,9 +1,9 @@
 //! What a service knows about a call, and its access to the keys.
 
 use super::error::{self, Result};
+use super::lease_rights;
 use super::messages::{Encoded, Format, Reply};
 use crate::api::{Backend, Consistency, V3Error, View};
-use crate::auth;
 use crate::frontend::shared::access::{Caller, Permit};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::calls::ObservedCall;
@@ -11,7 +11,7 @@ use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::gate;
 use crate::frontend::shared::state::ConnectionState;
 use crate::proto::v3::etcdserverpb::ResponseHeader;
-use crate::store::v3::{Applied, Command, Error, KeyRange, Write};
+use crate::store::v3::{Applied, Command, Error, Write};
 use std::sync::Arc;
 
 /// How often a write is proposed if the users and roles change each time.
@@ -85,22 +85,34 @@ impl<B: Backend> Call<B> {
 
     /// Replicates a command, if the rights at its place in the log allow it.
     pub(super) async fn write(&self, command: Command, is_allowed: IsAllowed<'_>) -> Result<Applied> {
+        let leases = lease_rights::leases(&command);
         for _ in 0..WRITE_ATTEMPTS {
             let permit = gate::admit(&self.app, &self.caller, is_allowed).await?;
+            let mut rights = if leases.is_empty() { None } else { permit.write_ranges() };
+            let long = rights.take_if(|rights| !lease_rights::is_short(rights));
+            if let Some(all) = &long {
+                let view = Box::pin(self.app.backend.read_v3(Consistency::Linearizable)).await?;
+                if view.summary.auth.revision != permit.auth.revision {
+                    continue;
+                }
+                for lease in &leases {
+                    let needed = lease_rights::needed_for(&view.store, *lease, all)?;
+                    rights = matches!(command, Command::Revoke(_)).then_some(needed);
+                }
+            }
+            let is_partial = long.is_some() && rights.is_some();
             let write = Write {
                 auth_revision: Some(permit.auth_revision()),
-                writable: permit.write_ranges().map(|ranges| ranges.into_iter().map(key_range).collect()),
+                writable: rights.map(lease_rights::for_log),
                 ..Write::new(command.clone())
             };
             match self.app.backend.write_v3(write).await {
                 Err(V3Error::Store(Error::RightsChanged)) => {}
+                // The lease has got another key since the read.
+                Err(V3Error::Store(Error::PermissionDenied)) if is_partial => {}
                 result => return Ok(result?),
             }
         }
         Err(Error::RightsChanged.into())
     }
-}
-
-fn key_range(range: auth::KeyRange) -> KeyRange {
-    KeyRange::new(range.start.into(), range.end.unwrap_or_else(|| vec![0]).into())
 }

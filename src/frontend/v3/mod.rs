@@ -12,6 +12,7 @@ pub(crate) mod grpc;
 pub(crate) mod in_process;
 mod invoke;
 mod json;
+mod lease_rights;
 mod messages;
 mod methods;
 mod services;

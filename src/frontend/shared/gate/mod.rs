@@ -12,5 +12,7 @@ mod paths;
 mod ranges;
 
 pub(crate) use super::access::check_root as root;
-pub(crate) use paths::{Depth, Write, check_command, check_key, is_forwarded, read_path, watch_path, write};
+pub(crate) use paths::{
+    Depth, Previous, Write, check_command, check_key, is_forwarded, read_path, watch_path, write,
+};
 pub(crate) use ranges::{admit, permit, read};

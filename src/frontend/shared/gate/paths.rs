@@ -1,12 +1,15 @@
 //! Checks requests of the v2 API.
 
 use crate::api::{Backend, BackendError, Consistency, View, WatchRequest, Written};
-use crate::auth::{Access, Auth};
+use crate::auth::{Access, Auth, KeyRange};
 use crate::frontend::shared::access::{Caller, Permit, Refusal, WatchGuard, path};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::registry;
-use crate::store::{Command, ErrorCode, Key, Node, StoreError};
+use crate::store::{Command, Compare, ErrorCode, Key, Node, Store, StoreError};
 use std::sync::Arc;
+
+/// Number of nodes that a check visits before it lets other requests run.
+const NODES_PER_TURN: usize = 1024;
 
 /// What a client may do with a key. `None` if authentication is disabled.
 pub(crate) type Granted = Option<Permit>;
@@ -90,6 +93,37 @@ impl Permit {
     pub(crate) fn shows_all_below(&self, dir: &Key) -> bool {
         self.allows(Access::Read, &path(dir, true), true)
     }
+
+    /// Whether the right to write a path is one of the v2 API, which allows all that it does in etcd.
+    fn writes_as_in_v2(&self, path: &[u8]) -> bool {
+        !self.auth.enabled || self.auth.has_pattern(self.user(), Access::Write, path)
+    }
+
+    fn writes_all_below(&self, dir: &Key) -> bool {
+        let keys = KeyRange::prefix(&path(dir, true));
+        self.allows_range(Access::Write, &keys.start, keys.range_end())
+    }
+
+    /// Whether a user with the right to the requested path also has the rights that the v3 API would
+    /// require for the effect of a command.
+    fn allows_effect(&self, command: &Command, slash: bool) -> bool {
+        let key = command.key();
+        match command {
+            Command::CompareAndSwap { .. } | Command::CompareAndDelete { .. } => {
+                self.allows(Access::Read, key.as_bytes(), false)
+            }
+            Command::CreateInOrder { .. } => {
+                // The name of the new key consists of digits, and `:` follows `9`.
+                let dir = path(key, true);
+                self.allows_range(Access::Write, &[&dir, &b"0"[..]].concat(), &[&dir, &b":"[..]].concat())
+            }
+            // Later keys would expire with the directory.
+            Command::Set { dir: true, ttl: Some(_), .. }
+            | Command::Create { dir: true, ttl: Some(_), .. } => self.writes_all_below(key),
+            // In v3, `/a/` is a key like any other, and no directory.
+            _ => !slash || self.allows(Access::Write, key.as_bytes(), false) || self.writes_all_below(key),
+        }
+    }
 }
 
 /// The key of a command, and whether the command changes everything below it.
@@ -120,6 +154,8 @@ pub(crate) async fn check_command<B: Backend>(
     let is_allowed = |permit: &Permit| {
         permit.allows(Access::Write, &requested, recursive)
             && below.as_ref().is_none_or(|below| permit.allows(Access::Write, below, false))
+            && (permit.writes_as_in_v2(below.as_ref().unwrap_or(&requested))
+                || permit.allows_effect(command, slash))
     };
     let permit = caller.check(app, auth, is_allowed).await?;
     if slash && !permit.allows(Access::Write, key.as_bytes(), recursive) {
@@ -129,14 +165,45 @@ pub(crate) async fn check_command<B: Backend>(
             return Err(Refusal::Denied);
         }
     }
-    if matches!(command, Command::Update { .. }) && !permit.allows(Access::Write, &path(key, true), true) {
-        // In v3, the right to `/a` says nothing about `/a/b`, which would expire with the directory.
+    // An update without a value sets or removes the TTL of a directory, and so of all keys below it.
+    if matches!(command, Command::Update { value, .. } if value.is_empty()) && !permit.writes_all_below(key) {
         let view = app.backend.read(Consistency::Linearizable).await?;
-        if view.store.get(key).is_ok_and(|node| node.dir && node.v3.by_v3) {
+        if view.store.node(key).is_some_and(|node| node.dir)
+            && (!permit.writes_as_in_v2(&requested) || has_v3_keys(&view.store, key).await)
+        {
             return Err(Refusal::Denied);
         }
     }
     Ok(permit)
+}
+
+/// Whether the v3 API has created a directory or a key in it. In etcd, no right of v2 reaches those.
+async fn has_v3_keys(store: &Store, dir: &Key) -> bool {
+    let below = store.nodes_after(dir).take_while(|node| dir.contains(&node.key));
+    for (visited, node) in store.node(dir).into_iter().chain(below).enumerate() {
+        if node.v3.by_v3 {
+            return true;
+        }
+        if (visited + 1) % NODES_PER_TURN == 0 {
+            tokio::task::yield_now().await;
+        }
+    }
+    false
+}
+
+/// Replaces an update that must not reach a directory by a comparison that every file meets. The key
+/// could become a directory between the check and the write.
+fn without_directories(permit: &Permit, command: Command, slash: bool) -> Command {
+    match command {
+        Command::Update { key, value, ttl, refresh }
+            if value.is_empty()
+                && !permit.writes_as_in_v2(&path(&key, slash))
+                && !permit.writes_all_below(&key) =>
+        {
+            Command::CompareAndSwap { key, compare: Compare::default(), value, ttl, refresh }
+        }
+        other => other,
+    }
 }
 
 /// Checks a write below `/_etcd`, and returns the command to execute instead. The rights come first,
@@ -156,8 +223,29 @@ async fn check_registration<B: Backend>(
 /// The result of a write.
 pub(crate) struct Write {
     pub(crate) written: Written,
-    /// Whether the client may see the previous value.
-    pub(crate) shows_previous: bool,
+    pub(crate) previous: Previous,
+}
+
+/// How much a client may see of the node that it has replaced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Previous {
+    All,
+    /// Its indexes and its TTL.
+    WithoutValue,
+    /// That it existed, which a write of the v3 API also tells.
+    Existence,
+}
+
+impl Previous {
+    fn of(permit: &Permit, key: &Key, slash: bool) -> Self {
+        if permit.allows(Access::Read, key.as_bytes(), false) {
+            Self::All
+        } else if permit.writes_as_in_v2(key.as_bytes()) || permit.writes_as_in_v2(&path(key, slash)) {
+            Self::WithoutValue
+        } else {
+            Self::Existence
+        }
+    }
 }
 
 /// Replicates a command if the client has the right to it.
@@ -171,22 +259,24 @@ pub(crate) async fn write<B: Backend>(
     }
     let mut auth = app.backend.auth_if_changed(0).filter(|auth| auth.enabled);
     loop {
-        let (revision, shows_previous) = match auth {
-            None => (0, true),
+        let (allowed, revision, previous) = match auth {
+            None => (command.clone(), 0, Previous::All),
             Some(auth) => {
                 let permit = Box::pin(check_command(app, caller, auth, &command)).await?;
-                let shows_previous = permit.allows(Access::Read, target(&command).0.as_bytes(), false);
-                (permit.auth.revision, shows_previous)
+                let allowed = without_directories(&permit, command.clone(), caller.slash);
+                (allowed, permit.auth.revision, Previous::of(&permit, command.key(), caller.slash))
             }
         };
-        match app.backend.write_for_client(command.clone(), revision).await {
-            Ok(written) => return Ok(Write { written, shows_previous }),
+        match app.backend.write_for_client(allowed, revision).await {
+            Ok(written) => return Ok(Write { written, previous }),
             Err(BackendError::Store(error)) if error.code == ErrorCode::Unauthorized => {
                 let view = app.backend.read(Consistency::Linearizable).await?;
                 auth = Some(Arc::clone(&view.summary.auth)).filter(|auth| auth.enabled);
             }
             // The cause contains the value of the key.
-            Err(BackendError::Store(error)) if error.code == ErrorCode::TestFailed && !shows_previous => {
+            Err(BackendError::Store(error))
+                if error.code == ErrorCode::TestFailed && previous != Previous::All =>
+            {
                 let key = target(&command).0.to_bytes();
                 return Err(BackendError::from(StoreError::new(error.code, key, error.index)).into());
             }

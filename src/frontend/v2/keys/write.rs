@@ -8,7 +8,7 @@ use crate::frontend::shared::access::{Caller, Refusal};
 use crate::frontend::shared::affinity::{Affinity, LARGE_BYTES};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::Operation;
-use crate::frontend::shared::gate::{self, Write};
+use crate::frontend::shared::gate::{self, Previous, Write};
 use crate::store::{Action, Command, Event};
 use hyper::StatusCode;
 use std::sync::Arc;
@@ -35,11 +35,11 @@ pub(super) async fn handle<B: Backend>(
         affinity.pin_to_workers().await;
     }
     match result {
-        Ok(Write { written: Written { event, raft_index, raft_term }, shows_previous }) => {
+        Ok(Write { written: Written { event, raft_index, raft_term }, previous }) => {
             let creates =
                 event.action == Action::Create || (event.action == Action::Set && event.prev_node.is_none());
             let status = if creates { StatusCode::CREATED } else { StatusCode::OK };
-            let event = if shows_previous { event } else { without_previous(&event) };
+            let event = if previous == Previous::All { event } else { without_previous(&event, previous) };
             let without_nodes = no_value_on_success && !event.action.removes();
             let body = render::event(&event, &app.backend.clock(), without_nodes);
             let indexes = Indexes { etcd_index: event.index, raft_index, raft_term };
@@ -51,10 +51,16 @@ pub(super) async fn handle<B: Backend>(
 
 /// Removes the values that the client did not write: the previous one, and the current one after a
 /// refresh. The previous node itself stays, because `etcdctl rm` of etcd crashes without it.
-fn without_previous(event: &Event) -> Arc<Event> {
+fn without_previous(event: &Event, shown: Previous) -> Arc<Event> {
     let mut event = event.clone();
     if let Some(previous) = &mut event.prev_node {
-        Arc::make_mut(previous).value = None;
+        let previous = Arc::make_mut(previous);
+        previous.value = None;
+        if shown == Previous::Existence {
+            (previous.created, previous.modified, previous.deadline) = (0, 0, None);
+            let node = Arc::make_mut(&mut event.node);
+            node.created = node.modified;
+        }
     }
     if event.refresh {
         Arc::make_mut(&mut event.node).value = None;

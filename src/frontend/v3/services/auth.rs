@@ -1,5 +1,6 @@
 //! The service Auth. Its users and roles are those of the v2 API, in which the role `root` always
-//! exists, and the user `root` always has it.
+//! exists, and the user `root` always has it. So a call that adds this role or grants it a right
+//! succeeds, as scripts for etcd expect, and a call that would take something from it fails.
 
 use crate::api::{Backend, Consistency};
 use crate::auth::{Auth, AuthError, GUEST, Grant, KeyRange, Permissions, ROOT, Role, User, check_password};
@@ -221,7 +222,7 @@ pub(crate) async fn user_revoke_role<B: Backend>(
     request: pb::AuthUserRevokeRoleRequest,
 ) -> Result<pb::AuthUserRevokeRoleResponse> {
     change(&call, &|auth| {
-        if auth.enabled && request.name == ROOT && request.role == ROOT {
+        if request.name == ROOT && request.role == ROOT {
             return Err(invalid_management());
         }
         auth.update_user(&request.name, None, &[], std::slice::from_ref(&request.role))?;
@@ -287,12 +288,8 @@ pub(crate) async fn role_list<B: Backend>(
     _: pb::AuthRoleListRequest,
 ) -> Result<pb::AuthRoleListResponse> {
     let auth = gate::root(&call.app, &call.caller).await?.auth;
-    let mut roles: Vec<String> = auth.roles.keys().cloned().collect();
-    // In etcd, it is only listed after somebody has created it.
-    if auth.users.keys().any(|user| auth.is_root(Some(user))) {
-        roles.push(ROOT.to_owned());
-        roles.sort_unstable();
-    }
+    let mut roles: Vec<String> = auth.roles.keys().cloned().chain([ROOT.to_owned()]).collect();
+    roles.sort_unstable();
     Ok(pb::AuthRoleListResponse { header: call.current_header(), roles })
 }
 
@@ -301,9 +298,7 @@ pub(crate) async fn role_delete<B: Backend>(
     request: pb::AuthRoleDeleteRequest,
 ) -> Result<pb::AuthRoleDeleteResponse> {
     change(&call, &|auth| {
-        if auth.enabled || request.role != ROOT {
-            auth.delete_role(&request.role)?;
-        }
+        auth.delete_role(&request.role)?;
         for roles in auth.users.values_mut().filter_map(|user| user.roles.as_mut()) {
             roles.retain(|role| *role != request.role);
         }
@@ -341,7 +336,10 @@ pub(crate) async fn role_revoke_permission<B: Backend>(
 ) -> Result<pb::AuthRoleRevokePermissionResponse> {
     let keys = KeyRange::new(&request.key, &request.range_end);
     change(&call, &|auth| {
-        let had_it = request.role == ROOT || role(auth, &request.role)?.revoke(&keys);
+        if request.role == ROOT {
+            return Err(invalid_management());
+        }
+        let had_it = role(auth, &request.role)?.revoke(&keys);
         if had_it { Ok(()) } else { Err(error::precondition("permission is not granted to the role")) }
     })
     .await?;
