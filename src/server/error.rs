@@ -51,6 +51,9 @@ pub enum StartError {
     /// Files in the data directory are damaged.
     #[error("the data directory is damaged: {0}; move it away, and let the member join the cluster again")]
     Damaged(String),
+    /// The backup in the data directory cannot be read.
+    #[error("-force-new-cluster cannot restore the backup: {0}")]
+    Backup(String),
     /// A newer version of the program wrote the data directory.
     #[error("{0}; start the version that wrote the data directory, or a newer one")]
     Newer(String),

@@ -3,6 +3,7 @@
 
 use super::config::{Config, ConfigError, HttpUrl};
 use super::error::StartError;
+use super::start::{bootstrap, saved_data};
 use super::tls;
 use crate::storage;
 use std::collections::BTreeSet;
@@ -13,10 +14,20 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(), StartError> {
     config.validate()?;
     warnings.extend(tls::inspect(config)?);
-    warnings.extend(storage::inspect(&config.data_dir(), config.wal_dir.as_deref())?);
-    if !storage::has_member(&config.data_dir()) {
+    let is_new = !storage::has_member(&config.data_dir());
+    if is_new {
         use_listed_urls(config);
+        saved_data::check(config, bootstrap::joins(config))?;
+    }
+    warnings.extend(storage::inspect(&config.data_dir(), config.wal_dir.as_deref())?);
+    if is_new && saved_data::backup_to_restore(config).is_none() {
         config.bootstrap().inspect_err(|error| warnings.retain(|warning| *warning != error.0))?;
+        if config.force_new_cluster {
+            warnings.push(format!(
+                "-force-new-cluster has nothing to recover, because {} has no data: check -data-dir, or remove the flag",
+                config.data_dir().display()
+            ));
+        }
     }
     // Both ports may use the same file.
     let mut seen = BTreeSet::new();

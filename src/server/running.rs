@@ -13,6 +13,7 @@ use super::peers::inbox::MemberInbox;
 use super::peers::routes;
 use super::start::bootstrap;
 use super::start::listen::listen;
+use super::start::restore::restore_in_place;
 use super::starting::Frontend;
 use super::tls::TlsPorts;
 use super::wiring::StartedMember;
@@ -219,7 +220,10 @@ impl Server {
         http.spawn(frontend::serve(client_listeners, frontend.clone(), serve_config, shutdown));
         http.spawn(until_stopped(tls.clone().follow_files(), stopped.clone()));
 
-        let member = bootstrap::open(&config, &data_dir, &tls, &phase).await?;
+        let member = match restore_in_place(&config, &data_dir)? {
+            Some(restored) => restored,
+            None => bootstrap::open(&config, &data_dir, &tls, &phase).await?,
+        };
         let own_urls = texts(&[&client_urls[..], &config.listen_client_urls[..]].concat());
         crate::storage::Owner::save_client_urls(&data_dir, &own_urls);
         let started = StartedMember::start(&config, member, &data_dir, core)?;

@@ -3,7 +3,7 @@
 //! Unrelated files only cause a warning. Data of an etcd or of a member in the wrong place is
 //! refused, because the member would start empty, and its clients would not find their keys.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::error::StorageError;
 use super::identity::Identity;
@@ -11,8 +11,11 @@ use super::log_damage::files_with_suffix;
 use super::log_dir::{self, LogDir};
 use super::{access, files};
 
+/// The name of the backup in the directory that `etcdctl backup` writes. That can become a data directory.
+pub(crate) const BACKUP_NAME: &str = "quorate-backup.gz";
+
 /// The names in a data directory. `fixtures` contains the certificates of `-auto-tls`.
-const DATA_DIR_NAMES: [&str; 2] = ["member", "fixtures"];
+const DATA_DIR_NAMES: [&str; 3] = ["member", "fixtures", BACKUP_NAME];
 
 /// The names in `member/`, except temporary files.
 const MEMBER_NAMES: [&str; 6] = ["lock", "identity", "clock", "notes", "log", "state"];
@@ -50,34 +53,27 @@ pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Vec<String>, S
 
 /// Fails if the directories contain data that a member would not use.
 pub(super) fn check_no_hidden_data(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
-    let member = data_dir.join("member");
-    // `member/wal` is a common value of `-wal-dir`.
-    let may_own_wal = wal_dir.is_some() || member.join("log").is_file();
-    let is_of_etcd = |name: &&str| member.join(name).exists() && !(*name == "wal" && may_own_wal);
-    if let Some(name) = ["wal", "snap"].into_iter().find(is_of_etcd) {
-        return Err(etcd_error(&member, &format!("{name}/")));
+    const IMPORT: &str =
+        "use an empty or a new directory, and copy the keys with `quorate import --v3 --from-dir`";
+    if let Some((dir, found)) = find_etcd(data_dir, wal_dir) {
+        return Err(etcd_error(&dir, found, IMPORT));
     }
     if has_member(data_dir) {
         return Ok(());
     }
     if let Some(dir) = wal_dir.filter(|dir| has_etcd_log(dir)) {
-        return Err(etcd_error(dir, "*.wal"));
+        return Err(etcd_error(dir, "*.wal", IMPORT));
     }
     if data_dir.join("log").is_file() && ["conf", "snapshot"].iter().any(|name| data_dir.join(name).exists())
     {
-        return Err(etcd_error(data_dir, "the log of version 0.4"));
+        let remedy = "upgrade it to etcd 2 first, whose data `quorate import` reads";
+        return Err(etcd_error(data_dir, "the log of version 0.4", remedy));
     }
-    let children = files::names(data_dir).unwrap_or_default();
-    let too_deep = children.iter().map(|child| data_dir.join(child).join("member"));
-    for dir in too_deep.chain([data_dir.to_owned(), member.clone()]) {
-        if has_etcd_log(&dir.join("wal")) {
-            return Err(etcd_error(&dir, "wal/"));
-        }
-        let has_log = !files_with_suffix(&dir.join("log"), ".raftlog").is_empty();
-        if dir != member && (has_log || dir.join("identity").is_file()) {
+    for dir in wrong_levels(data_dir) {
+        if !files_with_suffix(&dir.join("log"), ".raftlog").is_empty() || dir.join("identity").is_file() {
             let reason = format!(
                 "it contains the files of a member, which belong in {}; correct -data-dir, or move them there",
-                member.display()
+                data_dir.join("member").display()
             );
             return Err(StorageError::unusable(&dir, reason));
         }
@@ -85,16 +81,34 @@ pub(super) fn check_no_hidden_data(data_dir: &Path, wal_dir: Option<&Path>) -> R
     Ok(())
 }
 
-fn has_etcd_log(dir: &Path) -> bool {
+/// Returns the directory with `wal/` or `snap/` of an etcd that a member would hide, and which of them it has.
+pub(crate) fn find_etcd(data_dir: &Path, wal_dir: Option<&Path>) -> Option<(PathBuf, &'static str)> {
+    let member = data_dir.join("member");
+    // `member/wal` is a common value of `-wal-dir`.
+    let may_own_wal = wal_dir.is_some() || member.join("log").is_file();
+    let is_of_etcd = |name: &&str| member.join(name).is_dir() && !(*name == "wal/" && may_own_wal);
+    if let Some(name) = ["wal/", "snap/"].into_iter().find(is_of_etcd) {
+        return Some((member, name));
+    }
+    if has_member(data_dir) {
+        return None;
+    }
+    let dir = wrong_levels(data_dir).chain([member]).find(|dir| has_etcd_log(&dir.join("wal")))?;
+    Some((dir, "wal/"))
+}
+
+/// Where the files of a member are if `-data-dir` names the parent of a data directory, or `member/` itself.
+fn wrong_levels(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
+    let children = files::names(data_dir).unwrap_or_default();
+    children.into_iter().map(|child| data_dir.join(child).join("member")).chain([data_dir.to_owned()])
+}
+
+pub(crate) fn has_etcd_log(dir: &Path) -> bool {
     !files_with_suffix(dir, ".wal").is_empty()
 }
 
-fn etcd_error(dir: &Path, found: &str) -> StorageError {
-    let reason = format!(
-        "it is a data directory of etcd (it contains {found}); use an empty or a new directory, and copy the keys \
-         with `quorate import`"
-    );
-    StorageError::unusable(dir, reason)
+fn etcd_error(dir: &Path, found: &str, remedy: &str) -> StorageError {
+    StorageError::unusable(dir, format!("it is a data directory of etcd (it contains {found}); {remedy}"))
 }
 
 /// Returns a warning if `dir` contains more than the `known` names and the path to the `log`.

@@ -62,6 +62,7 @@ pub use error::StorageError;
 pub use files::{DiskSpace, disk_space};
 pub(crate) use files::{TMP_SUFFIX, sync_parent, with_suffix};
 pub use identity::{Identity, PrivateKey};
+pub(crate) use layout::{BACKUP_NAME, find_etcd, has_etcd_log};
 pub use layout::{has_member, inspect};
 pub use log::{Log, LogSummary};
 pub(crate) use owner::Owner;

@@ -20,4 +20,4 @@ mod tests;
 pub use check::check;
 #[cfg(feature = "server")]
 pub use command::{command as import_command, run as run_import};
-pub(crate) use source::open_saved;
+pub(crate) use source::{Saved, open_saved, recognize};

@@ -38,6 +38,8 @@ import checks_lost_data  # noqa: F401
 import checks_members  # noqa: F401
 import checks_accidents  # noqa: F401
 import checks_revisions  # noqa: F401
+import checks_recovery  # noqa: F401
+import checks_rights  # noqa: F401
 import checks_refusals  # noqa: F401
 import checks_setups  # noqa: F401
 import checks_attacks  # noqa: F401

@@ -173,7 +173,7 @@ impl Config {
         Ok(())
     }
 
-    fn initial_cluster_text(&self) -> String {
+    pub(in crate::server) fn initial_cluster_text(&self) -> String {
         let pairs = |member: &InitialMember| -> Vec<String> {
             member.peer_urls.iter().map(|url| format!("{}={url}", member.name)).collect()
         };

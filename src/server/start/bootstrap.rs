@@ -8,7 +8,7 @@
 use super::force_new_cluster::force_new_cluster;
 use super::member::RecoveredMember;
 use super::resume::resume;
-use super::{dns, ids, join, notes};
+use super::{dns, ids, join, notes, saved_data};
 use crate::discovery::{self, DiscoveryError, DiscoveryRequest, FoundMember};
 use crate::proto::state::Record;
 use crate::replica::{LogPosition, MemberInfo, Recovered, State};
@@ -20,6 +20,7 @@ use crate::store::HistoryLimits;
 use crate::transport::MemberKey;
 use raft::eraftpb::HardState;
 use std::collections::BTreeMap;
+use std::path::Path;
 use tokio::sync::watch;
 
 /// Recovers the member from its data directory. If the directory is empty, creates or joins a
@@ -41,22 +42,53 @@ pub(crate) async fn open(
             notes::check_not_diverged(config, dir)?;
             // The member announces its present name, as in etcd.
             let member = resume(dir, Identity { name: config.name.clone(), ..identity }, limits)?;
-            if config.force_new_cluster { force_new_cluster(member) } else { Ok(member) }
+            if !config.force_new_cluster {
+                return Ok(member);
+            }
+            if let Some(backup) = saved_data::backup_in_data_dir(config) {
+                check_backup_is_not_needed(config, &member, &backup)?;
+            }
+            force_new_cluster(member)
         }
         None => create_member(config, &config.bootstrap()?, dir, limits, tls, phase).await,
     }
 }
 
-/// Returns whether [`open`] will create a cluster.
+/// With `-force-new-cluster`, a member keeps its own data, unless there is none.
+fn check_backup_is_not_needed(
+    config: &Config,
+    member: &RecoveredMember,
+    backup: &Path,
+) -> Result<(), StartError> {
+    let mut state = member.recovered.state.clone();
+    state.replay(&member.recovered.entries).map_err(StartError::Damaged)?;
+    if state.store.index() == 0 && state.store.flat_count() == 0 {
+        return Err(saved_data::hidden_by_empty_member(config, backup).into());
+    }
+    tracing::warn!(
+        "-force-new-cluster continues with the data of this member, not with {}. To go back to that backup, use \
+         `quorate restore` with an empty directory",
+        backup.display()
+    );
+    Ok(())
+}
+
+/// Returns whether a member without data joins a running cluster.
+pub(crate) fn joins(config: &Config) -> bool {
+    matches!(
+        config.bootstrap(),
+        Ok(Bootstrap::Static { state: ClusterState::Existing, .. }
+            | Bootstrap::Dns { state: ClusterState::Existing, .. })
+    )
+}
+
+/// Returns whether the start will create an empty cluster.
 ///
 /// # Errors
 /// The identity in the data directory is damaged.
 pub(crate) fn is_founding(config: &Config, dir: &DataDir) -> Result<bool, StartError> {
-    let joins = |bootstrap: &Bootstrap| match bootstrap {
-        Bootstrap::Static { state, .. } | Bootstrap::Dns { state, .. } => *state == ClusterState::Existing,
-        Bootstrap::Single { .. } | Bootstrap::Discovery { .. } => false,
-    };
-    Ok(dir.identity()?.is_none() && config.bootstrap().is_ok_and(|bootstrap| !joins(&bootstrap)))
+    let is_empty = dir.identity()?.is_none() && saved_data::backup_to_restore(config).is_none();
+    Ok(is_empty && config.bootstrap().is_ok() && !joins(config))
 }
 
 pub(crate) fn history_limits(config: &Config) -> HistoryLimits {

@@ -12,3 +12,4 @@ pub(crate) mod notes;
 pub(super) mod quota;
 pub(crate) mod restore;
 mod resume;
+pub(crate) mod saved_data;

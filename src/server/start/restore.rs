@@ -8,6 +8,9 @@ use super::bootstrap::{
     FoundingMember, history_limits, initial_hard_state, initialize, name_and_urls, own_peer_urls, with_ids,
 };
 use super::force_new_cluster::INDEX_MARGIN;
+use super::member::RecoveredMember;
+use super::saved_data::backup_to_restore;
+use crate::discovery::FoundMember;
 use crate::proto::state::record::Body;
 use crate::replica::State;
 use crate::server::StartError;
@@ -77,12 +80,43 @@ pub fn restore(file: &Path, config: &Config) -> Result<Restored, RestoreError> {
     if dir.identity().map_err(StartError::from)?.is_some() {
         return Err(not_empty());
     }
+    let members = members.iter().map(name_and_urls).collect();
+    let member = found_cluster(config, &dir, members, &token, (saved, checksum))?;
+    Ok(Restored { cluster_id: member.identity.cluster_id, nodes })
+}
+
+/// Restores the backup in the data directory if the start calls for that, as the only member of a new
+/// cluster. Like etcd with `-force-new-cluster`, this ignores the other members in the settings.
+pub(crate) fn restore_in_place(
+    config: &Config,
+    dir: &DataDir,
+) -> Result<Option<RecoveredMember>, StartError> {
+    let Some(file) = backup_to_restore(config) else { return Ok(None) };
+    let (records, checksum) = open_saved(&file).map_err(|error| StartError::Backup(error.to_string()))?;
+    let (saved, nodes) =
+        load(&file, records, config).map_err(|error| StartError::Backup(error.to_string()))?;
+    let alone = vec![(config.name.clone(), own_peer_urls(config))];
+    let member = found_cluster(config, dir, alone, &config.initial_cluster_token, (saved, checksum))?;
+    tracing::warn!(
+        "-force-new-cluster: restored {nodes} keys and directories from {}. This member is the only one of a new \
+         cluster. Remove the flag, and add other members with `etcdctl member add`",
+        file.display()
+    );
+    Ok(Some(member))
+}
+
+/// Writes the data directory of a founding member, with the keys and users of a backup.
+fn found_cluster(
+    config: &Config,
+    dir: &DataDir,
+    members: Vec<FoundMember>,
+    token: &str,
+    (saved, checksum): (State, u64),
+) -> Result<RecoveredMember, StartError> {
     let token = format!("{token} restored from {checksum:016x}");
-    let members = with_ids(members.iter().map(name_and_urls).collect(), &token);
     let FoundingMember { identity, members } =
-        FoundingMember::new(config, own_peer_urls(config), members, &token);
-    let cluster_id = identity.cluster_id;
-    let founding = State::founding(cluster_id, members, history_limits(config));
+        FoundingMember::new(config, own_peer_urls(config), with_ids(members, &token), &token);
+    let founding = State::founding(identity.cluster_id, members, history_limits(config));
     let state = State {
         store: saved.store,
         time: saved.time,
@@ -93,8 +127,7 @@ pub fn restore(file: &Path, config: &Config) -> Result<Restored, RestoreError> {
         ..founding
     };
     let mut progress = Progress::new("writing the data directory");
-    initialize(&dir, identity, state, initial_hard_state(), |record| progress.add_record(record))?;
-    Ok(Restored { cluster_id, nodes })
+    initialize(dir, identity, state, initial_hard_state(), |record| progress.add_record(record))
 }
 
 /// Builds the state with the margin for indexes and revisions. Also returns the number of nodes.

@@ -131,17 +131,20 @@ pub(crate) async fn save_to_dir(
     };
     let Some(data_dir) = data_dir.filter(|_| source.cluster_id.is_some()) else { return Err(failure) };
     match save_stopped(data_dir, &out) {
-        // The member runs, so its answer explains the problem.
-        Err(BackupError::DataDir(StorageError::Locked { .. })) => Err(failure),
-        Err(error) => Err(error),
-        Ok(_) => {
-            warn(&format!(
-                "{failure}. Saved the state in {}; its last writes may be missing",
-                data_dir.display()
-            ));
-            Ok(())
+        // The member runs. If it only lacks a quorum, it can send the state that etcd's command would copy.
+        Err(BackupError::DataDir(StorageError::Locked { .. })) => {
+            if save(&Source { local: true, ..source }, &out).await.is_err() {
+                return Err(failure);
+            }
+            warn("the cluster has no quorum. Saved the state of one member; its last writes may be missing");
         }
+        Err(error) => return Err(error),
+        Ok(_) => warn(&format!(
+            "{failure}. Saved the state in {}; its last writes may be missing",
+            data_dir.display()
+        )),
     }
+    Ok(())
 }
 
 /// Saves the backup of the first member that answers.

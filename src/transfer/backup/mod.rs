@@ -33,6 +33,7 @@ mod tests;
 #[cfg(feature = "server")]
 mod to_etcd;
 
+use crate::storage::BACKUP_NAME as FILE_IN_DIR;
 use std::path::Path;
 
 #[cfg(feature = "server")]
@@ -46,9 +47,6 @@ pub(crate) use read::{BackupReader, Contents, Records, summarize};
 pub(crate) use stream::{BackupStream, head_of};
 #[cfg(feature = "server")]
 pub(super) use to_etcd::{ExportError, copy_to_etcd};
-
-/// The name of the backup in the directory that `etcdctl backup` writes.
-const FILE_IN_DIR: &str = "quorate-backup.gz";
 
 /// The header of `/v2/backup` that counts the users and roles that the backup lacks.
 pub(crate) const OMITTED_HEADER: &str = "x-quorate-omitted";

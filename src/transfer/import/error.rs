@@ -17,6 +17,12 @@ pub(in crate::transfer) enum ImportError {
     Damaged { path: PathBuf, reason: String },
     #[error("{0} is in use by a running etcd; stop it first")]
     Running(PathBuf),
+    #[error("{0} has no keys of the v2 API. Repeat the command with --v3, which imports its v3 data: {1}")]
+    OnlyV3(PathBuf, String),
+    #[error(
+        "{0} is a backup of Quorate, which needs no import: `quorate restore {0}` creates a cluster from it"
+    )]
+    IsBackup(PathBuf),
     /// The two APIs of the etcd disagree, and the operator has to choose.
     #[error("{0}")]
     Conflict(String),

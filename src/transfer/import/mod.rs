@@ -11,7 +11,7 @@ pub(super) use v3::open_snapshot;
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Record};
 use crate::replica::{auth_record, node_pages};
-use crate::transfer::backup::{BackupFile, Contents, Records};
+use crate::transfer::backup::{BackupFile, BackupReader, Contents, Records};
 use crate::transfer::progress::Progress;
 use crate::transfer::report;
 use clap::Args;
@@ -75,23 +75,31 @@ pub(super) fn import_dir(args: &DirArgs) -> Result<String, ImportError> {
 /// Returns the records of the backup, and a description of the log.
 fn read(args: &DirArgs, warnings: &mut Vec<String>) -> Result<(Records, Option<String>), ImportError> {
     let path = &args.from_dir;
+    if BackupReader::open(path).is_ok() {
+        return Err(ImportError::IsBackup(path.clone()));
+    }
     if path.is_file() {
         return Ok((open_snapshot(path, !args.skip_hash_check)?.0, None));
     }
     let Directory { store, auth, v3, log_end } =
         etcd_dir::read(path, args.wal_dir.as_deref(), args.allow_damaged_end, warnings)?;
+    // Then a backup without the v3 data would restore an empty cluster.
+    let lacks_v2_keys = store.node_count() == 0;
     match v3 {
         Ok(Some(database)) if args.v3 => {
             let auth = v3::choose_users((auth, &store), &database, args.users, warnings);
             let records = auth.and_then(|auth| v3::convert(database, &store, &auth, args.prefer, warnings));
             return Ok((v3::with_path(records.map_err(ImportError::Conflict)?, path), Some(log_end)));
         }
+        Ok(Some(database)) if lacks_v2_keys && database.describe().is_some() => {
+            return Err(ImportError::OnlyV3(path.clone(), database.describe().unwrap_or_default()));
+        }
         Ok(Some(database)) => {
             let left = |contents| format!("the data of the v3 API is not imported without --v3: {contents}");
             warnings.extend(database.describe().map(left));
         }
         Ok(None) => {}
-        Err(error) if args.v3 => return Err(error),
+        Err(error) if args.v3 || lacks_v2_keys => return Err(error),
         Err(error) => {
             warnings.push(format!("the data of the v3 API is not imported, and cannot be counted: {error}"));
         }

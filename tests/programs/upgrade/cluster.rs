@@ -92,6 +92,10 @@ impl Cluster {
     }
 
     fn etcdctl(&self, at: usize, arguments: &str) -> String {
+        run(&mut self.etcdctl_command(at, arguments))
+    }
+
+    fn etcdctl_command(&self, at: usize, arguments: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
         command.args([
             "--no-sync",
@@ -100,7 +104,8 @@ impl Cluster {
             "-u",
             &format!("root:{PASSWORD}"),
         ]);
-        run(command.arg(format!("--endpoints=http://{}", self.address(at))).args(arguments.split(' ')))
+        command.arg(format!("--endpoints=http://{}", self.address(at))).args(arguments.split(' '));
+        command
     }
 }
 
@@ -229,6 +234,14 @@ fn check_wiped_member(archive: &Path) {
     let (mut cluster, _) = Cluster::extract(archive);
     fs::remove_dir_all(cluster.path("m2")).unwrap();
     cluster.restart(&[0, 1]);
+    if archive.ends_with("2e5577c.tar.gz") {
+        cluster.wait("the announcement of the new version", |cluster| {
+            cluster.etcdctl(0, "upgrade status").contains("still have the old program")
+        });
+        let output = cluster.etcdctl_command(0, "upgrade finish").output().unwrap();
+        let is_explained = String::from_utf8_lossy(&output.stderr).contains("not finished");
+        assert!(!output.status.success() && is_explained, "one member is not upgraded: {output:?}");
+    }
     cluster.members[2].start().unwrap();
     cluster
         .wait("the refusal", |cluster| cluster.members[2].log_text().contains("with another data directory"));

@@ -1,6 +1,7 @@
 //! `Maintenance.Snapshot`: the whole state, in the format of etcd. It has the rules of `/v2/backup`.
+//! Without a quorum, a member sends its own state, as etcd does: that is when operators need it most.
 
-use crate::api::{Backend, Consistency};
+use crate::api::{Backend, BackendError, Consistency};
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::download::{self, Sender, TooSlow};
 use crate::frontend::v3::call::Call;
@@ -19,7 +20,13 @@ pub(crate) async fn snapshot<B: Backend>(
     if let Some(refusal) = backend.refusal() {
         return Err(refusal.into());
     }
-    let (view, _) = call.read(Consistency::Linearizable, &Permit::is_root).await?;
+    // After this read, the state of this member has every acknowledged write.
+    let has_quorum = match backend.read(Consistency::FailFast).await {
+        Ok(_) => true,
+        Err(BackendError::NoLeader | BackendError::Timeout) => false,
+        Err(error) => return Err(error.into()),
+    };
+    let (view, _) = call.read(Consistency::Local, &Permit::is_root).await?;
     let snapshot = Snapshot::new(&view, &backend.status(), backend.clock().cluster);
     let encode = move |send: Sender<'_, SnapshotPart>| {
         snapshot.write(&mut |part| send(Some(part).filter(|part| !part.bytes.is_empty())))
@@ -32,6 +39,12 @@ pub(crate) async fn snapshot<B: Backend>(
             users,
             roles,
             "a snapshot lacks the users and roles, because authentication is disabled"
+        );
+    }
+    if !has_quorum {
+        tracing::warn!(
+            revision = view.store.revision(),
+            "without a quorum, a snapshot has the state of this member; the last writes may be missing"
         );
     }
     let mut header = call.header(view.store.revision());

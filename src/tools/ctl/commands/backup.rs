@@ -2,6 +2,7 @@
 //!
 //! etcd's command copies the files of the local data directory. This one asks the member to which the
 //! directory belongs. It reads the state in the directory only if no member of its cluster answers.
+//! Like etcd's command, it needs no quorum then.
 
 use crate::text::printable;
 use crate::tools::ctl::command::{Command, Context};

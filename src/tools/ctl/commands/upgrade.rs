@@ -28,6 +28,12 @@ async fn status(context: &Context<'_>) -> Result<(), Failure> {
 
 async fn finish(context: &Context<'_>) -> Result<(), Failure> {
     let versions = context.client().await?.finish_upgrade().await.map_err(failure)?;
+    if versions.enabled < versions.newest {
+        return Err(failure(
+            "The upgrade is not finished: some members have not started with the new program yet. Upgrade or remove \
+             them, and repeat this command.",
+        ));
+    }
     print(versions)
 }
 

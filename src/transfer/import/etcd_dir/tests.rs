@@ -137,6 +137,14 @@ fn later_entries_replace_earlier_ones() {
 }
 
 #[test]
+fn a_log_whose_entries_are_all_in_the_database_has_the_term_of_the_last() {
+    let log = log();
+    let files = files::list(&log.dir.path().join("member/wal"), ".wal").unwrap();
+    let (_, rest) = recovery::recover(&[], &files, 3, &mut Vec::new()).unwrap();
+    assert_eq!((rest.entries.len(), rest.last()), (0, wal::Position { term: 2, index: 3 }));
+}
+
+#[test]
 fn every_flipped_byte_is_detected_or_harmless() {
     let log = log();
     let undamaged = log.read(false).unwrap();

@@ -53,6 +53,8 @@ pub(super) struct Log {
     pub defect: Option<Defect>,
     /// The checksum of all records so far; `None` before the first file.
     checksum: Option<u32>,
+    /// The term of the last entry up to `since`, for a log that begins without a snapshot.
+    skipped_term: u64,
     /// The entries continue another history than that of the snapshot.
     is_superseded: bool,
 }
@@ -102,7 +104,11 @@ pub(super) fn read(files: &[NumberedFile], since: Position) -> Result<Log, Impor
 
 impl Log {
     pub(super) fn last(&self) -> Position {
-        self.entries.last().map_or(self.since, |entry| Position { term: entry.term, index: entry.index })
+        let term = if self.since.term == 0 { self.skipped_term } else { self.since.term };
+        self.entries.last().map_or(Position { term, ..self.since }, |entry| Position {
+            term: entry.term,
+            index: entry.index,
+        })
     }
 
     pub(super) fn is_damaged(&self) -> bool {
@@ -149,6 +155,7 @@ impl Log {
         let since = self.since;
         if entry.index <= since.index {
             self.entries.clear();
+            self.skipped_term = entry.term;
             self.is_superseded = entry.index == since.index && since.term != 0 && entry.term != since.term;
         } else if entry.index - 1 <= self.last().index {
             self.entries.truncate((entry.index - since.index - 1) as usize);

@@ -12,14 +12,12 @@ use crate::transfer::bolt::invalid;
 use crate::transfer::progress::Progress;
 use crate::transfer::report::{self, warn};
 use crate::transfer::snapshot::{OWN_BUCKET, is_shared};
+use crate::transfer::source::BLOCK_BYTES;
 use bytes::Buf as _;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
-
-/// The size of a bbolt file is a multiple of this. So the rest shows whether a hash follows.
-const BLOCK_BYTES: u64 = 512;
 
 /// Returns the records of a snapshot, and a checksum that identifies it. Prints warnings.
 pub(in crate::transfer) fn open_snapshot(

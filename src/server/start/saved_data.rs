@@ -1,0 +1,133 @@
+//! Keeps a member from starting empty beside saved keys: a backup, a snapshot, or the data of an etcd.
+//!
+//! With `-force-new-cluster`, the member restores the directory of `etcdctl backup`, which is the
+//! recovery in etcd's v2 manual. In all other cases it stops, and names the commands that restore.
+
+use crate::server::config::{Config, HttpUrl};
+use crate::storage::{self, BACKUP_NAME, StorageError};
+use crate::transfer::{Saved, recognize};
+use std::path::{Path, PathBuf};
+
+/// The backup that this start restores.
+pub(crate) fn backup_to_restore(config: &Config) -> Option<PathBuf> {
+    backup_in_data_dir(config)
+        .filter(|_| config.force_new_cluster && !storage::has_member(&config.data_dir()))
+}
+
+pub(super) fn backup_in_data_dir(config: &Config) -> Option<PathBuf> {
+    Some(config.data_dir().join(BACKUP_NAME)).filter(|file| file.is_file())
+}
+
+/// Fails if a member without data would ignore saved keys. One that `joins` a running cluster gets the
+/// keys from there, so it may ignore backups.
+pub(crate) fn check(config: &Config, joins: bool) -> Result<(), StorageError> {
+    let data_dir = config.data_dir();
+    if let Some((dir, found)) = storage::find_etcd(&data_dir, config.wal_dir.as_deref()) {
+        let problem = format!("it is a data directory of etcd (it contains {found})");
+        return import_etcd(config, &dir).map_or(Ok(()), |commands| Err(refusal(&dir, &problem, &commands)));
+    }
+    if let Some(kind) = recognize(&data_dir) {
+        let new = data_dir.with_extension("restored");
+        let problem = format!(
+            "it is a backup or a snapshot, but -data-dir must name a directory; change it to {}",
+            quoted(&new)
+        );
+        return Err(refusal(&data_dir, &problem, &restore_file(config, &data_dir, kind, &new)));
+    }
+    if joins || backup_to_restore(config).is_some() {
+        return Ok(());
+    }
+    let Some((file, kind)) = newest_saved(&data_dir) else { return Ok(()) };
+    let problem =
+        "it is a backup or a snapshot, which a new cluster would lack; move it away if you want no keys";
+    Err(refusal(&file, problem, &restore_file(config, &file, kind, &data_dir)))
+}
+
+/// The error for a member that has never stored a key, but was told to recover beside a backup.
+pub(super) fn hidden_by_empty_member(config: &Config, backup: &Path) -> StorageError {
+    let data_dir = config.data_dir();
+    let new = data_dir.with_extension("restored");
+    let problem = format!(
+        "-force-new-cluster cannot restore it, because the directory already has a member, which has no keys; change \
+         -data-dir to {}",
+        quoted(&new)
+    );
+    refusal(backup, &problem, &restore(config, backup, &new))
+}
+
+fn refusal(path: &Path, problem: &str, commands: &str) -> StorageError {
+    let reason = format!(
+        "{problem}. To serve these keys, run `{commands}`, and start again. All members of a cluster must be restored \
+         from the same file, and with the same -initial-cluster"
+    );
+    StorageError::unusable(path, reason)
+}
+
+/// Searches the files in a directory, and the usual names in its subdirectories.
+fn newest_saved(dir: &Path) -> Option<(PathBuf, Saved)> {
+    let children = std::fs::read_dir(dir).ok()?.flatten().map(|entry| entry.path());
+    let files = children.flat_map(|child| [child.join(BACKUP_NAME), child.join("db"), child]);
+    let saved = files.filter_map(|file| recognize(&file).map(|kind| (file, kind)));
+    saved.max_by_key(|(file, _)| file.metadata().and_then(|metadata| metadata.modified()).ok())
+}
+
+/// The commands that convert the files of an etcd in `dir`, set them aside, and restore the result.
+/// `None` if there is nothing to convert.
+fn import_etcd(config: &Config, dir: &Path) -> Option<String> {
+    let data_dir = config.data_dir();
+    let (own_log, database, out) = (dir.join("wal"), dir.join("snap/db"), data_dir.join("etcd.gz"));
+    let other_log = config.wal_dir.as_ref().filter(|log| storage::has_etcd_log(log));
+    let source = match other_log {
+        Some(log) => format!("--v3 --from-dir {} --wal-dir {}", quoted(dir), quoted(log)),
+        None if storage::has_etcd_log(&own_log) => format!("--v3 --from-dir {}", quoted(dir)),
+        None if recognize(&database)? == Saved::Restorable => format!("--from-dir {}", quoted(&database)),
+        None => format!("--from-dir {} --skip-hash-check", quoted(&database)),
+    };
+    let mut commands = vec![format!("quorate import {source} --out {}", quoted(&out))];
+    if let Some(log) = other_log.map(quoted) {
+        commands.push(format!("mkdir {log}/etcd && mv {log}/*.wal {log}/etcd"));
+    }
+    // The data directory itself may be a mount point.
+    let hiding = if dir == data_dir { &own_log } else { dir };
+    commands.push(format!("mv {0} {0}.etcd", quoted(hiding)));
+    commands.push(restore(config, &out, &data_dir));
+    Some(commands.join(" && "))
+}
+
+fn restore_file(config: &Config, file: &Path, kind: Saved, data_dir: &Path) -> String {
+    if kind == Saved::Restorable {
+        return restore(config, file, data_dir);
+    }
+    let out = storage::with_suffix(file, ".gz");
+    let restore = restore(config, &out, data_dir);
+    format!(
+        "quorate import --from-dir {} --skip-hash-check --out {} && {restore}",
+        quoted(file),
+        quoted(&out)
+    )
+}
+
+/// The command `quorate restore`, with all settings that decide the identity of the member.
+fn restore(config: &Config, file: &Path, data_dir: &Path) -> String {
+    let urls: Vec<String> = config.initial_advertise_peer_urls.iter().map(HttpUrl::to_string).collect();
+    let has_list = !config.initial_cluster.is_empty() && !config.force_new_cluster;
+    let flags = [
+        ("name", Some(config.name.clone())),
+        ("data-dir", Some(data_dir.display().to_string())),
+        ("wal-dir", config.wal_dir.as_ref().map(|dir| dir.display().to_string())),
+        ("initial-advertise-peer-urls", Some(urls.join(","))),
+        ("initial-cluster", has_list.then(|| config.initial_cluster_text())),
+        ("initial-cluster-token", Some(config.initial_cluster_token.clone())),
+    ];
+    let flags = flags.into_iter().filter_map(|(flag, value)| Some(format!("-{flag} {}", quoted(value?))));
+    format!("quorate restore {} {}", quoted(file), flags.collect::<Vec<_>>().join(" "))
+}
+
+/// Makes one word for a shell.
+fn quoted(word: impl AsRef<Path>) -> String {
+    let word = word.as_ref().to_string_lossy();
+    if !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "/.,:=_-".contains(c)) {
+        return word.into_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
