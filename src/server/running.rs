@@ -195,6 +195,8 @@ impl Server {
             report_v3: config.report_v3,
             auth_token_ttl: config.auth_token_ttl,
             max_streams: config.max_streams,
+            ping_interval: config.grpc_keepalive_interval,
+            ping_timeout: config.grpc_keepalive_timeout,
             max_txn_ops: config.max_txn_ops,
             watch_progress_interval: config.watch_progress_interval,
             election_timeout: config.election_timeout,

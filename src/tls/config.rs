@@ -35,7 +35,7 @@ pub struct AllowedNames {
 /// Who connects to a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Clients, with HTTP/1.1.
+    /// Clients, with HTTP/1.1 or HTTP/2.
     Clients,
     /// Other members, with HTTP/2.
     Members,

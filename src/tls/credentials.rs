@@ -1,7 +1,7 @@
 //! Builds the rustls configurations of one port from its files.
 
 use super::authorities::{Authorities, Side};
-use super::config::{Role, Settings, Verified};
+use super::config::{Settings, Verified};
 use super::error::TlsError;
 use super::expiry::{Expiry, since_epoch};
 use super::explain::certificate_text;
@@ -44,11 +44,8 @@ impl Credentials {
         let own = files.identity.as_ref().map(Identity::certified_key).transpose()?;
         let server = own.map(|own| {
             let mut server = server_config(&settings.protocol, own, callers);
-            server.alpn_protocols = match settings.role {
-                // The first match wins. So only gRPC clients get HTTP/2, because they offer nothing else.
-                Role::Clients => vec![b"http/1.1".to_vec(), b"h2".to_vec()],
-                Role::Members => vec![b"h2".to_vec(), b"http/1.1".to_vec()],
-            };
+            // The first match wins. A proxy that offers both needs HTTP/2 for gRPC, and etcd chooses it too.
+            server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
             Arc::new(server)
         });
         let client = Arc::new(client_config(&settings.protocol, files.caller()?, servers));

@@ -45,6 +45,8 @@ import checks_setups  # noqa: F401
 import checks_attacks  # noqa: F401
 import checks_users  # noqa: F401
 import checks_tls  # noqa: F401
+import checks_protocols  # noqa: F401
+import checks_proxies  # noqa: F401
 import checks_alerts  # noqa: F401
 import checks_logs  # noqa: F401
 from checking import CHECKS, CheckFailed

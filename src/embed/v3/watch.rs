@@ -9,6 +9,7 @@ use super::keys::Keys;
 use super::types::{self, Event};
 use crate::embed::awaited::send_when_awaited;
 use crate::embed::error::Error;
+use crate::frontend::InProcess;
 use crate::proto::v3::etcdserverpb as pb;
 use futures_util::stream::{self, BoxStream, Stream, StreamExt as _};
 use std::collections::VecDeque;
@@ -123,10 +124,12 @@ impl Source {
                         return Ok(events);
                     }
                 }
-                Some(Err(status)) if self.request.client.is_embedded() => {
+                Some(Err(status))
+                    if self.request.client.is_embedded() && !InProcess::is_resumable(&status) =>
+                {
                     return Err(call::error(&status, false));
                 }
-                // A change of the users also cancels a watch. The new call shows whether the right is lost.
+                // A change of the users also ends a watch. The new call shows whether the right is lost.
                 _ => {
                     events.clear();
                     self.start_again().await?;

@@ -10,6 +10,7 @@
 
 use crate::api::{Backend, Consistency};
 use crate::frontend::http::compat::form;
+use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::request_body;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::access;
@@ -19,7 +20,6 @@ use crate::replica::{MigrationCutOver, MigrationPhase, MigrationSource, Migratio
 use crate::store::Event;
 use crate::transfer::migration::{left_behind, split_credentials};
 use bytes::Bytes;
-use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use serde_json::{Value, json};
 use std::time::Duration;

@@ -20,6 +20,11 @@ pub(crate) trait Events: fmt::Debug + Send {
     /// Returns whether the body ends with a trailer.
     fn has_trailer(&self) -> bool;
 
+    /// Returns whether each frame must be one chunk of HTTP/1.1, whatever its size.
+    fn needs_whole_chunks(&self) -> bool {
+        false
+    }
+
     /// Upper bound of the events that wait until the client reads them, in bytes.
     fn held_bytes(&self) -> usize;
 

@@ -1,5 +1,6 @@
 //! Reads request bodies, with limits on size, time and memory.
 
+use super::incoming::Incoming;
 use super::response::{self, Response};
 use crate::api::Backend;
 use crate::frontend::shared::app::App;
@@ -7,7 +8,7 @@ use crate::frontend::shared::client_memory::ClientMemory;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use http_body_util::BodyExt as _;
-use hyper::body::{Body, Incoming};
+use hyper::body::Body;
 use hyper::header::{HeaderValue, RETRY_AFTER};
 use hyper::{Request, StatusCode};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Response bodies for hyper.
+//! Response bodies for hyper and for `http2`.
 
 use super::detached::WatchSlot;
 use crate::frontend::http::chunks::{Aborted, Chunks};
@@ -18,6 +18,8 @@ pub(super) struct ResponseBody {
     source: Source,
     /// Data that hyper has not taken yet.
     data: Bytes,
+    /// Larger data is split into several frames.
+    frame_bytes: usize,
     in_flight: InFlight,
 }
 
@@ -39,7 +41,7 @@ impl ResponseBody {
     /// Creates the body of a response. Stores a watch in `slot`, so that the connection can detach
     /// it, unless the watch ends with a trailer.
     pub(super) fn new(content: Content, in_flight: InFlight, slot: Option<WatchSlot>) -> Self {
-        let mut data = Bytes::new();
+        let (mut data, mut frame_bytes) = (Bytes::new(), FRAME_BYTES);
         let source = match content {
             Content::Full(bytes) => {
                 data = bytes;
@@ -47,18 +49,29 @@ impl ResponseBody {
             }
             Content::Chunks(chunks) => Source::Chunks { chunks, has_yielded: true },
             Content::Watch(watch) => {
+                // The buffer of hyper grows with the frames, and is freed when the watch is detached.
+                if slot.is_some() && watch.needs_whole_chunks() {
+                    frame_bytes = usize::MAX;
+                }
                 let slot = slot.filter(|_| !watch.has_trailer()).unwrap_or_default();
                 slot.put(watch);
                 Source::Watch(slot)
             }
             Content::Stream(body) => Source::Stream(body),
         };
-        Self { source, data, in_flight }
+        Self { source, data, frame_bytes, in_flight }
     }
 
-    /// Removes at most [`FRAME_BYTES`] from the data.
+    /// Creates a body for a reader that does not copy the frames.
+    pub(super) fn unsplit(content: Content, in_flight: InFlight) -> Self {
+        Self { frame_bytes: usize::MAX, ..Self::new(content, in_flight, None) }
+    }
+
+    /// Removes the next frame from the data.
     fn take_frame(&mut self) -> Frame<Bytes> {
-        let frame = self.data.split_to(self.data.len().min(FRAME_BYTES));
+        let is_last = self.data.len() <= self.frame_bytes;
+        let frame =
+            if is_last { std::mem::take(&mut self.data) } else { self.data.split_to(self.frame_bytes) };
         let held = match &self.source {
             Source::Chunks { chunks, .. } => chunks.held_bytes(),
             Source::Watch(slot) => slot.held_bytes(),

@@ -18,6 +18,7 @@ use super::places::Place;
 use super::stream::{Limits, TimedStream};
 use crate::api::Backend;
 use crate::frontend::http::chunks::Events;
+use crate::frontend::http::incoming::Incoming;
 use crate::frontend::shared::affinity::{Affinity, Migrate};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::ConnectionCount;
@@ -107,19 +108,18 @@ async fn serve_requests<B: Backend>(
         write_stall: app.config.write_stall_timeout,
     };
     let mut stream = TimedStream::new(socket, state.clone(), limits);
-    if cfg!(feature = "v3") && !state.is_monitor() {
-        let is_http2 = tokio::select! {
-            biased;
-            result = std::future::poll_fn(|context| stream.poll_begins_with(http2::PREFACE, context)) => result.ok(),
-            _ = server.wait_for(|state| *state != ServerState::Running) => None,
-        };
-        match is_http2 {
-            Some(true) => return Box::pin(http2::serve(&mut stream, &app, &state, &mut server)).await,
-            Some(false) => {}
-            None => return,
-        }
+    let is_http2 = tokio::select! {
+        biased;
+        result = std::future::poll_fn(|context| stream.poll_begins_with(http2::PREFACE, context)) => result.ok(),
+        _ = server.wait_for(|state| *state != ServerState::Running) => None,
+    };
+    match is_http2 {
+        Some(true) => return Box::pin(http2::serve(&mut stream, &app, &state, &mut server)).await,
+        Some(false) => {}
+        None => return,
     }
     let _observed = app.activity.observe(state.clone());
+    let mut is_last = false;
     loop {
         match serve_with_hyper(&mut stream, &app, &state, &mut server).await {
             Detached::Closed => return,
@@ -127,11 +127,11 @@ async fn serve_requests<B: Backend>(
                 // With TLS, a part of the response may still be in a buffer.
                 let Some(Ok(())) = unless_aborted(stream.flush(), &mut server).await else { return };
             }
-            Detached::Watching(watch) => {
+            Detached::Watching { watch, closes } => {
                 let _in_flight = state.begin_request();
                 state.begin_watch();
                 match unless_aborted(detached::finish_response(&mut stream, watch), &mut server).await {
-                    Some(Ok(())) => {}
+                    Some(Ok(())) => is_last = closes,
                     result => {
                         tracing::debug!(?result, "a connection ended during a watch");
                         return;
@@ -139,7 +139,7 @@ async fn serve_requests<B: Backend>(
                 }
             }
         }
-        if *server.borrow() != ServerState::Running {
+        if is_last || *server.borrow() != ServerState::Running {
             _ = unless_aborted(stream.shutdown(), &mut server).await;
             return;
         }
@@ -162,7 +162,11 @@ enum Detached {
     Closed,
     /// Waiting for the next request.
     Idle,
-    Watching(Box<dyn Events>),
+    Watching {
+        watch: Box<dyn Events>,
+        /// Whether this is the last response of the connection.
+        closes: bool,
+    },
 }
 
 /// Serves requests with hyper. Returns when the connection ends or can be detached.
@@ -174,12 +178,15 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin, B: Backen
 ) -> Detached {
     stream.reset_buffers();
     let slot = WatchSlot::default();
-    let service = service_fn(|mut request| {
+    let service = service_fn(|request| {
         let in_flight = state.begin_request();
-        let slot = detached::can_detach(&request).then(|| slot.clone());
+        let slot = slot.for_request(&request);
+        let mut request = request.map(Incoming::Http1);
+        state.set_is_handling(true);
         // Boxed, because hyper keeps the memory of this future as long as the connection exists.
         Box::pin(async move {
             let response = dispatch::respond(app, &mut request, state).await;
+            state.set_is_handling(false);
             Ok::<_, Infallible>(response.map(|content| ResponseBody::new(content, in_flight, slot)))
         })
     });
@@ -187,7 +194,7 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin, B: Backen
     let mut connection = Box::new(
         http1::Builder::new()
             .header_read_timeout(None) // `TimedStream` limits the time
-            .half_close(true) // `TimedStream` detects the end of a connection during a watch
+            .half_close(true) // `TimedStream` detects the end of a connection
             .max_buf_size(HEAD_BYTES_MAX)
             .writev(false) // head and body of a small response are sent in one buffer
             .title_case_headers(true) // scripts search for "X-Etcd-Index"
@@ -198,7 +205,7 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin, B: Backen
         let step = std::future::poll_fn(|context| match Pin::new(&mut *connection).poll(context) {
             Poll::Ready(result) => Poll::Ready(Err(result)),
             Poll::Pending if state.is_sent() && !is_draining => match slot.take_if_pending() {
-                Some(watch) => Poll::Ready(Ok(Detached::Watching(watch))),
+                Some(watch) => Poll::Ready(Ok(Detached::Watching { watch, closes: slot.closes() })),
                 None if state.take_needs_new_buffers() => Poll::Ready(Ok(Detached::Idle)),
                 None => Poll::Pending,
             },
@@ -250,7 +257,7 @@ async fn unless_aborted<T>(
 
 /// Configures a client's socket. Small responses are sent immediately. TCP keep-alive detects an
 /// unreachable client within two minutes, even during a watch, unless the client has sent more data
-/// than `stream` reads ahead.
+/// than `stream` reads ahead. It does not run while data is unacknowledged, so that has the same limit.
 fn configure(socket: &TcpStream) -> io::Result<()> {
     const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
     const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
@@ -260,6 +267,8 @@ fn configure(socket: &TcpStream) -> io::Result<()> {
     sockopt::set_tcp_keepidle(socket, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_keepcnt(socket, KEEPALIVE_PROBES)?;
+    let unreachable = KEEPALIVE_IDLE + KEEPALIVE_INTERVAL * KEEPALIVE_PROBES;
+    sockopt::set_tcp_user_timeout(socket, unreachable.as_millis() as u32)?;
     Ok(())
 }
 
@@ -284,7 +293,8 @@ mod tests {
         let state = ConnectionState::new(Arc::default(), Arc::clone(&app.client_memory), client_side);
         let mut socket = TimedStream::new(socket, state.clone(), limits);
         let serving = tokio::spawn(async move {
-            let Detached::Watching(watch) = serve_with_hyper(&mut socket, &app, &state, &mut server).await
+            let Detached::Watching { watch, .. } =
+                serve_with_hyper(&mut socket, &app, &state, &mut server).await
             else {
                 panic!("the watch is not detached");
             };

@@ -6,8 +6,8 @@
 //! 2 KiB, and this module writes the events. When the response is complete and the client sends its
 //! next request, hyper gets the socket back, with the bytes that have been read in the meantime.
 //!
-//! This module writes only chunked responses (RFC 9112, section 7.1) without trailers, on
-//! connections that stay open. Other watches are not detached (see [`can_detach`]).
+//! This module writes only chunked responses (RFC 9112, section 7.1) without trailers, each frame
+//! as one chunk. Other watches are not detached (see [`WatchSlot::for_request`]).
 
 use super::stream::TimedStream;
 use crate::frontend::http::chunks::{Aborted, Events};
@@ -15,7 +15,7 @@ use crate::frontend::shared::affinity::Migrate;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use hyper::body::{Body as _, Frame, Incoming};
 use hyper::header::CONNECTION;
-use hyper::{HeaderMap, Method, Request, Version};
+use hyper::{Method, Request, Version};
 use std::fmt::Write as _;
 use std::io;
 use std::pin::Pin;
@@ -35,16 +35,47 @@ struct Slot {
     watch: Option<Box<dyn Events>>,
     /// Whether the last poll was pending. If so, hyper has received all data of the watch.
     is_pending: bool,
+    /// Whether the client has asked to close the connection after the response.
+    closes: bool,
 }
 
 impl WatchSlot {
+    /// Returns this slot if a watch for the request can be detached. The client must understand
+    /// chunked responses, and hyper must have read the whole request when the response begins.
+    pub(super) fn for_request(&self, request: &Request<Incoming>) -> Option<Self> {
+        let values = request.headers().get_all(CONNECTION);
+        let mut options = values.iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+        let can_detach = request.version() == Version::HTTP_11
+            && match *request.method() {
+                Method::GET => {
+                    request.body().is_end_stream()
+                        && options.all(|option| option.eq_ignore_ascii_case(b"keep-alive"))
+                }
+                // The gateway reads the body before it responds.
+                Method::POST => {
+                    if options.any(|option| option.trim_ascii().eq_ignore_ascii_case(b"close")) {
+                        self.slot().closes = true;
+                    }
+                    true
+                }
+                _ => false,
+            };
+        can_detach.then(|| self.clone())
+    }
+
+    /// Whether the connection must be closed after the detached response.
+    pub(super) fn closes(&self) -> bool {
+        self.slot().closes
+    }
+
     fn slot(&self) -> MutexGuard<'_, Slot> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stores the watch of a new response.
     pub(super) fn put(&self, watch: Box<dyn Events>) {
-        *self.slot() = Slot { watch: Some(watch), is_pending: false };
+        let mut slot = self.slot();
+        (slot.watch, slot.is_pending) = (Some(watch), false);
     }
 
     /// See [`Events::held_bytes`].
@@ -76,18 +107,6 @@ impl WatchSlot {
     }
 }
 
-/// Returns whether a watch for this request can be detached: the client understands chunked
-/// responses, keeps the connection open, and sends no body.
-pub(super) fn can_detach(request: &Request<Incoming>) -> bool {
-    let keeps_open = |headers: &HeaderMap| {
-        headers.get_all(CONNECTION).iter().all(|value| value.as_bytes().eq_ignore_ascii_case(b"keep-alive"))
-    };
-    request.version() == Version::HTTP_11
-        && request.method() == Method::GET
-        && request.body().is_end_stream()
-        && keeps_open(request.headers())
-}
-
 /// Writes the rest of a detached response.
 ///
 /// # Errors
@@ -108,12 +127,17 @@ where
         loop {
             while !is_complete && out.len() < WRITE_BYTES {
                 if !event.is_empty() {
-                    put_chunk(&mut out, &event.split_to(event.len().min(WRITE_BYTES)));
+                    out.put_slice(&event.split_to(event.len().min(WRITE_BYTES)));
+                    if event.is_empty() {
+                        event = Bytes::new(); // frees its memory
+                        out.put_slice(b"\r\n");
+                    }
                     continue;
                 }
                 match watch.poll_frame(context) {
                     Poll::Ready(Some(Ok(frame))) => {
                         event = frame.into_data().unwrap_or_default();
+                        begin_chunk(&mut out, event.len());
                     }
                     Poll::Ready(Some(Err(Aborted))) => {
                         return Poll::Ready(Err(io::ErrorKind::Interrupted.into()));
@@ -148,10 +172,10 @@ where
     .await
 }
 
-/// Appends data as a chunk. The data must not be empty, because an empty chunk ends the body.
-fn put_chunk(out: &mut BytesMut, data: &[u8]) {
-    out.reserve(data.len() + 24); // includes the chunk size and the end of the body
-    _ = write!(out, "{:X}\r\n", data.len());
-    out.put_slice(data);
-    out.put_slice(b"\r\n");
+/// Appends the size of a chunk, unless it is empty: that would end the body.
+fn begin_chunk(out: &mut BytesMut, bytes: usize) {
+    if bytes > 0 {
+        out.reserve(bytes.min(WRITE_BYTES) + 24); // includes the chunk size and the end of the body
+        _ = write!(out, "{bytes:X}\r\n");
+    }
 }

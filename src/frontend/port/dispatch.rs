@@ -8,6 +8,7 @@ use crate::frontend::admin::{requests, v3_lists};
 use crate::frontend::http::compat::head;
 use crate::frontend::http::compat::url::percent_decode;
 use crate::frontend::http::cross_site;
+use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::request_body;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::http::route::{Rejection, Route, begins_with_token, route};
@@ -22,7 +23,7 @@ use crate::frontend::v2::{auth, discovery, legacy, members, stats};
 use crate::frontend::v3;
 use crate::limits::browser::is_browser;
 use crate::store::Key;
-use hyper::body::{Body as _, Incoming};
+use hyper::body::Body as _;
 use hyper::header::CONNECTION;
 use hyper::{Method, Request, StatusCode};
 use std::sync::Arc;
@@ -155,14 +156,14 @@ async fn respond_to<B: Backend>(
     response
 }
 
-/// Responds to one stream of HTTP/2.
+/// Responds to a call of gRPC.
 #[cfg_attr(not(feature = "v3"), allow(unused_variables, clippy::unused_async, reason = "only v3 has calls"))]
 pub(super) async fn respond_to_call<B: Backend>(
     app: &Arc<App<B>>,
     request: Request<tonic::body::Body>,
     connection: &ConnectionState,
 ) -> hyper::Response<tonic::body::Body> {
-    // Browsers get here only through a proxy. They need `-cors`, because `authority` hides the host name.
+    // As in etcd, `-host-whitelist` does not apply to other clients, which send any authority.
     if is_browser(request.headers()) && cross_site::refuse(app, &request, true).is_some() {
         return Status::permission_denied("this web page may not use the API; see -cors").into_http();
     }

@@ -2,7 +2,8 @@
 //!
 //! `accept` contains the listener, `places` the limit of connections, `connection` the lifecycle of
 //! a connection, `stream` the timeouts of its socket, and `detached` the watches that are served
-//! without hyper. `http2` serves gRPC. `dispatch` passes each request to its handler.
+//! without hyper. `probe` finds clients that no longer wait for a response. `http2` serves the
+//! connections with HTTP/2. `dispatch` passes each request to its handler.
 
 mod accept;
 mod body;
@@ -13,6 +14,7 @@ mod handshake;
 mod http2;
 mod large_head;
 mod places;
+mod probe;
 mod rights;
 pub(super) mod stream;
 

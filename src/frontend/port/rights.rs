@@ -3,12 +3,12 @@
 use crate::api::{Backend, Consistency};
 use crate::auth::Access;
 use crate::frontend::admin::backup;
+use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::route::{AdminRoute, AuthRoute, MembersRoute, Rejection, Route};
 use crate::frontend::shared::access::{Caller, Permit, Refusal};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::store::REGISTRY;
-use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use std::sync::Arc;
 

@@ -7,7 +7,8 @@
 //! - *Reading a head*: the client has [`Limits::header`] for the whole head. The time starts with
 //!   the first byte of the head.
 //! - *Responding*: reads have no timeout. `request_body` limits the time for a body. A client that
-//!   has closed its sending side still gets the response.
+//!   has closed its sending side still gets the response. If it has closed the whole connection,
+//!   `probe` notices that, and the handler is dropped.
 //! - *Watching*: a watch may last forever, but it ends when the client closes its sending side, as
 //!   in etcd. The server cannot distinguish such a client from one that has closed the whole
 //!   connection, and the watcher of a closed connection must be removed.
@@ -25,6 +26,7 @@
 //! dropped if a response is pending, so a watcher has no timer.
 
 use super::large_head;
+use super::probe::Probe;
 use crate::frontend::shared::affinity::Migrate;
 use crate::frontend::shared::client_memory::Waits;
 use crate::frontend::shared::state::{ConnectionState, Phase};
@@ -62,7 +64,7 @@ struct LargeHead {
 
 /// How long the server waits for the client to close the connection after the server has closed its
 /// side.
-const LINGER: Duration = Duration::from_secs(1);
+pub(super) const LINGER: Duration = Duration::from_secs(1);
 
 /// Size of a read that only checks whether the client sends data or disconnects, in bytes.
 const READ_AHEAD_BYTES: usize = 1024;
@@ -71,7 +73,7 @@ const READ_AHEAD_BYTES: usize = 1024;
 /// an idle connection gets new ones.
 const IDLE_BUFFER_BYTES: usize = 16 * 1024;
 
-/// Maximum number of bytes to read ahead during a watch. If the client sends more, the stream stops
+/// Maximum number of bytes to read ahead during a request. If the client sends more, the stream stops
 /// reading, and does not notice when the client disconnects.
 const READ_AHEAD_MAX: usize = 16 * 1024;
 
@@ -96,6 +98,8 @@ pub(crate) struct TimedStream<S> {
     /// The memory of a large head that is not complete, or belongs to a watch.
     large_head: Option<Box<LargeHead>>,
     linger_timer: Option<Pin<Box<Sleep>>>,
+    /// Set from the end of the client's data to the beginning of the response.
+    probe: Option<Box<Probe>>,
 }
 
 impl<S> TimedStream<S> {
@@ -113,6 +117,7 @@ impl<S> TimedStream<S> {
             buffer_bytes: 0,
             large_head: None,
             linger_timer: None,
+            probe: None,
         }
     }
 
@@ -143,6 +148,9 @@ impl<S> TimedStream<S> {
     {
         if self.state.affinity().take_has_moved() {
             (self.read_timer, self.stalled_write, self.linger_timer) = (None, None, None);
+            if let Some(probe) = &mut self.probe {
+                probe.timer = None;
+            }
             self.socket.reregister()?;
         }
         Ok(())
@@ -289,6 +297,14 @@ impl<S: AsyncRead + Migrate + Unpin> TimedStream<S> {
         if let Err(error) = self.follow_task() {
             return Poll::Ready(error);
         }
+        if let Poll::Ready(error) = self.poll_read_ahead(context) {
+            return Poll::Ready(error);
+        }
+        self.poll_read_timeout(true, context).map(|()| io::ErrorKind::TimedOut.into())
+    }
+
+    /// Reads ahead. Ready if the client can send nothing more.
+    fn poll_read_ahead(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
         while self.read_ahead.len() < READ_AHEAD_MAX {
             let mut bytes = [0; READ_AHEAD_BYTES];
             let mut buffer = ReadBuf::new(&mut bytes);
@@ -305,7 +321,7 @@ impl<S: AsyncRead + Migrate + Unpin> TimedStream<S> {
                 Poll::Pending => break,
             }
         }
-        self.poll_read_timeout(true, context).map(|()| io::ErrorKind::TimedOut.into())
+        Poll::Pending
     }
 
     /// Reads and discards data until the client closes its side or [`LINGER`] is over.
@@ -320,6 +336,19 @@ impl<S: AsyncRead + Migrate + Unpin> TimedStream<S> {
             }
         }
         Poll::Ready(())
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Migrate + Unpin> TimedStream<S> {
+    /// Ready if the client cannot get the response any more. All earlier ones must have been written.
+    fn poll_abandoned(&mut self, context: &mut Context<'_>) -> Poll<io::Error> {
+        if let Err(error) = self.follow_task() {
+            return Poll::Ready(error);
+        }
+        if self.probe.is_none() {
+            _ = ready!(self.poll_read_ahead(context));
+        }
+        self.probe.get_or_insert_default().poll_gone(Pin::new(&mut self.socket), context)
     }
 }
 
@@ -360,6 +389,10 @@ impl<S: AsyncRead + AsyncWrite + Migrate + Unpin> AsyncWrite for TimedStream<S> 
         data: &[u8],
     ) -> Poll<io::Result<usize>> {
         self.follow_task()?;
+        if let Some(probe) = self.probe.take().filter(|probe| probe.sent > 0) {
+            // hyper writes the whole head of a response at once, so `data` begins with these bytes.
+            return self.after_write(Poll::Ready(Ok(probe.sent.min(data.len()))), data.len(), context);
+        }
         // Only then can this be a response of hyper itself. Otherwise, it may be a part of a value.
         let is_from_hyper = self.state.phase() == Phase::ReadingHead && self.state.is_sent();
         let result = match is_from_hyper.then(|| large_head::explained(data)).flatten() {
@@ -390,12 +423,12 @@ impl<S: AsyncRead + AsyncWrite + Migrate + Unpin> AsyncWrite for TimedStream<S> 
         let result = Pin::new(&mut self.socket).poll_flush(context);
         ready!(self.limit_write(result, 0, context))?;
         // hyper flushes each time before it waits, and does not read during a response.
-        if self.state.phase() == Phase::Watching
-            && let Poll::Ready(error) = self.poll_disconnect(context)
-        {
-            return Poll::Ready(Err(error));
-        }
-        Poll::Ready(Ok(()))
+        let gone = match self.state.phase() {
+            Phase::Watching => self.poll_disconnect(context),
+            Phase::Responding if self.state.is_handling() => self.poll_abandoned(context),
+            _ => Poll::Pending,
+        };
+        Poll::Ready(if let Poll::Ready(error) = gone { Err(error) } else { Ok(()) })
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -63,8 +63,12 @@ pub struct ServeConfig {
     pub report_v3: bool,
     /// How long a token of the v3 API is valid after its last use.
     pub auth_token_ttl: Duration,
-    /// Maximum number of calls at the same time on one gRPC connection.
+    /// Maximum number of calls at the same time on one connection with HTTP/2.
     pub max_streams: u32,
+    /// How often a client with HTTP/2 gets a ping. At least a second is used, and zero means never.
+    pub ping_interval: Duration,
+    /// The connection is closed if the client sends nothing for this long after a ping. Zero turns pings off.
+    pub ping_timeout: Duration,
     /// Maximum number of comparisons, and of operations in each branch, of a v3 transaction.
     pub max_txn_ops: usize,
     /// How often an idle v3 watch gets a progress notification, if it asks for them. At least 100 ms are used.
@@ -109,6 +113,8 @@ impl Default for ServeConfig {
             report_v3: false,
             auth_token_ttl: Duration::from_secs(300),
             max_streams: 10_000,
+            ping_interval: Duration::from_secs(2 * 3600), // the defaults of etcd
+            ping_timeout: Duration::from_secs(20),
             max_txn_ops: 128,
             watch_progress_interval: Duration::from_secs(600),
             election_timeout: Duration::from_secs(1),

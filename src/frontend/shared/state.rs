@@ -67,6 +67,8 @@ struct Shared {
     body_bytes: AtomicUsize,
     /// Whether the connection is idle and hyper has large buffers.
     needs_new_buffers: AtomicBool,
+    /// Whether hyper waits for a handler, so that the next bytes for the client begin a response.
+    is_handling: AtomicBool,
     affinity: Arc<Affinity>,
     client_memory: Arc<ClientMemory>,
     client: Client,
@@ -88,12 +90,19 @@ impl ConnectionState {
             unsent,
             body_bytes,
             needs_new_buffers: AtomicBool::new(false),
+            is_handling: AtomicBool::new(false),
             affinity,
             client_memory,
             client,
             request,
             credentials,
         }))
+    }
+
+    /// Creates the state for one request of a connection with HTTP/2. To its handler, it is the only
+    /// request of a connection that stays on the workers.
+    pub(crate) fn for_stream(&self) -> Self {
+        Self::new(Arc::default(), Arc::clone(&self.0.client_memory), self.0.client.clone())
     }
 
     /// Whether the connection uses TLS.
@@ -170,6 +179,15 @@ impl ConnectionState {
         if self.phase() != Phase::Multiplexed {
             self.set_phase(Phase::Watching);
         }
+    }
+
+    /// Records whether hyper waits for the response of a handler.
+    pub(crate) fn set_is_handling(&self, is_handling: bool) {
+        self.0.is_handling.store(is_handling, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_handling(&self) -> bool {
+        self.0.is_handling.load(Ordering::Relaxed)
     }
 
     /// Records whether the socket accepted all bytes of a write.

@@ -10,11 +10,11 @@
 
 use crate::api::Backend;
 use crate::frontend::http::compat::form;
+use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
-use hyper::body::Incoming;
 use hyper::header::{HOST, HeaderValue, RETRY_AFTER};
 use hyper::{Request, StatusCode};
 use rand::TryRng;

@@ -13,6 +13,7 @@ use super::keys::reply;
 use super::members;
 use crate::api::{Backend, Member};
 use crate::frontend::http::compat::json;
+use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::request_body;
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::http::route::AdminRoute;
@@ -20,7 +21,6 @@ use crate::frontend::shared::app::App;
 use crate::replica::MemberChange;
 use crate::store::{ErrorCode, StoreError};
 use bytes::{BufMut, Bytes, BytesMut};
-use hyper::body::Incoming;
 use hyper::{Method, Request, StatusCode};
 use serde::Deserialize;
 

@@ -10,6 +10,7 @@
 use crate::api::{Backend, BackendError, Member, MembersError};
 use crate::frontend::http::compat::json;
 use crate::frontend::http::headers::CLUSTER_ID;
+use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::request_body;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::http::route::MembersRoute;
@@ -19,7 +20,6 @@ use crate::frontend::shared::peer_urls;
 use crate::frontend::shared::state::ConnectionState;
 use crate::replica::{ChangeError, MemberChange};
 use bytes::{BufMut, BytesMut};
-use hyper::body::Incoming;
 use hyper::header::CONTENT_TYPE;
 use hyper::{Method, Request, StatusCode};
 use serde::Deserialize;

@@ -23,6 +23,12 @@ pub(super) fn too_many_requests() -> Status {
     etcd(Code::ResourceExhausted, "too many requests")
 }
 
+/// Ends a stream of watches that needs a new token. With this code, clients open a new stream, log in for
+/// it, and resume their watches. They would not do that after a cancellation.
+pub(super) fn login_ended() -> Status {
+    etcd(Code::Unavailable, "the login of this stream has ended, log in again")
+}
+
 /// A request is too large to be decoded.
 pub(super) fn message_too_large(bytes: usize, limit: usize) -> Status {
     Status::resource_exhausted(format!("grpc: received message larger than max ({bytes} vs. {limit})"))

@@ -1,5 +1,6 @@
 //! Calls of the program that embeds the member. They use the same services as gRPC, without a socket.
 
+use super::error;
 use super::invoke::invoke;
 use super::messages::{Format, Messages, split};
 use super::methods;
@@ -37,6 +38,11 @@ impl InProcess {
             let messages = |frames| stream::iter(split(frames).map(Ok));
             stream::once(responses).try_flatten().map_ok(messages).try_flatten().boxed()
         }))
+    }
+
+    /// Whether a stream has only ended because the users have changed, so that a new call can continue it.
+    pub(crate) fn is_resumable(status: &Status) -> bool {
+        status.message() == error::login_ended().message()
     }
 
     /// Calls a method, such as `/etcdserverpb.KV/Range`. The messages are protobuf without a prefix.

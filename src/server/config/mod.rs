@@ -172,6 +172,10 @@ pub struct Config {
     pub auth_token_ttl: Duration,
     /// Maximum number of calls at the same time on one gRPC connection.
     pub max_streams: u32,
+    /// How often a client with HTTP/2 gets a ping. At least a second is used, and zero means never.
+    pub grpc_keepalive_interval: Duration,
+    /// The connection is closed if the client sends nothing for this long after a ping. Zero turns pings off.
+    pub grpc_keepalive_timeout: Duration,
     /// Maximum number of comparisons, and of operations in each branch, of a v3 transaction.
     pub max_txn_ops: usize,
     /// How often an idle v3 watch gets a progress notification, if it asks for them. At least 100 ms are used.
@@ -248,6 +252,8 @@ impl Default for Config {
             report_v3: serve.report_v3,
             auth_token_ttl: serve.auth_token_ttl,
             max_streams: serve.max_streams,
+            grpc_keepalive_interval: serve.ping_interval,
+            grpc_keepalive_timeout: serve.ping_timeout,
             max_txn_ops: serve.max_txn_ops,
             watch_progress_interval: serve.watch_progress_interval,
             listen_metrics_urls: Vec::new(),

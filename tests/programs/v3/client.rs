@@ -210,6 +210,9 @@ impl Stream {
         if self.body.is_none() {
             let (head, body) = (&mut self.head).await.map_err(broken)?.into_parts();
             Status::from_header_map(&head.headers).map_or(Ok(()), Err)?;
+            if !head.status.is_success() {
+                return Err(Status::unknown(head.status.to_string()));
+            }
             self.body = Some(body);
         }
         loop {

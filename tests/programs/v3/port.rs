@@ -269,6 +269,83 @@ async fn a_call_that_ends_early_returns_the_window_of_its_connection() {
     assert!(client.call(401, "/etcdserverpb.KV/Range", b"\x0a\x01k").await);
 }
 
+/// A member that was paused finds all these frames in its socket.
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_that_were_cancelled_before_the_member_saw_them_do_not_close_the_connection() {
+    const CANCEL: [u8; 4] = [0, 0, 0, 8];
+    // In HPACK: the method, the scheme, and the path and the content type for the dynamic table.
+    const FIRST: &[u8] = b"\x83\x86\x44\x14/etcdserverpb.KV/Put\x5f\x10application/grpc";
+    const LATER: &[u8] = b"\x83\x86\xbf\xbe";
+    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let mut client = Frames::connect_with_windows(address).await;
+    let mut burst = Vec::new();
+    for stream in (1..24_000).step_by(2) {
+        burst.extend(encode(HEADERS, END_HEADERS, stream, if stream == 1 { FIRST } else { LATER }));
+        burst.extend(encode(RST_STREAM, 0, stream, &CANCEL));
+    }
+    client.0.write_all(&burst).await.unwrap();
+    assert!(client.call(24_001, "/etcdserverpb.KV/Range", b"\x0a\x01k").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn streams_that_read_nothing_do_not_block_their_connection() {
+    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    let mut client = Frames::connect_with_windows(address).await;
+    client.send(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]).await; // streams have no window for responses
+    let requests = frame(b"\x0a\x03\x0a\x01k").repeat(1600);
+    let mut window = 1 << 20;
+    // Each stream gets nearly all of its own window, and together twice that of the connection.
+    for stream in (1..16).step_by(2) {
+        client.open(stream, "/etcdserverpb.Watch/Watch").await;
+        for _ in 0..16 {
+            while window < requests.len() {
+                let (id, increment) = client.next_with_stream(WINDOW_UPDATE).await.unwrap();
+                window +=
+                    if id == 0 { u32::from_be_bytes(increment.try_into().unwrap()) as usize } else { 0 };
+            }
+            window -= requests.len();
+            client.send(DATA, 0, stream, &requests).await;
+        }
+    }
+    client.open(17, "/etcdserverpb.KV/Range").await;
+    client.send(WINDOW_UPDATE, 0, 17, &1000u32.to_be_bytes()).await;
+    client.send(DATA, END_STREAM, 17, &frame(b"\x0a\x01k")).await;
+    assert_eq!(client.next_with_stream(DATA).await.unwrap().0, 17);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unfinished_heads_count_as_slow_clients() {
+    let (_cluster, address) =
+        start_port(ServeConfig { client_memory_bytes: 50 << 10, ..ServeConfig::default() }).await;
+    let mut client = Frames::connect(address).await;
+    client.send(HEADERS, 0, 1, b"\x83").await;
+    client.closed().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unread_response_of_another_route_loses_only_its_stream() {
+    let write_stall_timeout = Duration::from_millis(100);
+    let (_cluster, address) = start_port(ServeConfig { write_stall_timeout, ..ServeConfig::default() }).await;
+    let mut client = Frames::connect(address).await;
+    client.send(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]).await;
+    client.send(HEADERS, END_HEADERS | END_STREAM, 1, b"\x82\x86\x04\x09/v2/keys/").await;
+    assert_eq!(client.next_with_stream(RST_STREAM).await.unwrap().0, 1);
+    client.send(SETTINGS, 0, 0, &[0, 4, 0, 1, 0, 0]).await;
+    assert!(client.call(3, "/etcdserverpb.KV/Range", b"\x0a\x01k").await);
+}
+
+#[tokio::test]
+async fn a_client_that_answers_no_ping_loses_its_connection() {
+    let (member, client) = start(&["--grpc-keepalive-interval=1s", "--grpc-keepalive-timeout=2s"]).await;
+    let mut watch = client.watch(prefix("/k")).await;
+    let mut silent = Frames::connect(member.address).await;
+    silent.open(1, "/etcdserverpb.Watch/Watch").await;
+    silent.next(PING).await.unwrap();
+    silent.closed().await;
+    client.put("/k", "v").await;
+    assert_eq!(list(&watch.next().await["events"]).len(), 1);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_beyond_the_limits_are_refused() {
     const REFUSED_STREAM: [u8; 4] = [0, 0, 0, 7];
@@ -438,7 +515,7 @@ async fn a_port_for_metrics_serves_nothing_else() {
     {
         assert_eq!(Connection::new(address).get(path).unwrap().status, 404, "{path}");
     }
-    assert!(Client::connect(address).await.call("Range", prefix("")).await["header"].is_null());
+    assert_eq!(Client::connect(address).await.call("Range", prefix("")).await["message"], "404 Not Found");
     client.ok("UserAdd", json!({"name": "root", "password": "pw"})).await;
     client.ok("AuthEnable", json!({})).await;
     assert_eq!(member.connect().get("/metrics").unwrap().status, 401);

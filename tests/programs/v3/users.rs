@@ -108,11 +108,9 @@ async fn no_call_reveals_or_changes_a_key_without_the_right() {
 async fn a_watch_ends_with_its_right() {
     for (method, request) in [
         ("RoleRevokePermission", with(prefix("/a/"), json!({"role": "app"}))),
-        ("UserChangePassword", json!({"name": "ann", "password": "new"})),
         ("UserDelete", json!({"name": "ann"})),
     ] {
         let (_member, guest) = start(&[]).await;
-        let mut early = guest.watch(prefix("/a/")).await;
         let (root, ann) = set_up(&guest).await;
         let mut watch = ann.watch(prefix("/a/")).await;
         root.ok("RoleAdd", json!({"name": "unrelated"})).await;
@@ -120,10 +118,27 @@ async fn a_watch_ends_with_its_right() {
         assert_eq!(list(&watch.next().await["events"]).len(), 1);
         root.ok(method, request).await;
         root.put("/a/k", "2").await;
-        for response in [watch.next().await, early.next().await] {
-            assert!(response["canceled"] == true && response["events"].is_null(), "{method}: {response}");
-        }
+        let response = watch.next().await;
+        assert!(response["canceled"] == true && response["events"].is_null(), "{method}: {response}");
     }
+}
+
+/// After `UNAVAILABLE`, clients log in again and resume. A cancellation is final.
+#[tokio::test]
+async fn a_watch_stream_is_unavailable_when_it_needs_a_new_login() {
+    let (_member, guest) = start(&[]).await;
+    let early = guest.watch(prefix("/a/")).await;
+    let (root, ann) = set_up(&guest).await;
+    let (with_event, with_request) = (ann.watch(prefix("/a/")).await, ann.watch(prefix("/b")).await);
+    root.ok("UserChangePassword", json!({"name": "ann", "password": "pw"})).await;
+    root.put("/a/k", "1").await;
+    with_request.send(json!({"create_request": prefix("/b")}));
+    for mut stream in [early, with_event, with_request] {
+        let response = stream.next().await;
+        assert_eq!(response["code"], tonic::Code::Unavailable as i32, "{response}");
+    }
+    let refusal = ann.begin("Watch", json!({"create_request": prefix("/a/")})).next().await;
+    assert!(refusal["cancel_reason"].as_str().unwrap().ends_with(INVALID_TOKEN), "{refusal}");
 }
 
 #[tokio::test]

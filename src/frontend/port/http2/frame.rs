@@ -5,9 +5,11 @@ pub(super) const HEAD_BYTES: usize = 9;
 // Types of frames.
 pub(super) const DATA: u8 = 0;
 pub(super) const HEADERS: u8 = 1;
+pub(super) const CONTINUATION: u8 = 9;
 
 // Flags.
 pub(super) const END_STREAM: u8 = 1;
+pub(super) const END_HEADERS: u8 = 4;
 pub(super) const PADDED: u8 = 8;
 
 pub(super) struct Head {

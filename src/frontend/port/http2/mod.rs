@@ -1,32 +1,39 @@
-//! Connections that begin with the preface of HTTP/2. They serve only gRPC.
+//! Connections that begin with the preface of HTTP/2.
 //!
+//! The content type tells whether a stream is a call of gRPC. `routes` serves all others.
 //! Short calls run in the task of their connection (`tasks`), and `placement` chooses its thread.
 //! The limits are those of HTTP/1.1, by stream:
-//! - Streams reserve memory, and unread responses count as those of a slow client (`unsent`).
-//! - A socket that takes no bytes is closed (`stream`).
+//! - Streams reserve memory, and unread responses count as those of a slow client (`unsent`, `window`).
+//! - A socket that takes no bytes is closed (`stream`), and so is one that answers no `pings`.
 //! - A connection without streams gets GOAWAY after the idle timeout. Clients may ping at any rate.
 
 mod authority;
 mod corked;
 mod frame;
+mod pings;
 mod placement;
 mod request;
 mod response;
 mod rewritten;
+mod routes;
 mod tasks;
 mod unsent;
+mod window;
 
 use super::dispatch;
+use super::large_head::HEAD_BYTES_MAX;
 use super::stream::TimedStream;
 use crate::api::{Backend, BackendError};
 use crate::frontend::http::request_body::head_bytes;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::client_memory::Reserved;
+use crate::frontend::shared::config::ServeConfig;
 use crate::frontend::shared::state::{ConnectionState, Phase, ServerState};
 use crate::tls::Socket;
 use corked::Corked;
 use h2::RecvStream;
 use h2::server::{Builder, SendResponse};
+use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use hyper::{Request, Response};
 use placement::Placement;
 use rewritten::{Rewritten, Turn};
@@ -34,7 +41,7 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::task::{Poll, ready};
+use std::task::Poll;
 use std::time::Duration;
 use tasks::{Spawner, Tasks};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -43,26 +50,20 @@ use tokio::sync::watch;
 use tonic::Status;
 use tonic::body::Body;
 use unsent::{Message, Unsent};
+use window::Window;
 
 /// The beginning of the preface (RFC 9113, section 3.4).
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n";
 
-/// How much a client may send before the server has read it, in bytes. A stream gets only a part,
-/// so that a stalled one does not block the others.
-const CONNECTION_WINDOW: u32 = 1 << 20;
-const STREAM_WINDOW: u32 = CONNECTION_WINDOW / 4;
-
 /// A stream produces no further message while this much of it is unsent, in bytes.
 const SEND_BUFFER_BYTES: usize = 64 << 10;
-
-/// Maximum size of the metadata of a call, in bytes.
-const HEAD_BYTES_MAX: u32 = 16 << 10;
 
 /// What an open stream needs besides its metadata, in bytes: its task and buffers.
 const STREAM_BYTES: usize = 16 << 10;
 
-/// This many streams of a connection need no reservation. So a client can still read, write and
-/// renew its leases when others have reserved all memory.
+/// This many streams of a connection need no reservation, unless their heads are large. So a client can
+/// still read, write and renew its leases when others have reserved all memory. A connection to a port
+/// for metrics has no more, so it takes no memory from clients.
 const FREE_STREAMS: usize = 4;
 
 /// What the streams of a connection share.
@@ -71,6 +72,7 @@ struct Streams {
     /// Whether a stream has ended since [`Self::idle`] last looked.
     has_ended: AtomicBool,
     unsent: Unsent,
+    window: Window,
 }
 
 impl Streams {
@@ -116,17 +118,24 @@ async fn serve_streams<B: Backend>(
     server: &mut watch::Receiver<ServerState>,
 ) {
     let unsent = Unsent::new(Arc::clone(&app.client_memory));
-    let streams = Arc::new(Streams { open: AtomicUsize::new(0), has_ended: AtomicBool::new(false), unsent });
+    let streams = Arc::new(Streams {
+        open: AtomicUsize::new(0),
+        has_ended: AtomicBool::new(false),
+        unsent,
+        window: Window::default(),
+    });
     let mut tasks = Tasks::default();
     let spawner = tasks.spawner();
     let on_call = |request: Request<RecvStream>, reply| {
-        let stream = OpenStream::new(&streams, app, &request, placement);
+        let is_grpc = !state.is_monitor() && is_grpc(&request);
+        let stream = OpenStream::new(&streams, app, &request, is_grpc, placement);
         start_call(app, state, &spawner, stream, request, reply);
     };
     let must_close = AtomicBool::new(false);
-    let connection = accept_calls(socket, app.config.max_streams, &must_close, on_call);
+    let streams_max = if state.is_monitor() { FREE_STREAMS as u32 } else { app.config.max_streams };
+    let connection = accept_calls(socket, &app.config, streams_max, &streams, &must_close, on_call);
     let (mut connection, must_move) = (pin!(connection), || state.affinity().must_move());
-    let mut lost = pin!(streams.unsent.lost(CONNECTION_WINDOW as usize));
+    let mut lost = pin!(streams.unsent.lost(window::CONNECTION_BYTES as usize));
     // The server comes first: if it is gone, so may be the runtime of the timers. The
     // connection comes last, because it may use up the budget of the task.
     tokio::select! {
@@ -148,38 +157,63 @@ async fn serve_streams<B: Backend>(
     }
 }
 
-/// Runs the protocol until the connection ends. Sends GOAWAY when it finds `must_close` set.
+/// Runs the protocol until the connection ends or the client is dead. Sends GOAWAY when it finds `must_close` set.
 async fn accept_calls(
     socket: impl AsyncRead + AsyncWrite + Unpin,
+    config: &ServeConfig,
     streams_max: u32,
+    streams: &Streams,
     must_close: &AtomicBool,
     on_call: impl Fn(Request<RecvStream>, SendResponse<Message>),
 ) -> Result<(), h2::Error> {
     let turn = Turn::default();
     let handshake = Builder::new()
         .max_concurrent_streams(streams_max)
-        // A client may cancel all its calls at once, before the server has seen them.
-        .max_pending_accept_reset_streams(1024)
-        .initial_connection_window_size(CONNECTION_WINDOW)
-        .initial_window_size(STREAM_WINDOW)
+        // A client may cancel any number of calls before the server has seen them. `Turn` limits them.
+        .max_pending_accept_reset_streams(usize::MAX)
+        .initial_connection_window_size(window::CONNECTION_BYTES)
+        .initial_window_size(window::STREAM_BYTES)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
-        .max_header_list_size(HEAD_BYTES_MAX)
+        .max_header_list_size(HEAD_BYTES_MAX as u32)
         // `Turn` limits the small frames that wait. This budget would also count discarded ones.
         .data_frame_budget(usize::MAX)
         .handshake(Rewritten::new(socket, &turn));
     // Boxed, because this future would keep the memory of the handshake.
     let mut connection = Box::pin(handshake).await?;
-    poll_fn(|context| {
+    let dead = pings::until_dead(connection.ping_pong(), &turn, config);
+    let (mut window_bytes, mut unfinished_head) = (window::CONNECTION_BYTES, None);
+    let accepting = poll_fn(|context| {
         turn.begin();
         if must_close.swap(false, Ordering::Relaxed) {
             connection.graceful_shutdown();
         }
-        while let Some((request, reply)) = ready!(connection.poll_accept(context)).transpose()? {
+        let size = streams.window.size(context);
+        if std::mem::replace(&mut window_bytes, size) != size {
+            connection.set_target_window_size(size);
+        }
+        while let Poll::Ready(next) = connection.poll_accept(context) {
+            let Some((request, reply)) = next.transpose()? else { return Poll::Ready(Ok(())) };
             on_call(request, reply);
         }
-        Poll::Ready(Ok(()))
-    })
-    .await
+        if turn.has_unfinished_head() {
+            unfinished_head.get_or_insert_with(|| streams.unsent.charge(HEAD_BYTES_MAX));
+        } else {
+            unfinished_head = None;
+        }
+        Poll::Pending
+    });
+    tokio::select! {
+        biased;
+        result = accepting => result,
+        () = dead => {
+            tracing::debug!("closed a connection, because its client did not answer a ping");
+            Ok(())
+        }
+    }
+}
+
+fn is_grpc<T>(request: &Request<T>) -> bool {
+    request.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
 fn start_call<B: Backend>(
@@ -191,18 +225,27 @@ fn start_call<B: Backend>(
     reply: SendResponse<Message>,
 ) {
     let (head, frames) = request.into_parts();
-    let (body, receiver) = request::receive(frames);
+    let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+    let (body, receiver) = request::receive(frames, length);
     if let Some(receiver) = receiver {
         spawner.spawn(true, receiver);
     }
+    if !stream.is_grpc {
+        let (app, state, request) = (Arc::clone(app), state.clone(), Request::from_parts(head, body));
+        return spawner.spawn(false, async move {
+            let unsent = &stream.streams.unsent;
+            let result = routes::serve(&app, &state, request, reply, stream.is_admitted, unsent).await;
+            stream.end(result);
+        });
+    }
+    let unread = body.unread();
     let request = Request::from_parts(head, Body::new(body));
     // Boxed, so that a long stream does not keep the memory of this future.
     let response = Box::pin(respond(Arc::clone(app), request, state.clone(), stream.is_admitted));
     spawner.spawn(stream.is_short, async move {
-        if let Err(error) = response::send(response, reply, &stream.streams.unsent).await {
-            tracing::debug!(%error, "an HTTP/2 stream ended early");
-        }
-        drop(stream);
+        let Streams { unsent, window, .. } = &*stream.streams;
+        let result = response::send(response, reply, unsent, || window.extend(&unread, unsent)).await;
+        stream.end(result);
     });
 }
 
@@ -222,6 +265,7 @@ async fn respond<B: Backend>(
 /// Counts a stream until it is dropped.
 struct OpenStream {
     streams: Arc<Streams>,
+    is_grpc: bool,
     is_short: bool,
     /// Whether there is memory for it.
     is_admitted: bool,
@@ -233,16 +277,23 @@ impl OpenStream {
         streams: &Arc<Streams>,
         app: &App<B>,
         request: &Request<RecvStream>,
+        is_grpc: bool,
         placement: &Placement<'_>,
     ) -> Self {
         let others = streams.open.fetch_add(1, Ordering::Relaxed);
-        let is_short = placement::is_short(request.uri().path());
+        let is_short = is_grpc && placement::is_short(request.uri().path());
         placement.on_call(is_short, others);
-        let is_free = others < FREE_STREAMS;
-        let reserved =
-            if is_free { None } else { app.client_memory.reserve(STREAM_BYTES + head_bytes(request)) };
+        let head_bytes = head_bytes(request);
+        let is_free = others < FREE_STREAMS && head_bytes <= STREAM_BYTES;
+        let reserved = if is_free { None } else { app.client_memory.reserve(STREAM_BYTES + head_bytes) };
         let is_admitted = is_free || reserved.is_some();
-        Self { streams: Arc::clone(streams), is_short, is_admitted, _reserved: reserved }
+        Self { streams: Arc::clone(streams), is_grpc, is_short, is_admitted, _reserved: reserved }
+    }
+
+    fn end(self, result: Result<(), h2::Error>) {
+        if let Err(error) = result {
+            tracing::debug!(%error, is_grpc = self.is_grpc, "an HTTP/2 stream ended early");
+        }
     }
 }
 

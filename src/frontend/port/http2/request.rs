@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use h2::{FlowControl, RecvStream};
-use hyper::body::{Body, Frame};
+use hyper::body::{Body, Frame, SizeHint};
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,10 +21,14 @@ const PART_BYTES: usize = 256;
 struct Inbox {
     /// Copies, because a slice would keep a whole buffer of the connection.
     parts: VecDeque<Vec<u8>>,
+    /// Sum of the parts.
+    bytes: usize,
     /// Set when no more bytes arrive, or the call wants no more.
     end: Option<Result<(), Status>>,
     receiver: Option<Waker>,
     reader: Option<Waker>,
+    /// Waits in [`Unread::more_than`].
+    observer: Option<Waker>,
 }
 
 fn lock(inbox: &Mutex<Inbox>) -> MutexGuard<'_, Inbox> {
@@ -32,10 +36,10 @@ fn lock(inbox: &Mutex<Inbox>) -> MutexGuard<'_, Inbox> {
 }
 
 /// Returns the body of a request. Unless it has arrived completely, the task of the connection must
-/// run the receiver.
-pub(super) fn receive(mut frames: RecvStream) -> (RequestBody, Option<Receiver>) {
+/// run the receiver. `length` is that of the header `Content-Length`, which the library enforces.
+pub(super) fn receive(mut frames: RecvStream, length: Option<u64>) -> (RequestBody, Option<Receiver>) {
     let inbox = Arc::<Mutex<Inbox>>::default();
-    let body = RequestBody { inbox: Arc::clone(&inbox), window: frames.flow_control().clone() };
+    let body = RequestBody { inbox: Arc::clone(&inbox), window: frames.flow_control().clone(), length };
     let mut receiver = Receiver { frames, inbox };
     (body, (&mut receiver).now_or_never().is_none().then_some(receiver))
 }
@@ -55,6 +59,9 @@ impl Future for Receiver {
         while inbox.end.is_none()
             && let Poll::Ready(next) = frames.poll_data(context)
         {
+            if let Some(Ok(bytes)) = &next {
+                inbox.bytes += bytes.len();
+            }
             match next {
                 Some(Ok(bytes)) => match inbox.parts.back_mut() {
                     Some(last) if last.len() + bytes.len() <= PART_BYTES => last.extend_from_slice(&bytes),
@@ -63,8 +70,8 @@ impl Future for Receiver {
                 Some(Err(error)) => inbox.end = Some(Err(error.into())),
                 None => inbox.end = Some(Ok(())),
             }
-            if let Some(reader) = inbox.reader.take() {
-                reader.wake();
+            for waker in [inbox.reader.take(), inbox.observer.take()].into_iter().flatten() {
+                waker.wake();
             }
         }
         inbox.receiver = inbox.end.is_none().then(|| context.waker().clone());
@@ -85,6 +92,32 @@ impl Drop for Receiver {
 pub(super) struct RequestBody {
     inbox: Arc<Mutex<Inbox>>,
     window: FlowControl,
+    /// What the call has not read yet, in bytes, if the client has announced the length.
+    length: Option<u64>,
+}
+
+impl RequestBody {
+    pub(super) fn unread(&self) -> Unread {
+        Unread(Arc::clone(&self.inbox))
+    }
+}
+
+/// Observes the bytes that have arrived, and that the call has not read.
+pub(super) struct Unread(Arc<Mutex<Inbox>>);
+
+impl Unread {
+    /// Waits until there are more bytes than this, and returns their number.
+    pub(super) async fn more_than(&self, bytes: usize) -> usize {
+        std::future::poll_fn(|context| {
+            let mut inbox = lock(&self.0);
+            if inbox.bytes > bytes {
+                return Poll::Ready(inbox.bytes);
+            }
+            inbox.observer = Some(context.waker().clone());
+            Poll::Pending
+        })
+        .await
+    }
 }
 
 impl Body for RequestBody {
@@ -95,9 +128,11 @@ impl Body for RequestBody {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        let Self { inbox, window } = self.get_mut();
+        let Self { inbox, window, length } = self.get_mut();
         let mut inbox = lock(inbox);
         if let Some(part) = inbox.parts.pop_front() {
+            inbox.bytes -= part.len();
+            *length = length.map(|length| length.saturating_sub(part.len() as u64));
             _ = window.release_capacity(part.len()); // fails only for more than has arrived
             return Poll::Ready(Some(Ok(Frame::data(part.into()))));
         }
@@ -108,12 +143,21 @@ impl Body for RequestBody {
         inbox.reader = Some(context.waker().clone());
         Poll::Pending
     }
+
+    fn is_end_stream(&self) -> bool {
+        let inbox = lock(&self.inbox);
+        inbox.parts.is_empty() && matches!(inbox.end, Some(Ok(())))
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.length.map_or_else(SizeHint::default, SizeHint::with_exact)
+    }
 }
 
 impl Drop for RequestBody {
     fn drop(&mut self) {
         let mut inbox = lock(&self.inbox);
-        inbox.end = Some(Ok(()));
+        (inbox.end, inbox.bytes) = (Some(Ok(())), 0);
         for part in inbox.parts.drain(..) {
             _ = self.window.release_capacity(part.len());
         }

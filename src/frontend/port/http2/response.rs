@@ -16,16 +16,20 @@ use tonic::body::Body;
 const JOINED_BYTES: usize = 16 << 10;
 
 /// Waits for a response and sends it. Drops it as soon as the client cancels the call.
-pub(super) async fn send(
+///
+/// A future of `while_blocked` runs while the client grants no window. If it ends, the stream is reset.
+pub(super) async fn send<F: Future<Output = ()>>(
     response: impl Future<Output = Response<Body>> + Unpin,
     mut reply: SendResponse<Message>,
     unsent: &Unsent,
+    while_blocked: impl Fn() -> F,
 ) -> Result<(), h2::Error> {
     let (mut stream, mut body) = {
+        // The reset comes first, so that a request does not begin if its client has given up already.
         let (head, body) = tokio::select! {
             biased;
-            response = response => response.into_parts(),
             reason = poll_fn(|context| reply.poll_reset(context)) => return Err(reason?.into()),
+            response = response => response.into_parts(),
         };
         let stream = reply.send_response(Response::from_parts(head, ()), body.is_end_stream())?;
         if body.is_end_stream() {
@@ -41,6 +45,7 @@ pub(super) async fn send(
         let message = match next.await? {
             Part::Messages(message) => message,
             Part::Trailers(trailers) => return stream.send_trailers(*trailers),
+            Part::End => return stream.send_data(unsent.add(Bytes::new()), true),
             Part::Failure => {
                 stream.send_reset(Reason::INTERNAL_ERROR);
                 return Ok(());
@@ -48,8 +53,20 @@ pub(super) async fn send(
         };
         // A reservation without a message would take the connection's window from other streams.
         stream.reserve_capacity(1);
-        poll_fn(|context| poll_window(&mut stream, context)).await?;
-        stream.send_data(message, false)?;
+        if stream.capacity() == 0 {
+            // Boxed, because each stream would have the size of this rare future.
+            let blocked = Box::pin(while_blocked());
+            tokio::select! {
+                biased;
+                result = poll_fn(|context| poll_window(&mut stream, context)) => result?,
+                () = blocked => return Err(Reason::CANCEL.into()), // the library resets a dropped stream
+            }
+        }
+        let is_last = body.is_over();
+        stream.send_data(message, is_last)?;
+        if is_last {
+            return Ok(());
+        }
     }
 }
 
@@ -64,7 +81,9 @@ fn poll_window(stream: &mut SendStream<Message>, context: &mut Context<'_>) -> P
 enum Part {
     Messages(Message),
     Trailers(Box<HeaderMap>),
-    /// The body has ended without the status of the call.
+    /// The body is complete, and has no trailers.
+    End,
+    /// The body was aborted.
     Failure,
 }
 
@@ -86,8 +105,14 @@ impl Parts<'_> {
         Poll::Ready(self.part(next))
     }
 
+    /// Whether nothing follows the last part.
+    fn is_over(&self) -> bool {
+        self.postponed.as_ref().map_or_else(|| self.body.is_end_stream(), |part| matches!(part, Part::End))
+    }
+
     fn part(&self, next: Option<Result<Frame<Bytes>, Status>>) -> Part {
-        let Some(Ok(frame)) = next else { return Part::Failure };
+        let Some(frame) = next else { return Part::End };
+        let Ok(frame) = frame else { return Part::Failure };
         match frame.into_data() {
             Ok(bytes) => Part::Messages(self.unsent.add(bytes)),
             Err(frame) => frame.into_trailers().map_or(Part::Failure, |map| Part::Trailers(Box::new(map))),

@@ -4,12 +4,13 @@
 //!
 //! The library reads until the socket is empty, and needs over 200 bytes for each DATA frame that
 //! waits. So it gets only a few small ones in each turn. `request` takes them between the turns.
+//! The same holds for new streams, which the connection accepts at the end of each turn.
 
 use super::authority;
-use super::frame::{DATA, END_STREAM, HEAD_BYTES, HEADERS, Head, PADDED};
+use super::frame::{CONTINUATION, DATA, END_HEADERS, END_STREAM, HEAD_BYTES, HEADERS, Head, PADDED};
 use std::io;
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -25,24 +26,50 @@ const SMALL_BYTES: usize = 256;
 /// power of two. With the head of their call, these frames need 8 places.
 const SMALL_FRAMES_MAX: usize = 7;
 
-/// Counts the small frames of the present turn of a connection.
+/// New streams in one turn. The limit on open streams does not count those that the client has reset.
+const STREAMS_MAX: usize = 128;
+
+/// What the library has read in the present turn of a connection.
 #[derive(Default)]
-pub(super) struct Turn(AtomicUsize);
+pub(super) struct Turn {
+    small_frames: AtomicUsize,
+    streams: AtomicUsize,
+    has_unfinished_head: AtomicBool,
+    has_read: AtomicBool,
+}
 
 impl Turn {
     pub(super) fn begin(&self) {
-        self.0.store(0, Ordering::Relaxed);
+        self.small_frames.store(0, Ordering::Relaxed);
+        self.streams.store(0, Ordering::Relaxed);
+    }
+
+    /// Whether the library keeps the first frames of a head, and waits for the others.
+    pub(super) fn has_unfinished_head(&self) -> bool {
+        self.has_unfinished_head.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the client has sent anything since the last call.
+    pub(super) fn take_has_read(&self) -> bool {
+        self.has_read.swap(false, Ordering::Relaxed)
     }
 
     fn is_over(&self) -> bool {
-        self.0.load(Ordering::Relaxed) >= SMALL_FRAMES_MAX
+        self.small_frames.load(Ordering::Relaxed) >= SMALL_FRAMES_MAX
+            || self.streams.load(Ordering::Relaxed) >= STREAMS_MAX
     }
 
     fn count(&self, head: &Head) {
         let may_be_small = head.length < SMALL_BYTES || head.flags & PADDED != 0;
         // The limit on streams bounds the number of last frames.
         if head.kind == DATA && may_be_small && head.flags & END_STREAM == 0 {
-            self.0.fetch_add(1, Ordering::Relaxed);
+            self.small_frames.fetch_add(1, Ordering::Relaxed);
+        }
+        if head.kind == HEADERS {
+            self.streams.fetch_add(1, Ordering::Relaxed);
+        }
+        if matches!(head.kind, HEADERS | CONTINUATION) {
+            self.has_unfinished_head.store(head.flags & END_HEADERS == 0, Ordering::Relaxed);
         }
     }
 }
@@ -68,9 +95,11 @@ impl<'a, S> Rewritten<'a, S> {
             && let Some(head) = Head::of(rest)
         {
             let mut size = HEAD_BYTES + head.length;
-            if head.kind == HEADERS && head.length <= PAYLOAD_BYTES_MAX {
+            if matches!(head.kind, HEADERS | CONTINUATION) && head.length <= PAYLOAD_BYTES_MAX {
                 let Some(frame) = rest.get(..size) else { return };
-                if let Some(new) = authority::replaced(frame, head.flags) {
+                if head.kind == HEADERS
+                    && let Some(new) = authority::replaced(frame, head.flags)
+                {
                     let old = self.checked..self.checked + size;
                     size = new.len();
                     self.input.splice(old, new);
@@ -103,6 +132,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Rewritten<'_, S> {
             if buffer.filled().len() == before {
                 return Poll::Ready(Ok(()));
             }
+            self.turn.has_read.store(true, Ordering::Relaxed);
             self.input.extend_from_slice(&buffer.filled()[before..]);
             buffer.set_filled(before);
             self.check_frames();

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 const OVERHEAD_BYTES: usize = 512;
 
 /// A stream counts as stalled if one of its messages has waited for this long.
-const STALL: Duration = Duration::from_secs(1);
+pub(super) const STALL: Duration = Duration::from_secs(1);
 
 /// The unsent messages of one connection.
 pub(super) struct Unsent {
@@ -37,8 +37,13 @@ impl Unsent {
         Self { memory, lost: Arc::default(), added: Notify::new(), period: ArcSwap::default() }
     }
 
+    /// Counts memory that the connection needs until its client continues.
+    pub(super) fn charge(&self, bytes: usize) -> Charge {
+        self.memory.charge(bytes, &self.lost)
+    }
+
     pub(super) fn add(&self, bytes: Bytes) -> Message {
-        let charge = self.memory.charge(bytes.len() + OVERHEAD_BYTES, &self.lost);
+        let charge = self.charge(bytes.len() + OVERHEAD_BYTES);
         let message = Message { bytes, _charge: charge, _period: self.period.load_full() };
         self.added.notify_one();
         message
@@ -55,7 +60,7 @@ impl Unsent {
                 let period = self.period.swap(Arc::default());
                 tokio::time::sleep(STALL).await;
                 let is_stalled = || Arc::strong_count(&period) > 1;
-                let _window = is_stalled().then(|| self.memory.charge(window_bytes, &self.lost));
+                let _window = is_stalled().then(|| self.charge(window_bytes));
                 while is_stalled() {
                     tokio::time::sleep(STALL).await;
                 }

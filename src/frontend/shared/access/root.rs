@@ -6,14 +6,13 @@ use crate::auth::{Auth, AuthError, check_password};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use hyper::Request;
-use hyper::body::Incoming;
 use std::sync::Arc;
 
 /// Checks again whether a request comes from root, after its body has arrived: the client may have
 /// sent it slowly, and may have lost its rights meanwhile.
-pub(crate) async fn check_root_again<B: Backend>(
+pub(crate) async fn check_root_again<B: Backend, T>(
     app: &App<B>,
-    request: &Request<Incoming>,
+    request: &Request<T>,
     connection: &ConnectionState,
 ) -> Result<(), Refusal> {
     check_root(app, &Caller::of(request, connection)).await.map(drop)

@@ -13,6 +13,7 @@ use crate::api::{Backend, BackendError, Consistency, WatchRequest};
 use crate::auth::Access;
 use crate::frontend::http::compat::url::percent_encode;
 use crate::frontend::http::headers::{ETCD_INDEX, RAFT_INDEX, RAFT_TERM};
+use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::response::{Content, Response};
 #[cfg(test)]
 use crate::frontend::http::route::{Route, route};
@@ -22,7 +23,6 @@ use crate::frontend::shared::state::ConnectionState;
 use crate::replica::{Migration, MigrationPhase};
 use crate::store::{ErrorCode, Key, StoreError};
 use crate::transfer::migration::{EtcdError, EtcdRequest, index_of, read_body};
-use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH, CONTENT_TYPE};
 use hyper::{Request, Uri};
 use std::sync::Arc;

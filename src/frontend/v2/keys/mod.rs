@@ -24,6 +24,7 @@ use self::params::{KeysMethod, KeysRequest};
 use self::serve::{read_form, release_head, serve};
 use crate::api::{Backend, Consistency};
 use crate::frontend::http::headers::CLUSTER_ID;
+use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::affinity::Affinity;
@@ -33,7 +34,6 @@ use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
 use crate::store::{Key, StoreError};
 use hyper::Request;
-use hyper::body::Incoming;
 
 /// Responds to a request for a key, with a method that the route allows.
 pub(crate) async fn handle<B: Backend>(

@@ -1,4 +1,4 @@
-//! The JSON gateway: each method as a POST over HTTP/1.1.
+//! The JSON gateway: each method as a POST.
 
 mod paths;
 
@@ -9,6 +9,7 @@ use super::methods::{self, Method};
 use super::{blocking, json, validate};
 use crate::api::Backend;
 use crate::frontend::http::chunks::{Aborted, Events};
+use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::request_body::{self, BodyError};
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::http::route::Rejection;
@@ -16,7 +17,7 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use hyper::body::{Frame, Incoming};
+use hyper::body::Frame;
 use hyper::{HeaderMap, Request, StatusCode};
 use prost_reflect::MethodDescriptor;
 use serde_json::json;
@@ -96,17 +97,19 @@ async fn call<B: Backend>(
     let request_bytes = requests.iter().map(Bytes::len).sum();
     let requests = stream::iter(requests).map(Ok).boxed();
     let mut rest = invoke(app, method, headers, connection, format, requests).await?;
-    let first = rest.try_next().await?;
+    let first = rest.try_next().await?.unwrap_or_default();
     Ok(if is_stream {
-        Content::Watch(Box::new(Lines { first, rest, request_bytes }))
+        Content::Watch(Box::new(Lines { ready: first, rest, request_bytes }))
     } else {
-        Content::Full(first.unwrap_or_default())
+        Content::Full(first)
     })
 }
 
-/// The body of a method that responds with a stream.
+/// The body of a method that responds with a stream. Each line is one frame, because some clients
+/// parse each chunk of HTTP as one document.
 struct Lines {
-    first: Option<Bytes>,
+    /// Whole lines that come before the rest.
+    ready: Bytes,
     rest: Responses,
     request_bytes: usize,
 }
@@ -122,19 +125,27 @@ impl Events for Lines {
         false
     }
 
+    fn needs_whole_chunks(&self) -> bool {
+        true
+    }
+
     fn held_bytes(&self) -> usize {
-        self.request_bytes
+        self.request_bytes + self.ready.len()
     }
 
     fn poll_frame(
         &mut self,
         context: &mut Context<'_>,
     ) -> Poll<Option<std::result::Result<Frame<Bytes>, Aborted>>> {
-        let next = match self.first.take() {
-            Some(first) => Some(Ok(first)),
-            None => ready!(self.rest.poll_next_unpin(context)),
+        while self.ready.is_empty() {
+            let Some(next) = ready!(self.rest.poll_next_unpin(context)) else { return Poll::Ready(None) };
+            self.ready = next.unwrap_or_else(|status| error_line(&status));
+        }
+        let line = match memchr::memchr(b'\n', &self.ready) {
+            Some(at) if at + 1 < self.ready.len() => self.ready.split_to(at + 1),
+            _ => std::mem::take(&mut self.ready), // an empty rest would keep the memory of the line
         };
-        Poll::Ready(next.map(|line| Ok(Frame::data(line.unwrap_or_else(|status| error_line(&status))))))
+        Poll::Ready(Some(Ok(Frame::data(line))))
     }
 }
 

@@ -12,7 +12,7 @@ use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::counters::WatcherCount;
 use crate::frontend::v3::blocking;
 use crate::frontend::v3::call::Call;
-use crate::frontend::v3::error::Result;
+use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::proto::v3::etcdserverpb::{self as pb, WatchResponse};
 use crate::store::v3::{Error, KeyRange, WatchItem};
@@ -82,6 +82,14 @@ impl Watch {
         let end = if self.is_single { b"" } else { keys.end().map_or(&b"\0"[..], |end| end) };
         self.permit.still(backend, |permit| permit.allows_range(Access::Read, keys.start(), end))
     }
+
+    /// After [`Self::may_read`] has failed: whether a new login may give the right back.
+    fn needs_login(&self, backend: &impl Backend) -> bool {
+        let (before, now) = (&self.permit.auth, &backend.summary().auth);
+        let has_new_password =
+            |user| now.users.contains_key(user) && now.password(user) != before.password(user);
+        !before.enabled || self.permit.user().is_some_and(has_new_password)
+    }
 }
 
 impl<B: Backend> Session<B> {
@@ -126,6 +134,9 @@ impl<B: Backend> Session<B> {
                 // The client continues on another member.
                 Err(status) if matches!(status.code(), Code::Unavailable | Code::DataLoss) => {
                     return Err(status);
+                }
+                Err(status) if status.code() == Code::Unauthenticated && !self.watches.is_empty() => {
+                    return Err(error::login_ended());
                 }
                 Err(status) => self.refusal(&reason(&status)),
             }),
@@ -227,6 +238,9 @@ impl<B: Backend> Session<B> {
                 .then_some(watch)
         });
         let Some(watch) = watch else {
+            if self.watches.get(&id).is_some_and(|watch| watch.needs_login(&self.call.app.backend)) {
+                return Err(error::login_ended());
+            }
             self.unsent = delivery.for_next_watch();
             return Ok(self.cancel(id, reason(&Error::PermissionDenied.into())));
         };

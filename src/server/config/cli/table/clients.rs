@@ -139,7 +139,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "NUMBER",
         |c| c.max_streams.to_string(),
         "3.4",
-        "Maximum number of calls at the same time on one gRPC connection",
+        "Maximum number of calls at the same time on one connection with HTTP/2",
         |d, v| {
             d.config.max_streams = positive(d, "max-concurrent-streams", v).unwrap_or(d.config.max_streams);
             Ok(())
@@ -168,19 +168,51 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "How often an idle v3 watch gets a progress notification, if it asks for them",
         progress_interval,
     ),
+    valued(
+        Clients,
+        "grpc-keepalive-interval",
+        "DURATION",
+        |c| format!("{:?}", c.grpc_keepalive_interval),
+        "3.4",
+        "How often a client with HTTP/2 gets a ping; 0 for never",
+        |d, v| {
+            let interval = duration(d, "grpc-keepalive-interval", v);
+            d.config.grpc_keepalive_interval = interval.unwrap_or(d.config.grpc_keepalive_interval);
+            Ok(())
+        },
+    ),
+    valued(
+        Clients,
+        "grpc-keepalive-timeout",
+        "DURATION",
+        |c| format!("{:?}", c.grpc_keepalive_timeout),
+        "3.4",
+        "How long a client may be silent after a ping before it loses its connection; 0 for no pings",
+        |d, v| {
+            let timeout = duration(d, "grpc-keepalive-timeout", v);
+            d.config.grpc_keepalive_timeout = timeout.unwrap_or(d.config.grpc_keepalive_timeout);
+            Ok(())
+        },
+    ),
 ];
 
-/// Like [`positive`], for a duration.
+/// As with [`positive`], 0 means the default.
 #[expect(clippy::unnecessary_wraps, reason = "the signature of all flags")]
 pub(super) fn progress_interval(draft: &mut Draft, text: &str) -> Result<(), String> {
-    match crate::text::parse_duration(text) {
-        Some(interval) if interval.is_zero() => {}
-        Some(interval) => draft.config.watch_progress_interval = interval,
-        None => draft
-            .warnings
-            .push("-watch-progress-notify-interval is ignored: use a time such as 5s".to_owned()),
+    let interval = duration(draft, "watch-progress-notify-interval", text);
+    if let Some(interval) = interval.filter(|interval| !interval.is_zero()) {
+        draft.config.watch_progress_interval = interval;
     }
     Ok(())
+}
+
+/// Parses a duration. Released versions accept any value for these flags, so an invalid one is no error.
+fn duration(draft: &mut Draft, flag: &str, text: &str) -> Option<Duration> {
+    let parsed = crate::text::parse_duration(text);
+    if parsed.is_none() {
+        draft.warnings.push(format!("-{flag} is ignored: use a time such as 5s"));
+    }
+    parsed
 }
 
 /// Parses a number, of which 0 means the default. Released versions accept any value for these flags,

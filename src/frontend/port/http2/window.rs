@@ -1,0 +1,64 @@
+//! Keeps blocked streams from using up the window of their connection.
+//!
+//! A call reads no requests while its client takes no responses. The requests then wait in the member,
+//! and occupy the windows of both the stream and the connection: the crate `h2` can only return the two
+//! together. So the window of the connection grows by these bytes, and they count as the memory of a
+//! slow client.
+
+use super::request::Unread;
+use super::unsent::Unsent;
+use futures_util::task::AtomicWaker;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Context;
+
+/// How much a client may send before the server has read it, in bytes. A stream gets only a part,
+/// so that a slow one does not block the others.
+pub(super) const CONNECTION_BYTES: u32 = 1 << 20;
+pub(super) const STREAM_BYTES: u32 = CONNECTION_BYTES / 4;
+
+/// The largest window of HTTP/2, in bytes.
+const BYTES_MAX: usize = i32::MAX as usize;
+
+/// The window for the requests of a connection.
+#[derive(Default)]
+pub(super) struct Window {
+    /// Sum of all [`Extension`]s.
+    extra: AtomicUsize,
+    connection: AtomicWaker,
+}
+
+impl Window {
+    /// Returns the size that the window must have, in bytes. Wakes the connection when it changes.
+    pub(super) fn size(&self, context: &Context<'_>) -> u32 {
+        self.connection.register(context.waker());
+        (CONNECTION_BYTES as usize + self.extra.load(Ordering::Acquire)).min(BYTES_MAX) as u32
+    }
+
+    /// Extends the window by the unread requests of a stream, until this future is dropped.
+    pub(super) async fn extend(&self, unread: &Unread, unsent: &Unsent) {
+        let (mut extension, mut charge) = (Extension { window: self, bytes: 0 }, None);
+        loop {
+            let bytes = unread.more_than(extension.bytes).await;
+            drop(charge.take());
+            charge = Some(unsent.charge(bytes));
+            self.extra.fetch_add(bytes - extension.bytes, Ordering::Release);
+            extension.bytes = bytes;
+            self.connection.wake();
+        }
+    }
+}
+
+/// What one stream adds to the window.
+struct Extension<'a> {
+    window: &'a Window,
+    bytes: usize,
+}
+
+impl Drop for Extension<'_> {
+    fn drop(&mut self) {
+        if self.bytes > 0 {
+            self.window.extra.fetch_sub(self.bytes, Ordering::Release);
+            self.window.connection.wake();
+        }
+    }
+}
