@@ -34,7 +34,8 @@
 //!
 //! Two members that were removed while they were away may confirm each other's membership. They
 //! have no leader, so they acknowledge no writes. Such a confirmation stops counting when two other
-//! members of one cluster report that its sender was removed.
+//! members of one cluster report that its sender was removed, or when the sender is suspended because
+//! of such reports or of an objection.
 //!
 //! `rollback` describes a member whose disk was restored from an old copy.
 

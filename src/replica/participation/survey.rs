@@ -40,11 +40,7 @@ impl Replica {
         Report {
             membership: Some(records::membership(&self.state)),
             digests: self.survey.digests.iter().copied().chain([latest]).collect(),
-            // The opinion of a suspended member counts. Otherwise two members that were suspended
-            // because of a single wrong answer would wait for each other forever. The opinion of a
-            // member whose removal is committed does not count, because two removed members would
-            // confirm each other's membership.
-            participates: !matches!(self.participation, Participation::Ended(_)) && !self.removal_pending,
+            participates: self.is_credible(),
             last_index: log_end.index,
             last_term: log_end.term,
             committed: self
@@ -55,6 +51,23 @@ impl Replica {
             conflicts: self.conflicts.found(),
             entry_hash: self.entry_hash(self.state.applied).unwrap_or(0),
         }
+    }
+
+    /// Whether the opinion of this member counts for others.
+    ///
+    /// That of a suspended member does, if another member's confirmation could end the suspension. Otherwise
+    /// two members that were suspended because of a single wrong answer would wait for each other forever.
+    /// It does not if there is better evidence against this member, because it could then keep another
+    /// removed member running.
+    fn is_credible(&self) -> bool {
+        !self.removal_pending
+            && match self.participation {
+                Participation::Full => true,
+                Participation::Suspended(_) => {
+                    self.survey.objectors.is_empty() && !self.survey.is_reported_removed
+                }
+                Participation::Ended(_) => false,
+            }
     }
 
     /// Starts a survey soon, because someone made a claim that contradicts the state of this
@@ -115,6 +128,8 @@ impl Replica {
         let problems: Vec<_> = answers.iter().map(|(_, problem)| *problem).collect();
         let objectors = self.objectors_after(&reports);
         let participation = self.verdict(others, &problems, !objectors.is_empty());
+        self.survey.is_reported_removed = participation != Participation::Full
+            && (self.survey.is_reported_removed || is_reported_removed(own, &reports));
         if participation == Participation::Full {
             // If the answers contradict each other, some members may lag behind. Ask again.
             self.survey.urgent |= problems.iter().any(Option::is_some);

@@ -88,6 +88,8 @@ pub(crate) struct MemberSurvey {
     pub(crate) digests: VecDeque<StateDigest>,
     /// See `objections`.
     pub(crate) objectors: BTreeSet<u64>,
+    /// During this suspension, two members of one cluster have reported the removal of this one.
+    pub(crate) is_reported_removed: bool,
     /// The next survey must start soon, for example because of an unverified claim.
     pub(crate) urgent: bool,
     /// Whether this member has received answers since it started, or has waited long enough.

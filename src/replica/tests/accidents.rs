@@ -167,6 +167,27 @@ fn a_removed_member_cannot_confirm_the_membership_of_another() {
     }
 }
 
+/// Member 5 reaches only one member of the cluster, and the removed member 4.
+#[test]
+fn a_suspended_member_with_strong_evidence_of_its_removal_confirms_nobody() {
+    // An objection stands against a member that has never announced its data directory.
+    for (announced, reporters) in [(&[1, 2, 3, 5][..], &[1][..]), (&[1, 2, 3, 4, 5], &[1, 2])] {
+        let mut net = Net::founded(1..=5);
+        announce(&mut net, announced);
+        net.cut.extend([4, 5]);
+        net.run(60);
+        for id in [4, 5] {
+            net.change(net.leader(), MemberChange::Remove { id }).unwrap();
+        }
+        for (asker, reporters, other) in [(4, reporters, 5), (5, &[1], 4)] {
+            let reports =
+                reporters.iter().chain([&other]).map(|id| (*id, net.members[id].report())).collect();
+            net.step(asker, Input::Reports { reports, complete: true });
+            assert_eq!(net.members[&asker].participation(), Suspended(Problem::Removed), "{announced:?}");
+        }
+    }
+}
+
 /// Members 1 and 2 claim to be alone, as after `-force-new-cluster`.
 #[test]
 fn two_forced_clusters_do_not_suspend_the_majority() {
