@@ -112,6 +112,7 @@ impl Trio {
                 session: id,
                 // With these seeds, the first member has the shortest election timeout.
                 seed: id,
+                tick: Duration::from_millis(100),
                 election_ticks: 10,
                 request_timeout: Duration::from_secs(7),
             };

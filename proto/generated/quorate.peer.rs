@@ -119,8 +119,8 @@ pub struct Frame {
     #[prost(uint64, tag = "4")]
     pub probe: u64,
 }
-/// A leader sends this with its heartbeats. A follower with low disk space sends only `term` and
-/// `low_space`.
+/// A leader sends this with its heartbeats. A follower whose disk is nearly full or slow sends only
+/// `term`, `low_space`, `slow_disk` and what it has received.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaderStatus {
     #[prost(uint64, tag = "1")]
@@ -159,6 +159,14 @@ pub struct LeaderStatus {
     /// The wall clock of the sender, in milliseconds since 1970. Only for a warning about wrong clocks.
     #[prost(uint64, tag = "12")]
     pub wall_ms: u64,
+    /// The disk of this follower is slow, or has stalled recently.
+    #[prost(bool, tag = "13")]
+    pub slow_disk: bool,
+    /// The end of this follower's log, if its disk delays the acknowledgement. Only for flow control.
+    #[prost(uint64, tag = "14")]
+    pub received_index: u64,
+    #[prost(uint64, tag = "15")]
+    pub received_term: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotOffer {

@@ -1,6 +1,7 @@
 //! The state of a member, for health checks, statistics and metrics.
 
 use super::metrics::DurationCounts;
+use crate::replica::DiskHealth;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ pub struct Status {
     pub leader_contact: Option<Duration>,
     /// Whether the cluster keeps its quorum if this member stops now.
     pub can_stop: bool,
+    /// The state of the disk that holds the log.
+    pub disk: DiskHealth,
     /// Time since the thread that runs Raft last did anything. It runs at least with each heartbeat.
     pub core_delay: Duration,
     /// The current Raft term.

@@ -317,6 +317,7 @@ impl Backend for SingleMember {
             leader_uptime: self.0.started.0.elapsed(),
             leader_contact: (state.leader != 0).then_some(Duration::ZERO),
             can_stop: false,
+            disk: crate::replica::DiskHealth::Normal,
             core_delay: Duration::ZERO,
             term: TERM,
             commit: state.raft_index,

@@ -16,6 +16,8 @@ pub struct ReplicaConfig {
     pub session: u64,
     /// Seed of the election timeouts.
     pub seed: u64,
+    /// The interval of [`Input::Tick`](super::Input::Tick).
+    pub tick: Duration,
     /// Minimum election timeout, in ticks. The actual timeout is random, between one and two times
     /// this value.
     pub election_ticks: usize,
@@ -25,14 +27,21 @@ pub struct ReplicaConfig {
     pub incarnation: u64,
     /// Whether to refuse membership changes after which the reachable voters would not be a quorum.
     pub strict_reconfig: bool,
-    /// Size up to which the log is kept in memory, in bytes. A follower that does not answer, and
-    /// lacks more than this when it returns, gets a snapshot.
+    /// Size up to which the log is kept in memory, in bytes. A follower that lacks more gets the
+    /// entries from the disk.
     pub log_held_bytes: u64,
     /// Maximum memory for the keyspace, in bytes, which this member enforces as leader. 0 means no
     /// limit.
     pub quota_bytes: u64,
     /// The commands that this program supports.
     pub versions: CommandVersions,
+}
+
+impl ReplicaConfig {
+    /// The minimum election timeout.
+    pub(crate) fn election_timeout(&self) -> Duration {
+        self.tick.saturating_mul(u32::try_from(self.election_ticks).unwrap_or(u32::MAX))
+    }
 }
 
 /// The state of a member when it starts.

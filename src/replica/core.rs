@@ -6,7 +6,11 @@ use crate::replica::leadership::catch_up::CatchUp;
 use crate::replica::leadership::clock::Clock;
 use crate::replica::leadership::commit_broadcast::CommitBroadcast;
 use crate::replica::leadership::contact::LeaderContact;
+use crate::replica::leadership::races::Races;
+use crate::replica::leadership::turns::Failover;
+use crate::replica::log::lagging::Lagging;
 use crate::replica::log::memory::MemLog;
+use crate::replica::log::pace::Pace;
 use crate::replica::log::position::LogPosition;
 use crate::replica::log::writes::Writes;
 use crate::replica::membership::changes::Changes;
@@ -29,7 +33,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Upper bound of one append message, in bytes. Larger messages would delay heartbeats.
-const MESSAGE_BYTES_MAX: u64 = 1 << 20;
+pub(super) const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 
 /// Maximum number of unacknowledged append messages to one peer.
 const INFLIGHT_MESSAGES_MAX: usize = 256;
@@ -64,11 +68,25 @@ pub struct Replica {
     pub(super) history: History,
     pub(super) conflicts: Conflicts,
     pub(super) writes: Writes,
+    pub(super) pace: Pace,
+    pub(super) races: Races,
+    pub(super) failover: Failover,
+    /// Members that reported an unreliable disk, and for how many more ticks the report is valid.
+    pub(super) slow_peers: BTreeMap<u64, usize>,
+    /// The end of the log in the last report of this follower.
+    pub(super) reported_end: LogPosition,
+    pub(super) backlogs: BTreeMap<u64, Lagging>,
+    /// Postponed compactions: the position, and [`MemLog::appended_bytes`] when it became due.
+    pub(super) compactable: VecDeque<(LogPosition, u64)>,
+    /// This process started without any entry, so it is no upgrade of an older program.
+    pub(super) started_empty: bool,
     /// Committed entries that are not applied yet. A membership change waits for the disk, see
     /// `Writes::may_apply`.
     pub(super) unapplied: VecDeque<Entry>,
-    /// This leader proposed an entry that expires keys, and has not applied it yet.
-    pub(super) expiry_proposed: bool,
+    /// The index of the last entry with which this leader expires keys or starts v3.
+    pub(super) expiry_index: u64,
+    /// This leader expires no keys before this time, see `propose`.
+    pub(super) expiry_not_before: Duration,
     pub(super) rng: ChaCha8Rng,
     pub(super) election: Election,
     pub(super) connected: BTreeSet<u64>,
@@ -166,8 +184,17 @@ impl Replica {
             history,
             conflicts: Conflicts::default(),
             writes,
+            pace: Pace::new(config.tick, config.election_timeout()),
+            races: Races::default(),
+            failover: Failover::default(),
+            slow_peers: BTreeMap::new(),
+            reported_end: LogPosition::default(),
+            backlogs: BTreeMap::new(),
+            compactable: VecDeque::new(),
+            started_empty: last <= LogPosition::FOUNDING.index,
             unapplied: VecDeque::new(),
-            expiry_proposed: false,
+            expiry_index: 0,
+            expiry_not_before: Duration::ZERO,
             rng,
             election: Election {
                 timeout: config.election_ticks,

@@ -5,6 +5,7 @@ use crate::proto::command::Batch;
 use crate::proto::command::migration_step::Step as MigrationStep;
 use crate::proto::peer::{LeaderStatus, Report};
 use crate::replica::failure::Failure;
+use crate::replica::log::pace::DiskHealth;
 use crate::replica::log::position::LogPosition;
 use crate::replica::participation::verdict::ParticipationChange;
 use crate::replica::requests::capacity::LowSpace;
@@ -13,6 +14,7 @@ use crate::replica::state::members::{ChangeError, MemberChange, MemberInfo};
 use crate::replica::state::version::Unreadable;
 use crate::store::{Command, Event, Outcome, StoreError, v3};
 use raft::eraftpb::{Entry, HardState, Message};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,6 +99,12 @@ pub enum Input {
         /// What to change.
         change: MemberChange,
     },
+    /// The client of a request has given up. The request is not sent again, and gets no reply. It may
+    /// still be applied if it was sent.
+    Abandoned {
+        /// The requests.
+        tokens: BTreeSet<Token>,
+    },
     /// Someone claims that this member was removed, that its data directory was replaced, or that
     /// an unknown caller is a member. The other members are asked; see
     /// [`Participation`](super::Participation).
@@ -145,6 +153,16 @@ pub enum Input {
         /// [`LogWrite::number`].
         number: u64,
     },
+    /// The result of [`Effect::ReadLog`].
+    LogRead {
+        /// [`LogRead::peer`].
+        peer: u64,
+        /// The position of [`LogRead::after`], and at least one entry after it. `None` if they could
+        /// not be read.
+        read: Option<(LogPosition, Vec<Entry>)>,
+    },
+    /// This member is about to stop, and writes what it needs to serve the same state after a restart.
+    Stopping,
     /// The disk is full, and the pending writes wait for space. The caller repeats this input until
     /// a write is persisted.
     DiskFull,
@@ -160,6 +178,11 @@ pub enum Input {
     },
     /// The connection to a peer has ended.
     Unreachable {
+        /// The peer.
+        peer: u64,
+    },
+    /// An address of a peer refuses connections, so its process is probably gone.
+    PortClosed {
         /// The peer.
         peer: u64,
     },
@@ -223,6 +246,17 @@ pub struct LogWrite {
     pub hard_state: Option<HardState>,
     /// Whether the write needs an fsync.
     pub sync: bool,
+}
+
+/// Entries that a follower needs, and that only the log on disk has.
+#[derive(Clone, Copy, Debug)]
+pub struct LogRead {
+    /// The follower.
+    pub peer: u64,
+    /// The index before the first entry.
+    pub after: u64,
+    /// The highest index that may be read. The caller stops earlier after a few megabytes.
+    pub last: u64,
 }
 
 /// A snapshot for a peer that lacks entries which the log no longer has.
@@ -300,9 +334,11 @@ pub struct RaftStatus {
     pub commit: u64,
     /// Why writes that need space are refused at present. A follower knows it from its leader.
     pub low_space: Option<LowSpace>,
-    /// Whether the cluster can rely on this member: it takes part, has its vote or is a standby, and
-    /// has contact with a working leader.
+    /// Whether the cluster can rely on this member: it takes part, has its vote or is a standby, has
+    /// contact with a working leader, and its disk has not stalled.
     pub healthy: bool,
+    /// The state of this member's disk.
+    pub disk: DiskHealth,
     /// Whether the cluster keeps its quorum if this member stops. The leader knows it, and tells its
     /// followers.
     pub can_stop: bool,
@@ -348,7 +384,10 @@ pub struct Effects {
     pub(super) watchers_cleared: bool,
     pub(super) replies: Vec<Reply>,
     pub(super) snapshots: Vec<SnapshotToSend>,
+    pub(super) reads: Vec<LogRead>,
     pub(super) compact: Option<LogPosition>,
+    /// This leader has begun to hand over to that member, because its own disk is slower.
+    pub handed_over_to: Option<u64>,
     /// The new revisions, for v3 watchers. Deliver them after the other effects.
     pub revisions: Vec<Arc<v3::Revision>>,
     /// When the core must run again even if nothing happens, by the monotonic clock.
@@ -394,6 +433,8 @@ pub enum Effect {
     Reply(Reply),
     /// Send a snapshot.
     SendSnapshot(SnapshotToSend),
+    /// Read entries from the log on disk, and pass them to [`Input::LogRead`], also after a failure.
+    ReadLog(LogRead),
     /// The log on disk can be deleted up to this position.
     Compact(LogPosition),
 }
@@ -433,6 +474,7 @@ impl Effects {
         }
         self.replies.into_iter().map(Effect::Reply).for_each(&mut execute);
         self.snapshots.into_iter().map(Effect::SendSnapshot).for_each(&mut execute);
+        self.reads.into_iter().map(Effect::ReadLog).for_each(&mut execute);
         self.compact.map(Effect::Compact).into_iter().for_each(&mut execute);
     }
 }

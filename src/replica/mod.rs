@@ -48,9 +48,11 @@ pub use crate::proto::state::{Migration, MigrationPhase};
 pub use config::{Recovered, ReplicaConfig};
 pub use core::Replica;
 pub use effects::{
-    Effect, Effects, Input, LogWrite, Outgoing, RaftStatus, Reply, SnapshotToSend, Token, WakeThresholds,
+    Effect, Effects, Input, LogRead, LogWrite, Outgoing, RaftStatus, Reply, SnapshotToSend, Token,
+    WakeThresholds,
 };
 pub use failure::Failure;
+pub use log::pace::DiskHealth;
 pub use log::position::LogPosition;
 pub use log::replay::Replay;
 pub use participation::verdict::{Participation, ParticipationChange, Problem, Split, SplitSign};

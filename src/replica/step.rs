@@ -74,9 +74,13 @@ impl Replica {
                 self.receive(now, from, messages, forwarded, leader_status);
             }
             Input::Snapshot { message, state } => self.receive_snapshot(*message, state),
-            Input::Persisted { number } => self.on_persisted(number),
-            Input::DiskFull => self.on_disk_full(),
-            Input::Compactable { upto } => self.compact(upto),
+            Input::Persisted { number } => self.on_persisted(now, number),
+            Input::LogRead { peer, read } => self.on_log_read(peer, read),
+            Input::DiskFull => self.writes.disk_full = true,
+            Input::Stopping => self.save_commit(),
+            Input::Abandoned { tokens } => self.abandon(&tokens),
+            Input::PortClosed { peer } => self.on_port_closed(now, peer),
+            Input::Compactable { upto } => self.on_compactable(upto),
             Input::Connected { peer } => self.on_connected(peer),
             Input::Unreachable { peer } => self.on_unreachable(peer),
             Input::MessagesLost { peer } => self.raw.report_unreachable(peer),
@@ -100,13 +104,16 @@ impl Replica {
             return Ok(self.idle_effects());
         }
         self.reads.retry_lost_rounds(now);
-        // Entries may wait here for a membership change whose commit index was not on disk yet.
-        self.apply_committed(now)?;
         self.trim_log();
+        self.campaign_in_turn(now);
         // A proposal creates a new `Ready`, and processing a `Ready` can complete an election,
         // after which this member can propose.
         loop {
+            self.presume_persisted(now);
+            // Entries may wait here for a membership change whose commit index was not on disk yet.
+            self.apply_committed(now)?;
             self.update_status(now);
+            self.clock.advance_limit(self.state.applied.index, self.config.tick, now);
             if self.removal_pending && self.raw.raft.lead_transferee.is_none() {
                 self.transfer_leadership();
             }
@@ -119,17 +126,20 @@ impl Replica {
                 self.raw.read_index(context);
             }
             self.broadcast_commit(now);
-            if !self.raw.has_ready() {
+            self.serve_backlogs();
+            if !self.raw.has_ready() && !self.writes.commit_due {
                 break;
             }
             self.process_ready(now)?;
         }
+        self.update_races(now);
+        self.report_received(now);
         let effects = &mut self.effects;
         self.reads.take_ready(self.state.applied.index, |token| effects.replies.push(Reply::Read { token }));
         let mut effects = std::mem::take(&mut self.effects);
         effects.send.retain(|(to, _)| !self.conflicts.contains(*to));
-        effects.wake_at = self.wake_at();
-        effects.wake_thresholds = self.wake_thresholds();
+        effects.wake_at = self.wake_at(now);
+        effects.wake_thresholds = self.wake_thresholds(now);
         Ok(effects)
     }
 
@@ -156,7 +166,8 @@ impl Replica {
                     self.on_reports(now, &reports, complete);
                 }
             }
-            Input::Persisted { number } => self.on_persisted(number),
+            Input::Persisted { number } => self.on_persisted(now, number),
+            Input::LogRead { peer, read } => self.on_log_read(peer, read),
             Input::SnapshotSent { peer, .. } => self.raw.report_snapshot(peer, SnapshotStatus::Failure),
             Input::Unreachable { peer } => self.on_unreachable(peer),
             Input::MessagesLost { peer } => self.raw.report_unreachable(peer),
@@ -165,6 +176,9 @@ impl Replica {
             Input::Frame { .. }
             | Input::Snapshot { .. }
             | Input::DiskFull
+            | Input::Stopping
+            | Input::Abandoned { .. }
+            | Input::PortClosed { .. }
             | Input::Compactable { .. }
             | Input::MoveLeader { .. }
             | Input::TransferLeadership => {}
@@ -186,29 +200,28 @@ impl Replica {
     }
 
     /// When the caller must call `step` again even if nothing happens.
-    fn wake_at(&self) -> Option<Duration> {
+    fn wake_at(&self, now: Duration) -> Option<Duration> {
         let can_propose = self.may_propose() && !self.too_much_uncommitted();
-        let expiry = match self.state.next_deadline() {
-            Some(deadline) if can_propose && !self.expiry_proposed => self.clock.when(deadline.plus(1)),
-            _ => None,
-        };
+        let expiry = self.next_expiry().filter(|_| can_propose);
         let leader = self.status.leader != 0;
         let unsent = self.pending.wake_at().filter(|_| leader);
-        let takes_queued = can_propose && self.clock.is_ready_leader() && !self.writes.in_progress();
+        let takes_queued = can_propose && self.clock.is_ready_leader() && !self.waits_for_disk(now);
         let queued = self.queue.wake_at().filter(|_| takes_queued);
         let reads = self.reads.wake_at(leader);
-        [expiry, unsent, queued, reads, self.commit_broadcast.wake_at()].into_iter().flatten().min()
+        let timers =
+            [expiry, unsent, queued, reads, self.commit_broadcast.wake_at(), self.failover.wake_at()];
+        timers.into_iter().flatten().min()
     }
 
     /// How many more requests should wake the core. The first request of each kind always does,
     /// because it starts the timer of its batch.
-    fn wake_thresholds(&self) -> WakeThresholds {
+    fn wake_thresholds(&self, now: Duration) -> WakeThresholds {
         let reads = self.reads.wake_threshold();
         match self.status {
             RaftStatus { leader: 0, .. } => WakeThresholds::default(),
             _ if self.low_space().is_some() => WakeThresholds::default(), // refuse without delay
             RaftStatus { leads: true, .. } => {
-                let (renewals, writes) = self.queue.wake_thresholds(self.writes.in_progress());
+                let (renewals, writes) = self.queue.wake_thresholds(self.waits_for_disk(now));
                 WakeThresholds { reads, renewals, writes }
             }
             _ => WakeThresholds { reads, renewals: self.pending.wake_threshold(), writes: 1 },

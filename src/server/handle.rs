@@ -10,7 +10,7 @@ use super::core::slow_requests::SlowReads;
 use super::disk::monitor::FreeSpace;
 use super::peers::connections::Peers;
 use super::start::ids;
-use super::stats::{ServerStats, write_alarms, write_v3_metrics};
+use super::stats::{ServerStats, write_alarms, write_disk_state, write_v3_metrics};
 use super::watch::{ServerWatch, WatchDispatcher};
 use crate::api::{
     Alarm, Backend, BackendError, ClockReading, Consistency, Member, MembersError, Metrics, Status, Summary,
@@ -86,7 +86,7 @@ impl Handle {
     }
 
     /// Waits for the entry that starts v3. It follows the end of an upgrade or a migration, or the start of
-    /// the last member of a new cluster.
+    /// a majority of a new cluster.
     async fn await_v3(&self, consistency: Consistency) -> Result<Arc<View>, V3Error> {
         let deadline = Instant::now() + V3_START_WAIT;
         loop {
@@ -351,6 +351,7 @@ impl Backend for Handle {
         ] {
             metrics.gauge(name, help, value);
         }
+        write_disk_state(metrics, self.0.status.load().status.disk);
         let refused = self.0.status.load().status.alarms.contains(&Alarm::WritesRefused);
         write_alarms(metrics, self.0.alarms.all().chain([(Alarm::WritesRefused, refused)]));
     }

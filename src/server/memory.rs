@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-/// Size of the log that always stays in memory for slow followers, in bytes. A network sends this
-/// much in less than a second. A follower that needs older entries may get a snapshot instead.
+/// Size of the log that stays in memory for slow followers, in bytes. A network sends this much
+/// in less than a second. Older entries are read from the disk.
 pub(super) const LOG_HELD_BYTES: u64 = 32 << 20;
 
 /// Returns [`client_memory_bytes`](crate::frontend::ServeConfig::client_memory_bytes). The HTTP server

@@ -1,7 +1,7 @@
 //! Statistics of the core and the disk, for `/metrics`.
 
 use crate::api::{Alarm, Durations, Metrics, RangeWatches, Summary};
-use crate::replica::Replica;
+use crate::replica::{DiskHealth, Replica};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -133,6 +133,15 @@ pub(crate) fn write_v3_metrics(metrics: &mut Metrics, summary: &Summary, watches
     ] {
         metrics.gauge(name, help, value);
     }
+}
+
+pub(crate) fn write_disk_state(metrics: &mut Metrics, disk: DiskHealth) {
+    let state = match disk {
+        DiskHealth::Normal => 0.0,
+        DiskHealth::Slow => 1.0,
+        DiskHealth::Stalled => 2.0,
+    };
+    metrics.gauge("quorate_disk_state", "The disk of the log: 0 is normal, 1 slow, and 2 stalled.", state);
 }
 
 /// Writes whether each alarm is active.

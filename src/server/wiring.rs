@@ -15,15 +15,16 @@ use super::core::thread::CoreRuntime;
 use super::core::view::view_of;
 use super::disk::background::BackgroundThread;
 use super::disk::checkpoint_plan::{CheckpointPlan, CheckpointPolicy};
+use super::disk::log_reader::{Convert, LogReader};
 use super::disk::log_thread::LogThread;
 use super::disk::monitor::{DiskMonitor, FreeSpace};
 use super::handle::{Handle, Shared};
 use super::memory::LOG_HELD_BYTES;
 use super::peers::connections::Peers;
 use super::peers::snapshots::SnapshotReceiver;
-use super::start::bootstrap;
 use super::start::member::RecoveredMember;
 use super::start::quota::quota_bytes;
+use super::start::{bootstrap, keyless};
 use super::stats::ServerStats;
 use super::watch::{self, WatchDispatcher};
 use crate::api::Status;
@@ -59,6 +60,9 @@ pub(super) struct StartedMember {
 
 /// Maximum number of log lines in a minute that say whether the cluster refuses writes.
 const REFUSAL_LINES_PER_MINUTE: u32 = 10;
+
+/// The same for lines about a slow disk.
+const DISK_LINES_PER_MINUTE: u32 = 10;
 
 impl StartedMember {
     pub(super) fn start(
@@ -132,8 +136,12 @@ impl StartedMember {
         );
         let checkpoints = Arc::new(storage.checkpoints);
         let stats = Arc::new(ServerStats::new(quota_bytes));
+        let (log, (log_reads, reads)) = (Arc::new(storage.log), crossbeam_channel::unbounded());
+        let convert =
+            (identity.format != Identity::FORMAT).then_some(keyless::convert_for_follower as Convert);
+        let log_reader = LogReader { log: Arc::clone(&log), convert, reads, driver: driver_sender.clone() };
         let log_thread = LogThread {
-            log: Arc::new(storage.log),
+            log,
             cleanup: BackgroundThread::default(),
             checkpoints: Arc::clone(&checkpoints),
             jobs: disk_jobs,
@@ -149,6 +157,7 @@ impl StartedMember {
             requests: RequestReceiver::new(Arc::clone(&requests)),
             driver_sender: driver_sender.clone(),
             disk: disk_sender,
+            log_reads,
             watch_batches: watch_sender,
             watches: Arc::clone(&watches),
             peers: peers.clone(),
@@ -161,6 +170,7 @@ impl StartedMember {
             stats: Arc::clone(&stats),
             alarms: Arc::clone(&alarms),
             refusal_log: LogLimit::new(REFUSAL_LINES_PER_MINUTE),
+            disk_log: LogLimit::new(DISK_LINES_PER_MINUTE),
             data_dir: Arc::downgrade(data_dir),
             _running: running,
             stopped,
@@ -172,6 +182,7 @@ impl StartedMember {
         let (clock_dir, watch_thread) = (Arc::clone(data_dir), Arc::clone(&watches));
         let threads = vec![
             spawn("log", move || log_thread.run())?,
+            spawn("backlog", move || log_reader.run())?,
             spawn("space", move || disk_monitor.run())?,
             spawn("clock", move || save_cluster_times(&clock_dir, &saved_times))?,
             spawn("watches", move || watch_thread.run(&watch_batches))?,
@@ -223,6 +234,7 @@ fn replica_config(config: &Config, identity: &Identity, quota_bytes: u64) -> Rep
         id: identity.member_id,
         session: rand::random(),
         seed: rand::random(),
+        tick: config.heartbeat_interval,
         election_ticks: election_ticks(config),
         request_timeout: config.request_timeout(),
         incarnation: identity.incarnation,

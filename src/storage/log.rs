@@ -148,6 +148,20 @@ impl Log {
         chunks.flatten()
     }
 
+    /// Returns the position at `after`, and the first few megabytes of the entries from there up to
+    /// `last`. The log may be written meanwhile, but these entries must not be replaced.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the entries are compacted or damaged.
+    pub fn entries_after(&self, after: u64, last: u64) -> Result<(LogPosition, Vec<Entry>), StorageError> {
+        let previous = self.position(after)?;
+        if previous.index != after {
+            return Err(StorageError::corrupt(&self.dir, format!("it has no entry {after}")));
+        }
+        Ok((previous, self.read_after(previous, self.position(last)?)?))
+    }
+
     /// Returns the position at `index`, which must be that of the base or of an entry.
     pub(super) fn position(&self, index: u64) -> Result<LogPosition, StorageError> {
         let base = self.summary().base;

@@ -2,6 +2,7 @@
 
 use std::error::Error as _;
 use std::io;
+use std::iter::successors;
 use std::sync::Arc;
 
 use axum::http::Uri;
@@ -60,7 +61,12 @@ pub(super) async fn connect(
     report: bool,
 ) -> Result<MemberConnection, String> {
     let attempt = async {
-        let channel = dial(url, &shared.config).await?;
+        let channel = dial(url, &shared.config).await.map_err(|DialError { reason, is_refused }| {
+            if is_refused {
+                shared.inbox.port_closed(to);
+            }
+            reason
+        })?;
         let challenge: Challenge = rand::random();
         let question = IdentifyRequest {
             asker: shared.identity.member_id,
@@ -134,8 +140,22 @@ fn verify(
     Ok((identity, incarnation))
 }
 
+/// Why there is no connection.
+#[derive(Debug)]
+pub(super) struct DialError {
+    reason: String,
+    /// The host has answered that nothing listens at the port.
+    is_refused: bool,
+}
+
+impl From<String> for DialError {
+    fn from(reason: String) -> Self {
+        Self { reason, is_refused: false }
+    }
+}
+
 /// Connects to `http://host:port` or `https://host:port`. Resolves the host name each time.
-pub(super) async fn dial(url: &str, config: &TransportConfig) -> Result<Channel, String> {
+pub(super) async fn dial(url: &str, config: &TransportConfig) -> Result<Channel, DialError> {
     let endpoint =
         Endpoint::from_shared(url.to_owned()).map_err(|error| format!("{url:?} is not a URL: {error}"))?;
     let endpoint = endpoint
@@ -151,10 +171,16 @@ pub(super) async fn dial(url: &str, config: &TransportConfig) -> Result<Channel,
             let connector = service_fn(move |url| connect_with_tls(tls.clone(), url));
             endpoint.connect_with_connector(connector).await
         }
-        (Some("https"), None) => return Err("this member has no -peer-cert-file".to_owned()),
-        _ => return Err(format!("{url:?} is neither an http:// nor an https:// URL")),
+        (Some("https"), None) => return Err("this member has no -peer-cert-file".to_owned().into()),
+        _ => return Err(format!("{url:?} is neither an http:// nor an https:// URL").into()),
     };
-    connected.map_err(|error| error_text(&error))
+    connected.map_err(|error| {
+        let mut causes = successors(error.source(), |&cause| cause.source());
+        let is_refused = causes.any(|cause| {
+            cause.downcast_ref::<io::Error>().is_some_and(|io| io.kind() == io::ErrorKind::ConnectionRefused)
+        });
+        DialError { reason: error_text(&error), is_refused }
+    })
 }
 
 async fn connect_with_tls(tls: Arc<TlsPort>, url: Uri) -> io::Result<TokioIo<SecureStream>> {

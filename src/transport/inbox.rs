@@ -83,6 +83,8 @@ pub trait Inbox: Send + Sync + 'static {
     /// The connection to this peer has ended, so messages may have been lost. Called at most once for
     /// each outage.
     fn unreachable(&self, peer: u64);
+    /// An address of this peer has refused a connection. Called for each attempt.
+    fn port_closed(&self, peer: u64);
     /// Messages to this peer were dropped, because it reads too slowly or is not connected. Called
     /// once for each overflow of the queue.
     fn messages_lost(&self, peer: u64);

@@ -54,7 +54,11 @@ impl Queue {
     /// Adds messages. Returns `true` if lost messages must be reported.
     #[must_use]
     pub(super) fn push(&mut self, now: Instant, outgoing: Outgoing, config: &TransportConfig) -> bool {
-        let Outgoing { mut raft, forwarded, leader_status } = outgoing;
+        let Outgoing { mut raft, mut forwarded, leader_status } = outgoing;
+        if !self.connected {
+            // Their clients may give up meanwhile. The core sends the others again with the next connection.
+            forwarded.clear();
+        }
         let count = raft.len() + forwarded.len();
         raft.retain(|message| message.len() + ITEM_OVERHEAD <= config.message_bytes);
         let mut forwarded: Vec<_> = forwarded.into_iter().map(|batch| (batch.encoded_len(), batch)).collect();
@@ -140,27 +144,14 @@ impl Queue {
     fn trim(&mut self, now: Instant, config: &TransportConfig) -> bool {
         let mut lost = false;
         let stale = |added_at: Instant| now.saturating_duration_since(added_at) > config.offline_age;
-        loop {
-            let full = self.bytes > config.offline_bytes;
-            let raft = self.raft.front().map(|queued| queued.added_at);
-            let forwarded = self.forwarded.front().map(|queued| queued.added_at);
-            let raft_first = match (raft, forwarded) {
-                (None, None) => return lost,
-                (Some(raft), Some(forwarded)) => raft <= forwarded,
-                (raft, _) => raft.is_some(),
-            };
-            let oldest = if raft_first { raft } else { forwarded };
-            if !full && !oldest.is_some_and(stale) {
-                return lost;
-            }
-            let bytes = if raft_first {
-                self.raft.pop_front().map(|queued| queued.bytes)
-            } else {
-                self.forwarded.pop_front().map(|queued| queued.bytes)
-            };
-            self.bytes -= bytes.unwrap_or(0);
+        while let Some(oldest) = self.raft.front()
+            && (self.bytes > config.offline_bytes || stale(oldest.added_at))
+        {
+            self.bytes -= oldest.bytes;
+            self.raft.pop_front();
             lost = true;
         }
+        lost
     }
 }
 

@@ -8,6 +8,7 @@
 use crate::coverage::Coverage;
 use crate::invariants::Invariants;
 use crate::network::Network;
+use crate::options::Options;
 use crate::world::REQUEST_TIMEOUT;
 use bytes::Bytes;
 use quorate::internals::replica::{Failure, Input, Token};
@@ -22,6 +23,9 @@ const ANSWER_MS_MAX: u64 = REQUEST_TIMEOUT.as_millis() as u64 * 5 / 4 + 500;
 
 /// A read that takes longer than this counts as slow. Usually its ReadIndex round was retried.
 const SLOW_READ_MS: u64 = 300;
+
+/// Time after which an impatient client gives up.
+const PATIENCE_MS: std::ops::Range<u64> = 1..1_000;
 
 const SHARED_KEYS: u64 = 3;
 pub const TTL_MS: std::ops::Range<u64> = 100..5_000;
@@ -50,6 +54,7 @@ struct Request {
     paused: u64,
     /// The highest index that any client had observed when the request started, see `Linearizable`.
     observed: u64,
+    gives_up_at: Option<u64>,
     operation: Operation,
 }
 
@@ -69,6 +74,7 @@ pub struct Clients {
     all: Vec<Client>,
     /// Maximum pause of a client between two requests.
     think_ms: u64,
+    abandon_percent: u32,
     next_token: u64,
     running: bool,
     /// The first client must send one more write.
@@ -78,9 +84,10 @@ pub struct Clients {
 }
 
 impl Clients {
-    pub fn new(count: usize, think_ms: u64) -> Self {
-        let all = (0..count).map(|_| Client::default()).collect();
-        Self { all, think_ms, next_token: 0, running: true, forced: false, written: 0 }
+    pub fn new(options: &Options) -> Self {
+        let Options { think_ms, abandon_percent, .. } = *options;
+        let all = (0..options.clients).map(|_| Client::default()).collect();
+        Self { all, think_ms, abandon_percent, next_token: 0, running: true, forced: false, written: 0 }
     }
 
     pub fn stop(&mut self) {
@@ -119,6 +126,11 @@ impl Clients {
         for number in 0..self.all.len() {
             let forced = self.forced && number == 0;
             let client = &mut self.all[number];
+            let given_up = client.request.take_if(|request| request.gives_up_at.is_some_and(|at| at <= now));
+            if let Some(Request { token, member, operation: Operation::Write { value, .. }, .. }) = given_up {
+                invariants.abandoned.given_up(token, value);
+                inputs.push((member, Input::Abandoned { tokens: [token].into() }));
+            }
             if client.request.is_some() || client.next_at > now || !(self.running || forced) {
                 continue;
             }
@@ -133,7 +145,10 @@ impl Clients {
             self.next_token += 1;
             let (operation, input) = client.next_request(number, token, forced, rng, invariants);
             let observed = invariants.linearizable.observed();
-            client.request = Some(Request { token, member, since: now, paused, observed, operation });
+            let is_impatient = !forced && rng.random_range(0..100) < self.abandon_percent;
+            let gives_up_at = is_impatient.then(|| now + rng.random_range(PATIENCE_MS));
+            client.request =
+                Some(Request { token, member, since: now, paused, observed, gives_up_at, operation });
             self.forced &= !forced;
             inputs.push((member, input));
         }

@@ -17,6 +17,7 @@ const REQUIRED: &[&str] = &[
     "crashes between effects",
     "crashes of all members",
     "crashes",
+    "disk hangs",
     "disk slow",
     "disk space low",
     "elections",
@@ -24,12 +25,16 @@ const REQUIRED: &[&str] = &[
     "expiries",
     "failed before they were sent",
     "failed: member removed",
+    "false refusals",
     "false reports of a follower",
     "fsync failed",
+    "hand-overs",
     "histories cleared",
     "install torn",
     "installs",
     "leadership transfers",
+    "log reads",
+    "log reads failed",
     "machines lost",
     "machines restored from a copy",
     "majority healed, rest down",
@@ -72,6 +77,7 @@ const REQUIRED: &[&str] = &[
     "v3 watches compacted",
     "watchers cleared",
     "wiped members rejected",
+    "writes abandoned",
     "writes wait for space",
     "writes",
 ];
@@ -86,6 +92,10 @@ impl Coverage {
 
     pub fn note_many(&mut self, name: &'static str, count: u64) {
         *self.0.entry(name).or_default() += count;
+    }
+
+    pub fn count(&self, name: &str) -> u64 {
+        self.0.get(name).copied().unwrap_or(0)
     }
 
     /// Records the maximum of a value.

@@ -69,6 +69,10 @@ pub struct Disk {
     pub objectors: BTreeSet<u64>,
     /// The disk is slow until this time.
     pub slow_until: u64,
+    /// No write ends before this time.
+    pub hangs_until: u64,
+    /// Unless this is 0, each fsync takes exactly so long, and covers the writes that have waited for it.
+    pub sync_takes_ms: u64,
     pub next_sync_fails: bool,
     /// The disk is full until this time.
     pub full_until: u64,
@@ -103,6 +107,8 @@ impl Disk {
             lost_entries: false,
             objectors: BTreeSet::new(),
             slow_until: 0,
+            hangs_until: 0,
+            sync_takes_ms: 0,
             next_sync_fails: false,
             full_until: 0,
             low_space_until: 0,
@@ -130,7 +136,7 @@ impl Disk {
 
     /// Ends all faults. Pending writes complete soon.
     pub fn heal(&mut self, now: u64) {
-        (self.slow_until, self.next_sync_fails) = (0, false);
+        (self.slow_until, self.hangs_until, self.next_sync_fails) = (0, 0, false);
         (self.full_until, self.low_space_until) = (0, 0);
         for (due, _) in &mut self.queue {
             *due = (*due).min(now + 10);
@@ -328,6 +334,13 @@ impl Disk {
             0 => Some(self.log.base.term),
             offset => self.log.entries.get(offset as usize - 1).map(|e| e.term),
         }
+    }
+
+    /// The position at `after`, and the synced entries from there up to `last`.
+    pub fn entries_after(&self, after: u64, last: u64) -> Option<(LogPosition, Vec<Entry>)> {
+        let position = LogPosition { index: after, term: self.term_at(after)? };
+        let base = self.log.base.index;
+        Some((position, self.log.entries[(after - base) as usize..(last - base) as usize].to_vec()))
     }
 
     pub fn last_index(&self) -> u64 {

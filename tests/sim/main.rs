@@ -13,7 +13,7 @@
 //!
 //! `SIM_SEEDS=n` sets the number of seeds, and `SIM_FROM=n` the first one. `SIM_BUG=Name` adds a
 //! known bug to `one_seed`, and `SIM_RESTORE=1` uses the options of the test with restored machines.
-//! With `SIM_ACCIDENTS=1`, every seed has accidents.
+//! `SIM_SICK=1` uses those of the test with sick members. With `SIM_ACCIDENTS=1`, every seed has accidents.
 #![allow(unreachable_pub, clippy::struct_field_names)] // modules of one test
 
 mod bugs;
@@ -54,9 +54,14 @@ fn options_of(seed: u64) -> Options {
 }
 
 fn run(seed: u64, options: Options) -> (u64, Coverage) {
+    let sicknesses = options.sicknesses;
     let mut world = World::new(seed, options);
-    world.run_faults(RUN_MS);
-    world.heal_majority();
+    if sicknesses {
+        world.run_sicknesses();
+    } else {
+        world.run_faults(RUN_MS);
+        world.heal_majority();
+    }
     world.heal_and_converge();
     (world.trace_hash(), world.coverage())
 }
@@ -83,13 +88,13 @@ fn for_each(numbers: std::ops::Range<u64>, work: impl Fn(u64) + Sync) {
     });
 }
 
-/// Runs `SIM_SEEDS` seeds, by default [`SEEDS`], and fails if one of them fails.
+/// Runs `SIM_SEEDS` seeds, by default `count`, and fails if one of them fails.
 #[allow(clippy::unwrap_used)] // helper of tests
-fn run_seeds(replay: &str, options: impl Fn(u64) -> Options + Sync) -> (u64, Coverage) {
+fn run_seeds(count: u64, replay: &str, options: impl Fn(u64) -> Options + Sync) -> (u64, Coverage) {
     let failed = Mutex::new(Vec::new());
     let coverage = Mutex::new(Coverage::default());
     let from = number("SIM_FROM").unwrap_or(0);
-    let seeds = number("SIM_SEEDS").unwrap_or(SEEDS);
+    let seeds = number("SIM_SEEDS").unwrap_or(count);
     let began = std::time::Instant::now();
     for_each(from..from + seeds, |seed| {
         if let Ok((_, covered)) = catch_unwind(AssertUnwindSafe(|| run(seed, options(seed)))) {
@@ -110,7 +115,7 @@ fn run_seeds(replay: &str, options: impl Fn(u64) -> Options + Sync) -> (u64, Cov
 
 #[test]
 fn faults_lose_nothing_and_a_healed_cluster_converges() {
-    let (seeds, coverage) = run_seeds("", options_of);
+    let (seeds, coverage) = run_seeds(SEEDS, "", options_of);
     // With accidents in every seed, the events that need an intact cluster are too rare.
     if seeds >= 1_000 && number("SIM_ACCIDENTS").is_none() {
         assert_eq!(coverage.missing(), Vec::<&str>::new(), "these events never occurred");
@@ -119,7 +124,12 @@ fn faults_lose_nothing_and_a_healed_cluster_converges() {
 
 #[test]
 fn restored_machines_lose_nothing_and_the_cluster_converges() {
-    run_seeds("SIM_RESTORE=1 ", |seed| Options::from_seed(seed).with_restored_machines(seed));
+    run_seeds(SEEDS, "SIM_RESTORE=1 ", |seed| Options::from_seed(seed).with_restored_machines(seed));
+}
+
+#[test]
+fn a_sick_member_harms_no_client() {
+    run_seeds(SEEDS / 10, "SIM_SICK=1 ", |seed| Options::from_seed(seed).with_sicknesses());
 }
 
 #[test]
@@ -187,6 +197,7 @@ fn one_seed() {
         Some(_) => options.with_restored_machines(seed),
         None => options,
     };
+    let options = if number("SIM_SICK").is_some() { options.with_sicknesses() } else { options };
     let bug = std::env::var("SIM_BUG").ok().map(|name| {
         let known = KNOWN_BUGS.iter().find(|bug| format!("{bug:?}") == name);
         *known.unwrap_or_else(|| panic!("unknown bug {name}"))

@@ -4,7 +4,7 @@ use crate::clock::Clock;
 use crate::disk::{Copy, Disk};
 use quorate::internals::proto::command::{Operation, request::Body};
 use quorate::internals::proto::peer::Report;
-use quorate::internals::replica::{CommandVersions, Input, Replica};
+use quorate::internals::replica::{CommandVersions, Input, LogRead, Replica};
 use quorate::internals::store::Store;
 use raft::eraftpb::ConfState;
 use std::collections::BTreeSet;
@@ -25,6 +25,8 @@ pub struct Member {
     pub crash_at: Option<u64>,
     /// Requests of clients that arrived while the process was paused.
     pub backlog: Vec<Input>,
+    /// Reads of old log entries, and when they end.
+    pub log_reads: Vec<(u64, LogRead)>,
     /// The membership after the last step.
     pub membership: ConfState,
     /// Identifies the data directory.
@@ -75,6 +77,7 @@ impl Member {
             down_until: 0,
             crash_at: None,
             backlog: vec![],
+            log_reads: vec![],
             membership: ConfState::default(),
             incarnation: id,
             announced: false,
@@ -144,7 +147,8 @@ impl Member {
         let sync = self.disk.queue.front().map(|(due, _)| *due);
         let checkpoint = self.disk.checkpointing.as_ref().map(|(due, _)| *due);
         let asked = self.survey.as_ref().map(|(until, _)| *until);
-        let next = [clock, sync, checkpoint, asked].into_iter().flatten().min();
+        let read = self.log_reads.iter().map(|(due, _)| *due).min();
+        let next = [clock, sync, checkpoint, asked, read].into_iter().flatten().min();
         let next = next.unwrap_or(u64::MAX).max(self.paused_until);
         self.crash_at.map_or(next, |crash| crash.min(next))
     }

@@ -28,6 +28,8 @@ pub enum Wire {
     Connected,
     /// Messages to the sender were lost.
     Unreachable,
+    /// The port of the sender refuses connections.
+    PortClosed,
     /// A connection attempt.
     Hello,
     /// The receiver refuses messages of the sender.

@@ -66,6 +66,16 @@ pub struct Options {
     pub careless_restores: bool,
     /// The members have certificates from an authority.
     pub certificates: bool,
+    /// Average time between two disks that hang, or all of them together; 0 means never.
+    pub hang_every_ms: u64,
+    /// Percentage of the reads of old log entries that fail.
+    pub read_failure_percent: u32,
+    /// Percentage of the writes whose client gives up early.
+    pub abandon_percent: u32,
+    /// Average time between two refused connections to a member that runs; 0 means never.
+    pub false_refusal_every_ms: u64,
+    /// The faults of `world::sickness` replace the random ones.
+    pub sicknesses: bool,
     pub bug: Option<Bug>,
     /// Check only the answers to clients, not the internal state of the members. Shows which bugs
     /// only the other checks find.
@@ -109,6 +119,11 @@ impl Options {
             careless_restores: pick(&[0, 0, 1]) == 1,
             certificates: pick(&[0, 1]) == 1,
             v3_clients: pick(&[0, 2, 2]) as usize,
+            hang_every_ms: pick(&[0, 0, 4_000, 12_000]),
+            abandon_percent: pick(&[0, 5, 30]) as u32,
+            false_refusal_every_ms: pick(&[0, 0, 500, 3_000]),
+            read_failure_percent: pick(&[0, 0, 10]) as u32,
+            sicknesses: false,
             bug: None,
             black_box: false,
         }
@@ -119,6 +134,32 @@ impl Options {
     pub fn with_restored_machines(self, seed: u64) -> Self {
         let members = [2, 3, 5][(seed % 3) as usize];
         Self { members, checkpoint_every: 5, membership_every_ms: 0, restore_every_ms: 300, ..self }
+    }
+
+    /// A cluster in good order with the default timeouts, for `world::sickness`.
+    pub fn with_sicknesses(self) -> Self {
+        Self {
+            members: if self.members < 5 { 3 } else { 5 },
+            clients: 2,
+            think_ms: 200,
+            election_ticks: 10,
+            loss_percent: 0,
+            duplicate_percent: 0,
+            straggler_percent: 0,
+            delay_ms: self.delay_ms.min(5),
+            sync_ms: self.sync_ms.min(10),
+            install_ms: self.install_ms.min(1_000),
+            membership_every_ms: 0,
+            crash_at_write: 0,
+            crash_at_effect: 0,
+            log_held_bytes: 3_000,
+            faulty_follower: false,
+            upgrades: false,
+            accident_every_ms: 0,
+            read_failure_percent: 0,
+            sicknesses: true,
+            ..self
+        }
     }
 
     /// Lets accidents happen in each run.

@@ -9,6 +9,7 @@ mod handshake;
 mod lifecycle;
 mod operator;
 mod phases;
+mod sickness;
 mod v3;
 
 use crate::bugs::Bug;
@@ -48,6 +49,7 @@ pub struct World {
     network: Network,
     clients: Clients,
     v3: v3::V3,
+    patients: sickness::Patients,
     watchers: Vec<Watcher>,
     invariants: Invariants,
     coverage: Coverage,
@@ -86,8 +88,9 @@ impl World {
             reachable: vec![true; members.len()],
             members,
             network: Network::new(&options),
-            clients: Clients::new(options.clients, options.think_ms),
+            clients: Clients::new(&options),
             v3: v3::V3::new(&options),
+            patients: sickness::Patients::default(),
             watchers: (0..WATCHERS).map(|_| Watcher::new()).collect(),
             invariants: Invariants::new(TimesToLive::new(drift, late_ms_max(&options))),
             coverage: Coverage::default(),
@@ -148,6 +151,7 @@ impl World {
         for at in 0..self.members.len() {
             if self.members[at].runs(self.now) {
                 self.sync_disk(at);
+                self.finish_reads(at);
                 self.finish_survey(at);
                 self.finish_checkpoint(at);
                 self.maybe_tick(at);
@@ -172,6 +176,10 @@ impl World {
         if let Some(replica) = &mut member.replica {
             note_input(&mut self.trace, self.now, at, &input);
             member.dirty = true;
+            if let Input::Abandoned { tokens } = &input {
+                self.invariants.abandoned.noticed(tokens);
+                self.coverage.note("writes abandoned");
+            }
             replica.step(now, input);
         }
     }
@@ -213,6 +221,7 @@ impl World {
             let input = match wire {
                 Wire::SnapshotSent(ok) => Input::SnapshotSent { peer: from, ok },
                 Wire::Unreachable => Input::Unreachable { peer: from },
+                Wire::PortClosed => Input::PortClosed { peer: from },
                 Wire::Snapshot(message, state) => {
                     let result = Packet { from: to, to: from, wire: Wire::SnapshotSent(!lost) };
                     self.network.deliver_at(result, self.now + 1);
@@ -335,6 +344,11 @@ fn note_input(trace: &mut Trace, now: u64, at: usize, input: &Input) {
                 let name = MESSAGES[m.get_msg_type() as usize];
                 trace.note(now, at, name, &[m.from, m.term, m.index, m.log_term, m.commit, entries, reject]);
             }
+        }
+        Input::LogRead { peer, read } => {
+            let (after, count) =
+                read.as_ref().map_or((0, 0), |(after, entries)| (after.index, entries.len()));
+            trace.note(now, at, "log read for, after, entries", &[*peer, after, count as u64]);
         }
         Input::Snapshot { state, .. } => trace.note(now, at, "snapshot", &[state.applied.index]),
         other => trace.note_debug(now, at, other),

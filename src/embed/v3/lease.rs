@@ -23,7 +23,8 @@ impl Client {
         Ok(Lease { id: LeaseId(granted.id), ttl: seconds(granted.ttl) })
     }
 
-    /// Restarts the time of a lease once, and returns that time.
+    /// Restarts the time of a lease once, and returns that time. While the disks of the cluster hang, it
+    /// returns the time that the lease has left.
     ///
     /// Fails with [`Error::NotFound`] if the lease has ended.
     pub async fn renew(&self, lease: LeaseId) -> Result<Duration, Error> {
@@ -53,21 +54,22 @@ impl Client {
     pub async fn keep_alive(&self, lease: Lease) -> Error {
         // When the last renewal that was confirmed was sent.
         let mut renewed = Instant::now();
+        let mut ttl = lease.ttl;
         let mut reason = None;
         loop {
             let sent = Instant::now();
-            let time_left = lease.ttl.saturating_sub(renewed.elapsed());
+            let time_left = ttl.saturating_sub(renewed.elapsed());
             if time_left.is_zero() {
                 return reason.unwrap_or_else(|| Error::NoQuorum("the lease was not renewed in time".into()));
             }
             match timeout(time_left, self.renew(lease.id)).await {
-                Ok(Ok(_)) => {
-                    (renewed, reason) = (sent, None);
-                    sleep((lease.ttl / 3).saturating_sub(sent.elapsed())).await;
+                Ok(Ok(confirmed)) => {
+                    (renewed, ttl, reason) = (sent, confirmed, None);
+                    sleep((ttl / 3).saturating_sub(sent.elapsed())).await;
                 }
                 Ok(Err(error)) if call::is_transient(&error) => {
                     reason = Some(error);
-                    sleep(RETRY.min(lease.ttl.saturating_sub(renewed.elapsed()))).await;
+                    sleep(RETRY.min(ttl.saturating_sub(renewed.elapsed()))).await;
                 }
                 Ok(Err(error)) => return error,
                 Err(_) => {}

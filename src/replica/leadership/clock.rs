@@ -18,15 +18,26 @@
 //! A leader sends readings only after it has applied an entry of its own term. By then it has
 //! applied all committed entries of earlier terms, so its reading is not lower than theirs.
 //!
+//! No client can renew a key while entries are not applied, for example because disks hang. So the
+//! reading stops when it is [`STALL_MIN`] ahead of the oldest entry that the leader has not applied.
+//! It also stops that long after the last run of the core.
+//!
 //! Consequences:
-//! - Wall clocks are not used, and cluster time stops while there is no leader.
-//! - Cluster time never advances faster than real time. Under one leader, it loses less than
+//! - Wall clocks are not used, and cluster time stops while there is no leader that makes progress.
+//! - Cluster time never advances faster than real time. Under one such leader, it loses less than
 //!   a millisecond in total.
 //! - A key expires only when the reading is greater than its deadline (`state`), so no key expires
 //!   early.
 
 use crate::store::ClusterTime;
+use std::collections::VecDeque;
 use std::time::Duration;
+
+/// How much of a stall counts as cluster time. Half of the shortest TTL.
+const STALL_MIN: Duration = Duration::from_millis(500);
+
+/// The same in ticks, if that is more. A long heartbeat interval means a slow network.
+const STALL_TICKS: u32 = 5;
 
 /// If the reading in a heartbeat is further ahead of the local estimate than this, in milliseconds,
 /// it is accepted only after the leader has repeated it for [`REPEATED_FOR`].
@@ -46,12 +57,17 @@ pub(crate) struct Clock {
     last: ClusterTime,
     /// The term of a leader whose readings are too far ahead, and when the first of them arrived.
     ahead: Option<(u64, Duration)>,
+    /// On a leader: the index and the time of each entry that it has proposed and not applied.
+    unapplied: VecDeque<(u64, ClusterTime)>,
+    /// On a leader: the reading at which the clock stops.
+    limit: Option<ClusterTime>,
 }
 
 impl Clock {
     /// `known` is the last reading that this member knows, and `term` the term of its leader.
     pub(crate) fn new(term: u64, known: ClusterTime, now: Duration) -> Self {
-        Self { leading: None, received: (term, known, now), last: known, ahead: None }
+        let (received, unapplied) = ((term, known, now), VecDeque::new());
+        Self { leading: None, received, last: known, ahead: None, unapplied, limit: None }
     }
 
     /// Starts the leader's clock. `applied` is the time of the last applied entry.
@@ -67,9 +83,29 @@ impl Clock {
     pub(crate) fn on_step_down(&mut self, now: Duration) {
         if let Some((term, ..)) = self.leading {
             let reading = self.stamp(now);
-            self.leading = None;
+            (self.leading, self.limit) = (None, None);
+            self.unapplied.clear();
             self.received = (term, reading, now);
         }
+    }
+
+    /// This leader has proposed an entry with its last reading.
+    pub(crate) fn on_proposed(&mut self, index: u64) {
+        self.unapplied.push_back((index, self.last));
+    }
+
+    /// Sets how far the clock of a leader may run, now that the log is applied up to `applied`.
+    pub(crate) fn advance_limit(&mut self, applied: u64, tick: Duration, now: Duration) {
+        let Some((term, ..)) = self.leading else { return };
+        let reading = self.read(now);
+        if self.limit == Some(reading) {
+            // The clock has stopped, and continues from there.
+            self.leading = Some((term, reading, now));
+        }
+        self.unapplied.drain(..self.unapplied.partition_point(|(index, _)| *index <= applied));
+        let oldest = self.unapplied.front().map_or(reading, |(_, time)| *time);
+        let stall = STALL_MIN.max(tick * STALL_TICKS);
+        self.limit = Some(oldest.plus(stall.as_millis() as u64).max(reading));
     }
 
     pub(crate) fn is_ready_leader(&self) -> bool {
@@ -109,12 +145,13 @@ impl Clock {
     /// Returns the estimated current reading, on any member.
     pub(crate) fn read(&self, now: Duration) -> ClusterTime {
         let (_, base, since) = self.leading.unwrap_or(self.received);
-        base.plus(now.saturating_sub(since).as_millis() as u64)
+        let reading = base.plus(now.saturating_sub(since).as_millis() as u64);
+        self.limit.map_or(reading, |limit| reading.min(limit))
     }
 
     /// Returns the estimated cluster time minus the monotonic clock of this member, in
-    /// microseconds. It changes only when this member receives a reading, or starts or stops
-    /// leading.
+    /// microseconds. It changes only when this member receives a reading, starts or stops
+    /// leading, or while its clock has stopped.
     pub(crate) fn offset_micros(&self) -> i64 {
         let (_, base, since) = self.leading.unwrap_or(self.received);
         let micros = i64::try_from(base.0).unwrap_or(i64::MAX).saturating_mul(1_000);
@@ -131,8 +168,9 @@ impl Clock {
     }
 
     /// Returns when the leader's reading will be `time`, by the monotonic clock of this member.
+    /// `None` if the clock may stop before that.
     pub(crate) fn when(&self, time: ClusterTime) -> Option<Duration> {
-        let (_, base, since) = self.leading?;
+        let (_, base, since) = self.leading.filter(|_| self.limit.is_none_or(|limit| time <= limit))?;
         Some(since + Duration::from_millis(time.0.saturating_sub(base.0)))
     }
 }
@@ -190,6 +228,20 @@ mod tests {
         assert!(clock.read(ms(2_800)) < ClusterTime(4_000), "a new leader restarts the wait");
         clock.observe_leader_status(4, DAYS.plus(1_000), ms(2_900));
         assert_eq!(clock.read(ms(2_900)), DAYS.plus(1_000), "repeated for long enough");
+    }
+
+    #[test]
+    fn the_clock_stops_while_an_entry_is_not_applied_and_while_the_core_does_not_run() {
+        let mut clock = Clock::new(0, ClusterTime(0), ms(0));
+        clock.on_elected(1, ClusterTime(0), ms(0));
+        clock.stamp(ms(100));
+        clock.on_proposed(7);
+        (1..=80).for_each(|tick| clock.advance_limit(6, ms(100), ms(100 * tick)));
+        assert_eq!((clock.read(ms(8_000)), clock.when(ClusterTime(601))), (ClusterTime(600), None));
+        clock.advance_limit(7, ms(100), ms(8_000));
+        assert_eq!(clock.read(ms(8_100)), ClusterTime(700));
+        clock.advance_limit(7, ms(100), ms(60_000));
+        assert_eq!(clock.read(ms(60_100)), ClusterTime(1_200));
     }
 
     #[test]

@@ -3,9 +3,15 @@
 use crate::replica::core::Replica;
 use crate::replica::effects::RaftStatus;
 use crate::replica::failure::Failure;
+use crate::replica::leadership::races::Races;
+use crate::replica::log::pace::DiskHealth;
 use raft::StateRole;
 use rand::RngExt as _;
 use std::time::Duration;
+
+/// A new leader expires no keys for this many ticks, so that the other members can send it the renewals
+/// that they hold.
+const EXPIRY_GRACE_TICKS: u32 = 2;
 
 impl Replica {
     /// Whether `raft` may campaign. It would panic
@@ -25,7 +31,9 @@ impl Replica {
         // `raft` never lets a removed voter campaign. With raft's tick, it could also ignore all requests
         // for its vote.
         let may_campaign = self.may_campaign() && !self.removal_pending;
-        if self.raw.raft.state == StateRole::Leader || may_campaign {
+        // A member with a slow disk leaves the first election timeout to the others.
+        let is_reluctant = self.raw.raft.leader_id != 0 && self.pace.health(now) != DiskHealth::Normal;
+        if self.raw.raft.state == StateRole::Leader || (may_campaign && !is_reluctant) {
             self.draw_election_timeout();
             self.raw.tick();
             self.campaign_early();
@@ -35,6 +43,10 @@ impl Replica {
         self.changes.tick(now, self.config.election_ticks as u64);
         self.tick_survey();
         self.tick_capacity();
+        self.tick_disk(now);
+        self.tick_follower_status(now);
+        self.hand_over_if_slow(now);
+        self.compact();
         let leads = self.status.leads;
         let mut failed = Vec::new();
         self.pending.tick(now, !leads, |token, sent| {
@@ -60,11 +72,16 @@ impl Replica {
         self.raw.raft.election_elapsed += 1;
         let has_leader = self.raw.raft.leader_id != raft::INVALID_ID;
         if has_leader && self.raw.raft.election_elapsed >= self.config.election_ticks {
-            if self.rollback.lost_entries {
-                self.record_vote_for_leader();
-            }
-            self.raw.raft.become_follower(self.raw.raft.term, raft::INVALID_ID);
+            self.forget_leader();
         }
+    }
+
+    /// Lets this follower accept vote requests again.
+    pub(crate) fn forget_leader(&mut self) {
+        if self.rollback.lost_entries {
+            self.record_vote_for_leader();
+        }
+        self.raw.raft.become_follower(self.raw.raft.term, raft::INVALID_ID);
     }
 
     /// Replaces raft's random election timeout with one from the seed of this member. `raft` reads
@@ -104,14 +121,15 @@ impl Replica {
     /// Updates the status, and handles a change of leader or term.
     pub(crate) fn update_status(&mut self, now: Duration) {
         self.catch_up.on_applied(self.state.applied.index);
-        let raft = &self.raw.raft;
+        let (raft, disk) = (&self.raw.raft, self.pace.health(now));
         let status = RaftStatus {
             term: raft.term,
             leader: raft.leader_id,
             leads: raft.state == StateRole::Leader,
             commit: raft.raft_log.committed,
             low_space: self.low_space(),
-            healthy: self.is_healthy(),
+            healthy: self.is_healthy() && disk != DiskHealth::Stalled,
+            disk,
             // A leader that has just failed cannot correct what it has told this member.
             can_stop: self.contact.can_stop
                 && (raft.leader_id == self.config.id || self.connected.contains(&raft.leader_id)),
@@ -129,13 +147,17 @@ impl Replica {
                 self.clock.on_step_down(now);
                 self.queue.clear();
                 self.changes.clear();
-                self.expiry_proposed = false;
+                self.expiry_index = 0;
+                self.races = Races::default();
             }
         }
         if status.leads && !self.clock.is_ready_leader() && self.state.applied.term == status.term {
             // This leader has applied the first entry of its term, and so all earlier entries. It
             // knows the latest time in the log.
             self.clock.on_elected(status.term, self.state.time, now);
+            if !self.is_single_voter() {
+                self.expiry_not_before = now + self.config.tick * EXPIRY_GRACE_TICKS;
+            }
             // Not only with the next tick: reads would return old data until then.
             self.on_leader_contact(now, false);
             self.reads.restart();

@@ -7,6 +7,8 @@
 //! - If it is the leader, a majority of the voters has answered within the last election timeout.
 //! - If it is not, it has applied everything that the leader had committed at some moment within the
 //!   last election timeout. The leader reports its commit index with each heartbeat.
+//!
+//! [`RaftStatus::healthy`](crate::replica::RaftStatus) also needs a disk that has not stalled.
 
 use crate::replica::core::Replica;
 use crate::replica::leadership::contact::LeaderContact;

@@ -57,6 +57,7 @@ impl Replica {
 
     pub(crate) fn on_leader_status(&mut self, now: Duration, from: u64, leader_status: &LeaderStatus) {
         self.on_peer_capacity(from, leader_status);
+        self.on_follower_status(from, leader_status);
         let is_from_leader = leader_status.term == self.raw.raft.term && from == self.raw.raft.leader_id;
         if !is_from_leader || self.status.leads {
             return;

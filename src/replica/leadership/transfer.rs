@@ -9,7 +9,7 @@ impl Replica {
     }
 
     /// Transfers leadership to the most up-to-date follower for which `accept` returns true.
-    /// Returns whether there is one.
+    /// Prefers one with a reliable disk. Returns whether there is one.
     pub(crate) fn transfer_leadership_to(&mut self, accept: impl Fn(u64) -> bool) -> bool {
         if !self.status.leads {
             return false;
@@ -25,7 +25,7 @@ impl Replica {
                     && self.state.membership.voters.contains(id)
                     && accept(**id)
             })
-            .max_by_key(|(id, p)| (p.matched, std::cmp::Reverse(**id)));
+            .max_by_key(|(id, p)| (!self.slow_peers.contains_key(id), p.matched, std::cmp::Reverse(**id)));
         let best = best.map(|(id, _)| *id);
         if let Some(id) = best {
             self.raw.transfer_leader(id);

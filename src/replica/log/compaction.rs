@@ -1,57 +1,77 @@
 //! Drops entries that neither a restart nor a follower needs.
+//!
+//! After a checkpoint, the log on disk could be cut. A leader postpones that while a follower still
+//! needs those entries. Otherwise a follower that receives a snapshot during many writes would need
+//! another snapshot after it, and so on.
+//!
+//! A follower that is faster than the writes receives and saves a snapshot before the log has grown by
+//! the size of that snapshot. So the delay can be limited, and a stuck follower cannot fill the disk.
 
 use crate::replica::core::Replica;
 use crate::replica::log::position::LogPosition;
 use raft::eraftpb::Entry;
 use raft::{GetEntriesContext, ProgressState, Storage as _};
 
-/// Maximum size of the log in memory that is kept for slow followers, in bytes.
-const LOG_HELD_BYTES_MAX: u64 = 64 << 20;
+/// A compaction is postponed until the log has grown by this many times the size of the state.
+const DELAY_STATES: u64 = 2;
 
-/// The log in memory may grow to 1/4 of the size of the keyspace, or to
-/// [`ReplicaConfig::log_held_bytes`](crate::replica::ReplicaConfig::log_held_bytes) if that is
-/// more.
-const KEYSPACE_TO_LOG_RATIO: u64 = 4;
+/// Or by this many times [`ReplicaConfig::log_held_bytes`](crate::replica::ReplicaConfig), if that is more.
+const DELAY_HELD_LOGS: u64 = 4;
+
+/// The log is not kept for a follower that has been silent for this many election timeouts.
+const SILENCE_TIMEOUTS: u64 = 10;
 
 impl Replica {
-    pub(crate) fn compact(&mut self, upto: LogPosition) {
-        let upto = self.compaction_limit().filter(|limit| limit.index < upto.index).unwrap_or(upto);
-        if upto.index <= self.state.applied.index && self.raw.mut_store().compact(upto) {
-            self.effects.compact = Some(upto);
+    /// A restart no longer needs the log up to this position.
+    pub(crate) fn on_compactable(&mut self, upto: LogPosition) {
+        if upto.index <= self.state.applied.index {
+            self.compactable.push_back((upto, self.raw.store().appended_bytes()));
+            self.compact();
         }
     }
 
-    /// Drops the oldest applied entries from memory if the log is too large. A snapshot is cheaper
-    /// for a follower than such a long log.
-    pub(crate) fn trim_log(&mut self) {
-        let relative_max = (self.state.store.byte_count() / KEYSPACE_TO_LOG_RATIO).min(LOG_HELD_BYTES_MAX);
-        let bytes_max = relative_max.max(self.config.log_held_bytes);
-        if self.raw.store().bytes() > bytes_max {
-            let upto = self.state.applied.index;
-            let upto = self.compaction_limit().map_or(upto, |limit| limit.index.min(upto));
-            self.raw.mut_store().trim(upto, bytes_max);
+    /// Cuts the log at the newest position that need not be postponed.
+    pub(crate) fn compact(&mut self) {
+        while let Some(&(upto, appended)) = self.compactable.front() {
+            let grown = self.raw.store().appended_bytes() - appended;
+            let may_wait = grown <= self.compaction_delay_max() && !self.capacity.own_disk_low;
+            if may_wait && self.slowest_follower().is_some_and(|index| index < upto.index) {
+                return;
+            }
+            self.compactable.pop_front();
+            if self.raw.mut_store().compact(upto) {
+                self.effects.compact = Some(upto);
+            }
         }
     }
 
-    /// The position up to which all reachable followers have the log. Later entries are kept,
-    /// because a follower that receives a snapshot during many writes would otherwise need another
-    /// snapshot after it, and so on. Returns `None` if there is no such follower, or if the log is
-    /// larger than [`LOG_HELD_BYTES_MAX`].
-    fn compaction_limit(&self) -> Option<LogPosition> {
-        let log = self.raw.store();
-        if !self.status.leads || log.bytes() > LOG_HELD_BYTES_MAX {
+    /// In bytes of new entries.
+    fn compaction_delay_max(&self) -> u64 {
+        let state = self.state.store.byte_count() + self.state.store.revisions().memory_bytes();
+        (state * DELAY_STATES).max(self.config.log_held_bytes.saturating_mul(DELAY_HELD_LOGS))
+    }
+
+    /// The lowest index after which a follower will continue from the log of this leader.
+    fn slowest_follower(&self) -> Option<u64> {
+        if !self.status.leads {
             return None;
         }
-        let is_reachable =
-            |id: u64| id != self.config.id && self.connected.contains(&id) && self.is_recently_active(id);
-        let followers = self.raw.raft.prs().iter().filter(|(id, _)| is_reachable(**id));
+        let silence_max = SILENCE_TIMEOUTS * self.config.election_ticks as u64;
+        let answers = |id: &u64| {
+            self.changes.last_heard.get(id).is_some_and(|tick| self.changes.ticks - tick <= silence_max)
+        };
+        let followers = self.raw.raft.prs().iter().filter(|(id, _)| answers(id));
         let replicated = followers.map(|(_, progress)| match progress.state {
             ProgressState::Snapshot => progress.pending_snapshot,
             ProgressState::Probe => progress.next_idx.saturating_sub(1),
             ProgressState::Replicate => progress.matched,
         });
-        let index = replicated.filter(|index| *index >= log.base().index).min()?;
-        Some(LogPosition { index, term: log.term(index).ok()? })
+        replicated.filter(|index| *index >= self.raw.store().disk_base().index).min()
+    }
+
+    /// Drops the oldest applied entries from memory. Followers then get them from the disk, see `backlog`.
+    pub(crate) fn trim_log(&mut self) {
+        self.raw.mut_store().trim(self.state.applied.index, self.config.log_held_bytes);
     }
 
     /// The entries of the log in memory, for tests that compare logs.

@@ -1,7 +1,6 @@
 //! The raft log in memory, which `raft` reads.
 //!
-//! A member reads the log on disk only when it starts, and truncates it after a checkpoint. The log
-//! in memory can be shorter, because it keeps only entries that followers may still need.
+//! It keeps only the end of the log on disk. `backlog` serves followers that need older entries.
 //!
 //! Invariants: entries are contiguous from `base.index + 1`; terms never decrease.
 
@@ -18,6 +17,9 @@ pub(crate) struct MemLog {
     disk_base: LogPosition,
     entries: VecDeque<Entry>,
     bytes: u64,
+    appended_bytes: u64,
+    /// Whether `raft` may start a snapshot. `backlog` decides that.
+    pub(crate) offers_snapshot: bool,
     hard_state: HardState,
     /// Position of the applied state. A snapshot taken now has this position and `membership`.
     applied: LogPosition,
@@ -44,6 +46,8 @@ impl MemLog {
             disk_base: base,
             entries: VecDeque::new(),
             bytes: 0,
+            appended_bytes: 0,
+            offers_snapshot: false,
             hard_state,
             applied,
             membership,
@@ -64,7 +68,17 @@ impl MemLog {
         self.base
     }
 
+    pub(crate) fn disk_base(&self) -> LogPosition {
+        self.disk_base
+    }
+
+    /// Size of all entries that were appended since the start, in bytes.
+    pub(crate) fn appended_bytes(&self) -> u64 {
+        self.appended_bytes
+    }
+
     /// Size of all entries, in bytes.
+    #[cfg(test)]
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -91,6 +105,7 @@ impl MemLog {
         for entry in entries {
             assert_eq!(entry.index, self.last_position().index + 1, "entries must be contiguous");
             self.bytes += size(&entry);
+            self.appended_bytes += size(&entry);
             self.entries.push_back(entry);
         }
     }
@@ -213,7 +228,7 @@ impl raft::Storage for MemLog {
     /// Returns only the position and the membership. The state itself is sent separately, see
     /// `Effect::SendSnapshot`.
     fn snapshot(&self, request_index: u64, _to: u64) -> raft::Result<Snapshot> {
-        if self.applied.index < request_index {
+        if !self.offers_snapshot || self.applied.index < request_index {
             return Err(raft::Error::Store(StorageError::SnapshotTemporarilyUnavailable));
         }
         let mut snapshot = Snapshot::default();

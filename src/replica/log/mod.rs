@@ -1,8 +1,11 @@
-//! The raft log: in memory (`memory`), on its way to the disk (`writes`, `persist`), and on its way
-//! into the state (`ready`).
+//! The raft log: in memory (`memory`), on its way to the disk (`writes`, `persist`), on its way into
+//! the state (`ready`), and from the disk to a follower that is far behind (`backlog`).
 
+pub(crate) mod backlog;
 pub(crate) mod compaction;
+pub(crate) mod lagging;
 pub(crate) mod memory;
+pub(crate) mod pace;
 pub(crate) mod persist;
 pub(crate) mod position;
 pub(crate) mod ready;

@@ -16,8 +16,8 @@ impl Replica {
         let install = install.transpose()?;
         let entries = ready.take_entries();
         self.raw.mut_store().append(entries.clone());
-        let must_sync = ready.must_sync();
-        // A new commit index alone is not written, because a restarted member receives it again.
+        let must_sync = std::mem::take(&mut self.writes.commit_due) || ready.must_sync();
+        // A new commit index alone is written only when the member is idle or stops, see `tick_disk`.
         // But every write of entries contains the current commit index. The reason is membership
         // changes: a leader proposes a change only after the previous one was committed. A member
         // that forgot this commit would campaign with a membership that is two changes old, and a
@@ -37,7 +37,7 @@ impl Replica {
         let number = ready.number();
         let committed = ready.take_committed_entries();
         self.raw.advance_append_async(ready);
-        self.log_write(LogWrite { number, install, entries, hard_state, sync }, send_when_persisted);
+        self.log_write(now, LogWrite { number, install, entries, hard_state, sync }, send_when_persisted);
         self.unapplied.extend(committed);
         self.apply_committed(now)
     }
@@ -87,7 +87,7 @@ impl Replica {
         {
             if changes_members(&entry) {
                 self.removal_pending = self.removes_this_member(&entry)?;
-                if self.removal_pending || !self.writes.may_apply(entry.index) {
+                if self.removal_pending || !self.writes.may_apply(entry.index, self.pace.health(now)) {
                     self.unapplied.push_front(entry);
                     break;
                 }
@@ -95,7 +95,6 @@ impl Replica {
             } else {
                 let outcome = self.state.apply(&entry)?;
                 if !entry.data.is_empty() {
-                    self.expiry_proposed = false;
                     self.clock.observe(entry.term, self.state.time, now);
                 }
                 self.answer(outcome);

@@ -5,11 +5,11 @@
 //!
 //! Invariants:
 //! - `raft` is notified of a write only after it is on disk. The exception is a follower with a full
-//!   disk, see [`Writes::presumed`].
-//! - A membership change is applied after the disk has recorded that it is committed, with the same
+//!   or slow disk, see [`Writes::presumed`].
+//! - A membership change is applied after the disk has recorded that it is committed, with a similar
 //!   exception, see [`Writes::may_apply`].
 //!
-//! # A follower with a full disk
+//! # A follower with a full or slow disk
 //!
 //! Clients of such a follower should still be able to read new data, so it must keep applying
 //! entries that a quorum has on disk. But `raft` applies only entries that it believes to be on the
@@ -19,6 +19,8 @@
 //!   writes are really on disk (`may_campaign`).
 
 use crate::replica::effects::LogWrite;
+use crate::replica::log::memory::size;
+use crate::replica::log::pace::DiskHealth;
 use raft::eraftpb::{HardState, Message};
 use std::collections::VecDeque;
 
@@ -46,8 +48,10 @@ pub(crate) struct Writes {
     unwritten: VecDeque<(u64, u64)>,
     unwritten_bytes: u64,
     pub(crate) disk_full: bool,
+    /// The commit index must be written even if there is nothing else to write.
+    pub(crate) commit_due: bool,
     /// The last write that `raft` believes to be on disk although it is not, because the disk is
-    /// full.
+    /// full or slow.
     pub(crate) presumed: Option<u64>,
     /// The write in progress that contains a snapshot, and the index of that snapshot.
     pub(crate) installing: Option<(u64, u64)>,
@@ -67,6 +71,7 @@ impl Writes {
             unwritten: VecDeque::new(),
             unwritten_bytes: 0,
             disk_full: false,
+            commit_due: false,
             presumed: None,
             installing: None,
             held: VecDeque::new(),
@@ -90,6 +95,20 @@ impl Writes {
         self.issued > self.done
     }
 
+    /// Whether a write is in progress, and no snapshot is being installed.
+    pub(crate) fn is_appending(&self) -> bool {
+        self.in_progress() && self.installing.is_none()
+    }
+
+    /// Whether one of the writes in progress up to this number needs an fsync.
+    pub(crate) fn has_sync_upto(&self, number: u64) -> bool {
+        self.hard_states.first().is_some_and(|(write, ..)| *write <= number)
+    }
+
+    pub(crate) fn durable_commit(&self) -> u64 {
+        self.durable_commit
+    }
+
     pub(crate) fn durable_term(&self) -> u64 {
         self.durable_term
     }
@@ -109,10 +128,11 @@ impl Writes {
     ///
     /// A member that has applied a change must still know after a restart that it is committed.
     /// Otherwise it could need the vote of a removed member, which may be switched off. So the
-    /// change waits until its commit index is on disk. Only a follower with a full disk does not
-    /// wait, because it does not campaign until its disk has the change.
-    pub(crate) fn may_apply(&self, index: u64) -> bool {
-        index <= self.durable_commit || self.presumed == Some(self.issued)
+    /// change waits until its commit index is on disk. Only a follower with a full or stalled disk
+    /// does not wait, because it does not campaign until its disk has the change.
+    pub(crate) fn may_apply(&self, index: u64, disk: DiskHealth) -> bool {
+        let is_stuck = self.disk_full || disk == DiskHealth::Stalled;
+        index <= self.durable_commit || (is_stuck && self.presumed == Some(self.issued))
     }
 
     /// Records that a write was issued.
@@ -123,7 +143,7 @@ impl Writes {
         if let Some(hard_state) = &write.hard_state {
             self.hard_states.push((write.number, hard_state.term, hard_state.commit));
         }
-        let bytes = write.entries.iter().map(|entry| entry.data.len() as u64).sum();
+        let bytes = write.entries.iter().map(size).sum();
         self.unwritten.push_back((write.number, bytes));
         self.unwritten_bytes += bytes;
         self.issued = write.number;

@@ -17,6 +17,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod changes;
+pub(crate) mod founding;
 pub(crate) mod propose;
 pub(crate) mod removals;
 pub(crate) mod roll_call;

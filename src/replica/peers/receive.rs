@@ -73,6 +73,9 @@ impl Replica {
         if asks_for_vote && !(self.may_vote() && self.may_vote_for(&message)) {
             return;
         }
+        if kind == MessageType::MsgRequestPreVote && !self.settle_turn(now, &message) {
+            return;
+        }
         self.restart_replication_after_loss(&message);
         if kind == MessageType::MsgReadIndex {
             // The answer will contain this commit index. The follower can answer its reads only

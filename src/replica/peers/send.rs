@@ -5,18 +5,21 @@ use crate::replica::effects::{Outgoing, SnapshotToSend};
 use raft::eraftpb::{Message, MessageType};
 
 impl Replica {
-    /// Sends the messages that do not depend on this member's disk: answers to heartbeats, and
-    /// ReadIndex messages. Returns the others, which must wait until the disk has written.
+    /// Sends the messages that do not depend on this member's disk: answers to heartbeats, rejections
+    /// of entries, and ReadIndex messages. Returns the others, which must wait until the disk has written.
+    ///
+    /// These messages promise only that this member knows no later term. That is true even if its
+    /// present term is not on disk yet.
     pub(crate) fn send_without_fsync(&mut self, messages: Vec<Message>) -> Vec<Message> {
         let term = self.raw.raft.term;
-        if self.writes.durable_term() != term {
-            return messages;
-        }
         let (now, later): (Vec<_>, Vec<_>) = messages.into_iter().partition(|message| {
-            let needs_no_disk = matches!(
-                message.get_msg_type(),
-                MessageType::MsgHeartbeatResponse | MessageType::MsgReadIndex | MessageType::MsgReadIndexResp
-            );
+            let needs_no_disk = match message.get_msg_type() {
+                MessageType::MsgHeartbeatResponse
+                | MessageType::MsgReadIndex
+                | MessageType::MsgReadIndexResp => true,
+                MessageType::MsgAppendResponse => message.reject,
+                _ => false,
+            };
             needs_no_disk && (message.term == 0 || message.term == term)
         });
         self.send(now);
@@ -63,6 +66,7 @@ impl Replica {
     pub(crate) fn on_connected(&mut self, peer: u64) {
         // This member's state may not list the peer yet.
         self.connected.insert(peer);
+        self.failover.on_connected(peer);
         // Members compare their histories as soon as they meet.
         self.conflicts.on_connected(peer);
         self.survey.urgent = true;

@@ -122,17 +122,8 @@ impl Replica {
             *ticks > 0
         });
         self.capacity.ticks_to_transfer = self.capacity.ticks_to_transfer.saturating_sub(1);
-        if !self.capacity.own_disk_low {
-            return;
-        }
-        let leader = self.status.leader;
-        if !self.status.leads {
-            if leader != 0 {
-                let leader_status =
-                    LeaderStatus { term: self.status.term, low_space: true, ..LeaderStatus::default() };
-                self.outgoing(leader).leader_status = Some(leader_status);
-            }
-        } else if self.capacity.ticks_to_transfer == 0 && self.raw.raft.lead_transferee.is_none() {
+        let is_due = self.capacity.ticks_to_transfer == 0 && self.raw.raft.lead_transferee.is_none();
+        if self.capacity.own_disk_low && is_due {
             let low_peers = self.capacity.low_peers.clone();
             if self.transfer_leadership_to(|id| !low_peers.contains_key(&id)) {
                 self.capacity.ticks_to_transfer =

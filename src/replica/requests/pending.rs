@@ -1,7 +1,7 @@
 //! Unanswered writes of local clients.
 //!
 //! Each write has a number within the session of this member, and stays here until it is applied on
-//! this member or times out. When the leader changes or the connection to it breaks, all pending
+//! this member, times out, or its client gives up. When the leader changes or the connection to it breaks, all pending
 //! writes are sent again, in order. A follower also sends a single write again if it gets no
 //! answer, and doubles the delay each time, so that retries do not overload a slow cluster.
 //! `state::sessions` prevents a second copy from being applied.
@@ -180,6 +180,16 @@ impl Pending {
         let write = self.writes.remove(&number)?;
         self.bytes -= write.bytes;
         Some(write.token)
+    }
+
+    /// Removes the writes with these tokens, and returns their numbers.
+    pub(crate) fn abandon(&mut self, tokens: &BTreeSet<Token>) -> BTreeSet<u64> {
+        let abandoned = self.writes.iter().filter(|(_, write)| tokens.contains(&write.token));
+        let numbers: BTreeSet<u64> = abandoned.map(|(number, _)| *number).collect();
+        for number in &numbers {
+            self.remove(*number);
+        }
+        numbers
     }
 
     /// Removes all writes whose number was applied.

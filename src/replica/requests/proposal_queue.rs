@@ -6,7 +6,7 @@
 use super::batcher::{Batcher, are_renewals, until_next_entry};
 use crate::proto::command::Batch;
 use prost::Message as _;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Size at which no more requests are added to an entry, in bytes.
@@ -104,6 +104,20 @@ impl ProposalQueue {
         *self = Self::default();
     }
 
+    /// Removes the requests of a session that have these numbers.
+    pub(crate) fn remove(&mut self, session: u64, numbers: &BTreeSet<u64>) {
+        self.batches.retain_mut(|batch| {
+            batch.requests.retain(|request| batch.session != session || !numbers.contains(&request.number));
+            !batch.requests.is_empty()
+        });
+        self.count();
+    }
+
+    fn count(&mut self) {
+        self.bytes = self.batches.iter().map(Batch::encoded_len).sum();
+        self.requests = self.batches.iter().map(|batch| batch.requests.len()).sum();
+    }
+
     /// Removes and returns requests of about `budget` bytes. Splits a batch if necessary.
     pub(crate) fn take(&mut self, budget: usize) -> Vec<Batch> {
         if self.bytes <= budget {
@@ -130,8 +144,7 @@ impl ProposalQueue {
                 taken.push(Batch { requests, ..*batch });
             }
         }
-        self.bytes = self.batches.iter().map(Batch::encoded_len).sum();
-        self.requests = self.batches.iter().map(|batch| batch.requests.len()).sum();
+        self.count();
         taken
     }
 }

@@ -1,10 +1,16 @@
 //! Sends requests to the leader, and proposes them there as log entries.
+//!
+//! An entry expires keys before it applies its requests. So entries with requests expire nothing, and an
+//! expiry gets an entry of its own, after all queued requests. A renewal that has reached the leader
+//! therefore always wins.
 
 use crate::proto::command::{Batch, Entry as CommandEntry};
 use crate::replica::core::Replica;
+use crate::replica::effects::Token;
 use crate::replica::requests::proposal_queue::{ENTRY_BYTES_MAX, QUEUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
 use crate::replica::state::v3::V3_VERSION;
 use prost::Message as _;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Maximum number of keys that one entry expires, so that many expiries at once do not delay other
@@ -28,6 +34,12 @@ impl Replica {
             let leader = self.status.leader;
             self.outgoing(leader).forwarded.push(batch);
         }
+    }
+
+    /// Forgets the requests whose clients have given up.
+    pub(crate) fn abandon(&mut self, tokens: &BTreeSet<Token>) {
+        let numbers = self.pending.abandon(tokens);
+        self.queue.remove(self.pending.session(), &numbers);
     }
 
     /// Whether this member may propose if it is the leader.
@@ -58,59 +70,82 @@ impl Replica {
         }
     }
 
+    /// Whether requests stay queued, so that they share the next write of this leader's disk. If that disk
+    /// is slow, the pace of the quorum counts instead.
+    pub(crate) fn waits_for_disk(&self, now: Duration) -> bool {
+        let log = &self.raw.raft.raft_log;
+        self.writes.in_progress() && !(log.committed == log.last_index() && self.pace.is_lagging(now))
+    }
+
+    /// When this leader must propose the next expiry, by the monotonic clock.
+    pub(crate) fn next_expiry(&self) -> Option<Duration> {
+        let deadline =
+            self.state.next_deadline().filter(|_| self.expiry_index <= self.state.applied.index)?;
+        Some(self.clock.when(deadline.plus(1))?.max(self.expiry_not_before))
+    }
+
+    fn must_start_v3(&self) -> bool {
+        self.state.awaits_v3() && self.config.versions.newest >= V3_VERSION
+    }
+
     /// Proposes the queued requests, normally as one entry. They stay queued while the disk writes
     /// the previous entry, or if they are renewals that can wait for others.
     pub(crate) fn propose(&mut self, now: Duration) {
         if !self.clock.is_ready_leader() || !self.may_propose() || self.too_much_uncommitted() {
             return;
         }
-        let time = self.clock.stamp(now);
-        let start_v3 = self.state.awaits_v3() && self.config.versions.newest >= V3_VERSION;
+        if let Some(batch) = self.announcements_for_absent() {
+            self.propose_entry(now, vec![batch], 0);
+        }
+        let expires = self.next_expiry().is_some_and(|due| due <= now);
         // Like an expiry, the start of v3 needs an entry even if there are no requests.
-        let expiry_due = !self.expiry_proposed
-            && (start_v3 || self.state.next_deadline().is_some_and(|deadline| deadline < time));
-        let disk_busy = self.writes.in_progress();
-        if disk_busy && self.queue.bytes() < ENTRY_BYTES_MAX && !expiry_due {
-            return;
+        let is_urgent = expires || (self.must_start_v3() && self.expiry_index <= self.state.applied.index);
+        if !is_urgent {
+            let waits = self.waits_for_disk(now) && self.queue.bytes() < ENTRY_BYTES_MAX;
+            if waits || !(self.queue.is_due(now) || self.must_propose_for_removal()) {
+                return;
+            }
         }
-        let removal_waits = self.must_propose_for_removal();
-        if !self.queue.is_due(now) && !expiry_due && !removal_waits {
-            return;
-        }
-        loop {
+        while !self.queue.is_empty() {
             let batches = self.queue.take(ENTRY_BYTES_MAX);
-            let entry = CommandEntry {
-                time_ms: time.0,
-                expire_limit: EXPIRE_LIMIT,
-                version: batches
-                    .iter()
-                    .map(|batch| batch.version)
-                    .chain(start_v3.then_some(V3_VERSION))
-                    .max()
-                    .unwrap_or_default(),
-                start_v3,
-                batches,
-                applied: self.state.applied.index,
-                acknowledged: self.record_acknowledged(now),
-            };
-            let requests = entry.batches.iter().map(|batch| batch.requests.len()).sum();
-            let followers_wait =
-                removal_waits || entry.batches.iter().any(|batch| batch.session != self.pending.session());
-            if self.raw.propose(vec![], entry.encode_to_vec()).is_err() {
-                // This leader is about to step down. The members send their requests again.
-                return;
-            }
-            self.note_proposed();
-            let log = &self.raw.raft.raft_log;
-            self.queue.on_proposed(now, log.last_index(), requests);
-            self.commit_broadcast.on_entries_sent(log.committed);
-            if followers_wait {
-                self.commit_broadcast.await_commit(log.last_index());
-            }
-            self.expiry_proposed |= expiry_due;
-            if self.queue.is_empty() || self.too_much_uncommitted() {
+            if !self.propose_entry(now, batches, 0) || self.too_much_uncommitted() {
                 return;
             }
         }
+        if (is_urgent || self.must_propose_for_removal())
+            && self.propose_entry(now, Vec::new(), if expires { EXPIRE_LIMIT } else { 0 })
+        {
+            self.expiry_index = self.raw.raft.raft_log.last_index();
+        }
+    }
+
+    /// Returns false if this leader is about to step down. The members then send their requests again.
+    fn propose_entry(&mut self, now: Duration, batches: Vec<Batch>, expire_limit: u32) -> bool {
+        let start_v3 = self.must_start_v3();
+        let versions = batches.iter().map(|batch| batch.version).chain(start_v3.then_some(V3_VERSION));
+        let entry = CommandEntry {
+            time_ms: self.clock.stamp(now).0,
+            expire_limit,
+            version: versions.max().unwrap_or_default(),
+            start_v3,
+            batches,
+            applied: self.state.applied.index,
+            acknowledged: self.record_acknowledged(now),
+        };
+        let requests = entry.batches.iter().map(|batch| batch.requests.len()).sum();
+        let followers_wait = self.must_propose_for_removal()
+            || entry.batches.iter().any(|batch| batch.session != self.pending.session());
+        if self.raw.propose(vec![], entry.encode_to_vec()).is_err() {
+            return false;
+        }
+        self.note_proposed();
+        let log = &self.raw.raft.raft_log;
+        self.clock.on_proposed(log.last_index());
+        self.queue.on_proposed(now, log.last_index(), requests);
+        self.commit_broadcast.on_entries_sent(log.committed);
+        if followers_wait {
+            self.commit_broadcast.await_commit(log.last_index());
+        }
+        true
     }
 }

@@ -48,6 +48,7 @@ impl Hostile {
             id: 1,
             session: 1,
             seed,
+            tick: Duration::from_millis(100),
             election_ticks: 10,
             request_timeout: Duration::from_secs(7),
             incarnation: 1,

@@ -1,6 +1,6 @@
 //! Membership changes.
 
-use super::net::{LIMITS, LOG_HELD_BYTES, Net, TICK, add, frame, info};
+use super::net::{LIMITS, Net, TICK, add, frame, info};
 use super::*;
 use crate::replica::requests::proposal_queue::ENTRY_BYTES_MAX;
 use crate::store::{Command, Key};
@@ -48,85 +48,6 @@ fn no_member_may_be_stopped_as_soon_as_the_leader_is_unreachable() {
     assert!(net.members[&follower].status().can_stop && net.members[&leader].status().can_stop);
     net.step(follower, Input::Unreachable { peer: leader });
     assert!(!net.members[&follower].status().can_stop);
-}
-
-#[test]
-fn the_log_is_kept_for_a_reachable_follower_that_is_behind() {
-    for (connected, answers) in [(true, true), (true, false), (false, true)] {
-        let reachable = connected && answers;
-        let mut net = Net::founded(1..=3);
-        let leader = net.leader();
-        let behind = (1..=3).find(|id| *id != leader).unwrap();
-        net.step(leader, Input::Connected { peer: behind });
-        net.cut.insert(behind);
-        if !connected {
-            net.step(leader, Input::Unreachable { peer: behind });
-        }
-        if !answers {
-            net.run(11);
-        }
-        let replicated = net.members[&behind].state().applied.index;
-        for value in ["a", "b", "c"] {
-            let key = Key::parse(b"/k");
-            let command = Command::Set { key, value: value.into(), dir: false, ttl: None, refresh: false };
-            net.step(leader, Input::Write { token: Token(98), command });
-        }
-        let base = |net: &mut Net| {
-            let upto = net.members[&leader].state().applied;
-            net.step(leader, Input::Compactable { upto });
-            (net.members[&leader].raw.store().base().index, upto.index)
-        };
-        let (log_base, upto) = base(&mut net);
-        assert!(upto >= replicated + 3);
-        assert_eq!(log_base, if reachable { replicated } else { upto });
-        net.cut.clear();
-        net.run(3);
-        assert_eq!(net.members[&behind].state().applied.index, upto, "by entries or by a snapshot");
-        let (log_base, upto) = base(&mut net);
-        assert_eq!(log_base, upto, "all followers have caught up");
-    }
-}
-
-#[test]
-fn the_log_in_memory_is_trimmed_to_its_limit_or_to_what_a_reachable_follower_needs() {
-    let mut net = Net::founded(1..=3);
-    let leader = net.leader();
-    let behind = (1..=3).find(|id| *id != leader).unwrap();
-    let fill = |net: &mut Net| {
-        for _ in 0..100 {
-            let command = Command::Set {
-                key: Key::parse(b"/k"),
-                value: vec![b'v'; 60_000].into(),
-                dir: false,
-                ttl: None,
-                refresh: false,
-            };
-            net.step(leader, Input::Write { token: Token(98), command });
-        }
-    };
-    fill(&mut net);
-    for (id, member) in &net.members {
-        let log = member.raw.store();
-        assert!(log.bytes() <= LOG_HELD_BYTES, "member {id} has {} bytes", log.bytes());
-        assert!(log.bytes() > LOG_HELD_BYTES / 2);
-    }
-    let replicated = net.members[&behind].raw.store().last_position().index;
-    net.step(leader, Input::Connected { peer: behind });
-    net.cut.insert(behind);
-    fill(&mut net);
-    let log = net.members[&leader].raw.store();
-    assert_eq!(log.base().index, replicated);
-    let base = log.base();
-    // Some of these entries are only on disk. They must be deleted there too.
-    let before = LogPosition { index: base.index - 50, ..base };
-    net.compacted.clear();
-    net.step(leader, Input::Compactable { upto: before });
-    assert_eq!(net.compacted, [(leader, before)]);
-    net.cut.clear();
-    net.run(3);
-    assert_eq!(net.members[&behind].state().applied, net.members[&leader].state().applied);
-    fill(&mut net);
-    assert!(net.members[&leader].raw.store().bytes() <= LOG_HELD_BYTES);
 }
 
 /// Otherwise the members could need a removed one for a quorum after they all restarted.

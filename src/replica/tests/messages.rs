@@ -23,6 +23,7 @@ fn start(recovered: Recovered) -> Replica {
         id: 1,
         session: 1,
         seed: 1,
+        tick: Duration::from_millis(100),
         election_ticks: 10,
         request_timeout: Duration::from_secs(7),
         quota_bytes: 0,

@@ -10,6 +10,7 @@ mod migration;
 mod net;
 mod recovery;
 mod replay;
+mod sickness;
 mod upgrades;
 
 use super::*;

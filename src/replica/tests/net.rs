@@ -4,7 +4,7 @@
 use super::*;
 use crate::proto::command::Operation;
 use crate::store::{Command, HistoryLimits, Key};
-use raft::eraftpb::HardState;
+use raft::eraftpb::{Entry, HardState};
 
 pub(super) const LIMITS: HistoryLimits = HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 };
 pub(super) const TICK: Duration = Duration::from_millis(100);
@@ -38,6 +38,10 @@ pub(super) struct Net {
     runs: u64,
     /// Up to where each log was compacted.
     pub(super) compacted: Vec<(u64, LogPosition)>,
+    /// All entries that each member has written, by member and index.
+    pub(super) logs: BTreeMap<(u64, u64), Entry>,
+    /// Number of snapshots that were sent.
+    pub(super) snapshots: usize,
     /// Members that receive messages, but whose own messages are lost.
     pub(super) silent: BTreeSet<u64>,
     /// Members that are cut off as soon as a change is answered.
@@ -50,6 +54,17 @@ impl Net {
     }
 
     pub(super) fn with_quota(ids: impl Iterator<Item = u64> + Clone, quota: u64) -> Self {
+        let mut net = Self::started(ids, quota, BTreeMap::new());
+        net.run(40);
+        net
+    }
+
+    /// Starts founders whose programs support these command versions. They have no leader yet.
+    pub(super) fn with_programs(newest: &[u32]) -> Self {
+        Self::started(1..=newest.len() as u64, 0, (1..).zip(newest.iter().copied()).collect())
+    }
+
+    fn started(ids: impl Iterator<Item = u64> + Clone, quota: u64, newest: BTreeMap<u64, u32>) -> Self {
         let mut net = Self {
             members: BTreeMap::new(),
             cut: BTreeSet::new(),
@@ -64,9 +79,11 @@ impl Net {
             queued: vec![],
             runs: 0,
             wiped: BTreeSet::new(),
-            newest: BTreeMap::new(),
+            newest,
             unreadable: BTreeSet::new(),
             compacted: vec![],
+            logs: BTreeMap::new(),
+            snapshots: 0,
             silent: BTreeSet::new(),
             cut_when_answered: BTreeSet::new(),
         };
@@ -76,7 +93,6 @@ impl Net {
             let hard_state = HardState { term: 1, commit: 1, ..HardState::default() };
             net.start(id, state, LogPosition::FOUNDING, hard_state);
         }
-        net.run(40);
         net
     }
 
@@ -101,6 +117,7 @@ impl Net {
             id,
             session: self.runs,
             seed: id,
+            tick: TICK,
             election_ticks: 10,
             request_timeout: Duration::from_secs(7),
             incarnation: self.incarnation(id),
@@ -224,9 +241,16 @@ impl Net {
             Effect::SendSnapshot(SnapshotToSend { to, message, state }) => {
                 let ok = self.reaches(at, to) && self.members.contains_key(&to);
                 if ok {
+                    self.snapshots += 1;
                     inputs.push((to, Input::Snapshot { message, state }));
                 }
                 inputs.push((at, Input::SnapshotSent { peer: to, ok }));
+            }
+            Effect::ReadLog(LogRead { peer, after, last }) => {
+                let stored = (after..=last).take(17).map(|index| self.logs.get(&(at, index)).cloned());
+                let read = stored.collect::<Option<Vec<_>>>();
+                let read = read.map(|mut entries| (LogPosition::of(&entries.remove(0)), entries));
+                inputs.push((at, Input::LogRead { peer, read }));
             }
             Effect::Compact(upto) => self.compacted.push((at, upto)),
             Effect::Send { .. }
@@ -239,6 +263,7 @@ impl Net {
     }
 
     fn write_log(&mut self, at: u64, write: LogWrite, inputs: &mut Vec<(u64, Input)>) {
+        self.logs.extend(write.entries.iter().map(|entry| ((at, entry.index), entry.clone())));
         if self.slow.contains(&at) {
             self.queued.push((at, write));
         } else if let Some(waiting) = self.full.get_mut(&at) {

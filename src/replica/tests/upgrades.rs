@@ -121,10 +121,9 @@ fn a_new_cluster_uses_the_newest_version_that_all_founding_members_support() {
 fn a_founding_member_that_starts_late_does_not_finish_an_upgrade() {
     let mut net = Net::founded(1..=3);
     (1..=2).for_each(|id| announce(&mut net, id));
-    net.now += Duration::from_secs(3600);
-    net.run(40);
+    net.run(11 * 600);
     let leader = net.leader();
-    assert!(net.write(leader, "an hour later"));
+    assert!(net.write(leader, "eleven minutes later"));
     (1..=3).for_each(|id| net.upgrade(id));
     net.run(40);
     announce_all(&mut net);

@@ -6,7 +6,7 @@ use super::published::Published;
 use super::request_queue::RequestReceiver;
 use crate::api::Status;
 use crate::limits::LogLimit;
-use crate::replica::Roster;
+use crate::replica::{LogRead, Roster};
 use crate::server::alarms::Alarms;
 use crate::server::disk::checkpoint_plan::CheckpointPlan;
 use crate::server::disk::log_thread::DiskJob;
@@ -34,6 +34,7 @@ pub(crate) struct DriverContext {
     /// Sends to `inputs`, for threads that the driver starts.
     pub driver_sender: mpsc::Sender<DriverInput>,
     pub disk: mpsc::UnboundedSender<DiskJob>,
+    pub log_reads: Sender<LogRead>,
     pub watch_batches: Sender<AppliedBatch>,
     pub watches: Arc<WatchDispatcher>,
     pub peers: Peers,
@@ -48,6 +49,8 @@ pub(crate) struct DriverContext {
     pub alarms: Arc<Alarms>,
     /// For lines that say whether the cluster refuses writes.
     pub refusal_log: LogLimit,
+    /// For lines that say whether the disk is slow.
+    pub disk_log: LogLimit,
     pub data_dir: Weak<DataDir>,
     /// Closes `stopped` when the driver is dropped. Nothing is ever sent.
     pub _running: Sender<()>,

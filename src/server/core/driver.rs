@@ -14,14 +14,14 @@ use super::request_queue::Request;
 use super::short_history::ShortHistory;
 use super::waiters::{Waiter, Waiters};
 use crate::api::BackendError;
-use crate::replica::{Effect, Input, Replica, SnapshotToSend, WakeThresholds};
+use crate::replica::{Effect, Input, MemberChange, Replica, SnapshotToSend, WakeThresholds};
 use crate::server::disk::background::BackgroundThread;
 use crate::server::disk::checkpoint;
 use crate::server::disk::checkpoint_plan::CheckpointPlan;
 use crate::server::disk::log_thread::DiskJob;
 use crate::server::peers::participation;
 use crate::server::watch::AppliedBatch;
-use crate::store::v3::Revision;
+use crate::store::v3::{Command, Revision};
 use crate::store::{Action, ClusterTime, Outcome};
 use crossbeam_channel::TrySendError;
 use std::sync::Arc;
@@ -101,8 +101,14 @@ impl Driver {
                 tokio::task::yield_now().await;
                 self.context.inputs.try_recv().ok()
             };
+            let before = self.replica.status();
             let stop = self.take_batch(first)?;
             let now = self.context.clock.now();
+            let status = self.replica.status();
+            // These are the moments at which the core sends requests again.
+            if now >= next_tick || (before.term, before.leader) != (status.term, status.leader) {
+                self.forget_abandoned(now);
+            }
             if now >= next_tick {
                 self.replica.step(now, Input::Tick);
                 self.save_cluster_time(now);
@@ -116,11 +122,22 @@ impl Driver {
                 // during the pause, so they must not count towards an election.
                 next_tick = now + self.tick;
             }
+            if stop {
+                self.replica.step(now, Input::Stopping);
+            }
             wake_at = self.flush()?;
             if stop {
                 self.save_cluster_time(now);
                 return Ok(());
             }
+        }
+    }
+
+    /// Tells the replica which clients have given up.
+    fn forget_abandoned(&mut self, now: Duration) {
+        let tokens = self.waiters.take_abandoned();
+        if !tokens.is_empty() {
+            self.replica.step(now, Input::Abandoned { tokens });
         }
     }
 
@@ -155,7 +172,13 @@ impl Driver {
             }
             Request::WriteV3 { write, submitted, reply } => {
                 let timing = self.waiters.slow_writes.begin(write.first_key(), submitted);
-                Input::WriteV3 { token: self.waiters.add(Waiter::WriteV3(reply, timing)), write }
+                let waiter = Waiter::WriteV3(reply, timing);
+                // A late renewal harms nobody, and a lost one could end the lease.
+                let token = match write.command {
+                    Command::KeepAlive(_) => self.waiters.add_lasting(waiter),
+                    _ => self.waiters.add(waiter),
+                };
+                Input::WriteV3 { token, write }
             }
             Request::Read { reply, fail_fast } => {
                 if fail_fast && self.replica.has_lost_leader() {
@@ -174,6 +197,9 @@ impl Driver {
             DriverInput::Replica(input) => {
                 if let Input::Reports { reports, .. } = &input {
                     self.unanswered_surveys.note(!reports.is_empty(), &self.replica);
+                }
+                if let Input::Connected { .. } = input {
+                    self.forget_abandoned(now);
                 }
                 if let Input::DiskSpace { low: short } = input {
                     self.checkpoint_plan.set_low_space(short);
@@ -197,7 +223,11 @@ impl Driver {
             }
             DriverInput::ChangeMembers { change, reply } => {
                 crash_point!("change.requested");
-                let token = self.waiters.add(Waiter::Change(reply));
+                // Nobody waits for the new address of a member that has moved.
+                let token = match change {
+                    MemberChange::Move { .. } => self.waiters.add_lasting(Waiter::Change(reply)),
+                    _ => self.waiters.add(Waiter::Change(reply)),
+                };
                 self.replica.step(now, Input::Change { token, change });
             }
             DriverInput::ChangeAuth { auth, reply } => {
@@ -227,6 +257,10 @@ impl Driver {
         let mut effects = self.replica.flush(now)?;
         let revisions = std::mem::take(&mut effects.revisions);
         let wake_at = effects.wake_at;
+        if let Some(to) = effects.handed_over_to {
+            let to = format_args!("{to:x}");
+            tracing::warn!(to, "the other members have much faster disks: handing the leadership over");
+        }
         self.wake_thresholds = effects.wake_thresholds;
         self.context.clock.set_offset(self.replica.clock_offset_micros());
         self.context.clock.on_driver_ran(now, self.replica.last_leader_contact());
@@ -280,6 +314,7 @@ impl Driver {
                 crash_point!("snapshot.begun");
                 self.context.peers.send_snapshot(to, &message, *state);
             }
+            Effect::ReadLog(read) => drop(self.context.log_reads.send(read)),
             Effect::Compact(upto) => drop(self.context.disk.send(DiskJob::Compact(upto))),
         }
         Ok(())

@@ -4,7 +4,7 @@ use super::context::{DriverContext, KnownStatus};
 use super::view::{log_members, log_promotions, members_of, summary_of};
 use super::waiters::ReadReply;
 use crate::api::{Alarm, Member, Status, Summary, View};
-use crate::replica::{LowSpace, MemberInfo, RaftStatus, Replica, Roster};
+use crate::replica::{DiskHealth, LowSpace, MemberInfo, RaftStatus, Replica, Roster};
 use crate::server::alarms::log_refusal;
 use crate::server::log::set_names;
 use std::collections::BTreeMap;
@@ -111,7 +111,8 @@ pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired:
     let known = context.status.load();
     let before = &known.status;
     let leader_changed = (before.term, before.leader) != (now.term, now.leader);
-    let health_changed = (before.healthy, before.can_stop) != (now.healthy, now.can_stop);
+    let health_changed =
+        (before.healthy, before.can_stop, before.disk) != (now.healthy, now.can_stop, now.disk);
     let refused_writes = before.alarms.contains(&Alarm::WritesRefused);
     let over_quota = now.low_space == Some(LowSpace::Quota);
     let refusal_changed = context.alarms.quota.swap(over_quota, Ordering::Relaxed) != over_quota
@@ -123,6 +124,9 @@ pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired:
     // At the quota, each expiry and each new key may change it.
     if refusal_changed && context.refusal_log.allows() {
         log_refusal(&now);
+    }
+    if before.disk != now.disk && context.disk_log.allows() {
+        log_disk(now.disk);
     }
     if leader_changed {
         log_leader(before, &now);
@@ -141,12 +145,26 @@ pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired:
         applied,
         healthy: now.healthy,
         can_stop: now.can_stop,
+        disk: now.disk,
         expired: before.expired + expired,
         alarms: now.low_space.map(|_| Alarm::WritesRefused).into_iter().collect(),
         ..before.clone()
     };
     drop(known);
     context.status.store(Arc::new(KnownStatus { status, leader_since }));
+}
+
+fn log_disk(disk: DiskHealth) {
+    match disk {
+        DiskHealth::Normal => tracing::info!("the disk of this member is fast again"),
+        DiskHealth::Slow => {
+            tracing::warn!("the disk of this member is slow: writes of the log take more than 100 ms");
+        }
+        DiskHealth::Stalled => tracing::error!(
+            "the disk of this member has stalled: a write of the log takes more than an election timeout. \
+             Check the disk, and what else uses it"
+        ),
+    }
 }
 
 fn log_leader(before: &Status, now: &RaftStatus) {

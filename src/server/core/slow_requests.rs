@@ -23,6 +23,12 @@ pub(crate) struct Timing {
     synced: Duration,
 }
 
+impl Timing {
+    pub(crate) fn age(&self) -> Duration {
+        self.submitted.elapsed()
+    }
+}
+
 /// Logs the slow ones among the writes of this member's clients.
 pub(crate) struct SlowWrites {
     stats: Arc<ServerStats>,

@@ -7,9 +7,9 @@ use crate::replica::{ChangeError, MemberInfo, Replica, Reply, Token};
 use crate::server::alarms::error_of;
 use crate::server::stats::ServerStats;
 use crate::store::{Event, StoreError, v3};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
 pub(crate) type WriteReply = oneshot::Sender<Result<Written, BackendError>>;
@@ -20,6 +20,13 @@ pub(crate) type MigrateReply = oneshot::Sender<Result<(), BackendError>>;
 pub(crate) type ReadReply = oneshot::Sender<Result<Arc<View>, BackendError>>;
 /// Also gets the time when the core thread took the read from the queue.
 pub(crate) type TimedReadReply = oneshot::Sender<Result<(Arc<View>, Instant), BackendError>>;
+
+/// A write counts as abandoned only after this time. So a client may send one and close its connection at
+/// once, as with etcd's v2 API.
+const ABANDONED_AFTER: Duration = Duration::from_millis(20);
+
+/// This bit marks the token of a request that continues after its client has given up.
+const LASTING: u64 = 1 << 63;
 
 /// Where to send the result of a request.
 pub(crate) enum Waiter {
@@ -47,10 +54,25 @@ impl Waiters {
 
     /// Adds a client, and returns the token for its request.
     pub(crate) fn add(&mut self, waiter: Waiter) -> Token {
-        let token = Token(self.next_token);
+        self.insert(Token(self.next_token), waiter)
+    }
+
+    /// The same for a request that [`Self::take_abandoned`] never returns.
+    pub(crate) fn add_lasting(&mut self, waiter: Waiter) -> Token {
+        self.insert(Token(self.next_token | LASTING), waiter)
+    }
+
+    fn insert(&mut self, token: Token, waiter: Waiter) -> Token {
         self.next_token += 1;
         self.by_token.insert(token, waiter);
         token
+    }
+
+    /// Removes the changes whose clients have given up, and returns their tokens.
+    pub(crate) fn take_abandoned(&mut self) -> BTreeSet<Token> {
+        let abandoned =
+            self.by_token.extract_if(|token, waiter| token.0 & LASTING == 0 && waiter.is_abandoned());
+        abandoned.map(|(token, _)| token).collect()
     }
 
     /// There is no leader: fails the reads that do not wait for the next one.
@@ -109,6 +131,18 @@ impl Waiters {
 }
 
 impl Waiter {
+    fn is_abandoned(&self) -> bool {
+        match self {
+            Self::Write(reply, timing) => reply.is_closed() && timing.age() >= ABANDONED_AFTER,
+            Self::WriteV3(reply, timing) => reply.is_closed() && timing.age() >= ABANDONED_AFTER,
+            Self::Change(reply) => reply.is_closed(),
+            Self::ChangeAuth(reply) => reply.is_closed(),
+            Self::Migrate(reply) => reply.is_closed(),
+            Self::Announce(reply) => reply.is_closed(),
+            Self::Read(..) | Self::ImpatientRead(..) => false,
+        }
+    }
+
     fn fail(self, error: BackendError) {
         match self {
             Self::Write(reply, _) => drop(reply.send(Err(error))),

@@ -76,6 +76,10 @@ impl Inbox for MemberInbox {
         self.push(Input::Unreachable { peer });
     }
 
+    fn port_closed(&self, peer: u64) {
+        self.push(Input::PortClosed { peer });
+    }
+
     fn messages_lost(&self, peer: u64) {
         self.push(Input::MessagesLost { peer });
     }

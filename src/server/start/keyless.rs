@@ -65,6 +65,13 @@ pub(super) fn forget_first_entry(recovered: &mut Recovered) {
     }
 }
 
+/// Converts entries that were read from the disk for a follower. Returns false if the follower needs a
+/// snapshot instead, see [`forget_first_entry`].
+pub(crate) fn convert_for_follower(after: LogPosition, entries: &mut [Entry]) -> bool {
+    entries.iter_mut().for_each(convert_entry);
+    after != LogPosition::FOUNDING
+}
+
 /// Saves the key, if that was not done before. Older programs then refuse the directory.
 pub(super) fn convert_identity(dir: &DataDir, identity: &mut Identity) -> Result<(), StorageError> {
     if identity.format == Identity::KEYLESS {

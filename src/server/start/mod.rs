@@ -5,7 +5,7 @@ mod dns;
 mod force_new_cluster;
 pub mod ids;
 pub(crate) mod join;
-mod keyless;
+pub(super) mod keyless;
 pub(crate) mod listen;
 pub(crate) mod member;
 pub(crate) mod notes;

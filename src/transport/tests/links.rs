@@ -36,6 +36,9 @@ async fn frames_arrive_in_order_and_unchanged() {
     let leader_status = LeaderStatus {
         can_stop: true,
         wall_ms: 12,
+        slow_disk: true,
+        received_index: 11,
+        received_term: 12,
         term: 3,
         time_ms: 4,
         digest_index: 5,

@@ -61,6 +61,7 @@ impl Inbox for IgnoringInbox {
     fn known_incarnation(&self, _: u64) -> u64 {
         0
     }
+    fn port_closed(&self, _: u64) {}
     fn moved(&self, _: u64, _: Vec<String>) {}
     fn called(&self, _: u64, _: u64, _: bool) {}
     fn replaced(&self, _: u64, _: bool) {}
@@ -113,6 +114,7 @@ impl Inbox for Recorder {
     fn known_incarnation(&self, peer: u64) -> u64 {
         lock(&self.incarnations).get(&peer).copied().unwrap_or(0)
     }
+    fn port_closed(&self, _: u64) {}
     fn moved(&self, peer: u64, urls: Vec<String>) {
         self.record(Event::Moved(peer, urls));
     }

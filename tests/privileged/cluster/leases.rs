@@ -105,7 +105,7 @@ async fn put(
             Some(value) => {
                 v3::leases::create(api, member, id, lease.ttl / 1_000_000, &lease.key, value).await?
             }
-            None => v3::leases::renew(api, member, id).await?,
+            None => v3::leases::renew(api, member, id, lease.ttl / 1_000_000).await?,
         };
         if succeeded {
             (lease.sent, lease.acknowledged) = (sent, api.history.now());

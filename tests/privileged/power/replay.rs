@@ -204,6 +204,7 @@ fn recover(path: &Path, expected: Expected) -> Result<(), String> {
         strict_reconfig: true,
         session: 1,
         seed: 1,
+        tick: Duration::from_millis(100),
         election_ticks: 10,
         request_timeout: Duration::from_secs(1),
     };

@@ -3,6 +3,7 @@
 //! Some invariants inspect the members, and detect a bug where it occurs. The others check only the
 //! answers to clients, and detect its consequences. `Options::black_box` disables the first kind.
 
+pub mod abandoned;
 pub mod durability;
 pub mod exactly_once;
 pub mod history;
@@ -19,6 +20,7 @@ pub mod same_state;
 pub mod ttl;
 pub mod watches;
 
+use abandoned::Abandoned;
 use durability::Durability;
 use exactly_once::ExactlyOnce;
 use history::History;
@@ -50,6 +52,7 @@ pub struct Invariants {
     pub promises: Promises,
     pub membership: Membership,
     pub monotonic: Monotonic,
+    pub abandoned: Abandoned,
 }
 
 impl Invariants {
@@ -69,6 +72,7 @@ impl Invariants {
             promises: Promises::default(),
             membership: Membership::default(),
             monotonic: Monotonic::default(),
+            abandoned: Abandoned::default(),
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::World;
 use crate::bugs::Bug;
 use crate::disk::Job;
-use quorate::internals::replica::{Input, LogWrite};
+use quorate::internals::replica::{Input, LogRead, LogWrite};
 use rand::RngExt as _;
 
 /// Factor for the latency of a slow disk.
@@ -11,6 +11,9 @@ const SLOWER: u64 = 20;
 
 /// How often a full disk is reported to the core, and retried.
 const STALLED_EVERY_MS: u64 = 500;
+
+/// Upper bound of the entries in one read of the log.
+const READ_ENTRIES_MAX: u64 = 40;
 
 impl World {
     pub(super) fn queue_write(&mut self, at: usize, write: LogWrite) {
@@ -27,7 +30,13 @@ impl World {
         }
         self.maybe_crash_soon(at, &write, latency);
         let took = if latency == 0 { 0 } else { self.rng.random_range(0..latency) };
-        self.queue(at, self.now + took, Job::Write(write));
+        let disk = &self.members[at].disk;
+        let due = match (disk.sync_takes_ms, disk.queue.back()) {
+            (0, _) => self.now + took,
+            (ms, Some((last, _))) if *last > self.now + ms => *last,
+            (ms, last) => last.map_or(self.now, |(last, _)| self.now.max(*last)) + ms,
+        };
+        self.queue(at, due, Job::Write(write));
     }
 
     pub(super) fn queue(&mut self, at: usize, due: u64, job: Job) {
@@ -42,6 +51,10 @@ impl World {
                 return;
             }
             let disk = &mut self.members[at].disk;
+            if disk.hangs_until > self.now {
+                disk.queue[0].0 = disk.hangs_until;
+                return;
+            }
             if disk.full_until > self.now {
                 // The log thread of the server also waits for space, and reports it repeatedly.
                 let again = disk.full_until.min(self.now + STALLED_EVERY_MS);
@@ -79,8 +92,28 @@ impl World {
         }
         self.coverage.note_many("installs", u64::from(write.install.is_some()));
         self.maybe_crash_between(at, true)?;
-        self.input(at, Input::Persisted { number: write.number });
+        // Like the server, report only the last of the writes that share an fsync.
+        let mut merged = self.members[at].disk.queue.iter().take_while(|(due, _)| *due <= self.now);
+        if !merged.any(|(_, job)| matches!(job, Job::Write(_))) {
+            self.input(at, Input::Persisted { number: write.number });
+        }
         Some(())
+    }
+
+    pub(super) fn queue_read(&mut self, at: usize, mut read: LogRead) {
+        read.last = read.last.min(read.after + self.rng.random_range(1..READ_ENTRIES_MAX));
+        let due = self.now + self.rng.random_range(1..self.options.sync_ms + 2);
+        self.members[at].log_reads.push((due, read));
+    }
+
+    pub(super) fn finish_reads(&mut self, at: usize) {
+        let due: Vec<_> = self.members[at].log_reads.extract_if(.., |(due, _)| *due <= self.now).collect();
+        for (_, LogRead { peer, after, last }) in due {
+            let works = self.healing || self.rng.random_range(0..100) >= self.options.read_failure_percent;
+            let read = self.members[at].disk.entries_after(after, last).filter(|_| works);
+            self.coverage.note(if read.is_some() { "log reads" } else { "log reads failed" });
+            self.input(at, Input::LogRead { peer, read });
+        }
     }
 
     /// Informs the core when free space becomes low or sufficient.

@@ -39,6 +39,9 @@ impl World {
             member.wake_at = effects.wake_at;
             let in_future = member.wake_at.is_none_or(|wake| member.clock.when(wake) > self.now);
             assert!(in_future, "the server would spin");
+            if effects.handed_over_to.is_some() {
+                self.coverage.note("hand-overs");
+            }
             self.observe(at, effects.events());
             self.observe_v3(at, &effects.revisions);
             if self.execute_all(at, effects).is_none() || !self.members[at].dirty {
@@ -145,6 +148,7 @@ impl World {
     fn execute(&mut self, at: usize, effect: Effect) {
         match effect {
             Effect::Send { to, outgoing: Outgoing { messages, forwarded, mut leader_status } } => {
+                self.invariants.abandoned.sent(&forwarded);
                 if self.is_faulty(at) {
                     leader_status = self.false_status(at, to).or(leader_status);
                 }
@@ -187,6 +191,7 @@ impl World {
                 self.coverage.note("snapshots sent");
                 self.send(at, snapshot.to, Wire::Snapshot(snapshot.message, snapshot.state));
             }
+            Effect::ReadLog(read) => self.queue_read(at, read),
             Effect::Compact(upto) => self.queue(at, self.now, Job::Compact(upto)),
         }
     }
@@ -230,6 +235,7 @@ impl World {
 
     pub(super) fn answer(&mut self, at: usize, reply: Reply) {
         self.answer_v3(at, &reply);
+        self.patients.answer(&reply);
         let Some(view) = &self.members[at].view else { return };
         let (token, outcome): (Token, _) = match reply {
             Reply::Write { token, result } => (token, Outcome::Written(result)),

@@ -11,6 +11,7 @@ pub(super) const JUMP_MS: Range<u64> = 1..10_000;
 /// complete or time out.
 const OPERATOR_STOPS_MS: u64 = 10_000;
 const SLOW_MS: Range<u64> = 100..5_000;
+const HANG_MS: Range<u64> = 200..9_000;
 pub(super) const SPACE_MS: Range<u64> = 100..5_000;
 
 /// Time of the next fault of each kind.
@@ -27,6 +28,8 @@ pub(super) struct Faults {
     restore: u64,
     accident: u64,
     copy: u64,
+    hang: u64,
+    false_refusal: u64,
 }
 
 impl Faults {
@@ -43,6 +46,8 @@ impl Faults {
             self.restore,
             self.accident,
             self.copy,
+            self.hang,
+            self.false_refusal,
         ];
         all.into_iter().min().unwrap_or(u64::MAX)
     }
@@ -120,6 +125,40 @@ impl World {
         self.faults.accident = next.min(end);
         if is_due {
             self.cause_accident();
+        }
+        let (is_due, next) = self.due(self.faults.hang, options.hang_every_ms);
+        self.faults.hang = next.min(end);
+        if is_due {
+            self.hang_disks(target);
+        }
+        let (is_due, next) = self.due(self.faults.false_refusal, options.false_refusal_every_ms);
+        self.faults.false_refusal = next.min(end);
+        if is_due && self.members[target].runs(self.now) {
+            self.refuse_falsely(target);
+        }
+    }
+
+    /// Lets one disk hang, or the leader's, or all of them.
+    fn hang_disks(&mut self, target: usize) {
+        self.coverage.note("disk hangs");
+        let (kind, until) = (self.rng.random_range(0..5), self.now + self.rng.random_range(HANG_MS));
+        for (at, member) in self.members.iter_mut().enumerate() {
+            if [at == target, at == target, member.leads(), member.leads(), true][kind] {
+                member.disk.hangs_until = until;
+            }
+        }
+    }
+
+    /// A member believes that the port of its leader is closed, although that may still run.
+    fn refuse_falsely(&mut self, target: usize) {
+        let peer = self.members[target].replica.as_ref().map_or(0, |replica| replica.status().leader);
+        if peer != 0 && peer != self.members[target].id {
+            self.coverage.note("false refusals");
+            for input in [Input::Unreachable { peer }, Input::PortClosed { peer }, Input::Connected { peer }]
+            {
+                self.input(target, input);
+            }
+            self.flush(target);
         }
     }
 

@@ -1,7 +1,8 @@
 //! Starts, stops and crashes members, and writes their checkpoints.
 
-use super::{REQUEST_TIMEOUT, TICK_MS, World, v3};
+use super::{REQUEST_TIMEOUT, TICK, TICK_MS, World, v3};
 use crate::bugs::Bug;
+use crate::member::Member;
 use crate::network::{Packet, Wire};
 use prost::Message as _;
 use quorate::internals::proto::command::Entry;
@@ -12,6 +13,9 @@ use std::time::Duration;
 
 /// Interval at which a member saves cluster time.
 const SAVE_CLOCK_MS: u64 = 1_000;
+
+/// Time from the end of a connection to the next attempt, as in `transport`.
+const RETRY_MS: std::ops::Range<u64> = 25..50;
 
 /// The token of all requests to finish an upgrade. Their answers are ignored.
 const FINISH_UPGRADE: Token = Token(1 << 61);
@@ -37,6 +41,7 @@ impl World {
             id: member.id,
             session: member.id << 32 | member.run,
             seed: self.rng.next_u64(),
+            tick: TICK,
             election_ticks: self.options.election_ticks as usize,
             request_timeout: REQUEST_TIMEOUT,
             incarnation: member.incarnation,
@@ -119,6 +124,7 @@ impl World {
         (member.announcing, member.announced) = (false, false);
         member.low_space = false;
         member.backlog.clear();
+        member.log_reads.clear();
         member.authenticated.clear();
         member.survey = None;
         member.paused_until = 0;
@@ -126,12 +132,26 @@ impl World {
         member.disk.crash(&mut self.rng, &mut self.coverage);
         if power_failure {
             self.network.drop_packets_of(member.id);
+        } else {
+            self.close_port(at);
         }
         let lost = self.clients.on_member_crashed(at);
         self.coverage.note_many("requests lost in a crash", lost);
         for watcher in self.watchers.iter_mut().filter(|w| w.at == Some(at)) {
             watcher.at = None;
             watcher.back_at = self.now + self.rng.random_range(1..1_000);
+        }
+    }
+
+    /// The connections to a process end, and the next attempts of the other members are refused.
+    fn close_port(&mut self, at: usize) {
+        let Member { id: from, down_until, .. } = self.members[at];
+        for to in self.ids().into_iter().filter(|to| *to != from) {
+            let refused_at = self.now + self.rng.random_range(RETRY_MS);
+            if refused_at < down_until && !self.network.is_cut(from, to) {
+                self.network.deliver_at(Packet { from, to, wire: Wire::Unreachable }, self.now + 1);
+                self.network.deliver_at(Packet { from, to, wire: Wire::PortClosed }, refused_at);
+            }
         }
     }
 

@@ -8,7 +8,7 @@ use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::proto::v3::etcdserverpb as pb;
-use crate::store::v3::{Command, Error};
+use crate::store::v3::{Command, Error, Lease};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use std::time::Duration;
 use tonic::Code;
@@ -18,6 +18,9 @@ const TTL_MAX: i64 = 9_000_000_000;
 
 /// Renewals of one stream that are replicated at the same time. Clients use one stream for all leases.
 const RENEWALS_MAX: usize = 64;
+
+/// If a renewal takes longer, the client learns how much time its lease has left.
+const SLOW_RENEWAL: Duration = Duration::from_millis(500);
 
 pub(crate) async fn grant<B: Backend>(
     call: Call<B>,
@@ -53,12 +56,35 @@ pub(crate) fn keep_alive<B: Backend>(
 }
 
 async fn renew<B: Backend>(call: Call<B>, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
-    let (header, ttl) = match call.write(Command::KeepAlive(id), &may_use_leases).await {
+    let written = tokio::select! {
+        biased;
+        written = call.write(Command::KeepAlive(id), &may_use_leases) => written,
+        Some(response) = report_time_left(&call, id) => return Ok(response),
+    };
+    let (header, ttl) = match written {
         Ok(applied) => (call.header(applied.revision), applied.ttl),
         Err(status) if status.code() == Code::NotFound => (call.current_header(), 0),
         Err(status) => return Err(status),
     };
     Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
+}
+
+/// Answers a renewal that waits for the disks with the time that the lease has without it. The renewal
+/// continues.
+///
+/// Clients give a lease up if they get no answer within its TTL. But cluster time stops while the disks
+/// hang, so the lease is still there, and this answer is true however long they hang.
+async fn report_time_left<B: Backend>(call: &Call<B>, id: i64) -> Option<pb::LeaseKeepAliveResponse> {
+    tokio::time::sleep(SLOW_RENEWAL).await;
+    let (view, _) = Box::pin(call.read(Consistency::Linearizable, &may_use_leases)).await.ok()?;
+    let ttl = seconds_left(call, &view.store.lease(id)?);
+    (ttl > 0).then(|| pb::LeaseKeepAliveResponse { header: call.header(view.store.revision()), id, ttl })
+}
+
+/// Rounds down.
+fn seconds_left<B: Backend>(call: &Call<B>, lease: &Lease) -> i64 {
+    let millis = lease.deadline.0.saturating_sub(call.app.backend.clock().cluster.0);
+    (millis / 1000).cast_signed().min(lease.ttl)
 }
 
 pub(crate) async fn time_to_live<B: Backend>(
@@ -71,8 +97,7 @@ pub(crate) async fn time_to_live<B: Backend>(
         let header = call.header(store.revision());
         let mut response = pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
         if let Some(lease) = store.lease(id) {
-            let millis = lease.deadline.0.saturating_sub(call.app.backend.clock().cluster.0);
-            response.ttl = (millis / 1000).cast_signed().min(lease.ttl);
+            response.ttl = seconds_left(&call, &lease);
             response.granted_ttl = lease.ttl;
         }
         if request.keys {

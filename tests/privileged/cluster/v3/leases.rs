@@ -10,10 +10,12 @@ pub async fn create(api: &Api, member: usize, id: u64, seconds: u64, key: &str, 
     Some(true)
 }
 
-pub async fn renew(api: &Api, member: usize, id: u64) -> Option<bool> {
+pub async fn renew(api: &Api, member: usize, id: u64, seconds: u64) -> Option<bool> {
     if api.bug == Some(Bug::LostRenewal) {
         return Some(true);
     }
     let response = call(api, member, "lease/keepalive", json!({"ID": id})).await.ok()?;
-    Some(number(&response.body["result"]["TTL"]) > 0)
+    // A shorter TTL is the time that is left without this renewal, which may still be applied.
+    let ttl = number(&response.body["result"]["TTL"]);
+    (ttl == 0 || ttl == seconds).then_some(ttl > 0)
 }

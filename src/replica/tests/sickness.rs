@@ -1,0 +1,149 @@
+//! Members that are slow, far behind or missing, and clients that give up.
+
+use super::net::{LOG_HELD_BYTES, Net};
+use super::recovery::followers;
+use super::*;
+use crate::store::{Command, Key};
+
+fn set(key: &str, bytes: usize, ttl: Option<u64>) -> Command {
+    let (key, value) = (Key::parse(key.as_bytes()), vec![b'v'; bytes].into());
+    Command::Set { key, value, dir: false, ttl, refresh: false }
+}
+
+/// Writes this many times the size of the log in memory.
+fn fill(net: &mut Net, times: u64) {
+    for _ in 0..16 * times {
+        let command = set("/large", LOG_HELD_BYTES as usize / 16, None);
+        net.step(net.leader(), Input::Write { token: Token(1), command });
+    }
+}
+
+fn has_key(net: &Net, at: u64, key: &str) -> bool {
+    net.members[&at].state().store.get(&Key::parse(key.as_bytes())).is_ok()
+}
+
+#[test]
+fn a_follower_beyond_the_log_in_memory_gets_a_snapshot_only_if_the_disk_lacks_the_entries() {
+    for (is_readable, snapshots) in [(true, 0), (false, 1)] {
+        let mut net = Net::founded(1..=3);
+        let (leader, [behind, _]) = (net.leader(), followers(&net));
+        net.cut.insert(behind);
+        fill(&mut net, 8);
+        assert!(net.members[&leader].raw.store().bytes() <= LOG_HELD_BYTES);
+        if !is_readable {
+            net.logs.clear();
+        }
+        net.cut.clear();
+        net.run(15);
+        assert_eq!(net.members[&behind].state().applied, net.members[&leader].state().applied);
+        assert_eq!(net.snapshots, snapshots);
+    }
+}
+
+#[test]
+fn a_compaction_waits_for_a_follower_unless_it_is_stuck_or_silent_or_space_is_low() {
+    let endings: [fn(&mut Net, u64); 4] = [
+        |net, _| net.cut.clear(),
+        |net, _| fill(net, 3),
+        |net, _| net.run(100),
+        |net, leader| net.step(leader, Input::DiskSpace { low: true }),
+    ];
+    for (row, end) in endings.into_iter().enumerate() {
+        let mut net = Net::founded(1..=3);
+        let (leader, [behind, _]) = (net.leader(), followers(&net));
+        net.cut.insert(behind);
+        fill(&mut net, 2);
+        let upto = net.members[&leader].state().applied;
+        net.step(leader, Input::Compactable { upto });
+        fill(&mut net, 2);
+        net.run(5);
+        assert_eq!(net.compacted, [], "{row}");
+        end(&mut net, leader);
+        net.run(15);
+        assert_eq!((&net.compacted[..], net.snapshots), (&[(leader, upto)][..], 0), "{row}");
+    }
+}
+
+#[test]
+fn a_renewal_in_the_queue_of_the_leader_is_applied_before_the_expiry() {
+    let mut net = Net::founded(1..=1);
+    net.step(1, Input::Write { token: Token(1), command: set("/a", 0, Some(300)) });
+    net.slow.insert(1);
+    net.step(1, Input::Write { token: Token(2), command: set("/other", 0, None) });
+    let key = Key::parse(b"/a");
+    let command = Command::Set { key, value: "".into(), dir: false, ttl: Some(5_000), refresh: true };
+    net.step(1, Input::Write { token: Token(3), command });
+    net.now += Duration::from_millis(350);
+    net.run(10);
+    assert!(has_key(&net, 1, "/a"));
+    net.run(50);
+    assert!(!has_key(&net, 1, "/a"));
+}
+
+#[test]
+fn an_abandoned_write_is_neither_proposed_nor_sent_to_the_next_leader() {
+    let mut net = Net::founded(1..=3);
+    let (leader, [follower, _]) = (net.leader(), followers(&net));
+    let abandon = |net: &mut Net, at, token, key| {
+        net.step(at, Input::Write { token: Token(token), command: set(key, 0, None) });
+        net.step(at, Input::Abandoned { tokens: [Token(token)].into() });
+    };
+    net.slow.insert(leader);
+    net.step(leader, Input::Write { token: Token(1), command: set("/first", 0, None) });
+    abandon(&mut net, leader, 2, "/queued");
+    net.slow.clear();
+    net.run(3);
+    net.cut.insert(leader);
+    net.step(follower, Input::Write { token: Token(3), command: set("/kept", 0, None) });
+    abandon(&mut net, follower, 4, "/lost");
+    net.run(50);
+    let found = ["/first", "/queued", "/kept", "/lost"].map(|key| has_key(&net, follower, key));
+    assert_eq!(found, [true, false, true, false]);
+}
+
+#[test]
+fn the_commit_index_is_written_once_when_a_member_is_idle_or_stops() {
+    let mut net = Net::founded(1..=3);
+    let (leader, [stopping, idle]) = (net.leader(), followers(&net));
+    net.step(leader, Input::Write { token: Token(1), command: set("/a", 0, None) });
+    net.run(2);
+    let applied = net.members[&leader].state().applied.index;
+    net.step(stopping, Input::Stopping);
+    assert_eq!([stopping, idle].map(|id| net.committed[&id]), [applied, applied - 1]);
+    net.run(10);
+    assert!(net.committed.values().all(|commit| *commit == applied));
+    net.committed.clear();
+    net.run(100);
+    assert_eq!(net.committed, BTreeMap::new());
+}
+
+#[test]
+fn a_majority_of_the_founders_enables_the_newest_version() {
+    let mut net = Net::with_programs(&[2, 2, 1]);
+    net.cut.insert(3);
+    net.run(40);
+    for id in [1, 2] {
+        assert_eq!(net.members[&id].state().enabled_version, 0);
+        net.step(id, Input::Announce { token: Token(1), name: format!("m{id}"), client_urls: vec![] });
+        net.run(2);
+    }
+    let member = &net.members[&1];
+    assert_eq!((member.state().enabled_version, member.state().store.revision()), (2, 1));
+    assert_eq!(member.state().members[&3].name, "m3");
+    assert_eq!([1, 2].map(|version| member.roster().admits(3, 3, version)), [Err(Refused::Outdated), Ok(())]);
+}
+
+#[test]
+fn upgraded_founders_do_not_enable_a_version_without_the_operator() {
+    let mut net = Net::with_programs(&[1, 1, 1]);
+    net.cut.insert(3);
+    net.run(40);
+    for id in [1, 2] {
+        net.upgrade(id);
+        net.run(40);
+        net.step(id, Input::Announce { token: Token(1), name: format!("m{id}"), client_urls: vec![] });
+        net.run(2);
+    }
+    let state = net.members[&1].state();
+    assert_eq!((state.members[&2].command_version, state.usable_version()), (2, 1));
+}

@@ -1,0 +1,281 @@
+//! A run in which one thing at a time goes wrong. Unlike the random faults, each of these has a promise
+//! about the time until clients are served again.
+//!
+//! Meanwhile a machine keeps a key with a TTL and a lease, and renews each of them through any member. It
+//! waits for each answer, as simple clients do. Neither may ever expire.
+
+use super::{TICK_MS, World};
+use crate::member::Member;
+use bytes::Bytes;
+use quorate::internals::replica::{DiskHealth, Input, RaftStatus, Replica, Reply, Token};
+use quorate::internals::store::{Command, Key, v3};
+use rand::RngExt as _;
+use rand::seq::SliceRandom as _;
+use std::collections::HashMap;
+
+/// The tokens of this module begin here.
+const FIRST_TOKEN: u64 = 1 << 55;
+
+const TTL_MS: u64 = 3_000;
+const RENEW_EVERY_MS: u64 = 1_000;
+const LEASE: i64 = 1 << 40;
+
+/// How long a disk hangs; longer than the TTL and than the timeout of a request.
+const HANG_MS: u64 = 8_000;
+
+/// Time between two faults. The members trust a disk again after ten seconds.
+const RECOVERY_MS: u64 = 13_000;
+
+#[derive(Default)]
+pub(super) struct Patients {
+    requests: u64,
+    /// Whether each answered request has succeeded.
+    answers: HashMap<Token, bool>,
+    /// Of the key and of the lease.
+    renewals: Vec<Renewal>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Renewal {
+    /// The token, the member, and the run of its process.
+    sent: Option<(Token, usize, u64)>,
+    next_at: u64,
+}
+
+impl Patients {
+    pub(super) fn answer(&mut self, reply: &Reply) {
+        let (token, succeeded) = match reply {
+            Reply::Write { token, result } if token.0 >= FIRST_TOKEN => {
+                assert!(result.is_ok(), "a renewed key has expired: {result:?}");
+                (token, true)
+            }
+            Reply::WriteV3 { token, result } if token.0 >= FIRST_TOKEN => {
+                assert!(result.is_ok(), "a renewed lease has expired: {result:?}");
+                (token, true)
+            }
+            Reply::Read { token } if token.0 >= FIRST_TOKEN => (token, true),
+            Reply::Failed { token, .. } if token.0 >= FIRST_TOKEN => (token, false),
+            _ => return,
+        };
+        self.answers.insert(*token, succeeded);
+    }
+}
+
+impl World {
+    /// Causes each fault once, in a random order.
+    pub fn run_sicknesses(&mut self) {
+        self.live_for(3_000);
+        let announce = self.announcement(false);
+        self.time_of(0, announce);
+        self.time_of(0, |token| write_v3(token, v3::Command::Grant { id: LEASE, ttl: 3 }));
+        self.patients.renewals = vec![Renewal::default(); 2];
+        let mut faults: [fn(&mut Self, usize, usize); 8] = [
+            Self::leader_hangs,
+            Self::leader_is_slow,
+            Self::follower_hangs,
+            Self::all_hang,
+            Self::all_are_slow,
+            Self::leader_is_killed,
+            Self::one_link_is_refused,
+            Self::follower_returns,
+        ];
+        faults.shuffle(&mut self.rng);
+        for fault in faults {
+            let leader = self.members.iter().position(Member::leads).expect("there is a leader");
+            let follower = (leader + self.rng.random_range(1..self.members.len())) % self.members.len();
+            fault(self, leader, follower);
+            for member in &mut self.members {
+                member.disk.sync_takes_ms = 0;
+            }
+            self.live_for(RECOVERY_MS);
+            for at in 0..self.members.len() {
+                let status = self.status_of(at);
+                assert!(status.healthy && status.disk == DiskHealth::Normal, "member {}: {status:?}", at + 1);
+            }
+        }
+        self.patients.renewals.clear();
+    }
+
+    fn leader_hangs(&mut self, leader: usize, follower: usize) {
+        let end = self.hang(leader);
+        self.expect_write(follower, 400);
+        self.live_for(1_500);
+        assert!(!self.members[leader].leads(), "the leader has not handed over");
+        self.expect_service_despite_disk(leader, end);
+    }
+
+    fn follower_hangs(&mut self, leader: usize, follower: usize) {
+        let (term, end) = (self.status_of(leader).term, self.hang(follower));
+        self.expect_write(follower, 400);
+        self.live_for(1_500);
+        self.expect_service_despite_disk(follower, end);
+        assert_eq!(self.status_of(leader).term, term, "there was an election");
+    }
+
+    fn expect_service_despite_disk(&mut self, sick: usize, end: u64) {
+        while self.now + 1_000 < end {
+            let status = self.status_of(sick);
+            assert!(!status.healthy && status.disk == DiskHealth::Stalled, "{status:?}");
+            for at in 0..self.members.len() {
+                // A message that overtakes another one can cost a heartbeat.
+                self.expect_write(at, 250);
+                let took = self.time_of(at, |token| Input::Read { token });
+                assert!(took <= 250, "a read at member {} took {took} ms", at + 1);
+            }
+            self.live_for(500);
+        }
+    }
+
+    fn leader_is_slow(&mut self, leader: usize, follower: usize) {
+        self.members[leader].disk.sync_takes_ms = 300;
+        self.live_for(5_000);
+        assert!(!self.members[leader].leads(), "the leader has not handed over");
+        let term = self.status_of(follower).term;
+        self.live_for(5_000);
+        self.expect_write(follower, 150);
+        self.expect_write(leader, 250);
+        assert_eq!((self.status_of(leader).disk, self.status_of(leader).term), (DiskHealth::Slow, term));
+    }
+
+    fn all_hang(&mut self, leader: usize, follower: usize) {
+        let term = self.status_of(leader).term;
+        for at in 0..self.members.len() {
+            self.hang(at);
+        }
+        self.live_for(HANG_MS / 2);
+        assert!(self.time_of(follower, |token| Input::Read { token }) <= 100, "reads need no disk");
+        self.live_for(HANG_MS);
+        assert_eq!(self.status_of(leader).term, term, "there was an election");
+        // No disk counts as reliable now.
+        let end = self.hang(leader);
+        self.expect_write(follower, 400);
+        self.live_for(2_700);
+        assert!(!self.members[leader].leads(), "the leader has not handed over");
+        self.expect_service_despite_disk(leader, end);
+    }
+
+    fn all_are_slow(&mut self, leader: usize, _: usize) {
+        let (term, ms) = (self.status_of(leader).term, self.rng.random_range(100..2_500));
+        for member in &mut self.members {
+            member.disk.sync_takes_ms = ms + self.rng.random_range(0..ms / 2);
+        }
+        self.live_for(15_000);
+        for member in &mut self.members {
+            member.disk.sync_takes_ms = 0;
+        }
+        // The disks finish their writes at different times.
+        self.live_for(3 * ms);
+        assert_eq!(self.status_of(leader).term, term, "there was an election");
+    }
+
+    fn leader_is_killed(&mut self, leader: usize, follower: usize) {
+        self.stop(leader, self.now + 2_000, false);
+        self.expect_write(follower, 250);
+    }
+
+    fn one_link_is_refused(&mut self, leader: usize, follower: usize) {
+        let (term, peer) = (self.status_of(leader).term, self.members[leader].id);
+        for _ in 0..20 {
+            self.input(follower, Input::Unreachable { peer });
+            self.input(follower, Input::PortClosed { peer });
+            self.live_for(TICK_MS);
+            self.input(follower, Input::Connected { peer });
+        }
+        assert_eq!(self.status_of(leader).term, term, "there was an election");
+    }
+
+    /// It needs a snapshot only if the leader has compacted its log, and then only one.
+    fn follower_returns(&mut self, leader: usize, follower: usize) {
+        self.stop(follower, self.now + 15_000, false);
+        let (missed, before) =
+            (self.members[follower].disk.last_index(), self.coverage.count("snapshots sent"));
+        // From then on, the leader keeps its log for this member.
+        self.live_for(15_000 + 2 * TICK_MS);
+        let is_compacted = self.members[leader].disk.term_at(missed).is_none();
+        self.live_for(2_000 + self.options.install_ms);
+        assert!(self.status_of(follower).healthy, "it has not caught up");
+        let snapshots = self.coverage.count("snapshots sent") - before;
+        assert!(snapshots <= u64::from(is_compacted), "it got {snapshots} snapshots");
+    }
+
+    /// Returns when the disk continues.
+    fn hang(&mut self, at: usize) -> u64 {
+        self.members[at].disk.hangs_until = self.now + HANG_MS;
+        self.now + HANG_MS
+    }
+
+    fn status_of(&self, at: usize) -> RaftStatus {
+        self.members[at].replica.as_ref().expect("the member runs").status()
+    }
+
+    fn expect_write(&mut self, at: usize, within_ms: u64) {
+        let key = Key::parse(b"/probe");
+        let command = Command::Set { key, value: Bytes::new(), dir: false, ttl: None, refresh: false };
+        let took = self.time_of(at, |token| Input::Write { token, command });
+        assert!(took <= within_ms, "a write at member {} took {took} ms", at + 1);
+    }
+
+    /// Sends a request, and returns the milliseconds until it has succeeded.
+    fn time_of(&mut self, at: usize, request: impl FnOnce(Token) -> Input) -> u64 {
+        let (token, begun) = (self.request(at, request), self.now);
+        loop {
+            if let Some(succeeded) = self.patients.answers.remove(&token) {
+                assert!(succeeded, "a request to member {} failed", at + 1);
+                return self.now - begun;
+            }
+            self.live_for(1);
+        }
+    }
+
+    fn request(&mut self, at: usize, request: impl FnOnce(Token) -> Input) -> Token {
+        self.patients.requests += 1;
+        let token = Token(FIRST_TOKEN + self.patients.requests);
+        self.members[at].backlog.push(request(token));
+        token
+    }
+
+    fn live_for(&mut self, ms: u64) {
+        let end = self.now + ms;
+        while self.now < end {
+            (0..self.patients.renewals.len()).for_each(|number| self.renew(number));
+            self.step(end.min(self.now + TICK_MS));
+        }
+    }
+
+    fn renew(&mut self, number: usize) {
+        let Renewal { sent, next_at } = self.patients.renewals[number];
+        let is_waiting = sent.is_some_and(|(token, at, run)| {
+            let is_alive = self.members[at].replica.is_some() && self.members[at].run == run;
+            is_alive && !self.patients.answers.contains_key(&token)
+        });
+        if is_waiting || self.now < next_at {
+            return;
+        }
+        let at = self.rng.random_range(0..self.members.len());
+        // A load balancer does not use a member that has just started.
+        let status = self.members[at].replica.as_ref().map(Replica::status);
+        if !status.is_some_and(|status| status.healthy || status.disk == DiskHealth::Stalled) {
+            return;
+        }
+        let token = if number == 0 {
+            let announce = self.announcement(true);
+            self.request(at, announce)
+        } else {
+            self.request(at, |token| write_v3(token, v3::Command::KeepAlive(LEASE)))
+        };
+        let sent = Some((token, at, self.members[at].run));
+        self.patients.renewals[number] = Renewal { sent, next_at: self.now + RENEW_EVERY_MS };
+    }
+
+    fn announcement(&mut self, refresh: bool) -> impl FnOnce(Token) -> Input + use<> {
+        // `TimesToLive` needs another TTL for each request.
+        let (key, ttl) = (Key::parse(b"/announced"), TTL_MS + self.patients.requests);
+        self.invariants.ttl.requested(key.clone(), ttl);
+        let command = Command::Set { key, value: Bytes::new(), dir: false, ttl: Some(ttl), refresh };
+        |token| Input::Write { token, command }
+    }
+}
+
+fn write_v3(token: Token, command: v3::Command) -> Input {
+    Input::WriteV3 { token, write: v3::Write::new(command) }
+}
