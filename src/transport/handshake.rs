@@ -147,9 +147,13 @@ pub(super) fn is_refusal(status: &Status) -> bool {
     )
 }
 
-/// Formats a status for the log. Errors of the connection include their causes.
+/// Formats a status for the log: the message of the peer, or why the connection failed.
 pub(super) fn status_text(status: &Status) -> String {
-    if is_refusal(status) { one_line(status.message()) } else { error_text(status) }
+    match std::error::Error::source(status) {
+        Some(cause) => error_text(cause),
+        None if status.message().is_empty() => status.code().description().to_lowercase(),
+        None => one_line(status.message()),
+    }
 }
 
 fn hex(id: u64) -> MetadataValue<Ascii> {
