@@ -1,33 +1,53 @@
 //! Health checks: `/health` of etcd, `/livez` and `/readyz` as in Kubernetes, and `/ok-to-stop` for
 //! restarts. They use only what the member knows already, so the responses never wait.
 
-use crate::api::{Backend, BackendError};
+use crate::api::{Alarm, Backend, BackendError};
 use crate::frontend::http::compat::form;
 use crate::frontend::http::response::{self, Response};
+use crate::frontend::http::route::Rejection;
 use crate::frontend::shared::app::App;
-use crate::frontend::shared::readiness::{Check, readiness};
-use hyper::StatusCode;
+use crate::frontend::shared::readiness::{Check, needs_cluster, readiness};
+use hyper::{Method, StatusCode};
 use std::fmt::Write as _;
 use std::time::Duration;
 
 /// The thread that runs Raft runs at least with each heartbeat. After this time, it is stuck.
 const CORE_DELAY_MAX: Duration = Duration::from_secs(30);
 
+/// The parameters of a health check. Unknown names and invalid pairs are ignored, as in etcd.
+#[derive(Default)]
+struct Query {
+    excluded: Vec<Vec<u8>>,
+    is_serializable: bool,
+    is_verbose: bool,
+}
+
+impl Query {
+    fn parse(text: Option<&str>) -> Self {
+        let mut query = Self::default();
+        _ = form::pairs(text.unwrap_or("").as_bytes(), |name, value| match &*name {
+            b"exclude" => query.excluded.push(value.to_vec()),
+            b"serializable" => query.is_serializable |= *value == *b"true",
+            b"verbose" => query.is_verbose = true,
+            _ => {}
+        });
+        query
+    }
+
+    fn excludes(&self, name: &str) -> bool {
+        self.excluded.iter().any(|excluded| excluded == name.as_bytes())
+    }
+}
+
 /// `/health`: whether this member accepts reads and writes, and the cluster can rely on it.
 ///
 /// It names all alarms. With `exclude=NOSPACE`, as in etcd, a member that only lacks space is healthy:
 /// it still serves reads. With `serializable=true`, so is one without a leader.
 pub(crate) fn health<B: Backend>(app: &App<B>, query: Option<&str>) -> Response {
-    let (mut ignores_space, mut is_local) = (false, false);
-    // Invalid pairs are ignored.
-    _ = form::pairs(query.unwrap_or("").as_bytes(), |name, value| {
-        ignores_space |= *name == *b"exclude" && *value == *b"NOSPACE";
-        is_local |= *name == *b"serializable" && *value == *b"true";
-    });
-    let status = app.backend.status();
+    let (status, query) = (app.backend.status(), Query::parse(query));
     let mut checks = readiness(app, &status);
-    checks.retain(|(name, _)| !ignores_space || *name != "writes");
-    checks.retain(|(name, _)| !is_local || !matches!(*name, "leader" | "caught-up"));
+    checks.retain(|(name, _)| !query.excludes("NOSPACE") || *name != "writes");
+    checks.retain(|(name, _)| !query.is_serializable || !needs_cluster(name));
     let healthy = checks.iter().all(|(_, problem)| problem.is_none());
     let mut body = format!(r#"{{"health":"{healthy}""#);
     let alarms: Vec<_> = status.alarms.iter().map(|alarm| alarm.name()).collect();
@@ -42,16 +62,55 @@ pub(crate) fn health<B: Backend>(app: &App<B>, query: Option<&str>) -> Response 
     response::plain_error(StatusCode::SERVICE_UNAVAILABLE, body)
 }
 
-/// `/readyz`: the same as `/health`, with the result of each check.
-pub(crate) fn ready<B: Backend>(app: &App<B>) -> Response {
-    report(&readiness(app, &app.backend.status()))
+/// `/readyz` and `/readyz/CHECK`: whether clients should use this member.
+///
+/// A lack of space does not count, as in etcd. It concerns all members at once, and a load balancer
+/// would then also refuse the deletes that end it.
+pub(crate) fn ready<B: Backend>(app: &App<B>, only: Option<&[u8]>, query: Option<&str>) -> Response {
+    let (status, query) = (app.backend.status(), Query::parse(query));
+    let mut checks = readiness(app, &status);
+    checks.retain(|(name, _)| *name != "writes");
+    let first_problem = |is_part: fn(&str) -> bool| {
+        checks.iter().filter(|(name, _)| is_part(name)).find_map(|(_, problem)| problem.clone())
+    };
+    let is_corrupt = status.alarms.contains(&Alarm::Corrupt);
+    let is_learner = app.backend.summary().members.get(&status.id).is_some_and(|member| member.learner);
+    let checks_of_etcd = [
+        ("data_corruption", is_corrupt.then(|| "alarm activated: CORRUPT".to_owned())),
+        ("serializable_read", first_problem(|name| !needs_cluster(name))),
+        ("linearizable_read", first_problem(|_| true)),
+        ("non_learner", is_learner.then(|| "not supported for learner".to_owned())),
+    ];
+    if only.is_none() {
+        // A probe that was written for etcd knows only etcd's names.
+        let whole = |name| if needs_cluster(name) { "linearizable_read" } else { "serializable_read" };
+        checks.retain(|(name, _)| !query.excludes(whole(name)));
+    }
+    checks.extend(checks_of_etcd);
+    probe(checks, only, &query)
 }
 
-/// `/livez`: whether the process works. If not, restart it.
-pub(crate) fn live<B: Backend>(app: &App<B>) -> Response {
-    let delay = app.backend.status().core_delay;
-    let problem = format!("the thread that runs Raft has been stuck for {} s", delay.as_secs());
-    report(&[("core", (delay > CORE_DELAY_MAX).then_some(problem))])
+/// `/livez` and `/livez/CHECK`: whether the process works. If not, restart it.
+///
+/// A member that refuses clients is alive: a restart would not help.
+pub(crate) fn live<B: Backend>(app: &App<B>, only: Option<&[u8]>, query: Option<&str>) -> Response {
+    let (delay, query) = (app.backend.status().core_delay, Query::parse(query));
+    let problem = (delay > CORE_DELAY_MAX)
+        .then(|| format!("the thread that runs Raft has been stuck for {} s", delay.as_secs()));
+    // One check with two names.
+    let names = ["core", "serializable_read"];
+    let is_excluded = only.is_none() && names.iter().any(|name| query.excludes(name));
+    let checks = names.into_iter().filter(|_| !is_excluded).map(|name| (name, problem.clone()));
+    probe(checks.collect(), only, &query)
+}
+
+/// Responds with the check that the path names, or with all that are not excluded.
+fn probe(mut checks: Vec<Check>, only: Option<&[u8]>, query: &Query) -> Response {
+    checks.retain(|(name, _)| only.map_or(!query.excludes(name), |only| name.as_bytes() == only));
+    if only.is_some() && checks.is_empty() {
+        return response::not_routed(Rejection::NotFound, &Method::GET);
+    }
+    report(&checks, query.is_verbose)
 }
 
 /// `/ok-to-stop`: whether the cluster keeps its quorum if this member stops now.
@@ -67,19 +126,20 @@ pub(crate) fn ok_to_stop<B: Backend>(app: &App<B>) -> Response {
     } else {
         Some("the other members are not a quorum: some are down, unreachable, or have not caught up yet")
     };
-    report(&[("quorum", problem.map(str::to_owned))])
+    report(&[("quorum", problem.map(str::to_owned))], true)
 }
 
-/// The result of each check as a line of text, in the format of Kubernetes and etcd 3.5.
-fn report(checks: &[Check]) -> Response {
+/// Responds in the format of Kubernetes and etcd. A failure always has a line for each check.
+fn report(checks: &[Check], is_verbose: bool) -> Response {
+    let has_passed = checks.iter().all(|(_, problem)| problem.is_none());
     let mut body = String::new();
-    for (name, problem) in checks {
+    for (name, problem) in checks.iter().filter(|_| is_verbose || !has_passed) {
         _ = match problem {
             None => writeln!(body, "[+]{name} ok"),
             Some(problem) => writeln!(body, "[-]{name} failed: {problem}"),
         };
     }
-    if checks.iter().all(|(_, problem)| problem.is_none()) {
+    if has_passed {
         body.push_str("ok\n");
         return response::text(StatusCode::OK, body);
     }

@@ -117,8 +117,8 @@ async fn respond_to<B: Backend>(
         Ok(Route::StatsLeader) => stats::leader(app),
         Ok(Route::Version) => status::version(app, request.headers()),
         Ok(Route::Health) => health::health(app, request.uri().query()),
-        Ok(Route::Live) => health::live(app),
-        Ok(Route::Ready) => health::ready(app),
+        Ok(Route::Live(check)) => health::live(app, check.as_deref(), request.uri().query()),
+        Ok(Route::Ready(check)) => health::ready(app, check.as_deref(), request.uri().query()),
         Ok(Route::OkToStop) => health::ok_to_stop(app),
         Ok(Route::MemberStatus) => member_status::handle(app),
         Ok(Route::Metrics) => metrics::handle(app),
@@ -176,7 +176,7 @@ pub(super) async fn respond_to_call<B: Backend>(
 /// Whether the configuration offers this route on the port of this connection.
 fn is_open<B>(app: &App<B>, route: &Route, connection: &ConnectionState) -> bool {
     match route {
-        Route::Metrics | Route::Health | Route::Live | Route::Ready | Route::OkToStop => true,
+        Route::Metrics | Route::Health | Route::Live(_) | Route::Ready(_) | Route::OkToStop => true,
         _ if connection.is_monitor() => false,
         Route::Keys(_) | Route::NewToken => app.config.enable_v2,
         _ => true,
@@ -191,8 +191,8 @@ fn is_for_monitoring(route: &Route) -> bool {
         | Route::StatsLeader
         | Route::Version
         | Route::Health
-        | Route::Live
-        | Route::Ready
+        | Route::Live(_)
+        | Route::Ready(_)
         | Route::OkToStop
         | Route::MemberStatus
         | Route::Metrics

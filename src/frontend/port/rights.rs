@@ -40,8 +40,8 @@ fn requirement(route: &Route) -> Requirement {
         | Route::Auth(AuthRoute::IsEnabled | AuthRoute::InvalidPath)
         | Route::Version
         | Route::Health
-        | Route::Live
-        | Route::Ready
+        | Route::Live(_)
+        | Route::Ready(_)
         | Route::OkToStop
         | Route::WebPage(_) => Requirement::Nothing,
         Route::StatsStore

@@ -42,6 +42,11 @@ pub(crate) fn readiness<B: Backend>(app: &App<B>, status: &Status) -> Vec<Check>
     ]
 }
 
+/// Whether a member can fail this check, and still serve reads of its own state.
+pub(crate) fn needs_cluster(check: &str) -> bool {
+    !matches!(check, "started" | "membership" | "writes")
+}
+
 /// Returns etcd's name for the Raft state of the member.
 pub(crate) fn state(status: &Status) -> &'static str {
     if status.leader != 0 && status.leader == status.id { "StateLeader" } else { "StateFollower" }

@@ -32,10 +32,10 @@ pub(crate) enum Route {
     Version,
     /// `/health`.
     Health,
-    /// `/livez`.
-    Live,
-    /// `/readyz`.
-    Ready,
+    /// `/livez`, or one of its checks.
+    Live(Option<Vec<u8>>),
+    /// `/readyz`, or one of its checks.
+    Ready(Option<Vec<u8>>),
     /// `/ok-to-stop`.
     OkToStop,
     /// `/v2/status`.
@@ -77,7 +77,7 @@ impl Route {
             Self::Admin(_) => "/v2/admin",
             Self::StatsStore | Self::StatsSelf | Self::StatsLeader => "/v2/stats",
             Self::Version => "/version",
-            Self::Health | Self::Live | Self::Ready | Self::OkToStop => "/health",
+            Self::Health | Self::Live(_) | Self::Ready(_) | Self::OkToStop => "/health",
             Self::MemberStatus => "/v2/status",
             Self::Metrics => "/metrics",
             Self::LogLevel => "/config/local/log",
@@ -211,8 +211,8 @@ pub(crate) fn route(method: &Method, path: &str, query: Option<&str>) -> Result<
         b"/v2/upgrade" => allow(method, "GET,POST").map(|()| Route::Upgrade),
         b"/version" => get(Route::Version),
         b"/health" => get(Route::Health),
-        b"/livez" => get(Route::Live),
-        b"/readyz" => get(Route::Ready),
+        b"/livez" => get(Route::Live(None)),
+        b"/readyz" => get(Route::Ready(None)),
         b"/ok-to-stop" => get(Route::OkToStop),
         b"/metrics" => Ok(Route::Metrics),
         b"/config/local/log" => allow(method, "PUT").map(|()| Route::LogLevel),
@@ -229,6 +229,12 @@ pub(crate) fn route(method: &Method, path: &str, query: Option<&str>) -> Result<
 fn subtree(method: &Method, path: &[u8]) -> Result<Route, Rejection> {
     if ["/v3/", "/v3beta/", "/v3alpha/"].iter().any(|prefix| path.starts_with(prefix.as_bytes())) {
         return Ok(Route::Gateway);
+    }
+    if let Some(check) = path.strip_prefix(b"/livez/") {
+        return allow(method, "GET").map(|()| Route::Live(Some(check.to_vec())));
+    }
+    if let Some(check) = path.strip_prefix(b"/readyz/") {
+        return allow(method, "GET").map(|()| Route::Ready(Some(check.to_vec())));
     }
     if let Some(rest) = path.strip_prefix(b"/v2/members")
         && rest.first().is_none_or(|&byte| byte == b'/')
