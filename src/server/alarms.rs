@@ -4,6 +4,7 @@
 use crate::api::{Alarm, BackendError};
 use crate::replica::{Failure, LowSpace, RaftStatus};
 use std::sync::atomic::{AtomicBool, Ordering};
+use tokio_util::sync::CancellationToken;
 
 /// The alarms of this member, and whether each is active.
 #[derive(Debug, Default)]
@@ -18,6 +19,8 @@ pub(super) struct Alarms {
     pub diverged: AtomicBool,
     /// This member was removed from its cluster. It no longer serves clients.
     pub removed: AtomicBool,
+    /// Cancelled after `removed` is set. The member then closes its ports for clients.
+    pub left: CancellationToken,
     /// Other members report a problem with this one. It serves no clients until a majority confirms
     /// the problem or another member contradicts it.
     pub suspended: AtomicBool,

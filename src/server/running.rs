@@ -31,6 +31,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 /// How long a stopping member waits for requests in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -122,6 +123,8 @@ pub struct Server {
     stop_http: watch::Sender<bool>,
     /// The result of the driver; `None` while it runs.
     ended: watch::Receiver<Option<Result<(), String>>>,
+    /// Cancelled when this member knows that it was removed.
+    left: CancellationToken,
     threads: Vec<JoinHandle<()>>,
     /// Keeps the directory locked until every thread has ended.
     data_dir: Option<Arc<DataDir>>,
@@ -270,6 +273,13 @@ impl Server {
                 _ = stop.wait_for(|stop| *stop) => {}
             }
         });
+        // Clients only leave a member whose port is closed. The request for the removal is still answered.
+        let (left, stop) = (started.left.clone(), stop_http.clone());
+        let close_ports = async move {
+            left.cancelled().await;
+            stop.send_replace(true);
+        };
+        http.spawn(until_stopped(close_ports, stopped.clone()));
         let (peers, driver) = (started.peers.clone(), started.driver.clone());
         http.spawn(addresses::find_members(config, handle.clone(), peers, driver, stopped));
         Ok(Self {
@@ -282,6 +292,7 @@ impl Server {
             http,
             stop_http,
             ended: started.ended,
+            left: started.left,
             threads: started.threads,
             data_dir: Some(data_dir),
             tls,
@@ -317,15 +328,30 @@ impl Server {
         let mut announced = self.announced.clone();
         tokio::select! {
             Ok(_) = announced.wait_for(|announced| *announced) => Ok(()),
-            ended = self.ended() => ended.and(Err(ServerError("the member was stopped".into()))),
+            ended = self.ended() => {
+                let reason = if self.is_removed() { "removed from its cluster" } else { "stopped" };
+                ended.and(Err(ServerError(format!("the member was {reason}"))))
+            }
         }
     }
 
-    /// Waits until the member has stopped.
+    /// Whether this member knows that it was removed from its cluster. It then closes its ports for
+    /// clients, and all its requests fail.
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
+        self.left.is_cancelled()
+    }
+
+    /// Waits until the member has stopped, or [was removed](Server::is_removed). Call
+    /// [`Server::shutdown`] afterwards.
     ///
     /// # Errors
     /// The error that forced the member to stop, for example a failure of its disk.
     pub async fn ended(&self) -> Result<(), ServerError> {
+        self.left.run_until_cancelled(self.driver_ended()).await.unwrap_or(Ok(()))
+    }
+
+    async fn driver_ended(&self) -> Result<(), ServerError> {
         let mut ended = self.ended.clone();
         let ended = ended.wait_for(Option::is_some).await;
         match ended {
@@ -346,7 +372,7 @@ impl Server {
         // The HTTP server applies `DRAIN_TIMEOUT` itself. This longer one is for a blocked runtime.
         let _ = tokio::time::timeout(DRAIN_TIMEOUT + Duration::from_secs(1), drained).await;
         let _ = self.driver.send(DriverInput::Stop).await;
-        let result = self.ended().await;
+        let result = self.driver_ended().await;
         if let Some(transport) = self.peers.take_transport() {
             Transport::clone(&transport).shutdown().await;
         }

@@ -56,6 +56,8 @@ pub(super) struct StartedMember {
     pub(super) snapshots: SnapshotReceiver,
     pub(super) ended: watch_channel::Receiver<Option<Result<(), String>>>,
     pub(super) threads: Vec<JoinHandle<()>>,
+    /// See [`Alarms::left`].
+    pub(super) left: tokio_util::sync::CancellationToken,
 }
 
 /// Maximum number of log lines in a minute that say whether the cluster refuses writes.
@@ -198,7 +200,7 @@ impl StartedMember {
             clock,
             stats,
             space,
-            alarms,
+            alarms: Arc::clone(&alarms),
             peers: peers.clone(),
             slow_reads: SlowReads::new(),
         };
@@ -215,6 +217,7 @@ impl StartedMember {
             snapshots,
             ended,
             threads,
+            left: alarms.left.clone(),
         })
     }
 }

@@ -78,17 +78,22 @@ def join(ctx, running, name, **options):
     return member
 
 
-def remove(ctx, running, member):
+def remove(ctx, running, member, asked=None):
     removed = id_of(ctx, running, member)
 
     def try_to_remove():
-        done = etcdctl(ctx, running, "member", "remove", removed)
+        done = etcdctl(ctx, asked, "--no-sync", "member", "remove", removed) if asked else etcdctl(ctx, running, "member", "remove", removed)
         # A voter does not count as started if a busy machine delayed its messages for an election timeout.
         return None if "not enough started members" in done.stderr else done
 
     done = eventually(try_to_remove, 10, f"the cluster accepts the removal of {member.name}", interval=0.2)
     expect_equal(done.stdout.strip(), f"Removed member {removed} from cluster", f"etcdctl member remove: {done.stderr}")
-    expect(removed not in listed(ctx, running), f"{member.name} is still listed")
+    eventually(lambda: removed not in listed(ctx, running), 10 if asked else 0, f"{member.name} is not listed")
+
+
+def expect_ends_as_removed(member):
+    expect_equal(member.wait_for_exit(20), 0, f"the exit code of {member.name}")
+    expect("was removed from its cluster" in member.output(), f"the log of {member.name} does not report the removal")
 
 
 def longest_pause(writers, since, until):
@@ -162,13 +167,7 @@ def change_while_one_is_down(ctx):
     acknowledged = stop_writers(stop, writers)
     for member in members:
         expect_all_written(ctx, member, acknowledged)
-    # The removed member reports the reason why it serves no keys.
-    dead.start()
-    eventually(lambda: "was removed from its cluster" in dead.output(), 10, "the log of the removed member reports the removal")
-    for query in ({}, {"quorum": "false"}, {"wait": "true"}):
-        answer = ctx.http("GET", dead.key("/load", **query))
-        expect(answer.status == 503 and "permanently removed" in answer.text, f"a read of a removed member with {query}: {answer.text}")
-    expect(not dead.healthy(), "a removed member is healthy")
+    expect_ends_as_removed(dead.start())
 
 
 @check("members-follow-a-new-leader", timeout=150)

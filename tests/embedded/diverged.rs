@@ -11,6 +11,8 @@ use quorate::internals::storage::{Checkpoints, DataDir};
 use quorate::internals::store::Key;
 use std::path::Path;
 use std::time::{Duration, Instant};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
 
 /// Changes the state in the newest checkpoint. The checkpoint stays valid.
 fn falsify_checkpoint(data_dir: &Path) {
@@ -48,6 +50,10 @@ async fn a_member_with_a_different_state_raises_an_alarm_and_serves_nothing_even
     handle.metrics(&mut metrics);
     let metrics = metrics.encode().unwrap();
     assert!(metrics.contains("quorate_alarm{type=\"CORRUPT\"} 1"), "{metrics}");
+    let port = cluster.members[2].config.listen_client_urls[0].port();
+    let mut grpc = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+    grpc.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+    assert!(grpc.read_u8().await.is_err(), "the member accepts gRPC clients");
     cluster.handle(0).set("/k", "3", None).await.expect("the other members accept writes");
 
     // The corrupt member must not count for the quorum: without another member there is none.

@@ -203,7 +203,7 @@ fn wait_for_vote(cluster: &mut Cluster, new: usize) {
     cluster.members.push(new);
 }
 
-/// Removes a member, waits until it reports its removal, and deletes its data.
+/// Removes a member, waits until it reports its removal and ends, and deletes its data.
 fn remove(cluster: &mut Cluster, removed: usize) {
     cluster.members.retain(|at| *at != removed);
     let asked = cluster.members[0];
@@ -214,10 +214,8 @@ fn remove(cluster: &mut Cluster, removed: usize) {
         members.iter().all(|member| member["peerURLs"][0] != *cluster.slots[removed].peer_url).then_some(())
     });
     cluster.until(removed, "the member reports its removal", |cluster| {
-        let health = cluster.get(removed, "/health")?;
-        (health.json()["health"] == "false"
-            && cluster.log_tail(removed).contains("was removed from its cluster"))
-        .then_some(())
+        (!cluster.is_running(removed) && cluster.log(removed).contains("was removed from its cluster"))
+            .then_some(())
     });
     cluster.wipe(removed);
 }

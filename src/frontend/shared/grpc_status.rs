@@ -12,7 +12,8 @@ impl From<BackendError> for Status {
             BackendError::NoSpace | BackendError::Quota => {
                 Self::resource_exhausted(BackendError::Quota.to_string())
             }
-            // Clients try another member. Unlike in etcd, this also helps if one is corrupt.
+            // Clients repeat reads on another member, but no writes. So a member that cannot serve
+            // also refuses their connections.
             BackendError::Timeout
             | BackendError::NoLeader
             | BackendError::Stopped

@@ -85,10 +85,11 @@ pub(crate) fn on_change(
             context.peers.set_peers(BTreeMap::new());
             tracing::error!(
                 answers,
-                "this member was removed from its cluster, and no longer serves clients. Stop it. To let \
-                 this machine join again, add it with `etcdctl member add`, and start it with an empty \
-                 data directory and -initial-cluster-state existing"
+                "this member was removed from its cluster, and stops. To let this machine join again, add it \
+                 with `etcdctl member add`, and start it with an empty data directory and \
+                 -initial-cluster-state existing"
             );
+            alarms.left.cancel();
         }
         Participation::Ended(Problem::Replaced) => {
             let id = context.status.load().status.id;

@@ -18,7 +18,7 @@ use tokio::time::{interval, timeout};
 /// How often systemd gets the status of the member.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs a member until it fails, or until a SIGTERM or SIGINT. Blocks.
+/// Runs a member until it fails or is removed from its cluster, or until a SIGTERM or SIGINT. Blocks.
 pub fn serve(config: Config, warnings: Vec<String>) -> ExitCode {
     if let Err(error) = log::init(&config.log_level, config.log_json, &config.log_outputs) {
         return fail(&error);
@@ -120,8 +120,14 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
         _ = terminate.recv() => Ok("SIGTERM"),
         _ = interrupt.recv() => Ok("SIGINT"),
     };
+    if server.is_removed() {
+        // systemd would restart a service that ends before it was ready.
+        systemd.update("this member was removed from its cluster", true, Duration::ZERO);
+    }
     systemd.stopping();
     match ended {
+        // The exit code is 0, as in etcd, because a restart would not help.
+        _ if server.is_removed() => {}
         Ok(signal) => tracing::info!(signal, "stopping"),
         Err(error) => {
             tracing::error!("this member must stop: {error}");

@@ -16,6 +16,7 @@ mod request;
 mod response;
 mod rewritten;
 mod routes;
+mod shed;
 mod tasks;
 mod unsent;
 mod window;
@@ -95,6 +96,9 @@ pub(super) async fn serve<B: Backend>(
     server: &mut watch::Receiver<ServerState>,
 ) {
     state.set_phase(Phase::Multiplexed);
+    if app.backend.refusal().is_some() && !shed::sends_request_at_once(socket).await {
+        return;
+    }
     let placement = Placement::new(state.affinity());
     let socket = Corked::new(placement.count(socket));
     let mut serving = pin!(serve_streams(&socket, &placement, app, state, server));
@@ -126,12 +130,17 @@ async fn serve_streams<B: Backend>(
     });
     let mut tasks = Tasks::default();
     let spawner = tasks.spawner();
-    let on_call = |request: Request<RecvStream>, reply| {
+    let must_close = AtomicBool::new(false);
+    let on_call = |request: Request<RecvStream>, mut reply: SendResponse<Message>| {
         let is_grpc = !state.is_monitor() && is_grpc(&request);
+        if is_grpc && app.backend.refusal().is_some() {
+            // After this error, clients also repeat a write. GOAWAY makes them use another member.
+            must_close.store(true, Ordering::Relaxed);
+            return reply.send_reset(h2::Reason::REFUSED_STREAM);
+        }
         let stream = OpenStream::new(&streams, app, &request, is_grpc, placement);
         start_call(app, state, &spawner, stream, request, reply);
     };
-    let must_close = AtomicBool::new(false);
     let streams_max = if state.is_monitor() { FREE_STREAMS as u32 } else { app.config.max_streams };
     let connection = accept_calls(socket, &app.config, streams_max, &streams, &must_close, on_call);
     let (mut connection, must_move) = (pin!(connection), || state.affinity().must_move());
@@ -194,6 +203,9 @@ async fn accept_calls(
         while let Poll::Ready(next) = connection.poll_accept(context) {
             let Some((request, reply)) = next.transpose()? else { return Poll::Ready(Ok(())) };
             on_call(request, reply);
+            if must_close.swap(false, Ordering::Relaxed) {
+                connection.graceful_shutdown();
+            }
         }
         if turn.has_unfinished_head() {
             unfinished_head.get_or_insert_with(|| streams.unsent.charge(HEAD_BYTES_MAX));
