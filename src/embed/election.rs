@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// Time until the next attempt after an error.
 const RETRY: Duration = Duration::from_millis(100);
@@ -59,39 +60,53 @@ impl Client {
             Error::NoQuorum(_) | Error::MaybeApplied(_) => Ok(RETRY),
             error => Err(error),
         };
-        let (key, name) = (key.into(), name.into());
-        self.elect(&key, &name, ttl, retry).await.map(Leadership::start)
+        let (client, key, name) = (self.clone(), key.into(), name.into());
+        let give_up = CancellationToken::new();
+        let _give_up = give_up.clone().drop_guard();
+        // The task outlives this future while it writes the key. It then drops the leadership.
+        let campaign = tokio::spawn(async move {
+            Ok(client.elect(&key, &name, ttl, retry, &give_up).await?.map(Leadership::start))
+        });
+        let ended = || Error::Unavailable("the task of the campaign has ended".to_owned());
+        campaign.await.ok().and_then(Result::transpose).unwrap_or_else(|| Err(ended()))
     }
 
     /// Waits until this process owns the key. After an error, `retry` returns the time until the next
     /// attempt, or ends the campaign.
+    ///
+    /// After `give_up`, this returns `None`, unless a running write creates the key.
     pub(crate) async fn elect(
         &self,
         key: &str,
         name: &str,
         ttl: Duration,
         retry: impl Fn(Error) -> Result<Duration, Error>,
-    ) -> Result<Lease, Error> {
-        loop {
+        give_up: &CancellationToken,
+    ) -> Result<Option<Lease>, Error> {
+        while !give_up.is_cancelled() {
             let sent = Instant::now();
             let outcome = match self.create(key, name).ttl(ttl).await {
                 Ok(node) => {
                     let mut lease = Lease::new(self.clone(), node, ttl, sent);
                     if lease.confirm().await.is_ok() {
-                        return Ok(lease);
+                        return Ok(Some(lease));
                     }
                     // If this fails, the key expires.
                     let _ = lease.release().await;
                     Ok(())
                 }
-                Err(Error::AlreadyExists(_)) => self.wait_for_removal(key, ttl).await,
+                Err(Error::AlreadyExists(_)) => {
+                    give_up.run_until_cancelled(self.wait_for_removal(key, ttl)).await.unwrap_or(Ok(()))
+                }
                 // If this process has created the key without knowing, it expires after `ttl`.
                 Err(error) => Err(error),
             };
             if let Err(error) = outcome {
-                tokio::time::sleep(retry(error)?).await;
+                let pause = retry(error)?;
+                give_up.run_until_cancelled(tokio::time::sleep(pause)).await;
             }
         }
+        Ok(None)
     }
 
     /// Waits until the key is removed, and reads it again after each `ttl`. May return earlier.

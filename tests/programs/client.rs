@@ -303,6 +303,35 @@ async fn members_are_added_and_removed() {
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     assert_eq!(first.client().members().await.unwrap().len(), 2);
+
+    let removed = servers.pop().unwrap();
+    tokio::time::timeout(SOON, removed.ended()).await.unwrap().unwrap();
+    assert!(removed.is_removed() && !first.is_removed());
+    assert!(removed.client().get("/k").await.unwrap_err().to_string().contains("removed"));
+    while std::net::TcpStream::connect(("127.0.0.1", removed.client_urls()[0].port())).is_ok() {
+        assert!(started.elapsed() < 2 * SOON, "the port for clients is still open");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    removed.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_campaign_that_is_dropped_during_its_write_leaves_no_key() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = Config::new("m1", dir.path()).client_url(("127.0.0.1", 0)).peer_url(("127.0.0.1", 0));
+    let server = Server::start(config).await.unwrap();
+    server.ready().await.unwrap();
+    let (client, ttl) = (server.client(), Duration::from_secs(600));
+    let mut first = Box::pin(client.campaign("/leader", "first", ttl));
+    assert!(futures_util::FutureExt::now_or_never(&mut first).is_none());
+    // The campaign is not polled again, so it never sees the response.
+    let started = Instant::now();
+    while client.get("/leader").await.is_err() {
+        assert!(started.elapsed() < SOON, "the key is not written");
+    }
+    drop(first);
+    let second = tokio::time::timeout(SOON, client.campaign("/leader", "second", ttl)).await;
+    assert!(second.unwrap().unwrap().is_held());
 }
 
 #[tokio::test]

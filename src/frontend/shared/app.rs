@@ -6,6 +6,7 @@ use super::activity::Activity;
 use super::client_memory::ClientMemory;
 use super::config::ServeConfig;
 use super::counters::Counters;
+use super::granted::Granted;
 use super::new_tokens::NewTokens;
 use super::snapshots::Snapshots;
 use crate::api::{Backend, BackendError};
@@ -46,6 +47,7 @@ pub(crate) struct App<B> {
     /// The users and roles, for watches.
     pub(crate) auth_source: AuthSource,
     pub(crate) new_tokens: NewTokens,
+    pub(crate) granted: Granted,
     /// Forwards requests during a migration from an etcd.
     pub(crate) forwarder: Forwarder,
     cluster_id: OnceLock<HeaderValue>,
@@ -75,6 +77,7 @@ impl<B: Backend> App<B> {
             logins: Logins::new(config.auth_token_ttl),
             auth_source: Arc::new(move |revision| auth_backend.auth_if_changed(revision)),
             new_tokens: NewTokens::default(),
+            granted: Granted::default(),
             forwarder: Forwarder::new(config.client_tls.clone()),
             cluster_id: OnceLock::new(),
             ids: OnceLock::new(),

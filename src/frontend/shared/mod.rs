@@ -11,6 +11,7 @@ pub(super) mod config;
 pub(super) mod counters;
 pub(crate) mod download;
 pub(super) mod gate;
+mod granted;
 mod grpc_status;
 pub(super) mod new_tokens;
 pub(super) mod peer_urls;

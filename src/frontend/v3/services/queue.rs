@@ -2,6 +2,17 @@
 //!
 //! Each client has the key `NAME/LEASE`, and the oldest key is the owner. etcd's Go client uses the
 //! same keys without these services, so both kinds of clients exclude each other.
+//!
+//! A call that ends early takes its key out of the queue. But the client may have repeated the call
+//! with the same lease, also on another member, and may have been told that it has the lock:
+//!
+//! ```text
+//!  call 1    creates the key ---- times out ------------------------- withdraws: too late
+//!  call 2                         finds the key ---- confirms it ---- returns the lock
+//! ```
+//!
+//! So only the call that created the key withdraws an owner, and only if the key is unchanged. Another
+//! call changes the key before it reports success, unless it knows that the creator has succeeded.
 
 use super::{lease, render};
 use crate::api::{Backend, BackendError, Consistency, View};
@@ -12,14 +23,19 @@ use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::proto::v3::etcdserverpb::LeaseGrantRequest;
 use crate::store::Node;
-use crate::store::v3::{Command, Compare, Error, KeyRange, Op, OpResult, Put, Range, Relation, Target, Txn};
+use crate::store::v3::{
+    Applied, Command, Compare, Error, KeyRange, Op, OpResult, Put, Range, Relation, Target, Txn,
+};
 use bytes::Bytes;
 use std::net::IpAddr;
 use std::sync::Arc;
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// The TTL for a client without a lease, in seconds, as in etcd.
 const DEFAULT_TTL: i64 = 60;
+
+/// How often a withdrawal is tried. Without a leader, this takes about a minute.
+const WITHDRAWAL_ATTEMPTS: usize = 8;
 
 #[derive(Clone)]
 pub(super) struct Queue {
@@ -71,15 +87,49 @@ impl Queue {
         if lease == 0 {
             lease = lease::grant(call.clone(), LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
         }
-        let place = self.enter(call, lease, value).await?;
-        let mut waiter =
-            Waiter { call: call.clone(), key: place.key.clone(), withdrawal: Some(self.withdrawal(&place)) };
-        let revision = self.wait(call, &place).await?;
-        waiter.withdrawal = None;
-        Ok((place, revision))
+        let mut has_lost_key = false;
+        loop {
+            let mut waiter = match self.join(call, lease, value.clone()).await {
+                Err(error) if has_lost_key && error.code() == Code::NotFound => return Err(expired()),
+                waiter => waiter?,
+            };
+            let revision = match self.wait(call, &waiter.place).await? {
+                Some(revision) if waiter.origin == Origin::Found => {
+                    self.confirm(call, &waiter.place, revision).await?
+                }
+                revision => revision,
+            };
+            waiter.withdraws = false;
+            match revision {
+                Some(revision) => {
+                    call.app.granted.add(waiter.place.create_revision);
+                    return Ok((waiter.place.clone(), revision));
+                }
+                None if waiter.origin == Origin::Created => return Err(expired()),
+                // An earlier call may have withdrawn the key.
+                None => has_lost_key = true,
+            }
+        }
     }
 
-    async fn enter<B: Backend>(&self, call: &Call<B>, lease: i64, value: Option<Bytes>) -> Result<Place> {
+    /// Enters the queue. If this future is dropped, the key is withdrawn after its write.
+    async fn join<B: Backend>(&self, call: &Call<B>, lease: i64, value: Option<Bytes>) -> Result<Waiter<B>> {
+        // During an outage, the call waits here, where it can end without any effect.
+        call.read(Consistency::Linearizable, &|permit| self.allows_read(permit)).await?;
+        let (queue, call) = (self.clone(), call.clone());
+        let entering = tokio::spawn(async move {
+            let (place, origin) = queue.enter(&call, lease, value).await?;
+            Ok(Waiter { call, queue, place, origin, withdraws: true })
+        });
+        entering.await.map_err(|_| BackendError::Stopped)?
+    }
+
+    async fn enter<B: Backend>(
+        &self,
+        call: &Call<B>,
+        lease: i64,
+        value: Option<Bytes>,
+    ) -> Result<(Place, Origin)> {
         let id = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
         let key = Bytes::from([self.keys.start(), id.as_bytes()].concat());
         let keys = KeyRange::single(key.clone());
@@ -97,11 +147,29 @@ impl Queue {
             |permit: &Permit| self.allows_read(permit) && permit.allows_range(Access::Write, &key, b"");
         let applied = call.write(Command::Txn(txn), &is_allowed).await?;
         let Some(OpResult::Range(found)) = applied.txn.results.last() else { return Err(render::mismatch()) };
-        let create_revision = found.pairs.first().ok_or_else(render::mismatch)?.create_revision();
-        Ok(Place { key, create_revision, lease })
+        let node = found.pairs.first().ok_or_else(render::mismatch)?;
+        let create_revision = node.create_revision();
+        let origin = match (node.mod_revision() == create_revision, applied.txn.succeeded) {
+            (true, false) => Origin::Created,
+            (true, true) => Origin::Found,
+            (false, _) => Origin::Changed,
+        };
+        Ok((Place { key, create_revision, lease }, origin))
     }
 
-    async fn wait<B: Backend>(&self, call: &Call<B>, place: &Place) -> Result<i64> {
+    /// Protects a key from the withdrawal of its creator. Returns a revision at which the client was the
+    /// owner, or `None` if the key is gone.
+    async fn confirm<B: Backend>(&self, call: &Call<B>, place: &Place, revision: i64) -> Result<Option<i64>> {
+        if call.app.granted.contains(place.create_revision) {
+            return Ok(Some(revision));
+        }
+        let put = Put { key: place.key.clone(), ignore_value: true, ignore_lease: true, ..Put::default() };
+        let applied = place.write(call, place.if_present(Op::Put(put))).await?;
+        Ok(applied.txn.succeeded.then_some(applied.revision))
+    }
+
+    /// Returns a revision at which the client was the owner, or `None` if its key is gone.
+    async fn wait<B: Backend>(&self, call: &Call<B>, place: &Place) -> Result<Option<i64>> {
         // This member has just applied the client's write, so the first read needs no leader.
         let mut consistency = Consistency::Local;
         let (_, mut permit) = call.read(consistency, &|permit| self.allows_read(permit)).await?;
@@ -110,10 +178,10 @@ impl Queue {
             let view = self.read_again(call, &mut permit, consistency).await?;
             if view.store.pair(&place.key).is_none_or(|node| node.create_revision() != place.create_revision)
             {
-                return Err(Status::unknown("mutex: session is expired"));
+                return Ok(None);
             }
             let Some(predecessor) = self.predecessor(&view, place.create_revision).await? else {
-                return Ok(view.store.revision());
+                return Ok(Some(view.store.revision()));
             };
             changes.add(&view.store, 0, KeyRange::single(predecessor.key.to_bytes()), 0);
             changes.add(&view.store, 1, KeyRange::single(place.key.clone()), 0);
@@ -140,14 +208,25 @@ impl Queue {
         if is_allowed { Ok(()) } else { Err(Error::PermissionDenied.into()) }
     }
 
-    /// Deletes a key, unless it has become the owner: the client may have repeated its call on another
-    /// member, and been told that it has the lock.
-    fn withdrawal(&self, place: &Place) -> Txn {
+    /// Deletes a key, unless another call may have reported it as the owner.
+    fn withdrawal(&self, place: &Place, origin: Origin) -> Txn {
+        let keys = KeyRange::single(place.key.clone());
+        let delete = Op::Delete(keys.clone());
         let target = Target::Create(place.create_revision - 1);
         let is_owner = Compare { keys: self.keys.clone(), relation: Relation::Greater, target };
-        let delete = place.if_present(Op::Delete(KeyRange::single(place.key.clone())));
-        Txn { compare: vec![is_owner], success: Vec::new(), failure: vec![Op::Txn(delete)] }
+        let failure = vec![Op::Txn(place.if_present(delete.clone()))];
+        let unless_owner = Txn { compare: vec![is_owner], success: Vec::new(), failure };
+        if origin != Origin::Created {
+            return unless_owner;
+        }
+        let is_unchanged =
+            Compare { keys, relation: Relation::Equal, target: Target::Mod(place.create_revision) };
+        Txn { compare: vec![is_unchanged], success: vec![delete], failure: vec![Op::Txn(unless_owner)] }
     }
+}
+
+fn expired() -> Status {
+    Status::unknown("mutex: session is expired")
 }
 
 impl Place {
@@ -157,26 +236,50 @@ impl Place {
         let compare = vec![Compare { keys, relation: Relation::Equal, target }];
         Txn { compare, success: vec![op], failure: Vec::new() }
     }
+
+    async fn write<B: Backend>(&self, call: &Call<B>, txn: Txn) -> Result<Applied> {
+        call.write(Command::Txn(txn), &|permit| permit.allows_range(Access::Write, &self.key, b"")).await
+    }
+}
+
+/// How a call got its key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Created,
+    /// Another call has created the key, and may still withdraw it.
+    Found,
+    /// The key has changed since its creation.
+    Changed,
 }
 
 /// Takes a client out of the queue if its call ends early.
 struct Waiter<B: Backend> {
     call: Call<B>,
-    key: Bytes,
-    withdrawal: Option<Txn>,
+    queue: Queue,
+    place: Place,
+    origin: Origin,
+    withdraws: bool,
 }
 
 impl<B: Backend> Drop for Waiter<B> {
     fn drop(&mut self) {
         // After a shutdown, the client continues on another member and keeps its place.
-        let Some(txn) = self.withdrawal.take().filter(|_| !self.call.app.shutdown.is_cancelled()) else {
+        if !self.withdraws || self.call.app.shutdown.is_cancelled() {
             return;
-        };
+        }
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let (call, key) = (self.call.clone(), self.key.clone());
-        // If this fails, the key ends with its lease.
+        let txn = self.queue.withdrawal(&self.place, self.origin);
+        let (call, place) = (self.call.clone(), self.place.clone());
+        // If all attempts fail, the key ends with its lease.
         runtime.spawn(async move {
-            _ = call.write(Command::Txn(txn), &|permit| permit.allows_range(Access::Write, &key, b"")).await;
+            for _ in 0..WITHDRAWAL_ATTEMPTS {
+                let code = place.write(&call, txn.clone()).await.err().map(|error| error.code());
+                let may_pass = matches!(code, Some(Code::Unavailable | Code::ResourceExhausted));
+                if !may_pass || call.app.shutdown.is_cancelled() {
+                    return;
+                }
+                tokio::time::sleep(call.app.config.election_timeout).await;
+            }
         });
     }
 }

@@ -1,6 +1,6 @@
 //! `elect`: keeps this process the leader of an election.
 
-use super::hold::hold;
+use super::hold::{hold, release};
 use super::retry::{RETRY, TTL, connect, report_retry, ttl};
 use super::signals::{Signals, interrupted};
 use crate::embed::{Client, Error, Lease};
@@ -8,6 +8,7 @@ use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::{BAD_ARGS, Failure, SERVER_ERROR};
 use crate::v2_client::{Node, Response};
 use std::time::{Duration, SystemTime};
+use tokio_util::sync::CancellationToken;
 
 pub(in crate::tools::ctl::commands) const COMMAND: Command = Command::new(
     "elect",
@@ -39,11 +40,17 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
         }
         error => Err(error),
     };
-    let elected = tokio::select! {
-        elected = client.elect(key, value, ttl, retry) => elected,
-        signal = signals.recv() => return Err(interrupted(signal)),
+    let give_up = CancellationToken::new();
+    let elected = match signals.attempt(client.elect(key, value, ttl, retry, &give_up), &give_up).await {
+        Ok(elected) => elected.map_err(|error| Failure::error(SERVER_ERROR, error))?,
+        Err((signal, elected)) => {
+            if let Some(Ok(Some(lease))) = elected {
+                release(&lease).await;
+            }
+            return Err(interrupted(signal));
+        }
     };
-    let lease = elected.map_err(|error| Failure::error(SERVER_ERROR, error))?;
+    let lease = elected.expect("only a signal ends the campaign");
     if command.is_empty() {
         context.print(&creation(&lease, value, ttl))?;
     }

@@ -4,7 +4,7 @@
 
 use super::hold::{hold, release};
 use super::retry::{KEY_NOT_FOUND, TTL, connect, retry, ttl};
-use super::signals::{Signals, interrupted};
+use super::signals::{SIGNALED, Signals, interrupted};
 use crate::embed::{self, Lease};
 use crate::text::printable;
 use crate::tools::ctl::command::{Command, Context};
@@ -14,6 +14,7 @@ use crate::tools::ctl::terminal;
 use crate::v2_client::{Client, DeleteOptions, Error, GetOptions, Response};
 use std::io::Write as _;
 use std::time::{Duration, Instant};
+use tokio_util::sync::CancellationToken;
 
 pub(in crate::tools::ctl::commands) const COMMAND: Command =
     Command::new("lock", "run a command while holding a lock", "<key> [-- <command> [args...]]", |context| {
@@ -46,12 +47,11 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
     let client = connect(context).await?;
     let deadline = context.command.duration("wait").map(|wait| Instant::now() + wait);
-    let queue = Queue { client: client.clone(), dir, ttl: ttl(context)?, deadline };
+    let give_up = CancellationToken::new();
+    let queue = Queue { client: client.clone(), dir, ttl: ttl(context)?, deadline, give_up: &give_up };
     let mut own = None;
-    let acquired = tokio::select! {
-        acquired = queue.wait_for_lock(&mut own) => acquired,
-        signal = signals.recv() => Err(interrupted(signal)),
-    };
+    let acquired = signals.attempt(queue.wait_for_lock(&mut own), &give_up).await;
+    let acquired = acquired.unwrap_or_else(|(signal, _)| Err(interrupted(signal)));
     let outcome = match (acquired, own) {
         (Ok(()), Some(lease)) => {
             if command.is_empty() {
@@ -76,15 +76,20 @@ struct Queue<'a> {
     ttl: u64,
     /// When to give up.
     deadline: Option<Instant>,
+    /// Cancelled after a signal.
+    give_up: &'a CancellationToken,
 }
 
 impl Queue<'_> {
-    /// Waits until the own key is the oldest one. `own` is this key, also if the future is dropped.
+    /// Waits until the own key is the oldest one, or until `give_up`. `own` is this key, also if the future
+    /// is dropped.
     async fn wait_for_lock(&self, own: &mut Option<Lease>) -> Result<(), Failure> {
         loop {
             let lease = own.insert(self.enter().await?);
             let created_index = lease.created_index();
             let has_lock = tokio::select! {
+                biased;
+                () = self.give_up.cancelled() => return Ok(()),
                 turn = self.wait_for_turn(created_index) => turn?,
                 _ = lease.keep() => false,
             };
@@ -154,6 +159,10 @@ impl Queue<'_> {
     }
 
     async fn retry(&self, error: Error) -> Result<(), Failure> {
-        if self.is_too_late() { Err(error.into()) } else { retry(self.dir, error).await }
+        if self.is_too_late() {
+            return Err(error.into());
+        }
+        let paused = self.give_up.run_until_cancelled(retry(self.dir, error)).await;
+        paused.unwrap_or_else(|| Err(Failure::silent(SIGNALED)))
     }
 }

@@ -4,11 +4,18 @@ use crate::tools::ctl::failure::Failure;
 use rustix::process::Signal;
 use std::future::poll_fn;
 use std::io;
+use std::pin::pin;
 use std::task::Poll;
+use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 const FORWARDED: [Signal; 6] =
     [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
+
+/// How long a process waits for the response to its write after a signal. An election takes less time.
+const LAST_RESPONSE: Duration = Duration::from_secs(3);
 
 /// Exit codes after a signal are this and its number, as in shells.
 pub(super) const SIGNALED: u8 = 128;
@@ -25,6 +32,25 @@ impl Signals {
     pub(super) fn new() -> io::Result<Self> {
         let listen = |name: Signal| Ok((name, signal(SignalKind::from_raw(name.as_raw()))?));
         FORWARDED.into_iter().map(listen).collect::<io::Result<_>>().map(Self)
+    }
+
+    /// Runs an attempt to get a key. A signal cancels `give_up`, and is returned too. The attempt then has a
+    /// moment to finish a running write, so that the caller can delete the key.
+    pub(super) async fn attempt<T>(
+        &mut self,
+        attempt: impl Future<Output = T>,
+        give_up: &CancellationToken,
+    ) -> Result<T, (Signal, Option<T>)> {
+        let mut attempt = pin!(attempt);
+        let signal = tokio::select! {
+            outcome = &mut attempt => return Ok(outcome),
+            signal = self.recv() => signal,
+        };
+        give_up.cancel();
+        tokio::select! {
+            outcome = timeout(LAST_RESPONSE, attempt) => Err((signal, outcome.ok())),
+            _ = self.recv() => Err((signal, None)),
+        }
     }
 
     pub(super) async fn recv(&mut self) -> Signal {
