@@ -2,7 +2,7 @@
 //
 // FAULTY_DISK is the path of a control file with lines of the form: CALL ERRNO MILLISECONDS PART. CALL is write, sync
 // or read. A call on a file whose path contains PART first waits for MILLISECONDS. Then it fails with ERRNO, unless
-// ERRNO is 0. The file is read at each call.
+// ERRNO is 0. The file is read at each call. A wait ends early if the file is deleted.
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -45,8 +45,10 @@ static int faulty(const char *call, int fd) {
         long milliseconds;
         if (sscanf(line, "%15s %d %ld %255s", name, &error, &milliseconds, part) != 4) continue;
         if (strcmp(name, call) != 0 || !path_contains(fd, part)) continue;
-        struct timespec wait = {milliseconds / 1000, milliseconds % 1000 * 1000000};
-        nanosleep(&wait, NULL);
+        for (long left = milliseconds; left > 0 && access(control, F_OK) == 0; left -= 50) {
+            struct timespec wait = {0, (left < 50 ? left : 50) * 1000000};
+            nanosleep(&wait, NULL);
+        }
         if (error != 0) {
             errno = error;
             return 1;

@@ -3,6 +3,7 @@ package main
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"log"
 	"os"
@@ -27,7 +28,7 @@ func must[T any](value T, err error) T {
 }
 
 func connect() *clientv3.Client {
-	config := clientv3.Config{Endpoints: os.Args[1:], DialTimeout: 30 * time.Second}
+	config := clientv3.Config{Endpoints: flag.Args(), DialTimeout: 30 * time.Second}
 	config.Username, config.Password, _ = strings.Cut(os.Getenv("ETCDCTL_USERNAME"), ":")
 	if ca := os.Getenv("ETCDCTL_CA_FILE"); ca != "" {
 		files := transport.TLSInfo{
@@ -101,7 +102,21 @@ func lead(session *concurrency.Session) error {
 }
 
 func main() {
+	puts := flag.Bool("put", false, "only put one key, again and again")
+	announced := flag.String("announce", "", "only keep this key alive")
+	flag.Parse()
 	client := connect()
+	switch {
+	case *puts:
+		putSteadily(client)
+	case *announced != "":
+		announce(client, *announced)
+	default:
+		useRecipes(client)
+	}
+}
+
+func useRecipes(client *clientv3.Client) {
 	session := must(concurrency.NewSession(client, concurrency.WithTTL(15)))
 	rival := must(concurrency.NewSession(client, concurrency.WithTTL(15)))
 	must(client.Put(ctx, "/app/alive/go", "1", clientv3.WithLease(session.Lease())))
