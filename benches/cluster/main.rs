@@ -8,6 +8,7 @@
 //! on several machines performs. The report contains the processor time of the load generator.
 
 mod backup;
+mod faults;
 mod figures;
 mod floor;
 mod histogram;
@@ -70,6 +71,10 @@ struct Options {
     #[arg(long, value_delimiter = ',', value_enum, num_args = 0..=1)]
     #[arg(conflicts_with_all = ["rows", "scenarios", "keys", "value_size"])]
     v3: Option<Vec<v3::Work>>,
+    /// Measure what v3 clients notice of these faults of one member, separated by commas, or of all
+    #[arg(long, value_delimiter = ',', value_enum, num_args = 0..=1)]
+    #[arg(conflicts_with_all = ["rows", "scenarios", "v3", "builds", "members", "rounds", "seconds", "keys", "value_size"])]
+    faults: Option<Vec<faults::Fault>>,
     /// Compare with these other builds of Quorate instead of etcd, in short turns; for --rows, or for
     /// the requests and watchers of --v3
     #[arg(long, value_name = "PATH", value_delimiter = ',')]
@@ -169,10 +174,10 @@ impl Options {
 
     /// Starts a new cluster with additional flags.
     async fn start(&self, product: Product, flags: &[&str], data_root: &Path) -> Result<Cluster, Failure> {
-        let own: &[&str] = match (product, &self.v3) {
+        let own: &[&str] = match (product, self.v3.is_some() || self.faults.is_some()) {
             (Product::Quorate, _) => &[],
-            (Product::Etcd, None) => &members::ETCD_FLAGS,
-            (Product::Etcd, Some(_)) => &["--log-level=error"],
+            (Product::Etcd, false) => &members::ETCD_FLAGS,
+            (Product::Etcd, true) => &["--log-level=error"],
         };
         Cluster::start(product, self.program(product), self.members, &[own, flags].concat(), data_root).await
     }
@@ -254,6 +259,9 @@ async fn compare(options: &Options) -> Result<(), Failure> {
     let mut versions = Vec::new();
     for &product in &products {
         versions.push((product, process::version(product, options.program(product))?));
+    }
+    if let Some(faults) = &options.faults {
+        return faults::compare(options, faults, Report::new(Vec::new(), versions), &data_root).await;
     }
     if let Some(works) = &options.v3 {
         return compare_v3(options, works, Report::new(Vec::new(), versions), &data_root).await;

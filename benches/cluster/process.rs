@@ -42,6 +42,23 @@ impl Member {
         self.process.pid().unwrap_or_default()
     }
 
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}", self.client)
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) {
+        self.process.signal(signal);
+    }
+
+    pub(crate) fn kill(&mut self) {
+        self.process.kill();
+    }
+
+    /// Starts a member that was killed.
+    pub(crate) fn start(&mut self) -> std::io::Result<()> {
+        self.process.start()
+    }
+
     fn check_running(&mut self) -> Result<(), Failure> {
         match self.process.exit_status() {
             Some(status) => Err(format!("{} ended: {status}", self.name).into()),
@@ -132,6 +149,10 @@ impl Cluster {
     /// The members. The leader comes first.
     pub(crate) fn members(&self) -> &[Member] {
         &self.members
+    }
+
+    pub(crate) fn member_mut(&mut self, at: usize) -> &mut Member {
+        &mut self.members[at]
     }
 
     pub(crate) fn program(&self) -> &Path {

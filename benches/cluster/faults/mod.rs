@@ -1,0 +1,101 @@
+//! Measures what clients notice when one of three members fails. Each fault gets a new cluster.
+
+mod catch_up;
+mod puts;
+mod removal;
+
+use crate::figures::Unit;
+use crate::process::{Member, Product};
+use crate::report::Report;
+use crate::{Failure, Options, machine};
+use clap::ValueEnum as _;
+use std::path::Path;
+use std::time::Duration;
+
+/// A request fails after this time. It is longer than the members' own timeout.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub(crate) enum Fault {
+    /// Each fsync of the leader takes 3 s; needs strace
+    StalledDisk,
+    /// Each fsync of the leader takes 300 ms; needs strace
+    SlowDisk,
+    /// The leader gets SIGKILL
+    Kill,
+    /// The leader gets SIGSTOP
+    Freeze,
+    /// A member returns after 1 GiB of writes, while clients write 8 MiB/s
+    CatchUp,
+    /// A member is removed while a Go client lists it; needs etcdctl and go-client beside --etcd
+    Removal,
+}
+
+/// The result of one measurement.
+struct Measured {
+    title: String,
+    unit: Unit,
+    /// `None` if the awaited event did not come within the measurement.
+    value: Option<f64>,
+}
+
+impl Measured {
+    fn time(title: String, time: Option<Duration>) -> Self {
+        Self { title, unit: Unit::Time, value: time.map(|time| time.as_nanos() as f64) }
+    }
+}
+
+/// Measures each fault with both products, and writes the report.
+pub(crate) async fn compare(
+    options: &Options,
+    faults: &[Fault],
+    mut report: Report,
+    data_root: &Path,
+) -> Result<(), Failure> {
+    report.fsync.merge(&machine::measure_fsync(data_root)?);
+    let mut missed = Vec::new();
+    for &fault in if faults.is_empty() { Fault::value_variants() } else { faults } {
+        // Election timeouts are random.
+        let rounds = if matches!(fault, Fault::Kill | Fault::Freeze) && !options.quick { 3 } else { 1 };
+        for product in options.products().repeat(rounds) {
+            for Measured { title, unit, value } in measure(options, fault, product, data_root).await? {
+                match value {
+                    Some(value) => report.figures.add(product, title, unit, value),
+                    None => {
+                        missed.push(format!("\nNot within the measurement, {}: {title}.\n", product.name()));
+                    }
+                }
+            }
+        }
+    }
+    let text = report.render(&options.setting()) + &missed.concat();
+    println!("\n{text}");
+    options.write("faults.md", &text)
+}
+
+async fn measure(
+    options: &Options,
+    fault: Fault,
+    product: Product,
+    data_root: &Path,
+) -> Result<Vec<Measured>, Failure> {
+    let mut cluster = options.start(product, &["--quota-backend-bytes=4294967296"], data_root).await?;
+    let measured = match fault {
+        Fault::StalledDisk => puts::slow_leader(&cluster, Duration::from_secs(3)).await,
+        Fault::SlowDisk => puts::slow_leader(&cluster, Duration::from_millis(300)).await,
+        Fault::Kill => puts::lost_leader(&cluster, "kill -9", rustix::process::Signal::KILL).await,
+        Fault::Freeze => puts::lost_leader(&cluster, "SIGSTOP", rustix::process::Signal::STOP).await,
+        Fault::CatchUp => catch_up::measure(&mut cluster, if options.quick { 32 } else { 1024 }).await,
+        Fault::Removal => removal::measure(&cluster, &options.etcd).await,
+    };
+    let measured =
+        measured.map_err(|error| format!("{fault:?}, {}: {error}\n{}", product.name(), cluster.logs()));
+    cluster.kill();
+    Ok(measured?)
+}
+
+/// A client that uses only this member.
+fn client(member: &Member) -> Result<quorate::v3::Client, Failure> {
+    let builder = quorate::Client::builder().follow_members(false).timeout(TIMEOUT).total_timeout(TIMEOUT);
+    Ok(builder.build([member.url()])?.v3())
+}
