@@ -330,26 +330,30 @@ def snapshot_read_error(ctx):
 
 @check("disk-slow", timeout=180)
 def slow_disk(ctx):
-    """An fsync that takes longer than the election timeout does not cause an election."""
+    """An fsync that takes longer than the election timeout causes an election only if the leader alone is slow."""
     members, disks = faulty_cluster(ctx)
-    for role, limit in (("follower", 0.5), ("leader", 4.5)):
+    for role, limit in (("follower", 0.5), ("leader", 0.5), ("cluster", 4.5)):
         retry(lambda _, role=role, limit=limit: write_with_slow_disk(ctx, members, disks, role, limit))
 
 
 def write_with_slow_disk(ctx, members, disks, role, limit):
-    """Writes while the disk of the leader or of a follower is slow. The median must take less than `limit` seconds."""
+    """Writes while the disk of one member, or all, is slow. The median must take less than `limit` seconds."""
     leader = ctx.leader(members)
     slow = leader if role == "leader" else next(member for member in members if member is not leader)
     term = metric(ctx, leader, "quorate_raft_term")
-    disks[slow.name].delay("sync", 1500)
+    slowed = list(disks.values()) if role == "cluster" else [disks[slow.name]]
+    for disk in slowed:
+        disk.delay("sync", 1500)
     seconds, failed, end = [], 0, time.monotonic() + 6
     while time.monotonic() < end:
         began = time.monotonic()
         failed += not can_write(leader, f"/slow/{slow.name}/{len(seconds)}")
         seconds.append(time.monotonic() - began)
-    disks[slow.name].heal()
-    now = metric(ctx, leader, "quorate_raft_term")
-    expect_unless_busy(now == term, f"there was an election while the disk of the {role} was slow (term {term:g}, now {now:g})")
+    elections = metric(ctx, leader, "quorate_raft_term") - term
+    for disk in slowed:
+        disk.heal()
+    ctx.wait_healthy(members)
+    expect_unless_busy(elections == (role == "leader"), f"{elections:g} elections while the disk of the {role} was slow")
     expect_unless_busy(not failed, f"{failed} of {len(seconds)} writes failed with the slow disk of the {role}")
     usual = statistics.median(seconds)
     expect_unless_busy(usual < limit, f"a write took {usual:.1f} s (median) with the slow disk of the {role}")
