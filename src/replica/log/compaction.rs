@@ -24,10 +24,16 @@ const SILENCE_TIMEOUTS: u64 = 10;
 impl Replica {
     /// A restart no longer needs the log up to this position.
     pub(crate) fn on_compactable(&mut self, upto: LogPosition) {
-        if upto.index <= self.state.applied.index {
-            self.compactable.push_back((upto, self.raw.store().appended_bytes()));
-            self.compact();
+        if upto.index > self.state.applied.index {
+            return;
         }
+        // Only a connected follower begins a delay. It then survives a short loss of the connection.
+        if self.compactable.is_empty() && !self.followers_before(upto).any(|id| self.connected.contains(&id))
+        {
+            return self.cut_log(upto);
+        }
+        self.compactable.push_back((upto, self.raw.store().appended_bytes()));
+        self.compact();
     }
 
     /// Cuts the log at the newest position that need not be postponed.
@@ -35,13 +41,17 @@ impl Replica {
         while let Some(&(upto, appended)) = self.compactable.front() {
             let grown = self.raw.store().appended_bytes() - appended;
             let may_wait = grown <= self.compaction_delay_max() && !self.capacity.own_disk_low;
-            if may_wait && self.slowest_follower().is_some_and(|index| index < upto.index) {
+            if may_wait && self.followers_before(upto).next().is_some() {
                 return;
             }
             self.compactable.pop_front();
-            if self.raw.mut_store().compact(upto) {
-                self.effects.compact = Some(upto);
-            }
+            self.cut_log(upto);
+        }
+    }
+
+    fn cut_log(&mut self, upto: LogPosition) {
+        if self.raw.mut_store().compact(upto) {
+            self.effects.compact = Some(upto);
         }
     }
 
@@ -51,22 +61,19 @@ impl Replica {
         (state * DELAY_STATES).max(self.config.log_held_bytes.saturating_mul(DELAY_HELD_LOGS))
     }
 
-    /// The lowest index after which a follower will continue from the log of this leader.
-    fn slowest_follower(&self) -> Option<u64> {
-        if !self.status.leads {
-            return None;
-        }
+    /// The followers that will continue from the log of this leader before a position.
+    fn followers_before(&self, position: LogPosition) -> impl Iterator<Item = u64> {
         let silence_max = SILENCE_TIMEOUTS * self.config.election_ticks as u64;
-        let answers = |id: &u64| {
-            self.changes.last_heard.get(id).is_some_and(|tick| self.changes.ticks - tick <= silence_max)
-        };
-        let followers = self.raw.raft.prs().iter().filter(|(id, _)| answers(id));
-        let replicated = followers.map(|(_, progress)| match progress.state {
-            ProgressState::Snapshot => progress.pending_snapshot,
-            ProgressState::Probe => progress.next_idx.saturating_sub(1),
-            ProgressState::Replicate => progress.matched,
-        });
-        replicated.filter(|index| *index >= self.raw.store().disk_base().index).min()
+        let on_disk = self.raw.store().disk_base().index..position.index;
+        self.raw.raft.prs().iter().filter_map(move |(id, progress)| {
+            let replicated = match progress.state {
+                ProgressState::Snapshot => progress.pending_snapshot,
+                ProgressState::Probe => progress.next_idx.saturating_sub(1),
+                ProgressState::Replicate => progress.matched,
+            };
+            let silence = self.changes.ticks - self.changes.last_heard.get(id)?;
+            (self.status.leads && silence <= silence_max && on_disk.contains(&replicated)).then_some(*id)
+        })
     }
 
     /// Drops the oldest applied entries from memory. Followers then get them from the disk, see `backlog`.

@@ -51,10 +51,12 @@ fn a_compaction_waits_for_a_follower_unless_it_is_stuck_or_silent_or_space_is_lo
     for (row, end) in endings.into_iter().enumerate() {
         let mut net = Net::founded(1..=3);
         let (leader, [behind, _]) = (net.leader(), followers(&net));
+        net.step(leader, Input::Connected { peer: behind });
         net.cut.insert(behind);
         fill(&mut net, 2);
         let upto = net.members[&leader].state().applied;
         net.step(leader, Input::Compactable { upto });
+        net.step(leader, Input::Unreachable { peer: behind });
         fill(&mut net, 2);
         net.run(5);
         assert_eq!(net.compacted, [], "{row}");
