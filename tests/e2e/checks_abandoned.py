@@ -7,6 +7,7 @@ import time
 import gateway
 from checking import check, eventually, expect, expect_equal
 from checks_disk import faulty_cluster, metric
+from cluster import request
 from gateway import b64
 from programs import start
 
@@ -120,3 +121,17 @@ def etcdctl_locks(ctx):
         expect_equal(command.wait_for_exit(20), 130, f"the exit code of {command.name}")
     ctx.put(leader, "/later", "v")
     expect_equal(gateway.pairs(leader, "/held/"), {}, "the keys")
+
+
+@check("abandoned-puts")
+def puts(ctx):
+    """A member without a leader does not keep the puts of clients that have gone."""
+    members = ctx.static_cluster()
+    gateway.put(members[0], "/before", "v")
+    member, others = pause_others(ctx, members)
+    eventually(lambda: metric(ctx, member, "etcd_server_has_leader") == 0, 20, "the member has no leader")
+    give_up_grpc(ctx, member, PUT, "/gone/grpc", "v")
+    give_up(lambda: gateway.attempt(member, "kv/put", {"key": b64("/gone/json"), "value": b64("v")}, PATIENCE))
+    give_up(lambda: request("PUT", member.key("/gone/v2"), {"value": "v"}, PATIENCE))
+    resume(ctx, member, others)
+    expect_equal(gateway.pairs(member, "/gone/"), {}, "the keys")

@@ -56,5 +56,7 @@ def suspended_member(ctx):
     expect_puts(client, "after the suspension")
     for path, status in [("/metrics", 200), ("/v2/status", 200), ("/livez", 200), ("/readyz/serializable_read", 503)]:
         expect_equal(ctx.http("GET", wiped[0].url + path).status, status, f"the status of {path}")
+    health = ctx.run("curl", "--silent", "--noproxy", "*", "--http2-prior-knowledge", f"{wiped[0].url}/health")
+    expect("SUSPENDED" in health.stdout, f"/health over HTTP/2: {health}")
     errors = gateway.call(wiped[0], "maintenance/status", {})["errors"]
     expect(any("still belongs to the cluster" in error for error in errors), f"the errors in the status: {errors}")

@@ -40,6 +40,7 @@ import checks_accidents  # noqa: F401
 import checks_leaving  # noqa: F401
 import checks_abandoned  # noqa: F401
 import checks_probes  # noqa: F401
+import checks_sick  # noqa: F401
 import checks_revisions  # noqa: F401
 import checks_recovery  # noqa: F401
 import checks_rights  # noqa: F401

@@ -1,0 +1,176 @@
+"""One member with a slow or hanging disk, a long absence, or a late start harms no client."""
+
+import contextlib
+import threading
+import time
+
+import gateway
+from checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
+from checks_disk import faulty_cluster
+from cluster import request
+
+# In milliseconds; `heal` ends the wait.
+HANGS = 600_000
+
+
+def followers(ctx, members):
+    leader = ctx.leader(members)
+    return [member for member in members if member is not leader]
+
+
+def term(member):
+    return int(gateway.call(member, "maintenance/status", {})["raftTerm"])
+
+
+@contextlib.contextmanager
+def repeating(interval, *actions):
+    """Runs each action again and again. A new run does not wait for the last one, and may get no response."""
+    stopped = threading.Event()
+
+    def attempt(action):
+        with contextlib.suppress(OSError):
+            action()
+
+    def run():
+        while not stopped.wait(interval):
+            for action in actions:
+                threading.Thread(target=attempt, args=[action], daemon=True).start()
+
+    threading.Thread(target=run, daemon=True).start()
+    try:
+        yield
+    finally:
+        stopped.set()
+
+
+def writing(member):
+    return repeating(0.1, lambda: request("PUT", member.key("/load"), {"value": "v"}))
+
+
+@check("sick-leader-hands-over")
+def leader_hands_over(ctx):
+    """First its disk hangs, and then that of the next leader is slow."""
+    members, disks = faulty_cluster(ctx)
+    for milliseconds in (HANGS, 300):
+        sick, client = ctx.leader(members), followers(ctx, members)[0]
+        others = [member for member in members if member is not sick]
+        disks[sick.name].delay("sync", milliseconds)
+        with writing(client):
+            ctx.leader(others, timeout=20)
+            ctx.put(client, "/after", "v")
+            if milliseconds == HANGS:
+                eventually(lambda sick=sick: not sick.healthy(), 10, "the member with the hanging disk is unhealthy")
+                ready = ctx.http("GET", f"{sick.url}/readyz")
+                expect(ready.status == 503 and "disk" in ready.text, f"/readyz: {ready.status} {ready.text}")
+        disks[sick.name].heal()
+        with writing(client):
+            ctx.wait_healthy(members)
+
+
+@check("sick-all-disks-slow")
+def all_disks_slow(ctx):
+    """Another leader would be no faster."""
+    members, disks = faulty_cluster(ctx)
+    for disk in disks.values():
+        disk.delay("sync", 300)
+
+    def attempt(_):
+        before = term(ctx.leader(members))
+        with writing(followers(ctx, members)[0]):
+            time.sleep(6)
+        expect_unless_busy(term(ctx.leader(members)) == before, "the leader has changed")
+
+    retry(attempt, times=2)
+
+
+@check("sick-follower-answers")
+def follower_answers(ctx):
+    """The client of a follower with a hanging disk gets its response, or an error with which it can go elsewhere."""
+    members, disks = faulty_cluster(ctx)
+    sick, other = followers(ctx, members)
+    gateway.call(other, "lease/grant", {"ID": 1, "TTL": 600})
+    disks[sick.name].delay("sync", HANGS)
+    gateway.put(other, "/k", "new")
+    key = gateway.b64("/k")
+    for path, body in [("kv/range", {"key": key}), ("lease/keepalive", {"ID": 1}), ("kv/put", {"key": key})]:
+        answer = gateway.attempt(sick, path, body, timeout=6)  # the member's own timeout is 7 s
+        expect(answer.status in (200, 503), f"{path}: {answer.status} {answer.text}")
+        expect(path != "kv/range" or answer.status == 503 or gateway.b64("new") in answer.text, f"a stale read: {answer.text}")
+        ctx.note(f"{path}: {answer.status}")
+
+
+@check("sick-renewals-win")
+def renewals_win(ctx):
+    """All disks hang for longer than the TTL. Only the key that nobody renews expires."""
+    members, disks = faulty_cluster(ctx)
+    member, ttl = followers(ctx, members)[0], 3
+    gateway.call(member, "lease/grant", {"ID": 1, "TTL": ttl})
+    gateway.put(member, "/alive/v3", "v", lease=1)
+    ctx.put(member, "/alive/v2", "v", ttl=ttl)
+    ctx.put(member, "/alive/forgotten", "v", ttl=1)
+    with repeating(
+        0.5,
+        lambda: gateway.attempt(member, "lease/keepalive", {"ID": 1}),
+        lambda: request("PUT", member.key("/alive/v2"), {"ttl": ttl, "refresh": "true", "prevExist": "true"}),
+    ):
+        for disk in disks.values():
+            disk.delay("sync", HANGS)
+        time.sleep(ttl + 2)
+        for disk in disks.values():
+            disk.heal()
+        ctx.wait_healthy(members)
+        eventually(lambda: "/alive/forgotten" not in gateway.pairs(member, "/alive/"), 20, "the forgotten key expires")
+        expect_equal(list(gateway.pairs(member, "/alive/")), ["/alive/v2", "/alive/v3"], "the keys")
+
+
+@check("sick-member-catches-up-from-the-log")
+def catches_up_from_the_log(ctx):
+    """The member lacks more of the log than the leader keeps in memory."""
+    members = ctx.static_cluster()
+    leader, behind = ctx.leader(members), followers(ctx, members)[0]
+    behind.kill()
+    for number in range(80):
+        gateway.put(leader, f"/large/{number}", "v" * (1 << 20))
+    gateway.put(leader, "/last/key", "v")
+    with writing(leader):
+        ctx.wait_healthy([behind.start()], timeout=60)
+    expect_equal(gateway.pairs(behind, "/last/", serializable=True), {"/last/key": "v"}, "the last key")
+    snapshots = sum(member.output().count("sending it the whole state") for member in members)
+    expect_equal(snapshots, 0, "the number of snapshots")
+
+
+@check("sick-two-founders-serve-v3")
+def two_founders(ctx):
+    *early, late = ctx.static_cluster(start=False)
+    ctx.wait_healthy([member.start() for member in early])
+    gateway.put(early[0], "/early/key", "v")
+    ctx.wait_healthy([late.start()])
+    for member in (early[1], late):
+        expect_equal(gateway.pairs(member, "/early/"), {"/early/key": "v"}, f"the keys on {member.name}")
+
+
+@check("sick-own-reads-do-not-go-back")
+def own_reads(ctx):
+    """Each member starts alone, after an orderly stop or after it was killed while idle."""
+    members = ctx.static_cluster()
+    for how in ("stop", "kill"):
+        gateway.put(members[0], "/own/key", how)
+        for member in members:
+            expect_equal(gateway.pairs(member, "/own/"), {"/own/key": how}, f"the key on {member.name}")
+        if how == "kill":
+            time.sleep(2)
+        for member in followers(ctx, members) + [ctx.leader(members)]:
+            getattr(member, how)()
+        for member in members:
+            member.start()
+
+            def read(member=member):
+                with contextlib.suppress(OSError):
+                    answer = request("GET", member.key("/own/key", quorum="false"))
+                    return answer.status < 500 and answer.text
+                return None
+
+            text = eventually(read, 20, f"{member.name} answers")
+            expect(f'"value":"{how}"' in text, f"{member.name} after a {how}: {text}")
+            member.kill()
+        ctx.wait_healthy([member.start() for member in members])
