@@ -2,6 +2,7 @@
 
 use super::app::App;
 use crate::api::{Alarm, Backend, Status};
+use crate::replica::DiskHealth;
 
 /// One condition, and the problem if it is not met.
 pub(crate) type Check = (&'static str, Option<String>);
@@ -32,12 +33,14 @@ pub(crate) fn readiness<B: Backend>(app: &App<B>, status: &Status) -> Vec<Check>
         None
     };
     let has_started = status.id != 0;
+    let is_stalled = status.disk == DiskHealth::Stalled;
     let has_leader = status.leader != 0;
     vec![
         ("started", (!has_started).then_some(starting)),
         ("membership", app.backend.refusal().map(|refusal| refusal.to_string())),
         ("leader", (has_started && !has_leader).then_some(leader)),
-        ("caught-up", (has_leader && !status.healthy).then(|| behind.to_owned())),
+        ("disk", is_stalled.then(|| "the disk of this member does not finish its writes".to_owned())),
+        ("caught-up", (has_leader && !status.healthy && !is_stalled).then(|| behind.to_owned())),
         ("writes", no_space.map(str::to_owned)),
     ]
 }
