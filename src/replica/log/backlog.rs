@@ -106,7 +106,9 @@ impl Replica {
         self.backlogs.entry(peer).or_default().sent = Some((next, self.changes.ticks));
         let mut append = Message { from: self.config.id, to: peer, term: raft.term, ..Message::default() };
         append.set_msg_type(MessageType::MsgAppend);
-        (append.index, append.log_term, append.commit) = (after.index, after.term, raft.raft_log.committed);
+        (append.index, append.log_term) = (after.index, after.term);
+        // A follower does not answer an empty append that has a higher commit index than its own.
+        append.commit = raft.raft_log.committed.min(last.unwrap_or(after).index);
         append.entries = entries.into();
         raft.msgs.push(append);
     }

@@ -108,7 +108,8 @@ impl Replica {
         }
         while !self.queue.is_empty() {
             let batches = self.queue.take(ENTRY_BYTES_MAX);
-            if !self.propose_entry(now, batches, 0) || self.too_much_uncommitted() {
+            // Under constant overload, an expiry would otherwise never get its turn. The queue is limited.
+            if !self.propose_entry(now, batches, 0) || (self.too_much_uncommitted() && !expires) {
                 return;
             }
         }

@@ -41,6 +41,24 @@ fn a_follower_beyond_the_log_in_memory_gets_a_snapshot_only_if_the_disk_lacks_th
 }
 
 #[test]
+fn a_follower_that_is_served_from_the_disk_continues_after_its_answers_were_lost() {
+    let mut net = Net::founded(1..=3);
+    let (leader, [behind, _]) = (net.leader(), followers(&net));
+    net.cut.insert(behind);
+    fill(&mut net, 12);
+    // The last thing that the leader hears is that the follower has the log up to `matched`.
+    net.members.get_mut(&leader).unwrap().raw.raft.mut_prs().get_mut(behind).unwrap().become_replicate();
+    net.cut.clear();
+    net.silent.insert(behind);
+    net.run(3);
+    let applied = |net: &Net, id| net.members[&id].state().applied.index;
+    assert!((50..applied(&net, leader)).contains(&applied(&net, behind)), "it has one window of entries");
+    net.silent.clear();
+    net.run(15);
+    assert_eq!((applied(&net, behind), net.snapshots), (applied(&net, leader), 0));
+}
+
+#[test]
 fn a_compaction_waits_for_a_follower_unless_it_is_stuck_or_silent_or_space_is_low() {
     let endings: [fn(&mut Net, u64); 4] = [
         |net, _| net.cut.clear(),
