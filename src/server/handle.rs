@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::mpsc::{self, error::TrySendError};
-use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 
 /// How long a request waits for the v3 API if that is about to start, and how often it checks.
 const V3_START_WAIT: Duration = Duration::from_secs(2);
@@ -156,17 +156,13 @@ impl Handle {
     }
 }
 
-/// Runs the reads of a writing transaction on one of a few blocking threads.
+/// Runs the reads of a writing transaction on a blocking thread. Dropping the future cancels them. The
+/// front end limits the number of such transactions.
 async fn long_read<T: Send + 'static>(
-    read: impl FnOnce() -> Result<T, v3::Error> + Send + 'static,
+    read: impl FnOnce(&v3::Cancellation) -> Result<T, v3::Error> + Send + 'static,
 ) -> Result<T, V3Error> {
-    static THREADS: Semaphore = Semaphore::const_new(4);
-    let turn = THREADS.acquire().await;
-    let task = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
-        read()
-    });
-    Ok(task.await.map_err(|_| BackendError::Stopped)??)
+    let (read, _cancels) = v3::Cancellation::guard(read);
+    Ok(tokio::task::spawn_blocking(read).await.map_err(|_| BackendError::Stopped)??)
 }
 
 impl Backend for Handle {
@@ -268,7 +264,7 @@ impl Backend for Handle {
             write.readable = (view.store.oldest_revision(), view.store.revision());
             if let v3::Command::Txn(txn) = write.command.clone() {
                 let view = Arc::clone(&view);
-                long_read(move || view.store.check_old_ranges(&txn)).await?;
+                long_read(move |stop| view.store.check_old_ranges(&txn, stop)).await?;
             }
             history = Some(view);
         }
@@ -278,8 +274,10 @@ impl Backend for Handle {
         if applied.is_complete() {
             return Ok(applied);
         }
-        let complete = move || applied.complete(history.as_ref().map(|view| &view.store)).map(|()| applied);
-        long_read(complete).await
+        long_read(move |stop| {
+            applied.complete_until(history.as_ref().map(|view| &view.store), stop).map(|()| applied)
+        })
+        .await
     }
 
     fn watch_v3(&self) -> WatchStream {

@@ -275,6 +275,11 @@ impl Store {
     /// Removes a node without children. Adds an event, but no revision.
     pub(super) fn remove_one(&mut self, time: ClusterTime, old: &Arc<Node>, action: Action) -> Outcome {
         self.nodes.remove(&old.key);
+        self.record_removed(time, old, action)
+    }
+
+    /// Adds the event for a node that was removed.
+    pub(super) fn record_removed(&mut self, time: ClusterTime, old: &Arc<Node>, action: Action) -> Outcome {
         let node =
             Node { dir: old.dir, created: old.created, ..Node::directory(old.key.clone(), self.index + 1) };
         self.record(action, Arc::new(node), Some(Arc::clone(old)), Timing::new(time, None, false))

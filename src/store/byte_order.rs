@@ -10,7 +10,7 @@
 //! The keys that continue the name of a directory with a byte below `/` are its *neighbours*. The
 //! cursor postpones the content of a directory until it has returned them.
 
-use super::btree::{Iter, Tree};
+use super::btree::{Iter, Totals, Tree};
 use super::event::Node;
 use super::key;
 use super::orders::ByKey;
@@ -82,7 +82,12 @@ pub(super) fn count_from(tree: &Tree<ByKey>, start: &[u8]) -> usize {
     parts_from(tree, start).iter().map(|(start, end)| tree.rank(Some(end)) - tree.rank(Some(start))).sum()
 }
 
-/// Iterates over files and directories in byte order. Needs one search for each directory.
+/// The sums over all nodes from `start` on in byte order.
+pub(super) fn totals_from(tree: &Tree<ByKey>, start: &[u8]) -> Totals {
+    parts_from(tree, start).iter().map(|(start, end)| tree.totals((Some(start), Some(end)))).sum()
+}
+
+/// Iterates over files and directories in byte order. Needs one search for each large directory.
 pub(super) struct Cursor<'a> {
     tree: &'a Tree<ByKey>,
     /// The position in the current part, and its end.
@@ -95,11 +100,24 @@ impl<'a> Cursor<'a> {
         Self { tree, current: None, postponed: parts_from(tree, start) }
     }
 
+    /// Whether the directory that was returned last has neighbours.
+    fn has_neighbours(&self, dir: &[u8]) -> bool {
+        let next_byte = |node: &Arc<Node>| node.key.as_bytes().strip_prefix(dir)?.first().copied();
+        let is_outside = |node: &&Arc<Node>| next_byte(node) != Some(b'/');
+        let near = self.current.as_ref().map_or(&[][..], |(nodes, _)| nodes.rest_of_leaf());
+        let after_content = if near.last().as_ref().is_some_and(is_outside) {
+            near.iter().find(is_outside)
+        } else {
+            self.tree.range(Bound::Included(&[dir, b"\0"].concat())).next()
+        };
+        after_content.and_then(next_byte).is_some_and(|byte| byte < b'/')
+    }
+
     fn visit_neighbours_first(&mut self, dir: &[u8]) {
-        let (first, after) = neighbours(dir);
-        if self.tree.range(Bound::Included(&first)).next().is_some_and(|node| is_before(node, &after))
+        if self.has_neighbours(dir)
             && let Some((_, end)) = self.current.take()
         {
+            let (first, after) = neighbours(dir);
             self.postponed.extend([(after.clone(), end), content(dir), (first, after)]);
         }
     }

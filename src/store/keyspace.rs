@@ -14,6 +14,9 @@ use super::removed::Removed;
 use std::ops::Bound;
 use std::sync::Arc;
 
+/// A walk visits about this many nodes in the time of one search.
+const VISITS_PER_SEARCH: usize = 32;
+
 /// Why there is no node at a key.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Missing {
@@ -157,12 +160,54 @@ impl Keyspace {
 
     /// Removes the directories above a removed key that v3 created and that are empty now.
     pub(super) fn remove_empty_parents(&mut self, key: &Key) {
-        for dir in key.ancestors().rev() {
+        /// Cutting a chain of directories takes about as long as removing this many.
+        const SHORT_CHAIN: usize = 8;
+        for (removed, dir) in key.ancestors().rev().enumerate() {
             if !self.get(&dir).is_some_and(|node| node.v3.by_v3) || !self.is_empty_dir(&dir) {
                 break;
             }
+            if removed > 0 && dir.depth() > SHORT_CHAIN {
+                return self.remove_chain(&dir);
+            }
             self.remove(&dir);
         }
+    }
+
+    /// Removes an empty directory of v3 and those above it that v3 created and that contain nothing else.
+    fn remove_chain(&mut self, last: &Key) {
+        let path: Vec<(usize, Key)> = last.ancestors().skip(1).chain([last.clone()]).enumerate().collect();
+        let has_others = |(at, dir): &(usize, Key)| {
+            self.nodes.totals((Some(dir.as_bytes()), Some(dir.after_subtree().as_bytes()))).nodes
+                > path.len() - at
+        };
+        let chain = &path[path.partition_point(has_others)..];
+        let nodes = self.nodes.range(Bound::Included(chain[0].1.as_bytes())).take(chain.len());
+        let kept = nodes.enumerate().filter(|(_, node)| !node.v3.by_v3).last().map_or(0, |(at, _)| at + 1);
+        let (_, top) = &chain[kept];
+        let runs = self.nodes.cut((Some(top.as_bytes()), Some(top.after_subtree().as_bytes())));
+        self.on_pruned(runs, |node| node.dir && top.contains(&node.key));
+    }
+
+    /// Whether [`Self::remove_pairs`] is faster than removing this many directories one by one.
+    pub(super) fn is_walk_faster(&self, keys: &KeyRange, directories: usize) -> bool {
+        const DIRECTORIES_MIN: usize = 4;
+        let prefix = keys.common_prefix();
+        let walked = || {
+            let flat = self.flat.totals((Some(&keys.start()[..]), keys.end().map(|end| &end[..])));
+            self.nodes.totals((Some(prefix), key::after_prefix(prefix).as_deref())).nodes + flat.nodes
+        };
+        directories >= DIRECTORIES_MIN && directories * VISITS_PER_SEARCH >= walked()
+    }
+
+    /// The sums over the nodes of [`Self::walk`], without visiting them.
+    pub(super) fn totals(&self, keys: &KeyRange) -> Totals {
+        if keys.is_empty() {
+            return Totals::default();
+        }
+        let mut totals = byte_order::totals_from(&self.nodes, keys.start());
+        totals -= keys.end().map(|end| byte_order::totals_from(&self.nodes, end)).unwrap_or_default();
+        totals += self.flat.totals((Some(&keys.start()[..]), keys.end().map(|end| &end[..])));
+        totals
     }
 
     /// Updates the size and the indexes after many nodes were removed. `is_removed` recognizes them.
@@ -318,8 +363,6 @@ fn remove_from_index<'a, O: Order>(
     nodes: impl Iterator<Item = &'a Arc<Node>>,
     is_removed: impl Fn(&Node) -> bool,
 ) -> Vec<Run> {
-    /// A walk visits about this many nodes in the time of one search.
-    const VISITS_PER_SEARCH: usize = 32;
     if count * VISITS_PER_SEARCH > index.len() {
         let all = Span::default();
         return if count == index.len() { index.cut(all) } else { index.prune(all, is_removed) };

@@ -34,6 +34,7 @@ mod keyspace;
 mod leases;
 mod orders;
 mod removed;
+mod revision_index;
 mod revisions;
 mod revisions_builder;
 mod state_machine;

@@ -8,7 +8,7 @@ use super::key_range::KeyRange;
 use std::sync::{Arc, OnceLock};
 
 /// More nodes are freed by another thread. This many take a few milliseconds.
-const FREE_INLINE_MAX: usize = 10_000;
+pub(super) const FREE_INLINE_MAX: usize = 10_000;
 
 /// The nodes that one command has removed.
 #[derive(Debug)]
@@ -66,8 +66,12 @@ impl Drop for Removed {
         if self.totals.nodes > FREE_INLINE_MAX {
             let nodes =
                 (std::mem::take(&mut self.runs), std::mem::take(&mut self.index_pages), self.sorted.take());
-            // If no thread can be started, this one frees the nodes.
-            let _ = std::thread::Builder::new().name("free".into()).spawn(move || drop(nodes));
+            free_elsewhere(nodes);
         }
     }
+}
+
+/// Drops a value on another thread, or on this one if none can be started.
+pub(super) fn free_elsewhere(value: impl Send + 'static) {
+    let _ = std::thread::Builder::new().name("free".into()).spawn(move || drop(value));
 }

@@ -6,16 +6,18 @@
 use super::event::{NODE_BYTES, Node};
 use super::history::HistoryLimits;
 use super::key_range::KeyRange;
-use super::removed::Removed;
+use super::removed::{FREE_INLINE_MAX, Removed, free_elsewhere};
+use super::revision_index::{BLOCK_REVISIONS, BlockIndex, Place};
 use super::time::ClusterTime;
 use imbl::Vector;
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
 
 /// Estimated memory of a change without its nodes, in bytes.
 const CHANGE_BYTES: u64 = 80;
 
-/// Maximum number of revisions that one command frees. The next commands free the others, so that a
-/// compaction does not delay writes.
+/// Maximum number of compacted revisions that one command frees. The next commands free the others, so
+/// that a compaction does not delay writes.
 const FREED_MAX: usize = 256;
 
 /// What happened to one key.
@@ -131,6 +133,17 @@ impl Revision {
         })
     }
 
+    /// The event at a position within one change.
+    fn event(&self, change: usize, at: usize) -> Option<Event<'_>> {
+        let (before, after) = match self.changes.as_slice().get(change)? {
+            Change::DeleteMany(removed) => (Some(removed.pairs().get(at)?), None),
+            _ if at > 0 => return None,
+            Change::Put { before, after } => (before.as_ref(), Some(after)),
+            Change::Delete(node) => (Some(node), None),
+        };
+        Some(Event { revision: self.number, before, after })
+    }
+
     pub(super) fn event_count(&self) -> usize {
         let count =
             |change: &Change| if let Change::DeleteMany(removed) = change { removed.len() } else { 1 };
@@ -138,7 +151,8 @@ impl Revision {
     }
 
     /// Estimated memory of the nodes before and after the changes, in bytes.
-    pub(super) fn held_bytes(&self) -> u64 {
+    #[must_use]
+    pub fn held_bytes(&self) -> u64 {
         let new = |change: &Change| if let Change::Put { after, .. } = change { after.size() } else { 0 };
         self.memory_bytes + self.changes.as_slice().iter().map(new).sum::<u64>()
     }
@@ -163,6 +177,8 @@ pub struct Revisions {
     pub(super) counters: Counters,
     /// Ends with the present revision. Revisions before the oldest one wait to be freed.
     kept: Vector<Arc<Revision>>,
+    /// The blocks that are kept completely, by their first revision.
+    blocks: Arc<BTreeMap<i64, Arc<OnceLock<BlockIndex>>>>,
     memory_bytes: u64,
 }
 
@@ -196,6 +212,68 @@ impl Revisions {
         (skipped < self.kept.len()).then(|| self.kept.focus().narrow(skipped..)).into_iter().flatten()
     }
 
+    /// The kept revisions from `number` on that may have changed one of the keys, in order.
+    pub(super) fn changes_of<'a>(
+        &'a self,
+        keys: &'a KeyRange,
+        number: i64,
+    ) -> impl Iterator<Item = &'a Arc<Revision>> {
+        let mut next = number;
+        let blocks = std::iter::from_fn(move || {
+            let revisions;
+            (revisions, next) = (next <= self.counters.current).then(|| self.search_block(keys, next))?;
+            Some(revisions)
+        });
+        blocks.flatten()
+    }
+
+    /// Like [`Self::changes_of`], up to the end of a block. Also returns the revision after the last
+    /// one that was searched.
+    pub(super) fn search_block(&self, keys: &KeyRange, number: i64) -> (Vec<&Arc<Revision>>, i64) {
+        let number = number.max(self.first_kept());
+        if number > self.counters.current {
+            return (Vec::new(), number);
+        }
+        let first = number - number % BLOCK_REVISIONS;
+        let end = (first + BLOCK_REVISIONS).min(self.counters.current + 1);
+        let Some(index) = self.blocks.get(&first) else {
+            let revisions = self.iter_from(number).take_while(|revision| revision.number < end);
+            return (revisions.filter(|revision| revision.events(keys).next().is_some()).collect(), end);
+        };
+        let at = |offset: u16| self.get(first + i64::from(offset)).expect("the block is complete");
+        let offsets =
+            index.get_or_init(|| self.index_block(first)).find(keys, |Place(offset, change, pair)| {
+                let event = at(offset).event(usize::from(change), usize::from(pair));
+                event.expect("the index belongs to this block").node().key.as_bytes()
+            });
+        (offsets.into_iter().map(at).filter(|revision| revision.number >= number).collect(), end)
+    }
+
+    fn index_block(&self, first: i64) -> BlockIndex {
+        let (mut places, mut large) = (Vec::new(), Vec::new());
+        for (revision, offset) in self.iter_from(first).zip(0..BLOCK_REVISIONS as u16) {
+            if revision.event_count() > usize::from(u8::MAX) {
+                large.push(offset);
+                continue;
+            }
+            for change in 0..revision.changes.as_slice().len() {
+                let events =
+                    (0..=u8::MAX).map_while(|at| Some((revision.event(change, usize::from(at))?, at)));
+                let place = |at| Place(offset, change as u8, at);
+                places.extend(events.map(|(event, at)| (event.node().key.as_bytes(), place(at))));
+            }
+        }
+        BlockIndex::new(places, large)
+    }
+
+    /// Adds the block that begins with this revision, if it is one and is complete.
+    fn add_block(&mut self, first: i64) {
+        let is_kept = || first >= self.first_kept() && first + BLOCK_REVISIONS <= self.counters.current + 1;
+        if first % BLOCK_REVISIONS == 0 && is_kept() {
+            Arc::make_mut(&mut self.blocks).insert(first, Arc::default());
+        }
+    }
+
     pub(super) fn first_kept(&self) -> i64 {
         self.counters.current + 1 - (self.kept.len() as u64).cast_signed()
     }
@@ -211,6 +289,7 @@ impl Revisions {
         let revision = Arc::new(Revision::new(self.counters.current, time, changes));
         self.memory_bytes += revision.memory_bytes;
         self.kept.push_back(Arc::clone(&revision));
+        self.add_block(revision.number + 1 - BLOCK_REVISIONS);
         self.trim(limits);
         revision
     }
@@ -221,6 +300,7 @@ impl Revisions {
         self.counters.oldest = number;
         self.memory_bytes += revision.memory_bytes;
         self.kept.push_front(Arc::new(revision));
+        self.add_block(number);
         self.trim(limits);
         self.counters.oldest == number
     }
@@ -232,21 +312,32 @@ impl Revisions {
         self.trim(limits);
     }
 
-    /// Frees old revisions, but never the newest one.
+    /// Frees old revisions until the others are within the limits, but never the newest one.
     fn trim(&mut self, limits: HistoryLimits) {
         let (count_max, bytes_max) = if self.counters.used {
             (usize::MAX, limits.v3_bytes)
         } else {
             (limits.events, limits.v3_bytes.min(limits.bytes))
         };
-        for _ in 0..FREED_MAX.min(self.kept.len().saturating_sub(1)) {
+        let (mut freed, mut postponed) = (0, Vec::new());
+        while self.kept.len() > 1 {
             let fits = self.kept.len() <= count_max && self.memory_bytes <= bytes_max as u64;
-            if fits && self.first_kept() >= self.counters.oldest {
+            if fits && (freed >= FREED_MAX || self.first_kept() >= self.counters.oldest) {
                 break;
             }
             let Some(first) = self.kept.pop_front() else { break };
             self.memory_bytes -= first.memory_bytes;
             self.counters.oldest = self.counters.oldest.max(first.number + 1);
+            if first.number % BLOCK_REVISIONS == 0 {
+                Arc::make_mut(&mut self.blocks).remove(&first.number);
+            }
+            freed += 1;
+            if freed > FREE_INLINE_MAX {
+                postponed.push(first);
+            }
+        }
+        if !postponed.is_empty() {
+            free_elsewhere(postponed);
         }
     }
 }

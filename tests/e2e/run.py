@@ -47,6 +47,7 @@ import checks_rights  # noqa: F401
 import checks_refusals  # noqa: F401
 import checks_setups  # noqa: F401
 import checks_attacks  # noqa: F401
+import checks_shares  # noqa: F401
 import checks_users  # noqa: F401
 import checks_tls  # noqa: F401
 import checks_protocols  # noqa: F401

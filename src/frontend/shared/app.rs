@@ -9,6 +9,7 @@ use super::counters::Counters;
 use super::granted::Granted;
 use super::new_tokens::NewTokens;
 use super::snapshots::Snapshots;
+use super::write_turns::WriteTurns;
 use crate::api::{Backend, BackendError};
 use crate::auth::Auth;
 use crate::transfer::migration::Forwarder;
@@ -40,6 +41,7 @@ pub(crate) struct App<B> {
     pub(crate) snapshots: Arc<Snapshots>,
     /// Limits the memory for slow clients.
     pub(crate) client_memory: Arc<ClientMemory>,
+    pub(crate) write_turns: WriteTurns,
     /// Limits the number of backups at the same time.
     pub(crate) backups: Arc<Semaphore>,
     pub(crate) passwords: Passwords,
@@ -72,6 +74,7 @@ impl<B: Backend> App<B> {
             shutdown: CancellationToken::new(),
             snapshots: Arc::new(Snapshots::new(config.client_memory_bytes as u64)),
             client_memory: ClientMemory::new(config.client_memory_bytes),
+            write_turns: WriteTurns::new(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             passwords: Passwords::new(),
             logins: Logins::new(config.auth_token_ttl),

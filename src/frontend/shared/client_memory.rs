@@ -5,25 +5,37 @@
 //! made no progress for the longest time is closed. So slow clients cannot prevent others from
 //! sending requests.
 //!
-//! Streams and watches of the v3 API need memory although their clients are not slow. They reserve it
-//! from a second amount of the same size. If that is used up, new ones are refused.
+//! Clients also need memory although they are not slow. They get [shares](super::shares) of it: large
+//! requests and responses wait for theirs, and new streams and watches are refused without one.
 
+use super::shares::{Budget, ClientId, Limits, Share};
 use crate::limits::LogLimit;
-use std::collections::BTreeMap;
-use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::collections::{BTreeMap, HashMap};
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
+use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot};
 
-/// The memory of all connections that wait for their clients.
+/// A response up to this size needs no share, in bytes.
+pub(crate) const SMALL_MESSAGE_BYTES: usize = 16 << 10;
+
+/// While responses wait for memory, a client must read something of its large ones in this time.
+const STALL_MAX: Duration = Duration::from_secs(5);
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The memory of all connections.
 #[derive(Debug)]
 pub(crate) struct ClientMemory {
-    /// In bytes.
+    /// Limit for those that wait for their clients, in bytes.
     max: usize,
     waiting: Mutex<Waiting>,
-    /// Sum of all [`Reserved`], in bytes.
-    reserved: AtomicUsize,
+    streams: Arc<Budget>,
+    requests: Arc<Budget>,
+    /// Large requests from their first bytes on. They are in `requests` too when they have arrived.
+    uploads: Arc<Budget>,
+    /// They are also in `waiting` while they are sent, but cannot fill it.
+    responses: Arc<Budget>,
     log_limit: LogLimit,
 }
 
@@ -31,15 +43,39 @@ pub(crate) struct ClientMemory {
 struct Waiting {
     /// Sum of all entries, in bytes.
     bytes: usize,
-    /// Ordered by age.
+    /// Ordered by the time of the last progress.
     by_number: BTreeMap<u64, Entry>,
     next_number: u64,
+    next_stall_check: Option<Instant>,
+}
+
+impl Waiting {
+    fn insert(&mut self, entry: Entry) -> u64 {
+        self.next_number += 1;
+        self.bytes += entry.bytes;
+        self.by_number.insert(self.next_number, entry);
+        self.next_number
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Entry> {
+        self.by_number.remove(&number).inspect(|entry| self.bytes -= entry.bytes)
+    }
+
+    fn close(&mut self, number: u64) {
+        match self.remove(number).map(|entry| entry.owner) {
+            Some(Owner::Request(lost)) => _ = lost.send(()),
+            Some(Owner::Connection(lost)) => lost.notify_one(),
+            None => {}
+        }
+    }
 }
 
 #[derive(Debug)]
 struct Entry {
     bytes: usize,
     owner: Owner,
+    /// For a large message: its client, and the time of its last progress.
+    progress: Option<(ClientId, Instant)>,
 }
 
 /// Who learns that an entry has lost its memory.
@@ -50,17 +86,7 @@ enum Owner {
 }
 
 /// Memory for a stream or a watch, until this is dropped.
-#[derive(Debug)]
-pub(crate) struct Reserved {
-    memory: Arc<ClientMemory>,
-    bytes: usize,
-}
-
-impl Drop for Reserved {
-    fn drop(&mut self) {
-        self.memory.reserved.fetch_sub(self.bytes, Ordering::Relaxed);
-    }
-}
+pub(crate) type Reserved = Share;
 
 /// Memory of a connection that waits for its client, until this is dropped.
 #[derive(Debug)]
@@ -79,10 +105,21 @@ pub(crate) struct Charge {
 
 impl ClientMemory {
     pub(crate) fn new(max: usize) -> Arc<Self> {
+        let eighths = |connection: usize, address: usize, all: usize| {
+            let eighth = max / 8;
+            Budget::new(Limits {
+                connection: connection * eighth,
+                address: address * eighth,
+                all: all * eighth,
+            })
+        };
         Arc::new(Self {
             max,
             waiting: Mutex::default(),
-            reserved: AtomicUsize::new(0),
+            streams: eighths(6, 7, 8),
+            requests: eighths(2, 3, 4),
+            uploads: eighths(1, 2, 3),
+            responses: eighths(2, 4, 6),
             log_limit: LogLimit::new(1),
         })
     }
@@ -90,47 +127,121 @@ impl ClientMemory {
     /// Adds a connection that needs this much memory while it waits for its client. Closes others if
     /// the limit is exceeded.
     pub(crate) fn wait(self: &Arc<Self>, bytes: usize) -> Waits {
+        self.wait_as(None, bytes)
+    }
+
+    /// Like [`Self::wait`], for a connection that may have memory for a response.
+    pub(crate) fn wait_for(self: &Arc<Self>, client: ClientId, bytes: usize) -> Waits {
+        self.wait_as(Some(client), bytes)
+    }
+
+    fn wait_as(self: &Arc<Self>, client: Option<ClientId>, bytes: usize) -> Waits {
         let (owner, lost) = oneshot::channel();
-        Waits { _charge: self.add(bytes, Owner::Request(owner)), lost: Some(lost) }
+        Waits { _charge: self.add(client, bytes, Owner::Request(owner)), lost: Some(lost) }
     }
 
-    /// Like [`Self::wait`], for one of the many messages of a connection. Notifies `lost` instead.
-    pub(crate) fn charge(self: &Arc<Self>, bytes: usize, lost: &Arc<Notify>) -> Charge {
-        self.add(bytes, Owner::Connection(Arc::clone(lost)))
+    /// Like [`Self::wait_for`], for one of the many messages of a connection. Notifies `lost` instead.
+    pub(crate) fn charge(self: &Arc<Self>, client: ClientId, bytes: usize, lost: &Arc<Notify>) -> Charge {
+        self.add(Some(client), bytes, Owner::Connection(Arc::clone(lost)))
     }
 
-    /// Reserves memory that nobody can take away. Returns `None` if too little is left.
-    pub(crate) fn reserve(self: &Arc<Self>, bytes: usize) -> Option<Reserved> {
-        let before = self.reserved.fetch_add(bytes, Ordering::Relaxed);
-        let reserved = Reserved { memory: Arc::clone(self), bytes };
-        let fits = before + bytes <= self.max;
-        if !fits && self.log_limit.allows() {
+    /// Reserves memory that nobody can take away. Returns `None` if the client's share is used up.
+    pub(crate) fn reserve(&self, client: ClientId, bytes: usize) -> Option<Reserved> {
+        let reserved = self.streams.try_take(client, bytes);
+        if reserved.is_none() && self.log_limit.allows() {
             tracing::warn!(
+                ?client,
                 bytes_max = self.max,
-                "refused a v3 stream or watch, because the others need too much memory"
+                "refused a v3 stream or watch, because its client has used up its share of the memory"
             );
         }
-        fits.then_some(reserved)
+        reserved
     }
 
-    fn add(self: &Arc<Self>, bytes: usize, owner: Owner) -> Charge {
-        let mut waiting = self.waiting();
-        let number = waiting.next_number;
-        waiting.next_number += 1;
-        waiting.bytes += bytes;
-        waiting.by_number.insert(number, Entry { bytes, owner });
-        let mut closed = 0;
-        while waiting.bytes > self.max
-            && let Some((_, oldest)) = waiting.by_number.pop_first()
-        {
-            waiting.bytes -= oldest.bytes;
-            closed += 1;
-            match oldest.owner {
-                Owner::Request(lost) => _ = lost.send(()),
-                Owner::Connection(lost) => lost.notify_one(),
+    /// Waits until a request that has arrived may be served. Meanwhile, it counts as unfinished. Returns
+    /// `None` if these need too much memory.
+    pub(crate) async fn for_request(self: &Arc<Self>, client: ClientId, bytes: usize) -> Option<Share> {
+        self.take_or_wait(&self.requests, client, bytes, bytes).await
+    }
+
+    /// Like [`Self::for_request`], before the request is read. Only `buffered` bytes of it can arrive meanwhile.
+    pub(crate) async fn for_upload(
+        self: &Arc<Self>,
+        client: ClientId,
+        bytes: usize,
+        buffered: usize,
+    ) -> Option<Share> {
+        self.take_or_wait(&self.uploads, client, bytes, buffered).await
+    }
+
+    async fn take_or_wait(
+        self: &Arc<Self>,
+        budget: &Arc<Budget>,
+        client: ClientId,
+        bytes: usize,
+        buffered: usize,
+    ) -> Option<Share> {
+        if let Some(share) = budget.try_take(client, bytes) {
+            return Some(share);
+        }
+        let mut waits = self.wait(buffered);
+        tokio::select! {
+            share = budget.take(client, bytes) => Some(share),
+            () = waits.lost() => None,
+        }
+    }
+
+    /// Returns `None` if a response of this size would have to wait.
+    pub(crate) fn try_for_response(&self, client: ClientId, bytes: usize) -> Option<Share> {
+        self.responses.try_take(client, bytes)
+    }
+
+    /// Waits for the memory of a response. Closes connections that have such memory and do not read.
+    pub(crate) async fn for_response(&self, client: ClientId, bytes: usize) -> Share {
+        let mut share = pin!(self.responses.take(client, bytes));
+        loop {
+            match tokio::time::timeout(STALL_CHECK_INTERVAL, share.as_mut()).await {
+                Ok(share) => return share,
+                Err(_) => self.close_stalled(Instant::now()),
             }
         }
+    }
+
+    fn close_stalled(&self, now: Instant) {
+        let mut waiting = self.waiting();
+        if waiting.next_stall_check.is_some_and(|next| now < next) {
+            return;
+        }
+        waiting.next_stall_check = Some(now + STALL_CHECK_INTERVAL);
+        // Of the entries of a client, the newest one stays in the map.
+        let entries = waiting.by_number.iter().filter_map(|(number, entry)| Some((*number, entry.progress?)));
+        let mut stalled: HashMap<_, _> =
+            entries.map(|(number, (client, at))| (client, (number, at))).collect();
+        stalled.retain(|client, (_, at)| now >= *at + STALL_MAX && self.responses.is_used_by(*client));
+        for (number, _) in stalled.values() {
+            waiting.close(*number);
+        }
         drop(waiting);
+        self.log_closed(stalled.len());
+    }
+
+    fn add(self: &Arc<Self>, client: Option<ClientId>, bytes: usize, owner: Owner) -> Charge {
+        let progress = client.filter(|_| bytes > SMALL_MESSAGE_BYTES).map(|client| (client, Instant::now()));
+        let mut waiting = self.waiting();
+        let number = waiting.insert(Entry { bytes, owner, progress });
+        let mut closed = 0;
+        while waiting.bytes > self.max
+            && let Some((&oldest, _)) = waiting.by_number.first_key_value()
+        {
+            waiting.close(oldest);
+            closed += 1;
+        }
+        drop(waiting);
+        self.log_closed(closed);
+        Charge { memory: Arc::clone(self), number }
+    }
+
+    fn log_closed(&self, closed: usize) {
         if closed > 0 && self.log_limit.allows() {
             tracing::warn!(
                 closed,
@@ -139,7 +250,6 @@ impl ClientMemory {
                  much memory"
             );
         }
-        Charge { memory: Arc::clone(self), number }
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
@@ -163,12 +273,20 @@ impl Waits {
     }
 }
 
+impl Charge {
+    /// Records that the client has read a part of the message.
+    pub(crate) fn progress(&mut self) {
+        let mut waiting = self.memory.waiting();
+        if let Some(entry) = waiting.remove(self.number) {
+            let progress = entry.progress.map(|(client, _)| (client, Instant::now()));
+            self.number = waiting.insert(Entry { progress, ..entry });
+        }
+    }
+}
+
 impl Drop for Charge {
     fn drop(&mut self) {
-        let mut waiting = self.memory.waiting();
-        if let Some(entry) = waiting.by_number.remove(&self.number) {
-            waiting.bytes -= entry.bytes;
-        }
+        self.memory.waiting().remove(self.number);
     }
 }
 
@@ -190,4 +308,23 @@ fn the_connection_that_waits_longest_is_closed() {
     assert_eq!(lost(&mut waits), [true; 5], "a connection may exceed the limit alone");
     drop(waits);
     assert_eq!(memory.waiting().bytes, 0);
+}
+
+#[cfg(test)]
+#[test]
+fn a_client_that_reads_is_not_closed() {
+    use futures_util::FutureExt as _;
+    const MIB: usize = 1 << 20;
+    let memory = ClientMemory::new(8 * MIB);
+    let client = |number: usize| ClientId::new([192, 0, 2, number as u8].into(), number);
+    let lost: [Arc<Notify>; 4] = Default::default();
+    let closed = || lost.each_ref().map(|lost| lost.notified().now_or_never().is_some());
+    let mut charges = [0, 1, 2].map(|at| memory.charge(client(at), 2 * MIB, &lost[at]));
+    charges[0].progress();
+    let _newest = memory.charge(client(3), 3 * MIB, &lost[3]);
+    assert_eq!(closed(), [false, true, false, false]);
+
+    let _response = memory.try_for_response(client(2), 2 * MIB).unwrap();
+    memory.close_stalled(Instant::now() + STALL_MAX);
+    assert_eq!(closed(), [false, false, true, false], "only this one keeps responses waiting");
 }

@@ -17,5 +17,7 @@ pub(super) mod new_tokens;
 pub(super) mod peer_urls;
 pub(super) mod readiness;
 pub(super) mod registry;
+pub(super) mod shares;
 pub(super) mod snapshots;
 pub(super) mod state;
+pub(super) mod write_turns;

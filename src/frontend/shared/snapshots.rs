@@ -184,6 +184,17 @@ impl Snapshots {
         self.add_reader(Reader { replaced, deadline: None, response }, backend);
     }
 
+    /// Limits the memory for a response with keys from a store that had these `replaced` bytes.
+    #[cfg(feature = "v3")]
+    pub(crate) fn add_keys(
+        self: &Arc<Self>,
+        replaced: u64,
+        response: Weak<dyn Abort>,
+        backend: &impl Backend,
+    ) {
+        self.add_reader(Reader { replaced, deadline: None, response }, backend);
+    }
+
     /// Limits the memory and the duration of a backup of this view.
     pub(crate) fn add_backup(
         self: &Arc<Self>,

@@ -3,6 +3,7 @@
 use super::access::credentials::Credentials;
 use super::affinity::Affinity;
 use super::client_memory::{ClientMemory, Waits};
+use super::shares::ClientId;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -58,6 +59,7 @@ pub(crate) struct ConnectionState(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
+    id: ClientId,
     /// A [`Phase`].
     phase: AtomicU8,
     /// Whether the socket did not accept all bytes of the last write.
@@ -81,11 +83,23 @@ struct Shared {
 impl ConnectionState {
     /// Creates the state of a new connection.
     pub(crate) fn new(affinity: Arc<Affinity>, client_memory: Arc<ClientMemory>, client: Client) -> Self {
+        static CONNECTIONS: AtomicUsize = AtomicUsize::new(0);
+        let id = ClientId::new(client.address, CONNECTIONS.fetch_add(1, Ordering::Relaxed));
+        Self::with_id(id, affinity, client_memory, client)
+    }
+
+    fn with_id(
+        id: ClientId,
+        affinity: Arc<Affinity>,
+        client_memory: Arc<ClientMemory>,
+        client: Client,
+    ) -> Self {
         let phase = AtomicU8::new(Phase::Idle as u8);
         let (unsent, body_bytes) = (AtomicBool::new(false), AtomicUsize::new(0));
         let (credentials, request) =
             (Mutex::default(), Mutex::new(RunningRequest::new("", b"", Instant::now())));
         Self(Arc::new(Shared {
+            id,
             phase,
             unsent,
             body_bytes,
@@ -102,7 +116,7 @@ impl ConnectionState {
     /// Creates the state for one request of a connection with HTTP/2. To its handler, it is the only
     /// request of a connection that stays on the workers.
     pub(crate) fn for_stream(&self) -> Self {
-        Self::new(Arc::default(), Arc::clone(&self.0.client_memory), self.0.client.clone())
+        Self::with_id(self.0.id, Arc::default(), Arc::clone(&self.0.client_memory), self.0.client.clone())
     }
 
     /// Whether the connection uses TLS.
@@ -121,6 +135,11 @@ impl ConnectionState {
 
     pub(crate) fn client_address(&self) -> IpAddr {
         self.0.client.address
+    }
+
+    /// Identifies the connection in budgets.
+    pub(crate) fn id(&self) -> ClientId {
+        self.0.id
     }
 
     /// See [`Client::certified_user`].
@@ -207,7 +226,7 @@ impl ConnectionState {
 
     /// The connection waits for its client, and needs memory for `bytes`.
     pub(crate) fn wait_for_client(&self, bytes: usize) -> Waits {
-        self.0.client_memory.wait(bytes)
+        self.0.client_memory.wait_for(self.id(), bytes)
     }
 
     /// Records that the connection is idle and hyper has large buffers.

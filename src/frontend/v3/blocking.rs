@@ -2,35 +2,37 @@
 
 use super::error::Result;
 use crate::api::BackendError;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::net::IpAddr;
-use tokio::sync::Semaphore;
+use crate::frontend::shared::shares::{Budget, ClientId, Limits};
+use crate::store::v3::Cancellation;
+use std::sync::{Arc, LazyLock};
 
 /// Limits the computations at the same time, and with them the memory for unfinished responses.
-static THREADS: Semaphore = Semaphore::const_new(6);
-
-/// The share of the threads for a client, by the hash of its address. So the long queue of one client
-/// does not delay the others.
-static SHARES: [Semaphore; 256] = [const { Semaphore::const_new(3) }; 256];
+static THREADS: LazyLock<Arc<Budget>> =
+    LazyLock::new(|| Budget::new(Limits { connection: 2, address: 4, all: 6 }));
 
 /// Runs `work` on another thread, unless it is cheap.
 pub(super) async fn unless<T: Send + 'static>(
-    client: IpAddr,
+    client: ClientId,
     is_cheap: bool,
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    if is_cheap {
-        return work();
-    }
+    if is_cheap { work() } else { cancellable(client, |_| work()).await }
+}
+
+/// Runs `work` on another thread. Dropping the future cancels it.
+pub(super) async fn cancellable<T: Send + 'static>(
+    client: ClientId,
+    work: impl FnOnce(&Cancellation) -> Result<T> + Send + 'static,
+) -> Result<T> {
     // The port polls once for further small messages before a client has read the last one. That must not
     // start the work, or its large result would wait here without being counted.
     tokio::task::yield_now().await;
-    let share = BuildHasherDefault::<DefaultHasher>::new().hash_one(client) as usize % SHARES.len();
-    let permits = (SHARES[share].acquire().await, THREADS.acquire().await);
+    let thread = Box::pin(THREADS.take(client, 1)).await;
+    let (work, _cancels) = Cancellation::guard(work);
     let (sender, result) = tokio::sync::oneshot::channel();
     let task: Box<dyn FnOnce() + Send> = Box::new(move || {
         _ = sender.send(work());
-        drop(permits);
+        drop(thread);
     });
     tokio::task::spawn_blocking(task);
     result.await.map_err(|_| BackendError::Stopped)?
@@ -39,17 +41,18 @@ pub(super) async fn unless<T: Send + 'static>(
 #[cfg(test)]
 #[tokio::test]
 async fn one_client_cannot_take_all_threads() {
-    let gate = std::sync::Arc::new(tokio::sync::RwLock::new(()));
+    let client = |connection| ClientId::new([192, 0, 2, 1].into(), connection);
+    let gate = Arc::new(tokio::sync::RwLock::new(()));
     let closed = gate.write().await;
     let busy = futures_util::future::join_all((0..20).map(|_| {
-        let gate = std::sync::Arc::clone(&gate);
-        unless(IpAddr::from([192, 0, 2, 1]), false, move || {
+        let gate = Arc::clone(&gate);
+        unless(client(1), false, move || {
             drop(gate.blocking_read());
             Ok(())
         })
     }));
     let other = async {
-        let work = unless(IpAddr::from([192, 0, 2, 2]), false, || Ok(()));
+        let work = unless(client(2), false, || Ok(()));
         let result = tokio::time::timeout(std::time::Duration::from_secs(60), work).await;
         drop(closed);
         result
@@ -62,7 +65,7 @@ async fn one_client_cannot_take_all_threads() {
 #[tokio::test]
 async fn the_first_poll_does_not_start_the_work() {
     let (sender, started) = tokio::sync::oneshot::channel();
-    let work = unless(IpAddr::from([192, 0, 2, 3]), false, move || Ok(sender.send(())));
+    let work = unless(ClientId::new([192, 0, 2, 3].into(), 3), false, move || Ok(sender.send(())));
     assert!(futures_util::FutureExt::now_or_never(work).is_none());
     assert!(started.await.is_err());
 }

@@ -55,7 +55,7 @@ impl<B: Backend> Call<B> {
 
     /// Counts memory that this call keeps for a long time.
     pub(super) fn reserve(&self, bytes: usize) -> Result<Reserved> {
-        self.app.client_memory.reserve(bytes).ok_or_else(error::too_many_requests)
+        self.app.client_memory.reserve(self.connection.id(), bytes).ok_or_else(error::too_many_requests)
     }
 
     /// Checks the right to a request that is not about keys.
@@ -88,6 +88,7 @@ impl<B: Backend> Call<B> {
         let leases = lease_rights::leases(&command);
         for _ in 0..WRITE_ATTEMPTS {
             let permit = gate::admit(&self.app, &self.caller, is_allowed).await?;
+            let _turn = super::admission::turn(&self.app, self.connection.id(), &command).await?;
             let mut rights = if leases.is_empty() { None } else { permit.write_ranges() };
             let long = rights.take_if(|rights| !lease_rights::is_short(rights));
             if let Some(all) = &long {

@@ -35,7 +35,8 @@ impl InProcess {
                 let method = methods::find(path).ok_or_else(|| Status::unimplemented(path))?;
                 invoke(&app, &method, &HeaderMap::new(), &connection, Format::Grpc, requests).await
             };
-            let messages = |frames| stream::iter(split(frames).map(Ok));
+            // Copies large responses, because the program would keep their share of the memory.
+            let messages = |frames: Bytes| stream::iter(split(Vec::from(frames).into()).map(Ok));
             stream::once(responses).try_flatten().map_ok(messages).try_flatten().boxed()
         }))
     }

@@ -133,7 +133,7 @@ impl Stream for Responses {
             Some(Err(status)) => this.finish(status.code()),
             None => this.finish(Code::Ok),
         }
-        Poll::Ready(next.map(|next| next.map(|encoded| encoded.bytes.into())))
+        Poll::Ready(next.map(|next| next.map(Encoded::into_bytes)))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use super::error::Result;
 use super::json;
+use crate::frontend::shared::shares::Share;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use futures_util::stream::BoxStream;
 use prost::Message;
@@ -30,9 +31,22 @@ pub(crate) struct Encoded {
     pub(super) bytes: Vec<u8>,
     /// The number of messages.
     pub(super) count: u64,
+    /// The client's share of the memory, if the messages are large.
+    pub(super) memory: Option<Box<Share>>,
+}
+
+impl AsRef<[u8]> for Encoded {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 impl Encoded {
+    /// The bytes keep the share of the memory until they are sent.
+    pub(super) fn into_bytes(self) -> Bytes {
+        if self.memory.is_some() { Bytes::from_owner(self) } else { self.bytes.into() }
+    }
+
     /// Adds a message. After an error, the bytes must not be sent.
     pub(super) fn push(&mut self, message: &impl Message, format: &Format) -> Result<()> {
         self.count += 1;

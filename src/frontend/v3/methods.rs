@@ -2,13 +2,13 @@
 //! the same functions.
 
 use super::call::Call;
-use super::error::Result;
+use super::error::{self, Result};
 use super::messages::{Encoded, Messages, Reply, decode};
 use super::services::{auth, cluster, election, health, kv, lease, lock, maintenance, snapshot, watch};
 use super::validate;
 use crate::api::Backend;
 use crate::frontend::shared::calls::CallType;
-use crate::frontend::shared::client_memory::Reserved;
+use crate::frontend::shared::shares::Share;
 use crate::proto::v3::etcdserverpb::TxnRequest;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -99,8 +99,6 @@ methods! {
     "/grpc.health.v1.Health/Watch" => server_stream(health::watch),
 }
 
-use unary as waiting_unary;
-
 fn unary<B, Q, R, F>(call: Call<B>, input: Messages<Bytes>, service: fn(Call<B>, Q) -> F) -> Messages<Encoded>
 where
     B: Backend,
@@ -110,6 +108,25 @@ where
 {
     Box::pin(stream::once(async move {
         let (request, _memory) = only_request(&call, input).await?;
+        let format = call.format.clone();
+        service(call, decode(request)?).await?.into_encoded(&format)
+    }))
+}
+
+/// Like [`unary`], for a call that may last for ever. Other requests must not wait for its memory.
+fn waiting_unary<B, Q, R, F>(
+    call: Call<B>,
+    input: Messages<Bytes>,
+    service: fn(Call<B>, Q) -> F,
+) -> Messages<Encoded>
+where
+    B: Backend,
+    Q: Message + Default + 'static,
+    R: Reply,
+    F: Future<Output = Result<R>> + Send + 'static,
+{
+    Box::pin(stream::once(async move {
+        let (request, _memory) = lasting_request(&call, input).await?;
         let format = call.format.clone();
         service(call, decode(request)?).await?.into_encoded(&format)
     }))
@@ -138,7 +155,7 @@ where
     F: Future<Output = Result<Messages<R>>> + Send + 'static,
 {
     let responses = async move {
-        let (request, memory) = only_request(&call, input).await?;
+        let (request, memory) = lasting_request(&call, input).await?;
         let format = call.format.clone();
         Result::Ok(service(call, decode(request)?).await?.map(move |response| {
             let _ = &memory; // it counts until the stream is dropped
@@ -161,11 +178,25 @@ fn bidi_stream<B: Backend, Q: Message + Default + 'static, R: Reply>(
 async fn only_request<B: Backend>(
     call: &Call<B>,
     mut input: Messages<Bytes>,
-) -> Result<(Bytes, Option<Reserved>)> {
+) -> Result<(Bytes, Option<Share>)> {
     let request = input.try_next().await?.ok_or_else(|| Status::internal("the request is missing"))?;
     if input.try_next().await?.is_some() {
         return Err(Status::internal("this method takes only one request"));
     }
-    let memory = (request.len() > SMALL_REQUEST_BYTES).then(|| call.reserve(request.len())).transpose()?;
+    drop(input);
+    if request.len() <= SMALL_REQUEST_BYTES {
+        return Ok((request, None));
+    }
+    let memory = Box::pin(call.app.client_memory.for_request(call.connection.id(), request.len())).await;
+    Ok((request, Some(memory.ok_or_else(error::too_many_requests)?)))
+}
+
+/// Like [`only_request`], but with the memory for streams.
+async fn lasting_request<B: Backend>(
+    call: &Call<B>,
+    input: Messages<Bytes>,
+) -> Result<(Bytes, Option<Share>)> {
+    let (request, memory) = only_request(call, input).await?;
+    let memory = memory.map(|_| call.reserve(request.len())).transpose()?;
     Ok((request, memory))
 }

@@ -4,6 +4,7 @@
 //! `invoke` applies the rules that all calls share, and runs a function of `services`. So no service
 //! knows which protocol its client uses.
 
+mod admission;
 mod blocking;
 mod call;
 mod error;
@@ -15,5 +16,6 @@ mod json;
 mod lease_rights;
 mod messages;
 mod methods;
+mod responder;
 mod services;
 mod validate;

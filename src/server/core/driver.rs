@@ -23,7 +23,6 @@ use crate::server::peers::participation;
 use crate::server::watch::AppliedBatch;
 use crate::store::v3::{Command, Revision};
 use crate::store::{Action, ClusterTime, Outcome};
-use crossbeam_channel::TrySendError;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
@@ -328,8 +327,7 @@ impl Driver {
         if (gap && watches.has_live_watchers()) || watches.has_watcher_for(&outcomes) {
             let clock = self.context.clock.read();
             let batch = AppliedBatch { outcomes, clock, gap, open: None, revisions: None };
-            self.watch_batch_dropped =
-                matches!(self.context.watch_batches.try_send(batch), Err(TrySendError::Full(_)));
+            self.watch_batch_dropped = !watches.offer(&self.context.watch_batches, batch);
         }
     }
 
@@ -340,7 +338,7 @@ impl Driver {
         if store.revision() != self.notified_revision && self.context.watches.ranges.has_streams() {
             let (clock, revisions) = (self.context.clock.read(), Some((store.revisions().clone(), newest)));
             let batch = AppliedBatch { outcomes: Vec::new(), clock, gap: false, open: None, revisions };
-            if self.context.watch_batches.try_send(batch).is_err() {
+            if !self.context.watches.offer(&self.context.watch_batches, batch) {
                 return;
             }
         }

@@ -15,6 +15,11 @@ use tokio::sync::Semaphore;
 /// history.
 pub(crate) const BATCHES_MAX: usize = 256;
 
+/// The queue is also full if its events have this size, in bytes.
+const QUEUED_BYTES_MAX: usize = 16 << 20;
+/// This many batches always fit, because the history may drop a large removal before a retry.
+const BATCHES_MIN: usize = 4;
+
 /// How many watchers search a long history at the same time. Otherwise, a client could delay the requests of
 /// others with thousands of watches that begin at an old index.
 const SEARCHES_MAX: usize = 4;
@@ -29,6 +34,14 @@ pub(crate) struct AppliedBatch {
     pub open: Option<bool>,
     /// For v3 watchers: the history, and its newest revisions.
     pub revisions: Option<(Revisions, Vec<Arc<Revision>>)>,
+}
+
+impl AppliedBatch {
+    fn bytes(&self) -> usize {
+        let revisions = self.revisions.iter().flat_map(|(_, newest)| newest);
+        let events = self.outcomes.iter().map(|outcome| outcome.event.bytes());
+        events.chain(revisions.map(|revision| revision.held_bytes() as usize)).sum()
+    }
 }
 
 pub(super) struct LiveWatcher {
@@ -63,6 +76,8 @@ pub(crate) struct WatchDispatcher {
     live: Mutex<Live>,
     /// Number of live watchers, including one that is registering.
     count: AtomicUsize,
+    /// Size of the batches that wait for the watch thread.
+    queued_bytes: AtomicUsize,
     /// Limits the watchers that search a long history at the same time.
     pub(super) searches: Semaphore,
 }
@@ -74,6 +89,7 @@ impl WatchDispatcher {
             ranges: Arc::default(),
             live: Mutex::default(),
             count: AtomicUsize::new(0),
+            queued_bytes: AtomicUsize::new(0),
             searches: Semaphore::new(SEARCHES_MAX),
         })
     }
@@ -83,9 +99,23 @@ impl WatchDispatcher {
         self.live.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Queues a batch for the watch thread. Returns `false` if the queue is full.
+    pub(crate) fn offer(&self, queue: &crossbeam_channel::Sender<AppliedBatch>, batch: AppliedBatch) -> bool {
+        let bytes = batch.bytes();
+        let has_room = self.queued_bytes.fetch_add(bytes, Ordering::Relaxed) < QUEUED_BYTES_MAX
+            || queue.len() < BATCHES_MIN;
+        let is_queued = has_room && queue.try_send(batch).is_ok();
+        if !is_queued {
+            self.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
+        }
+        is_queued
+    }
+
     /// Runs the watch thread: delivers batches until the driver is dropped, then ends all watches.
     pub(crate) fn run(&self, batches: &Receiver<AppliedBatch>) {
-        while let Ok(AppliedBatch { outcomes, clock, gap, open, revisions }) = batches.recv() {
+        while let Ok(batch) = batches.recv() {
+            self.queued_bytes.fetch_sub(batch.bytes(), Ordering::Relaxed);
+            let AppliedBatch { outcomes, clock, gap, open, revisions } = batch;
             if gap {
                 self.unregister_all();
             }

@@ -1,4 +1,4 @@
-use super::{ServerWatch, WatchDispatcher};
+use super::{AppliedBatch, BATCHES_MAX, ServerWatch, WatchDispatcher};
 use crate::api::{ClockReading, Summary, View, Watch as _, WatchItem, WatchRequest};
 use crate::server::core::published::Published;
 use crate::store::{ClusterTime, Command, HistoryLimits, Key, Outcome, Store};
@@ -37,6 +37,21 @@ async fn large_events_wait_in_the_history() {
         let Some(WatchItem::Event(item)) = watch.next().await else { panic!("no event") };
         assert_eq!(item.event.index, event.index);
     }
+}
+
+#[test]
+fn the_queue_of_the_watch_thread_is_limited_in_bytes() {
+    let mut store = Store::new(HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 });
+    let watches = WatchDispatcher::new(published(&store));
+    let value = vec![b'v'; 1 << 20].into();
+    let command = Command::Set { key: Key::parse(b"/a"), value, dir: false, ttl: None, refresh: false };
+    let (queue, _batches) = crossbeam_channel::bounded(BATCHES_MAX);
+    for _ in 0..20 {
+        let outcomes = vec![store.apply(ClusterTime(0), &command).unwrap()];
+        watches
+            .offer(&queue, AppliedBatch { outcomes, clock: CLOCK, gap: false, open: None, revisions: None });
+    }
+    assert_eq!(queue.len(), 9, "all events but the first have two values");
 }
 
 fn is_waiting(watch: &mut ServerWatch) -> bool {

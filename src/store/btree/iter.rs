@@ -23,6 +23,11 @@ impl<'a, O: Order> Iter<'a, O> {
         iter
     }
 
+    /// Some of the next nodes, which need no search.
+    pub(in crate::store) fn rest_of_leaf(&self) -> &'a [Arc<Node>] {
+        self.leaf.as_slice()
+    }
+
     /// Descends from `page` to the first leaf that may contain a node at or after `start`.
     fn descend(&mut self, mut page: &'a Page<O>, start: Bound<O::Key<'_>>) {
         loop {

@@ -4,6 +4,7 @@ use super::iter::Iter;
 use super::order::Order;
 use super::page::{Leaf, Page};
 use super::prune::{Run, Span};
+use super::totals::Totals;
 use crate::store::event::Node;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -118,6 +119,30 @@ impl<O: Order> Tree<O> {
                 Page::Branch(branch) => {
                     let child = branch.child_of(end);
                     rank += branch.children[..child].iter().map(Page::counted).sum::<usize>();
+                    page = &branch.children[child];
+                }
+            }
+        }
+    }
+
+    /// The sums over the nodes of a span, whose end must not precede its start.
+    pub(in crate::store) fn totals(&self, (start, end): Span<O::Key<'_>>) -> Totals {
+        let mut totals = end.map_or(self.root.totals(), |end| self.totals_before(end));
+        totals -= start.map(|start| self.totals_before(start)).unwrap_or_default();
+        totals
+    }
+
+    fn totals_before(&self, end: O::Key<'_>) -> Totals {
+        let (mut page, mut totals) = (&self.root, Totals::default());
+        loop {
+            match page {
+                Page::Leaf(leaf) => {
+                    totals += Totals::of_all(&leaf.nodes[..leaf.find(end).unwrap_or_else(|slot| slot)]);
+                    return totals;
+                }
+                Page::Branch(branch) => {
+                    let child = branch.child_of(end);
+                    totals += branch.children[..child].iter().map(Page::totals).sum();
                     page = &branch.children[child];
                 }
             }

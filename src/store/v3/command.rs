@@ -53,6 +53,9 @@ pub enum Error {
     TooManyOps,
     #[error("etcdserver: request is too large")]
     TooLarge,
+    /// Nobody waits for the result of a read any longer.
+    #[error("context canceled")]
+    Cancelled,
 }
 
 /// A read. For all numbers, 0 means that there is no restriction.
@@ -203,6 +206,18 @@ impl Txn {
         ops.sum()
     }
 
+    /// The number of directories above the keys that the transaction changes, or more.
+    fn levels(&self) -> usize {
+        let levels = |key: &[u8]| key.split(|byte| *byte == b'/').count() - 1;
+        let ops = self.ops().map(|op| match op {
+            Op::Put(put) => levels(&put.key),
+            Op::Delete(keys) => levels(keys.start()),
+            Op::Txn(txn) => txn.levels(),
+            Op::Range(_) => 0,
+        });
+        ops.sum()
+    }
+
     fn is_deeper_than(&self, depth: usize) -> bool {
         depth == 0 || self.ops().any(|op| matches!(op, Op::Txn(txn) if txn.is_deeper_than(depth - 1)))
     }
@@ -236,6 +251,14 @@ pub enum Command {
     },
     Revoke(i64),
     KeepAlive(i64),
+}
+
+impl Command {
+    /// Upper bound of the memory for the command and for the directories that it changes, in bytes.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        if let Self::Txn(txn) = self { txn.bytes() + txn.levels() * NODE_BYTES as usize } else { 0 }
+    }
 }
 
 /// A command, and what the member of the client knew when it accepted it.

@@ -3,7 +3,9 @@
 //! A key-value pair is a [`Node`](super::Node). The callers validate requests and check rights, but
 //! the store applies any command without breaking its invariants.
 
+mod cancellation;
 mod command;
+mod cost;
 mod plan;
 mod range_index;
 mod read;
@@ -17,6 +19,7 @@ pub use super::leases::Lease;
 pub use super::removed::Removed;
 pub use super::revisions::{Counters, Event, Revision, Revisions};
 pub use super::state_machine::Changes;
+pub use cancellation::Cancellation;
 pub use command::{Command, Compare, Error, Op, Put, Range, Relation, SortBy, Target, Txn, Write, tree_key};
 pub use result::{Applied, Deleted, OpResult, RangeResult, TxnResult};
 pub use watch::{Batch, Next, StreamId, WatchHub, WatchItem};

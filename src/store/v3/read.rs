@@ -1,6 +1,7 @@
 //! Reads of keys and leases. A read at an old revision takes the present keys, and undoes the later
 //! changes.
 
+use super::cancellation::Cancellation;
 use super::command::{Error, Op, Range, SortBy, Txn};
 use super::plan::{KEYS_MAX, Plan, Planner, Step, check_revision};
 use super::result::{OpResult, RangeResult, TxnResult};
@@ -119,27 +120,47 @@ impl Store {
 
     /// Reads a range. This may take long unless [`Range::is_cheap`].
     pub fn range(&self, range: &Range) -> Result<RangeResult, Error> {
-        self.check_started()?;
-        check_revision(range.revision, self.oldest_revision(), self.revision())?;
-        Ok(if (1..self.revision()).contains(&range.revision) {
-            self.old_range(range)
-        } else {
-            self.present_range(range)
-        })
+        self.range_until(range, &Cancellation::default())
     }
 
-    pub(super) fn present_range(&self, range: &Range) -> RangeResult {
+    /// Like [`Self::range`], but another thread can stop it.
+    pub fn range_until(&self, range: &Range, stop: &Cancellation) -> Result<RangeResult, Error> {
+        self.check_started()?;
+        check_revision(range.revision, self.oldest_revision(), self.revision())?;
+        let result = if !(1..self.revision()).contains(&range.revision) {
+            self.present_range(range, stop)
+        } else if range.keys.is_single() {
+            let pair = self.old_pair(range);
+            self.select(range, pair.into_iter(), pair.iter().len())
+        } else {
+            self.old_range(range, stop)
+        };
+        stop.check().map(|()| result)
+    }
+
+    /// The result is incomplete if the read was cancelled.
+    pub(super) fn present_range(&self, range: &Range, stop: &Cancellation) -> RangeResult {
         if range.keys.is_single() {
             let pair = self.pair(range.keys.start());
             return self.select(range, pair.into_iter(), pair.iter().len());
         }
-        self.select(range, self.pairs(&range.keys), self.nodes.count(&range.keys))
+        let pairs = self.pairs(&range.keys).take_while(|_| stop.check().is_ok());
+        self.select(range, pairs, self.nodes.count(&range.keys))
     }
 
-    fn old_range(&self, range: &Range) -> RangeResult {
+    fn old_pair<'a>(&'a self, range: &'a Range) -> Option<&'a Arc<Node>> {
+        let is_old = |node: &&Arc<Node>| node.mod_revision() <= range.revision;
+        self.pair(range.keys.start()).filter(is_old).or_else(|| {
+            let later = self.revisions.changes_of(&range.keys, range.revision + 1);
+            later.flat_map(|revision| revision.events(&range.keys)).next()?.before
+        })
+    }
+
+    fn old_range(&self, range: &Range, stop: &Cancellation) -> RangeResult {
         let is_old = |node: &&Arc<Node>| node.mod_revision() <= range.revision;
         let (mut replaced, mut created, mut deleted) = (Vec::new(), 0, 0);
-        let later = self.revisions.iter_from(range.revision + 1);
+        let later = self.revisions.changes_of(&range.keys, range.revision + 1);
+        let later = later.take_while(|_| stop.check().is_ok());
         for event in later.flat_map(|revision| revision.events(&range.keys)) {
             // Only the first later change of a key has replaced an old version.
             replaced.extend(event.before.filter(is_old));
@@ -148,7 +169,8 @@ impl Store {
         }
         replaced.sort_by(|left, right| left.key.as_bytes().cmp(right.key.as_bytes()));
         // Filters after the merge, so that a page does not visit the new keys after its end.
-        let pairs = merge(self.pairs(&range.keys), replaced.into_iter()).filter(is_old);
+        let pairs = merge(self.pairs(&range.keys), replaced.into_iter());
+        let pairs = pairs.take_while(|_| stop.check().is_ok()).filter(is_old);
         self.select(range, pairs, (self.nodes.count(&range.keys) + deleted).saturating_sub(created))
     }
 
@@ -180,32 +202,39 @@ impl Store {
 
     /// Runs a transaction that is [read-only](Txn::is_read_only).
     pub fn read_txn(&self, txn: &Txn) -> Result<TxnResult, Error> {
+        self.read_txn_until(txn, &Cancellation::default())
+    }
+
+    /// Like [`Self::read_txn`], but another thread can stop it.
+    pub fn read_txn_until(&self, txn: &Txn, stop: &Cancellation) -> Result<TxnResult, Error> {
         self.check_started()?;
-        self.check_old_ranges(txn)?;
-        self.read_plan(&Planner::new(self, None, (self.oldest_revision(), self.revision())).plan(txn)?)
+        self.check_old_ranges(txn, stop)?;
+        let plan = Planner::new(self, None, (self.oldest_revision(), self.revision())).plan(txn)?;
+        self.read_plan(&plan, stop)
     }
 
     /// Checks that the ranges at old revisions, in all branches together, do not return too many keys.
     /// This may take long. Applying a command cannot check it, because members keep different histories.
-    pub fn check_old_ranges(&self, txn: &Txn) -> Result<(), Error> {
+    pub fn check_old_ranges(&self, txn: &Txn, stop: &Cancellation) -> Result<(), Error> {
         let keys = Cell::new(0);
         let exceeds = txn.any(&|op| {
             if let Op::Range(range) = op
                 && range.revision > 0
                 && !range.keys.is_single()
-                && let Ok(found) = self.range(&Range { count_only: true, ..range.clone() })
+                && let Ok(found) = self.range_until(&Range { count_only: true, ..range.clone() }, stop)
             {
                 keys.set(keys.get() + range.visits(found.count.unsigned_abs() as usize));
             }
-            keys.get() > KEYS_MAX
+            keys.get() > KEYS_MAX || stop.check().is_err()
         });
+        stop.check()?;
         if exceeds { Err(Error::TooManyOps) } else { Ok(()) }
     }
 
-    fn read_plan(&self, plan: &Plan<'_>) -> Result<TxnResult, Error> {
+    fn read_plan(&self, plan: &Plan<'_>, stop: &Cancellation) -> Result<TxnResult, Error> {
         let results = plan.steps.iter().map(|step| match step {
-            Step::Range(range) => self.range(range).map(OpResult::Range),
-            Step::Txn(plan) => self.read_plan(plan).map(OpResult::Txn),
+            Step::Range(range) => self.range_until(range, stop).map(OpResult::Range),
+            Step::Txn(plan) => self.read_plan(plan, stop).map(OpResult::Txn),
             Step::Put(_) | Step::Delete(_) => Err(Error::PermissionDenied),
         });
         Ok(TxnResult { succeeded: plan.succeeded, results: results.collect::<Result<_, _>>()? })

@@ -1,5 +1,6 @@
 //! The results of v3 requests.
 
+use super::cancellation::Cancellation;
 use super::command::{Error, Range};
 use crate::store::event::Node;
 use crate::store::removed::Removed;
@@ -87,11 +88,17 @@ impl Applied {
     /// # Errors
     /// `history` lacks a revision of [`Write::readable`](super::Write::readable).
     pub fn complete(&mut self, history: Option<&Store>) -> Result<(), Error> {
+        self.complete_until(history, &Cancellation::default())
+    }
+
+    /// Like [`Self::complete`], but another thread can stop it.
+    pub fn complete_until(&mut self, history: Option<&Store>, stop: &Cancellation) -> Result<(), Error> {
         let mut results = Vec::new();
         self.txn.collect_ranges(&mut results);
         for DeferredRange { position, range, store } in self.deferred.drain(..) {
             let store = if range.revision > 0 { history.ok_or(Error::Compacted)? } else { &store };
-            *results[position] = RangeResult { revision: results[position].revision, ..store.range(&range)? };
+            let found = store.range_until(&range, stop)?;
+            *results[position] = RangeResult { revision: results[position].revision, ..found };
         }
         Ok(())
     }

@@ -16,9 +16,6 @@ use std::sync::Arc;
 /// Size at which a queue is full and a batch is complete, in bytes. One revision may be larger.
 const QUEUED_BYTES_MAX: u64 = 256 * 1024;
 
-/// Maximum number of old revisions that one call searches.
-const SCAN_REVISIONS: usize = 1_000;
-
 /// Maximum number of further watches that share a batch. It bounds the time of one call.
 const SHARERS_MAX: usize = 128;
 
@@ -182,8 +179,9 @@ impl Watch {
     /// Reads a part of the history. The watch is live again when it reaches the end.
     fn read(&mut self, history: &Revisions) -> Vec<Arc<Revision>> {
         let (mut found, mut bytes) = (Vec::new(), 0);
-        for (scanned, revision) in history.iter_from(self.next).enumerate() {
-            if scanned == SCAN_REVISIONS || bytes >= QUEUED_BYTES_MAX {
+        let (candidates, end) = history.search_block(&self.keys, self.next);
+        for revision in candidates {
+            if bytes >= QUEUED_BYTES_MAX {
                 self.next = revision.number;
                 return found;
             }
@@ -192,7 +190,7 @@ impl Watch {
                 found.push(Arc::clone(revision));
             }
         }
-        (self.next, self.is_behind) = (self.next.max(history.counters.current + 1), false);
+        (self.next, self.is_behind) = (end, end <= history.counters.current);
         found
     }
 }

@@ -1,13 +1,14 @@
 //! Applies v3 commands. A command that changes keys adds exactly one revision, and one v2 event for
 //! each changed file.
 
+use super::cancellation::Cancellation;
 use super::command::{Command, Error, Op, Put, Range, Write, tree_key};
 use super::plan::{Plan, Planner, Step};
 use super::result::{Applied, DeferredRange, Deleted, OpResult, RangeResult, TxnResult};
 use crate::store::apply::Timing;
 use crate::store::digest;
 use crate::store::event::{Action, Fields, Node};
-use crate::store::key::Key;
+use crate::store::key::{Key, common_prefix_len};
 use crate::store::key_range::KeyRange;
 use crate::store::keyspace::Missing;
 use crate::store::leases::Lease;
@@ -21,7 +22,7 @@ use std::sync::Arc;
 /// Maximum number of keys that a command removes one by one, each with a v2 event. A million would take
 /// longer than an election timeout. Beyond it, the v2 history begins again, as if the events had
 /// overflowed it. All members must use the same value.
-const REMOVAL_EVENTS_MAX: usize = 100_000;
+pub(super) const REMOVAL_EVENTS_MAX: usize = 100_000;
 
 /// v3 does not start above this index, because revisions could overflow.
 const INDEX_MAX: u64 = 1 << 62;
@@ -207,7 +208,7 @@ impl<'a> Writer<'a> {
 
     fn range(&mut self, range: &Range) -> RangeResult {
         let result = if range.is_cheap() {
-            self.store.present_range(range)
+            self.store.present_range(range, &Cancellation::default())
         } else {
             let store = self.store.clone();
             self.deferred.push(DeferredRange { position: self.ranges, range: range.clone(), store });
@@ -260,7 +261,7 @@ impl<'a> Writer<'a> {
     fn delete(&mut self, keys: &KeyRange) -> Deleted {
         let removed = if keys.is_single() || self.store.nodes.count(keys) <= self.events_left {
             let pairs = self.store.pairs(keys).cloned().collect();
-            self.remove_each(pairs, Action::Delete)
+            self.remove_each(pairs, Action::Delete, keys, |node| keys.shows(node))
         } else {
             self.remove_at_once(keys, |node| keys.shows(node))
         };
@@ -272,7 +273,7 @@ impl<'a> Writer<'a> {
         let count = self.store.nodes.leased_count(id);
         let removed = if count <= self.events_left {
             let pairs = self.store.lease_keys(id).cloned().collect();
-            self.remove_each(pairs, action)
+            self.remove_each(pairs, action, &KeyRange::all(), |node| node.lease() == id)
         } else {
             self.remove_at_once(&KeyRange::all(), |node| node.lease() == id)
         };
@@ -283,8 +284,26 @@ impl<'a> Writer<'a> {
         count
     }
 
-    fn remove_each(&mut self, pairs: Vec<Arc<Node>>, action: Action) -> Removed {
+    /// Removes `pairs`, each file with a v2 event. They are the ones within `keys` that `select` chooses.
+    fn remove_each(
+        &mut self,
+        pairs: Vec<Arc<Node>>,
+        action: Action,
+        keys: &KeyRange,
+        select: impl Fn(&Node) -> bool,
+    ) -> Removed {
         self.events_left = self.events_left.saturating_sub(pairs.len());
+        if pairs.len() > 1 && self.store.nodes.is_walk_faster(keys, directories_above(&pairs)) {
+            self.store.nodes.remove_pairs(keys, select);
+            for node in &pairs {
+                if node.is_flat() {
+                    self.store.add_to_digest(node.key.as_bytes());
+                } else {
+                    self.for_watchers.push(self.store.record_removed(self.time, node, action));
+                }
+            }
+            return Removed::from_sorted(pairs);
+        }
         for (at, node) in pairs.iter().enumerate() {
             if node.is_flat() {
                 self.store.nodes.remove_flat(node.key.as_bytes());
@@ -324,4 +343,13 @@ impl<'a> Writer<'a> {
         store.digest = digest::after_numbers(store.digest, numbers.map(u64::cast_signed));
         removed
     }
+}
+
+/// About the number of directories above sorted pairs, without those that contain all of them.
+fn directories_above(pairs: &[Arc<Node>]) -> usize {
+    let own = pairs.windows(2).filter(|pair| !pair[1].is_flat()).map(|pair| {
+        let key = pair[1].key.as_bytes();
+        key[common_prefix_len(pair[0].key.as_bytes(), key)..].split(|byte| *byte == b'/').count() - 1
+    });
+    own.sum()
 }

@@ -19,6 +19,7 @@ mod routes;
 mod shed;
 mod tasks;
 mod unsent;
+mod upload;
 mod window;
 
 use super::dispatch;
@@ -73,7 +74,7 @@ struct Streams {
     /// Whether a stream has ended since [`Self::idle`] last looked.
     has_ended: AtomicBool,
     unsent: Unsent,
-    window: Window,
+    window: Arc<Window>,
 }
 
 impl Streams {
@@ -121,12 +122,12 @@ async fn serve_streams<B: Backend>(
     state: &ConnectionState,
     server: &mut watch::Receiver<ServerState>,
 ) {
-    let unsent = Unsent::new(Arc::clone(&app.client_memory));
+    let unsent = Unsent::new(Arc::clone(&app.client_memory), state.id());
     let streams = Arc::new(Streams {
         open: AtomicUsize::new(0),
         has_ended: AtomicBool::new(false),
         unsent,
-        window: Window::default(),
+        window: Arc::default(),
     });
     let mut tasks = Tasks::default();
     let spawner = tasks.spawner();
@@ -239,6 +240,7 @@ fn start_call<B: Backend>(
     let (head, frames) = request.into_parts();
     let length = head.headers.get(CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
     let (body, receiver) = request::receive(frames, length);
+    let is_upload = receiver.is_some() && upload::may_be_large(head.uri.path());
     if let Some(receiver) = receiver {
         spawner.spawn(true, receiver);
     }
@@ -251,12 +253,24 @@ fn start_call<B: Backend>(
         });
     }
     let unread = body.unread();
-    let request = Request::from_parts(head, Body::new(body));
+    let (body, memory) = if is_upload {
+        let (body, memory) = upload::wait_for_memory(
+            body,
+            Arc::clone(&app.client_memory),
+            state.id(),
+            Arc::clone(&stream.streams.window),
+        );
+        (body, Some(memory))
+    } else {
+        (Body::new(body), None)
+    };
+    let request = Request::from_parts(head, body);
     // Boxed, so that a long stream does not keep the memory of this future.
     let response = Box::pin(respond(Arc::clone(app), request, state.clone(), stream.is_admitted));
     spawner.spawn(stream.is_short, async move {
         let Streams { unsent, window, .. } = &*stream.streams;
         let result = response::send(response, reply, unsent, || window.extend(&unread, unsent)).await;
+        drop(memory);
         stream.end(result);
     });
 }
@@ -297,7 +311,11 @@ impl OpenStream {
         placement.on_call(is_short, others);
         let head_bytes = head_bytes(request);
         let is_free = others < FREE_STREAMS && head_bytes <= STREAM_BYTES;
-        let reserved = if is_free { None } else { app.client_memory.reserve(STREAM_BYTES + head_bytes) };
+        let reserved = if is_free {
+            None
+        } else {
+            app.client_memory.reserve(streams.unsent.client, STREAM_BYTES + head_bytes)
+        };
         let is_admitted = is_free || reserved.is_some();
         Self { streams: Arc::clone(streams), is_grpc, is_short, is_admitted, _reserved: reserved }
     }

@@ -4,6 +4,7 @@
 //! Therefore, each message counts until the library has written and dropped it.
 
 use crate::frontend::shared::client_memory::{Charge, ClientMemory};
+use crate::frontend::shared::shares::ClientId;
 use arc_swap::ArcSwap;
 use bytes::{Buf, Bytes};
 use std::sync::Arc;
@@ -19,6 +20,7 @@ pub(super) const STALL: Duration = Duration::from_secs(1);
 /// The unsent messages of one connection.
 pub(super) struct Unsent {
     memory: Arc<ClientMemory>,
+    pub(super) client: ClientId,
     lost: Arc<Notify>,
     added: Notify,
     /// Each message has a clone of the value of its time. So its count tells whether any is left.
@@ -28,23 +30,23 @@ pub(super) struct Unsent {
 /// A message on its way to the client.
 pub(super) struct Message {
     bytes: Bytes,
-    _charge: Charge,
+    charge: Charge,
     _period: Arc<()>,
 }
 
 impl Unsent {
-    pub(super) fn new(memory: Arc<ClientMemory>) -> Self {
-        Self { memory, lost: Arc::default(), added: Notify::new(), period: ArcSwap::default() }
+    pub(super) fn new(memory: Arc<ClientMemory>, client: ClientId) -> Self {
+        Self { memory, client, lost: Arc::default(), added: Notify::new(), period: ArcSwap::default() }
     }
 
     /// Counts memory that the connection needs until its client continues.
     pub(super) fn charge(&self, bytes: usize) -> Charge {
-        self.memory.charge(bytes, &self.lost)
+        self.memory.charge(self.client, bytes, &self.lost)
     }
 
     pub(super) fn add(&self, bytes: Bytes) -> Message {
         let charge = self.charge(bytes.len() + OVERHEAD_BYTES);
-        let message = Message { bytes, _charge: charge, _period: self.period.load_full() };
+        let message = Message { bytes, charge, _period: self.period.load_full() };
         self.added.notify_one();
         message
     }
@@ -84,5 +86,8 @@ impl Buf for Message {
 
     fn advance(&mut self, count: usize) {
         self.bytes.advance(count);
+        if !self.bytes.is_empty() {
+            self.charge.progress();
+        }
     }
 }

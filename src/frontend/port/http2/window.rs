@@ -34,6 +34,14 @@ impl Window {
         (CONNECTION_BYTES as usize + self.extra.load(Ordering::Acquire)).min(BYTES_MAX) as u32
     }
 
+    /// Extends the window by all that one stream can receive, until the result is dropped.
+    pub(super) fn extend_for_stream(&self) -> impl Sized {
+        let bytes = STREAM_BYTES as usize;
+        self.extra.fetch_add(bytes, Ordering::Release);
+        self.connection.wake();
+        Extension { window: self, bytes }
+    }
+
     /// Extends the window by the unread requests of a stream, until this future is dropped.
     pub(super) async fn extend(&self, unread: &Unread, unsent: &Unsent) {
         let (mut extension, mut charge) = (Extension { window: self, bytes: 0 }, None);

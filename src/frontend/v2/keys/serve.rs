@@ -85,7 +85,7 @@ pub(super) async fn serve<B: Backend>(
             Box::pin(watch::handle(app, caller, watch, timeout, headers)).await
         }
         KeysRequest::Write { command, no_value_on_success } => {
-            write::handle(app, caller, command, no_value_on_success, affinity).await
+            write::handle(app, caller, command, no_value_on_success, connection).await
         }
     };
     app.counters.count_response(kind, response.status(), (!is_watch).then(|| started.elapsed()));

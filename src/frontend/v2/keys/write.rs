@@ -5,11 +5,14 @@ use super::reply::{self, Indexes};
 use crate::api::{Backend, BackendError, Written};
 use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::{Caller, Refusal};
-use crate::frontend::shared::affinity::{Affinity, LARGE_BYTES};
+use crate::frontend::shared::affinity::LARGE_BYTES;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::Operation;
 use crate::frontend::shared::gate::{self, Previous, Write};
+use crate::frontend::shared::state::ConnectionState;
+use crate::frontend::shared::write_turns::SMALL_WRITE_BYTES;
 use crate::store::{Action, Command, Event};
+use bytes::Bytes;
 use hyper::StatusCode;
 use std::sync::Arc;
 
@@ -19,10 +22,22 @@ pub(super) async fn handle<B: Backend>(
     caller: &Caller,
     command: Command,
     no_value_on_success: bool,
-    affinity: &Affinity,
+    connection: &ConnectionState,
 ) -> Response {
     let operation = Operation::of(&command);
-    let result = gate::write(app, caller, command).await;
+    let bytes = command.key().as_bytes().len() + command.value().map_or(0, Bytes::len);
+    let result = if bytes <= SMALL_WRITE_BYTES {
+        gate::write(app, caller, command).await
+    } else {
+        Box::pin(async {
+            let client = connection.id();
+            let _memory =
+                app.client_memory.for_request(client, bytes).await.ok_or(BackendError::Overloaded)?;
+            let _turn = app.write_turns.take(client, bytes, 0).await?;
+            gate::write(app, caller, command).await
+        })
+        .await
+    };
     app.counters.count(operation, result.is_ok());
     let response_bytes = match &result {
         Ok(Write { written: Written { event, .. }, .. }) => {
@@ -32,7 +47,7 @@ pub(super) async fn handle<B: Backend>(
         Err(_) => 0,
     };
     if response_bytes > LARGE_BYTES {
-        affinity.pin_to_workers().await;
+        connection.affinity().pin_to_workers().await;
     }
     match result {
         Ok(Write { written: Written { event, raft_index, raft_term }, previous }) => {

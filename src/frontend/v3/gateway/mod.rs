@@ -14,6 +14,7 @@ use crate::frontend::http::request_body::{self, BodyError};
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::http::route::Rejection;
 use crate::frontend::shared::app::App;
+use crate::frontend::shared::shares::ClientId;
 use crate::frontend::shared::state::ConnectionState;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -22,7 +23,6 @@ use hyper::{HeaderMap, Request, StatusCode};
 use prost_reflect::MethodDescriptor;
 use serde_json::json;
 use std::fmt;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tonic::{Code, Status};
@@ -47,7 +47,7 @@ pub(crate) async fn respond<B: Backend>(
     // Base64 needs four bytes for three.
     let limit = validate::message_bytes_max(&app.config) / 3 * 4;
     let requests = match request_body::read(app, request, limit).await {
-        Ok(body) => parse(app, connection.client_address(), descriptor.clone(), body).await,
+        Ok(body) => parse(app, connection.id(), descriptor.clone(), body).await,
         Err(error) => return error.finish(failure(&unread_body(error))),
     };
     let requests = match requests {
@@ -65,13 +65,17 @@ pub(crate) async fn respond<B: Backend>(
 
 async fn parse<B: Backend>(
     app: &App<B>,
-    client: IpAddr,
+    client: ClientId,
     method: MethodDescriptor,
     body: Bytes,
 ) -> Result<Vec<Bytes>> {
     let is_small = body.len() <= SMALL_BODY_BYTES;
-    let reserve = || app.client_memory.reserve(body.len()).ok_or_else(error::too_many_requests);
-    let _memory = (!is_small).then(reserve).transpose()?;
+    let _memory = if is_small {
+        None
+    } else {
+        let memory = Box::pin(app.client_memory.for_request(client, body.len())).await;
+        Some(memory.ok_or_else(error::too_many_requests)?)
+    };
     let ops_max = app.config.max_txn_ops;
     blocking::unless(client, is_small, move || {
         validate::json_size(&body, ops_max)?;

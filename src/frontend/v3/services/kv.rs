@@ -4,94 +4,94 @@ use super::render::{self, Renderer, SMALL_RESPONSE_BYTES};
 use crate::api::{Backend, Consistency, View};
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
+use crate::frontend::shared::shares::{Budget, Limits};
+use crate::frontend::shared::snapshots::Abort;
 use crate::frontend::v3::call::Call;
-use crate::frontend::v3::error::Result;
+use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};
+use crate::frontend::v3::responder::{Responder, respond};
 use crate::frontend::v3::{blocking, validate};
 use crate::proto::v3::etcdserverpb as pb;
+use crate::proto::v3::mvccpb::KeyValue;
+use crate::store::Node;
 use crate::store::v3::{Command, Op, OpResult, Range, RangeResult, Txn};
 use futures_util::{StreamExt as _, stream};
 use pb::request_op::Request;
-use prost::Message;
-use std::sync::Arc;
-use tonic::Status;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
+use tonic::{Code, Status};
 
 /// Memory for an operation of a transaction that is served: in the request, the command and its copy.
 const OP_BYTES: usize = size_of::<pb::RequestOp>() + 2 * size_of::<Op>();
 /// The memory of a transaction with more operations is counted.
 const SMALL_TXN_OPS: usize = 16;
 
-/// A larger response pins its connection to the workers, in bytes.
-const CORE_RESPONSE_BYTES: usize = 16 << 10;
-
-/// Renders and encodes a response. What is not cheap or not small runs on another thread.
-async fn respond<B: Backend, R: Message + 'static>(
-    call: Call<B>,
-    is_cheap: bool,
-    render: impl FnOnce(&Call<B>) -> Result<R> + Send + 'static,
-) -> Result<Encoded> {
-    let (address, affinity) = (call.caller.address(), call.connection.affinity());
-    if !is_cheap {
-        affinity.pin_to_workers_later();
-        return blocking::unless(address, false, move || call.encode(render(&call)?)).await;
-    }
-    // Rendering shares the values, but encoding copies them.
-    let response = render(&call)?;
-    let bytes = response.encoded_len();
-    if bytes > CORE_RESPONSE_BYTES {
-        affinity.pin_to_workers_later();
-    }
-    blocking::unless(address, bytes <= SMALL_RESPONSE_BYTES, move || call.encode(response)).await
-}
+/// Limits the writing transactions with large ranges, whose results are not counted until they are rendered.
+static LARGE_TXNS: LazyLock<Arc<Budget>> =
+    LazyLock::new(|| Budget::new(Limits { connection: 8, address: 12, all: 16 }));
 
 pub(crate) async fn range<B: Backend>(call: Call<B>, request: pb::RangeRequest) -> Result<Encoded> {
-    let (view, range) = begin_range(&call, &request).await?;
-    respond(call, range.is_cheap(), move |call| {
-        let result = view.store.range(&range)?;
-        drop(view);
-        let response = Renderer::new(call.response_bytes_max()).range(&result, request.keys_only)?;
-        Ok(pb::RangeResponse { header: call.header(result.revision), ..response })
-    })
-    .await
+    let (mut responder, keys_only) = (Responder::new(&call), request.keys_only);
+    call.observed.key(&request.key);
+    loop {
+        let (view, range) = begin_range(&call, &request).await?;
+        let attempt = responder.attempt(range.is_cheap(), move |call, stop| {
+            let result = view.store.range_until(&range, stop)?;
+            drop(view);
+            let response = Renderer::new(call.response_bytes_max()).range(&result, keys_only)?;
+            Ok(pb::RangeResponse { header: call.header(result.revision), ..response })
+        });
+        if let Some(response) = attempt.await? {
+            return Ok(response);
+        }
+    }
 }
 
 pub(crate) async fn range_stream<B: Backend>(
     call: Call<B>,
     request: pb::RangeRequest,
-) -> Result<Messages<pb::RangeStreamResponse>> {
+) -> Result<Messages<Encoded>> {
+    call.observed.key(&request.key);
     let (view, range) = begin_range(&call, &request).await?;
-    blocking::unless(call.caller.address(), range.is_cheap(), move || {
-        let result = view.store.range(&range)?;
-        drop(view);
-        let memory = call.reserve(result.pairs.capacity() * size_of::<Arc<()>>())?;
-        let parts = split(call.header(result.revision), result, request.keys_only).map(move |part| {
-            let _ = &memory; // it counts until the stream is dropped
-            Ok(pb::RangeStreamResponse { range_response: Some(part) })
-        });
-        Ok(stream::iter(parts).boxed())
-    })
-    .await
+    let (replaced, read) =
+        (view.store.replaced_bytes(), move |stop: &_| Ok(view.store.range_until(&range, stop)?));
+    let RangeResult { revision, pairs, more, count } =
+        blocking::cancellable(call.connection.id(), read).await?;
+    let memory = call.reserve(pairs.capacity() * size_of::<Arc<()>>())?;
+    let rest = Arc::new(UnsentPairs(Mutex::new(Some(pairs.into_iter()))));
+    let response: Weak<UnsentPairs> = Arc::downgrade(&rest);
+    call.app.snapshots.add_keys(replaced, response, &call.app.backend);
+    // Only the last part has more than keys.
+    let last = pb::RangeResponse { header: call.header(revision), kvs: Vec::new(), more, count };
+    let keys_only = request.keys_only;
+    let parts = stream::try_unfold(Some((call, rest, last, memory)), move |state| async move {
+        let Some((call, rest, last, memory)) = state else { return Ok(None) };
+        let (kvs, is_last) = rest.take_part(keys_only)?;
+        let others = if is_last { last.clone() } else { pb::RangeResponse::default() };
+        let part = pb::RangeStreamResponse { range_response: Some(pb::RangeResponse { kvs, ..others }) };
+        let part = respond(&call, true, move |_| Ok(part.clone())).await?;
+        Ok(Some((part, (!is_last).then_some((call, rest, last, memory)))))
+    });
+    Ok(parts.boxed())
 }
 
 /// Checks a request, and returns the state to read.
 async fn begin_range<B: Backend>(call: &Call<B>, request: &pb::RangeRequest) -> Result<(Arc<View>, Range)> {
     let range = validate::range(request)?;
-    call.observed.key(&request.key);
     let (view, _) =
         call.read(consistency(request.serializable), &|permit| may_range(permit, request)).await?;
     Ok((view, range))
 }
 
-/// Splits a range into small responses. Only the last has more than keys.
-fn split(
-    header: Option<pb::ResponseHeader>,
-    result: RangeResult,
-    keys_only: bool,
-) -> impl Iterator<Item = pb::RangeResponse> {
-    let mut last =
-        Some(pb::RangeResponse { header, kvs: Vec::new(), more: result.more, count: result.count });
-    let mut nodes = result.pairs.into_iter();
-    std::iter::from_fn(move || {
+/// The keys that a `RangeStream` has not sent yet. `None` if too many keys have changed since the read.
+#[derive(Debug)]
+struct UnsentPairs(Mutex<Option<std::vec::IntoIter<Arc<Node>>>>);
+
+impl UnsentPairs {
+    /// Returns the keys for a small response, and whether they are the last ones.
+    fn take_part(&self, keys_only: bool) -> Result<(Vec<KeyValue>, bool)> {
+        let mut nodes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let too_slow = || error::etcd(Code::ResourceExhausted, "the client reads the range too slowly");
+        let nodes = nodes.as_mut().ok_or_else(too_slow)?;
         let (mut kvs, mut bytes) = (Vec::new(), 0);
         while bytes < SMALL_RESPONSE_BYTES
             && let Some(node) = nodes.next()
@@ -99,19 +99,28 @@ fn split(
             bytes += render::node_bytes(&node, keys_only);
             kvs.push(render::listed_pair(&node, keys_only));
         }
-        let rest = if nodes.len() == 0 { last.take()? } else { pb::RangeResponse::default() };
-        Some(pb::RangeResponse { kvs, ..rest })
-    })
+        Ok((kvs, nodes.len() == 0))
+    }
 }
 
-pub(crate) async fn put<B: Backend>(call: Call<B>, request: pb::PutRequest) -> Result<pb::PutResponse> {
+impl Abort for UnsentPairs {
+    fn abort(&self) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
+    }
+}
+
+pub(crate) async fn put<B: Backend>(call: Call<B>, request: pb::PutRequest) -> Result<Encoded> {
     let command = Command::Txn(Txn::of(Op::Put(validate::put(&request)?)));
     validate::write_size(&request, &call.app.config)?;
     call.observed.key(&request.key);
     let applied = call.write(command, &|permit| may_put(permit, &request)).await?;
     let [OpResult::Put { previous, .. }] = &applied.txn.results[..] else { return Err(render::mismatch()) };
     let prev_kv = previous.as_deref().filter(|_| request.prev_kv).map(render::pair);
-    Ok(pb::PutResponse { header: call.header(applied.revision), prev_kv })
+    let response = pb::PutResponse { header: call.header(applied.revision), prev_kv };
+    if response.prev_kv.is_none() {
+        return call.encode(response);
+    }
+    Box::pin(respond(&call, true, move |_| Ok(response.clone()))).await
 }
 
 pub(crate) async fn delete_range<B: Backend>(
@@ -122,7 +131,7 @@ pub(crate) async fn delete_range<B: Backend>(
     validate::write_size(&request, &call.app.config)?;
     call.observed.key(&request.key);
     let applied = call.write(command, &|permit| may_delete(permit, &request)).await?;
-    respond(call, render::is_small(&applied.txn), move |call| {
+    respond(&call, render::is_small(&applied.txn), move |call| {
         let [OpResult::Delete { deleted, .. }] = &applied.txn.results[..] else {
             return Err(render::mismatch());
         };
@@ -149,23 +158,31 @@ async fn read_txn<B: Backend>(call: Call<B>, request: pb::TxnRequest, txn: Txn) 
     // Comparisons without operations are linearizable: nothing in them asks for less.
     let is_serializable = operations(&request).next().is_some()
         && operations(&request).all(|op| matches!(op, Request::RequestRange(range) if range.serializable));
-    let (view, _) = call.read(consistency(is_serializable), &|permit| may_txn(permit, &request)).await?;
-    respond(call, txn.is_cheap() && validate::total_ops(&request) <= SMALL_TXN_OPS, move |call| {
-        let (result, header) = (view.store.read_txn(&txn)?, call.header(view.store.revision()));
-        drop(view);
-        let response = Renderer::new(call.response_bytes_max()).txn(&request, &result)?;
-        Ok(pb::TxnResponse { header, ..response })
-    })
-    .await
+    let is_cheap = txn.is_cheap() && validate::total_ops(&request) <= SMALL_TXN_OPS;
+    let (shared, mut responder) = (Arc::new((request, txn)), Responder::new(&call));
+    loop {
+        let (view, _) = call.read(consistency(is_serializable), &|permit| may_txn(permit, &shared.0)).await?;
+        let shared = Arc::clone(&shared);
+        let attempt = responder.attempt(is_cheap, move |call, stop| {
+            let (request, txn) = &*shared;
+            let (result, header) =
+                (view.store.read_txn_until(txn, stop)?, call.header(view.store.revision()));
+            drop(view);
+            let response = Renderer::new(call.response_bytes_max()).txn(request, &result)?;
+            Ok(pb::TxnResponse { header, ..response })
+        });
+        if let Some(response) = attempt.await? {
+            return Ok(response);
+        }
+    }
 }
 
 async fn write_txn<B: Backend>(call: Call<B>, request: pb::TxnRequest, txn: Txn) -> Result<Encoded> {
-    /// Limits the results of large ranges that wait to be rendered.
-    static LARGE: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(16);
-    let _turn = if txn.is_cheap() { None } else { LARGE.acquire().await.ok() };
+    let _turn =
+        if txn.is_cheap() { None } else { Some(Box::pin(LARGE_TXNS.take(call.connection.id(), 1)).await) };
     validate::write_size(&request, &call.app.config)?;
     let applied = call.write(Command::Txn(txn), &|permit| may_txn(permit, &request)).await?;
-    respond(call, render::is_small(&applied.txn), move |call| {
+    respond(&call, render::is_small(&applied.txn), move |call| {
         let response = Renderer::new(call.response_bytes_max()).txn(&request, &applied.txn);
         let response = response.map_err(|status| after_write(&status))?;
         Ok(pb::TxnResponse { header: call.header(applied.revision), ..response })

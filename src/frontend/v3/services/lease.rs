@@ -3,10 +3,10 @@
 
 use crate::api::{Backend, Consistency};
 use crate::frontend::shared::access::Permit;
-use crate::frontend::v3::blocking;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};
+use crate::frontend::v3::responder::respond;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::store::v3::{Command, Error, Lease};
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -92,12 +92,12 @@ pub(crate) async fn time_to_live<B: Backend>(
     request: pb::LeaseTimeToLiveRequest,
 ) -> Result<Encoded> {
     let (view, permit) = call.read(Consistency::Linearizable, &may_use_leases).await?;
-    blocking::unless(call.caller.address(), !request.keys, move || {
+    respond(&call, !request.keys, move |call| {
         let (store, id) = (&view.store, request.id);
         let header = call.header(store.revision());
         let mut response = pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
         if let Some(lease) = store.lease(id) {
-            response.ttl = seconds_left(&call, &lease);
+            response.ttl = seconds_left(call, &lease);
             response.granted_ttl = lease.ttl;
         }
         if request.keys {
@@ -107,7 +107,7 @@ pub(crate) async fn time_to_live<B: Backend>(
             let visible = store.lease_keys(id).filter(|node| !node.is_hidden());
             response.keys = visible.map(|node| node.key.to_bytes()).collect();
         }
-        call.encode(response)
+        Ok(response)
     })
     .await
 }
@@ -115,10 +115,10 @@ pub(crate) async fn time_to_live<B: Backend>(
 /// Lists the leases whose keys the client may read.
 pub(crate) async fn leases<B: Backend>(call: Call<B>, _: pb::LeaseLeasesRequest) -> Result<Encoded> {
     let (view, permit) = call.read(Consistency::Linearizable, &may_use_leases).await?;
-    blocking::unless(call.caller.address(), false, move || {
+    respond(&call, false, move |call| {
         let visible = view.store.leases().filter(|lease| permit.may_read_lease(&view.store, lease.id));
         let leases = visible.map(|lease| pb::LeaseStatus { id: lease.id }).collect();
-        call.encode(pb::LeaseLeasesResponse { header: call.header(view.store.revision()), leases })
+        Ok(pb::LeaseLeasesResponse { header: call.header(view.store.revision()), leases })
     })
     .await
 }

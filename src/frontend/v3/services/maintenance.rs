@@ -88,9 +88,13 @@ pub(crate) async fn hash_kv<B: Backend>(
     let (view, _) = call.read(Consistency::Local, &Permit::is_root).await?;
     let header = call.header(view.store.revision());
     let revision = if request.revision > 0 { request.revision } else { view.store.revision() };
-    blocking::unless(call.caller.address(), false, move || {
+    blocking::cancellable(call.connection.id(), move |stop| {
         let mut hash = Xxh3::new();
-        for pair in view.store.range(&Range { keys: KeyRange::all(), revision, ..Range::default() })?.pairs {
+        for pair in view
+            .store
+            .range_until(&Range { keys: KeyRange::all(), revision, ..Range::default() }, stop)?
+            .pairs
+        {
             for bytes in [pair.key.as_bytes(), pair.value.as_deref().unwrap_or_default()] {
                 hash.update(&(bytes.len() as u64).to_le_bytes());
                 hash.update(bytes);

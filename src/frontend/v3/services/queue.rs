@@ -18,6 +18,7 @@ use super::{lease, render};
 use crate::api::{Backend, BackendError, Consistency, View};
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
+use crate::frontend::shared::shares::ClientId;
 use crate::frontend::v3::blocking;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
@@ -27,7 +28,6 @@ use crate::store::v3::{
     Applied, Command, Compare, Error, KeyRange, Op, OpResult, Put, Range, Relation, Target, Txn,
 };
 use bytes::Bytes;
-use std::net::IpAddr;
 use std::sync::Arc;
 use tonic::{Code, Status};
 
@@ -40,7 +40,7 @@ const WITHDRAWAL_ATTEMPTS: usize = 8;
 #[derive(Clone)]
 pub(super) struct Queue {
     pub(super) keys: KeyRange,
-    client: IpAddr,
+    client: ClientId,
 }
 
 /// The key of a client in a queue.
@@ -53,7 +53,7 @@ pub(super) struct Place {
 
 impl Queue {
     pub(super) fn named<B>(call: &Call<B>, name: &[u8]) -> Self {
-        Self { keys: KeyRange::prefix([name, b"/"].concat().into()), client: call.caller.address() }
+        Self { keys: KeyRange::prefix([name, b"/"].concat().into()), client: call.connection.id() }
     }
 
     pub(super) fn allows_read(&self, permit: &Permit) -> bool {

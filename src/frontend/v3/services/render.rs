@@ -11,8 +11,7 @@ use pb::response_op::Response;
 use std::sync::Arc;
 use tonic::Status;
 
-/// A larger response is encoded on another thread, in bytes.
-pub(super) const SMALL_RESPONSE_BYTES: usize = 256 * 1024;
+pub(super) use crate::frontend::v3::responder::SMALL_RESPONSE_BYTES;
 
 /// Upper bound of the numbers and tags of an encoded pair, in bytes.
 const PAIR_BYTES: usize = 64;

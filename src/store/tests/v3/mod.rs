@@ -1,6 +1,7 @@
 //! Tests of the v3 API of the store.
 
 mod both_apis;
+mod effort;
 mod limits;
 mod model;
 mod random;

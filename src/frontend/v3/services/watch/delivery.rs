@@ -13,6 +13,9 @@ use pb::watch_create_request::FilterType;
 /// Responses share a buffer up to this size, in bytes. Sending each alone costs more than encoding it.
 pub(super) const BUFFER_BYTES: usize = 16 << 10;
 
+/// The size of a larger batch is not measured, in bytes. That would delay other clients.
+const MEASURED_BYTES_MAX: usize = 4 << 20;
+
 pub(super) fn response<B: Backend>(call: &Call<B>, watch_id: i64, revision: i64) -> WatchResponse {
     WatchResponse { header: call.header(revision), watch_id, ..WatchResponse::default() }
 }
@@ -46,6 +49,8 @@ pub(super) struct Delivery {
     pub(super) batch: Batch,
     /// Whether it can be rendered without delaying other clients.
     pub(super) is_small: bool,
+    /// Upper bound of its size, unless that exceeds [`MEASURED_BYTES_MAX`].
+    pub(super) bytes: usize,
     /// The watch whose turn it is.
     pub(super) id: i64,
     later_ids: std::vec::IntoIter<i64>,
@@ -69,12 +74,14 @@ pub(super) enum Rendered {
 impl Delivery {
     pub(super) fn new(batch: Batch, id: i64, later_ids: Vec<i64>) -> Self {
         let mut bytes = 0;
-        let is_small =
-            batch.events().flat_map(|event| event.before.into_iter().chain(event.after)).all(|node| {
-                bytes += render::node_bytes(node, false);
-                bytes <= SMALL_RESPONSE_BYTES
-            });
-        Self { batch, is_small, id, later_ids: later_ids.into_iter(), sent: 0, reusable: None }
+        for node in batch.events().flat_map(|event| event.before.into_iter().chain(event.after)) {
+            bytes += render::node_bytes(node, false);
+            if bytes > MEASURED_BYTES_MAX {
+                break;
+            }
+        }
+        let is_small = bytes <= SMALL_RESPONSE_BYTES;
+        Self { batch, is_small, bytes, id, later_ids: later_ids.into_iter(), sent: 0, reusable: None }
     }
 
     /// Whether the present watch has got a fragment.

@@ -14,6 +14,7 @@ use crate::frontend::v3::blocking;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};
+use crate::frontend::v3::responder::memory_bytes;
 use crate::proto::v3::etcdserverpb::{self as pb, WatchResponse};
 use crate::store::v3::{Error, KeyRange, WatchItem};
 use bytes::Bytes;
@@ -250,9 +251,11 @@ impl<B: Backend> Session<B> {
             rendered = delivery.render(&self.call, options, buffer)?;
         } else {
             let (call, mut moved) = (self.call.clone(), std::mem::take(buffer));
-            let address = call.caller.address();
+            let (client, bytes) = (call.connection.id(), memory_bytes(&call, delivery.bytes));
+            let memory = Box::pin(call.app.client_memory.for_response(client, bytes)).await;
             let render = move || Ok((delivery.render(&call, options, &mut moved)?, delivery, moved));
-            (rendered, delivery, *buffer) = Box::pin(blocking::unless(address, false, render)).await?;
+            (rendered, delivery, *buffer) = Box::pin(blocking::unless(client, false, render)).await?;
+            buffer.memory = (buffer.count > 0).then(|| Box::new(memory));
         }
         watch.is_idle &= rendered == Rendered::Nothing;
         self.unsent = if rendered == Rendered::Fragment { Some(delivery) } else { delivery.for_next_watch() };

@@ -1,0 +1,160 @@
+//! The shortcuts that keep reads and deletes fast, and the estimate of the time for a command.
+
+use super::*;
+use crate::store::Node;
+use crate::store::revision_index::BLOCK_REVISIONS;
+use crate::store::tests::{LIMITS, check_invariants, ok, set};
+use crate::store::v3::{Cancellation, Compare, Next, Relation, Target, WatchHub, WatchItem};
+use rand::{RngExt as _, SeedableRng as _};
+use std::sync::Arc;
+
+const LONG: HistoryLimits = HistoryLimits { v3_bytes: 1 << 30, ..LIMITS };
+
+fn with_limits(limits: HistoryLimits) -> Store {
+    let mut store = Store::new(limits);
+    store.start_v3();
+    store
+}
+
+fn put_value(store: &mut Store, key: &str, length: usize) {
+    let put = Put { key: bytes(key), value: vec![0; length].into(), ..Put::default() };
+    apply(store, Command::Txn(Txn::of(Op::Put(put)))).unwrap();
+}
+
+#[test]
+fn large_changes_replace_any_number_of_small_ones_in_the_history() {
+    let mut store = with_limits(HistoryLimits { v3_bytes: 4 << 20, ..LIMITS });
+    (0..16_000).for_each(|_| put_value(&mut store, "k", 0));
+    for length in [3 << 20, 1 << 20, 1 << 20, 1 << 20, 0] {
+        put_value(&mut store, "k", length);
+        assert!(store.revisions().memory_bytes() <= 4 << 20);
+    }
+}
+
+#[test]
+fn old_reads_and_watches_find_their_changes_in_a_long_history() {
+    let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(1);
+    let (mut store, mut earlier) = (with_limits(LONG), Vec::new());
+    for step in 0..4 * BLOCK_REVISIONS {
+        let name = format!("/{}/{}", rng.random_range(0..9), rng.random_range(0..20));
+        let many = |at| Op::Put(Put { key: format!("/7/{at}").into(), ..Put::default() });
+        let command = match rng.random_range(0..200) {
+            0 => Command::Txn(Txn { success: (0..300).map(many).collect(), ..Txn::default() }),
+            1..5 => delete(prefix(&name[..3])),
+            5..40 => delete(KeyRange::single(bytes(&name))),
+            _ => put(&name, 0),
+        };
+        apply(&mut store, command).unwrap();
+        if step % 333 == 0 || store.revision() % BLOCK_REVISIONS == 0 {
+            earlier.push(store.clone());
+        }
+    }
+    let singles = (0..20).map(|at| KeyRange::single(format!("/3/{at}").into()));
+    let ranges: Vec<_> = ["/", "/3/", "/7/1", "/9/"].map(prefix).into_iter().chain(singles).collect();
+    let read = |store: &Store, keys: &KeyRange, revision| {
+        let found = store.range(&Range { keys: keys.clone(), revision, ..Range::default() }).unwrap();
+        (found.count, found.pairs)
+    };
+    for store in [restarted(&store, LONG), store] {
+        for keys in &ranges {
+            for then in &earlier {
+                assert_eq!(read(&store, keys, then.revision()), read(then, keys, 0), "{keys:?}");
+            }
+            let (mut hub, mut found) = (WatchHub::default(), Vec::new());
+            let stream = hub.open();
+            hub.add(stream, store.revisions(), 1, keys.clone(), 1500);
+            loop {
+                match hub.next(stream) {
+                    Next::Item(WatchItem::Events { batch, .. }) => {
+                        found.extend(batch.events().map(|it| it.revision));
+                    }
+                    Next::Searching => {}
+                    _ => break,
+                }
+            }
+            let expected = store.revisions().iter_from(1500).flat_map(|revision| revision.events(keys));
+            assert_eq!(found, expected.map(|event| event.revision).collect::<Vec<_>>(), "{keys:?}");
+        }
+    }
+}
+
+#[test]
+fn a_search_of_the_history_skips_the_changes_of_other_keys() {
+    let mut store = with_limits(LONG);
+    for step in 0..3 * BLOCK_REVISIONS {
+        let other = if step % 2 == 0 { "a" } else { "c" };
+        put_value(&mut store, if step % 1000 == 0 { "b" } else { other }, 0);
+    }
+    let keys = prefix("b");
+    let found: Vec<_> = store.revisions().changes_of(&keys, 3).map(|revision| revision.number).collect();
+    assert_eq!(found, [1002, 2002, 3002]);
+}
+
+#[test]
+fn a_cancelled_read_fails() {
+    let mut store = started();
+    put_value(&mut store, "a", 0);
+    let txn = Txn::of(Op::Range(Range::default()));
+    let (read, guard) = Cancellation::guard(|stop| store.read_txn_until(&txn, stop).err());
+    assert_eq!(read(), None);
+    drop(guard);
+    let (read, guard) = Cancellation::guard(|stop| store.read_txn_until(&txn, stop).err());
+    drop(guard);
+    assert_eq!(read(), Some(Error::Cancelled));
+}
+
+/// Three ways remove directories: one by one, as a chain, and in a walk. All must leave the same ones.
+#[test]
+fn a_delete_removes_exactly_the_empty_directories_of_v3() {
+    let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(2);
+    for _ in 0..100 {
+        let mut store = started();
+        apply(&mut store, Command::Grant { id: 1, ttl: 1 }).unwrap();
+        let mut keys = Vec::new();
+        for _ in 0..rng.random_range(1..30) {
+            let depth = rng.random_range(1..25);
+            let mut segment =
+                || if rng.random_ratio(1, 6) { ["/b", "/a-"][rng.random_range(0..2)] } else { "/a" };
+            let key = (0..depth).map(|_| segment()).collect::<String>() + "/k";
+            if rng.random_ratio(1, 8) {
+                ok(&mut store, &set(&key, ""));
+            } else {
+                apply(&mut store, put(&key, rng.random_range(0..2))).unwrap();
+            }
+            keys.push(key);
+        }
+        let range = prefix(&keys[0][..rng.random_range(1..=keys[0].len())]);
+        let (command, removed): (_, Vec<Arc<Node>>) = match rng.random_range(0..2) {
+            0 => (Command::Revoke(1), store.lease_keys(1).cloned().collect()),
+            _ => (delete(range.clone()), store.pairs(&range).cloned().collect()),
+        };
+        let mut expected: Vec<_> =
+            store.nodes().map(Arc::new).filter(|node| !removed.contains(node)).collect();
+        for dir in removed.iter().flat_map(|node| node.key.ancestors().rev()) {
+            let is_empty = expected.iter().filter(|node| dir.contains(&node.key)).count() == 1;
+            expected.retain(|node| !(node.key == dir && node.v3.by_v3 && is_empty));
+        }
+        let index = store.index();
+        apply(&mut store, command).unwrap();
+        check_invariants(&store);
+        assert_eq!(store.nodes().map(Arc::new).collect::<Vec<_>>(), expected);
+        assert_eq!(store.index(), index + removed.len() as u64);
+    }
+}
+
+#[test]
+fn the_cost_of_a_command_counts_directories_and_compared_bytes() {
+    let mut store = started();
+    for number in 0..100 {
+        put_value(&mut store, &format!("/s/{number}/addr"), 50_000);
+        put_value(&mut store, &format!("/s-{number}"), 0);
+    }
+    let compare = |target| {
+        let compare = Compare { keys: prefix("/s/"), relation: Relation::Equal, target };
+        Command::Txn(Txn { compare: vec![compare; 128], ..Txn::default() })
+    };
+    assert!(compare(Target::Version(1)).visits_ranges() && !put("/s/1", 0).visits_ranges());
+    assert_eq!(store.cost(&compare(Target::Version(1))), Ok(128 * 200));
+    assert_eq!(store.cost(&compare(Target::Value(vec![0; 50_000].into()))), Err(Error::TooManyOps));
+    assert!(store.cost(&delete(prefix("/s/"))).unwrap() > store.cost(&delete(prefix("/s-"))).unwrap());
+}
