@@ -10,6 +10,7 @@ use crate::frontend::shared::shares::Share;
 use crate::store::v3::Cancellation;
 use prost::Message;
 use std::sync::Arc;
+use tonic::Status;
 
 /// A larger response is encoded on another thread, in bytes.
 pub(super) const SMALL_RESPONSE_BYTES: usize = 256 * 1024;
@@ -24,6 +25,8 @@ const JSON_FACTOR: usize = 3;
 pub(super) struct Responder<'a, B> {
     call: &'a Call<B>,
     memory: Option<Share>,
+    /// The caller keeps its result while it waits.
+    keeps_result: bool,
 }
 
 /// A response, or the memory that it lacks, in bytes.
@@ -31,7 +34,7 @@ type Attempt = std::result::Result<Encoded, usize>;
 
 impl<'a, B: Backend> Responder<'a, B> {
     pub(super) fn new(call: &'a Call<B>) -> Self {
-        Self { call, memory: None }
+        Self { call, memory: None, keeps_result: false }
     }
 
     /// Renders and encodes a response. What is not cheap or not small runs on another thread. Returns
@@ -61,11 +64,26 @@ impl<'a, B: Backend> Responder<'a, B> {
             Box::pin(blocking::cancellable(client, work)).await?
         };
         if let Err(bytes) = attempt {
-            // The keys may grow in the meantime.
-            self.memory =
-                Some(Box::pin(call.app.client_memory.for_response(client, bytes + bytes / 8)).await);
+            self.memory = Some(Box::pin(self.wait_for(bytes)).await?);
         }
         Ok(attempt.ok())
+    }
+
+    async fn wait_for(&self, bytes: usize) -> Result<Share> {
+        let memory = &self.call.app.client_memory;
+        // The keys may grow in the meantime.
+        let share = memory.for_response(self.call.connection.id(), bytes + bytes / 8);
+        if !self.keeps_result {
+            return Ok(share.await);
+        }
+        // A result can hold deleted values, which no other limit counts.
+        let mut kept = memory.wait(bytes);
+        tokio::select! {
+            share = share => Ok(share),
+            () = kept.lost() => Err(Status::resource_exhausted(
+                "too many responses wait for memory; the request was applied",
+            )),
+        }
     }
 }
 
@@ -75,7 +93,8 @@ pub(super) async fn respond<B: Backend, R: Message + 'static>(
     is_cheap: bool,
     render: impl Fn(&Call<B>) -> Result<R> + Send + Sync + 'static,
 ) -> Result<Encoded> {
-    let (render, mut responder) = (Arc::new(render), Responder::new(call));
+    let (render, mut responder) =
+        (Arc::new(render), Responder { keeps_result: true, ..Responder::new(call) });
     loop {
         let render = Arc::clone(&render);
         if let Some(response) = responder.attempt(is_cheap, move |call, _| render(call)).await? {

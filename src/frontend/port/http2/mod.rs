@@ -266,11 +266,12 @@ fn start_call<B: Backend>(
     };
     let request = Request::from_parts(head, body);
     // Boxed, so that a long stream does not keep the memory of this future.
-    let response = Box::pin(respond(Arc::clone(app), request, state.clone(), stream.is_admitted));
+    let response = respond(Arc::clone(app), request, state.clone(), stream.is_admitted);
+    // A client that does not read its response must not keep the memory for uploads.
+    let response = Box::pin(futures_util::FutureExt::inspect(response, move |_| drop(memory)));
     spawner.spawn(stream.is_short, async move {
         let Streams { unsent, window, .. } = &*stream.streams;
         let result = response::send(response, reply, unsent, || window.extend(&unread, unsent)).await;
-        drop(memory);
         stream.end(result);
     });
 }

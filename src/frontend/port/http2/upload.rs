@@ -18,7 +18,7 @@ pub(super) fn may_be_large(path: &str) -> bool {
 }
 
 /// Returns a body that begins when there is memory for its message. The caller must keep the second value
-/// until the call ends.
+/// until the response is ready.
 pub(super) fn wait_for_memory(
     mut body: RequestBody,
     memory: Arc<ClientMemory>,
