@@ -50,7 +50,7 @@ def pause_others(ctx, members):
 
 def resume(ctx, member, others):
     """Returns when the member has applied all writes that it still had."""
-    time.sleep(0.2)  # the member must notice that its clients are gone
+    time.sleep(0.8)  # with HTTP/1.1, the member needs 0.2 s to notice that a client is gone
     for other in others:
         other.resume()
     ctx.wait_healthy([member, *others])
