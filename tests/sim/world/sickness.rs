@@ -160,17 +160,22 @@ impl World {
             member.disk.sync_takes_ms = ms + self.rng.random_range(0..ms / 2);
         }
         self.live_for(15_000);
+        assert_eq!(self.status_of(leader).term, term, "there was an election");
         for member in &mut self.members {
             member.disk.sync_takes_ms = 0;
         }
-        // The disks finish their writes at different times.
+        // The disks finish their writes at different times, so a leader that is last may hand over.
         self.live_for(3 * ms);
-        assert_eq!(self.status_of(leader).term, term, "there was an election");
     }
 
     fn leader_is_killed(&mut self, leader: usize, follower: usize) {
-        self.stop(leader, self.now + 2_000, false);
-        self.expect_write(follower, 250);
+        let (term, killed) = (self.status_of(leader).term, self.now);
+        self.stop(leader, killed + 2_000, false);
+        self.expect_write(follower, 2_500);
+        // Four voters can split two against two. The next election then follows after the normal timeout.
+        let was_split = self.members.len() > 3 && self.status_of(follower).term > term + 1;
+        self.coverage.note_many("split votes after a kill", u64::from(was_split));
+        assert!(was_split || self.now - killed <= 250, "a write took {} ms", self.now - killed);
     }
 
     fn one_link_is_refused(&mut self, leader: usize, follower: usize) {
