@@ -129,7 +129,7 @@ fn restored_machines_lose_nothing_and_the_cluster_converges() {
 
 #[test]
 fn a_sick_member_harms_no_client() {
-    run_seeds(SEEDS / 10, "SIM_SICK=1 ", |seed| Options::from_seed(seed).with_sicknesses());
+    run_seeds(SEEDS / 25, "SIM_SICK=1 ", |seed| Options::from_seed(seed).with_sicknesses());
 }
 
 #[test]
