@@ -178,7 +178,7 @@ test("the page of a killed leader shows its successor within two seconds of the 
     try {
       await until(async () => ![leader, undefined].includes(await cluster.leader()));
       await successor.waitFor({ timeout: 2000 });
-      assert.match(await stateOf(page, leader).textContent(), /does not respond/);
+      await stateOf(page, leader).filter({ hasText: "does not respond" }).waitFor({ timeout: 2000 });
       await page.getByRole("navigation").getByRole("link", { name: "Keys" }).click();
       await cluster.keys("PUT", "/after-the-failover", { value: "1" });
       await page.getByText("after-the-failover").waitFor();

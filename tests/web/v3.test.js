@@ -220,18 +220,17 @@ test("without v2, the page shows all keys through v3", async (context) => {
   assert.deepEqual(await views.allTextContents(), ["Cluster", "v3", "Help"]);
 });
 
-test("the page says why there is no v3", async (context) => {
+test("the page shows v3 while a founder is missing, and otherwise says why there is none", async (context) => {
   const cluster = await Cluster.start(3, [], { running: 2 });
   context.after(() => cluster.stop());
   const [{ url }, , late] = cluster.members;
   const page = await open(context, `${url}/#/v3`);
-  await page.getByRole("status").filter({ hasText: "etcdctl upgrade finish" }).waitFor();
-  assert.equal((await fetch(`${url}/debug/v3/keys`)).status, 503);
-  await cluster.restart(late);
   await page.getByText("There are no such keys.").waitFor();
+  await cluster.restart(late);
 
   // These states would need another program and an etcd.
-  for (const [state, text] of [["notCompiled", "without the cargo feature"], ["migrating", "after the cut-over"]]) {
+  const texts = { off: "After an upgrade", notCompiled: "without the cargo feature", migrating: "after the cut-over" };
+  for (const [state, text] of Object.entries(texts)) {
     const status = await (await fetch(`${url}/v2/status`)).json();
     await page.route(`${url}/v2/status`, (route) => route.fulfill({ json: { ...status, v3: { ...status.v3, state } } }));
     await page.getByText(text).waitFor();

@@ -28,7 +28,7 @@ pub fn tree_key(name: Bytes) -> Option<Key> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(
-        "etcdserver: the v3 API is off until all members have started and any upgrade or migration is finished: etcdctl upgrade finish"
+        "etcdserver: the v3 API is off until a majority has started and any upgrade or migration is finished: etcdctl upgrade finish"
     )]
     NotStarted,
     #[error("etcdserver: mvcc: required revision has been compacted")]

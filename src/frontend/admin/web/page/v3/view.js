@@ -30,8 +30,8 @@ function Unavailable({ client, state }) {
     return html`<p class="message warning" role="status">The program of this member was built without the cargo feature <code>v3</code>, or is too old.</p>`;
   }
   return html`
-    <p class="message warning" role="status">v3 is off. A new cluster turns it on when all its members have started. After an
-      upgrade, or if a member started late, run <code>etcdctl upgrade finish</code>. Older versions of Quorate cannot use the data afterwards.</p>
+    <p class="message warning" role="status">v3 is off. A new cluster turns it on when a majority of its members has started.
+      After an upgrade, run <code>etcdctl upgrade finish</code>. Older versions of Quorate cannot use the data afterwards.</p>
     <${Commands} client=${client} items=${[{ what: "Turn v3 on", curl: ["/v2/upgrade", "-XPOST"], etcdctl: "upgrade finish" }]} />`;
 }
 
