@@ -2,7 +2,7 @@
 # Finishes a release: checks that everything is prepared, writes the checksums, and creates the tag.
 # CONTRIBUTING.md describes the steps before and after.
 #
-#   deploy/release.sh 0.1.0
+#   deploy/release.sh 0.2.0
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 

@@ -91,7 +91,7 @@ pub(super) async fn connect(
 /// Describes the failure of the first call on a new connection.
 fn no_answer(status: &Status) -> String {
     if status.code() == tonic::Code::Unimplemented && status.message().is_empty() {
-        return "it does not know this protocol; if it is a member of release bbf44a1, upgrade it".to_owned();
+        return "it does not know this protocol; if it runs the first release, upgrade it".to_owned();
     }
     // A status that a member has sent has no source.
     let hint = if status.source().is_some() { PROXY_HINT } else { "" };

@@ -47,7 +47,7 @@ pub(crate) fn decode(entry: &Entry) -> Result<(ConfChangeV2, CommandEntry), Stri
     Ok((configuration, context))
 }
 
-/// In logs of release bbf44a1, the context is only a batch. That is never a valid command entry,
+/// In logs of the first release, the context is only a batch. That is never a valid command entry,
 /// because `Request::change` has the number of `Batch::version`, but another wire type.
 fn decode_context(context: &[u8]) -> Result<CommandEntry, String> {
     CommandEntry::decode(context).or_else(|error| {

@@ -1,4 +1,4 @@
-//! Converts the data of release bbf44a1, whose members had no keys and no command versions.
+//! Converts the data of the first release, whose members had no keys and no command versions.
 //!
 //! There, the incarnation of a member was a random number, which all members recorded. Now it is the
 //! fingerprint of a key. The key is derived from the old number, so each member can compute the new
@@ -79,7 +79,7 @@ pub(super) fn convert_identity(dir: &DataDir, identity: &mut Identity) -> Result
         identity.incarnation = MemberKey::new(&identity.key.0).fingerprint();
         dir.replace_identity(identity)?;
         tracing::warn!(
-            "converted a data directory of release bbf44a1. Members of that release cannot talk to this one: \
+            "converted a data directory of the first release. Members of that release cannot talk to this one: \
              stop all of them, and start them with this program"
         );
     }
