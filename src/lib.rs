@@ -58,7 +58,6 @@
 #[macro_use]
 mod crash;
 
-mod api;
 mod auth;
 mod discovery;
 mod embed;
@@ -67,6 +66,8 @@ mod frontend;
 #[allow(deprecated)]
 pub mod legacy;
 mod limits;
+mod logging;
+mod member;
 mod proto;
 mod replica;
 mod server;
@@ -88,10 +89,10 @@ const COMMIT: &str = match option_env!("QUORATE_COMMIT") {
     None => "unknown",
 };
 
-pub use api::Member;
 #[cfg(feature = "v3")]
 pub use embed::v3;
 pub use embed::{Client, ClientBuilder, Error, Event, KeepAlive, Leadership, Listing, Node, Watch};
+pub use member::Member;
 pub use server::config::Config;
 pub use server::{Server, ServerError, StartError};
 pub use store::Action;
@@ -130,8 +131,8 @@ pub mod internals {
     /// The commit of the source.
     pub const COMMIT: &str = crate::COMMIT;
 
-    pub mod api {
-        pub use crate::api::*;
+    pub mod member {
+        pub use crate::member::*;
     }
     pub mod auth {
         pub use crate::auth::*;

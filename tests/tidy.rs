@@ -16,12 +16,16 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("tls", &["limits"]),
     ("limits", &[]),
     ("transport", &["limits", "proto", "tls"]),
-    ("api", &["auth", "replica", "store"]),
-    ("frontend", &["api", "auth", "discovery", "limits", "proto", "replica", "store", "tls", "transfer"]),
-    ("transfer", &["api", "auth", "v2_client", "proto", "replica", "storage", "store", "tls"]),
+    ("logging", &[]),
+    ("member", &["auth", "limits", "logging", "proto", "replica", "storage", "store", "tls", "transport"]),
+    (
+        "frontend",
+        &["member", "auth", "discovery", "limits", "logging", "proto", "replica", "store", "tls", "transfer"],
+    ),
+    ("transfer", &["member", "auth", "v2_client", "proto", "replica", "storage", "store", "tls"]),
     ("discovery", &["v2_client", "tls"]),
-    ("legacy", &["api", "v2_client", "replica", "server", "store"]),
-    ("embed", &["api", "frontend", "v2_client", "proto", "replica", "server", "store", "tls"]),
+    ("legacy", &["member", "v2_client", "replica", "server", "store"]),
+    ("embed", &["member", "frontend", "v2_client", "proto", "replica", "server", "store", "tls"]),
     ("v2_client", &["tls"]),
     ("tools", &["v2_client", "discovery", "embed", "tls", "transfer"]),
     ("crash", &[]),
@@ -29,12 +33,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
 ];
 
 /// What the server may use: everything but the tools and the client.
-const SERVER: [&str; 12] = [
-    "api",
+const SERVER: [&str; 13] = [
+    "member",
     "auth",
     "discovery",
     "frontend",
     "limits",
+    "logging",
     "proto",
     "replica",
     "storage",
@@ -123,7 +128,7 @@ fn modules_use_only_allowed_modules() {
 
 #[test]
 fn used_modules_are_found() {
-    assert_eq!(used_modules("use crate::server::Handle;"), BTreeSet::from(["server".to_owned()]));
+    assert_eq!(used_modules("use crate::member::Handle;"), BTreeSet::from(["server".to_owned()]));
     assert_eq!(
         used_modules("use crate::{frontend, store::Key};"),
         BTreeSet::from(["frontend".to_owned(), "store".to_owned()])
@@ -302,9 +307,9 @@ fn the_reference_has_all_routes_parameters_and_error_codes() {
 fn imports_are_found() {
     assert_eq!(use_paths("crate::a::{b::{C, D}, e}"), ["crate::a::b::C", "crate::a::b::D", "crate::a::e"]);
     let src = root().join("src");
-    let driver = imports(&src, &src.join("server/core/driver.rs"));
-    assert!(driver.contains(&src.join("server/core/context.rs")));
-    assert!(driver.contains(&src.join("server/watch/mod.rs")));
+    let driver = imports(&src, &src.join("member/core/driver.rs"));
+    assert!(driver.contains(&src.join("member/core/context.rs")));
+    assert!(driver.contains(&src.join("member/watch/mod.rs")));
     assert!(driver.contains(&src.join("store/mod.rs")));
 }
 

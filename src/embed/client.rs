@@ -3,7 +3,8 @@
 use super::error::Error;
 #[cfg(feature = "v3")]
 use super::v3;
-use crate::server::{Handle, Server};
+use crate::member::Handle;
+use crate::server::Server;
 use crate::v2_client;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,6 +1,6 @@
 //! The error of a request.
 
-use crate::api::{BackendError, MembersError};
+use crate::member::{BackendError, MembersError};
 use crate::replica::ChangeError;
 use crate::store::{ErrorCode, StoreError};
 use crate::v2_client::{self, ApiError, EndpointError, FailureKind};

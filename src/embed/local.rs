@@ -3,11 +3,11 @@
 use super::error::Error;
 use super::operations::{Condition, Depth, Read, Write};
 use super::types::{Event, Node};
-use crate::api::{
+use crate::member::Handle;
+use crate::member::{
     Backend as _, BackendError, ClockReading, Consistency, Member, Watch as _, WatchItem, WatchRequest,
 };
 use crate::replica::MemberChange;
-use crate::server::Handle;
 use crate::store::{self, Command, Compare, Key};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use super::client::{Client, Connection};
 use super::error::Error;
 use super::{local, remote};
-use crate::api::Member;
+use crate::member::Member;
 use crate::replica::MemberChange;
 
 impl Client {

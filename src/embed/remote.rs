@@ -3,7 +3,7 @@
 use super::error::Error;
 use super::operations::{Condition, Depth, Read, Write};
 use super::types::{Event, Node};
-use crate::api::Member;
+use crate::member::Member;
 use crate::store::{Action, ErrorCode};
 use crate::v2_client::{self, Client, DeleteOptions, GetOptions, Response, SetOptions};
 use futures_util::stream::{BoxStream, StreamExt as _};

@@ -11,7 +11,7 @@ use super::v2::keys::event_stream;
 use super::v2::keys::listing::Listing;
 use super::v2::keys::params::{self, KeysMethod, KeysRequest, ReadRequest};
 use super::v2::keys::render::{self, NodeRenderer};
-use crate::api::{ClockReading, Summary, View};
+use crate::member::{ClockReading, Summary, View};
 use crate::store::{ClusterTime, Event, HistoryLimits, Key, Node, Store, StoreError};
 use bytes::Bytes;
 use hyper::{Method, Uri};

@@ -4,11 +4,11 @@
 use super::http::route::{Route, route};
 use super::v2::keys::params::{self, KeysMethod};
 use super::v2::keys::render;
-use crate::api::{
+use crate::auth::Auth;
+use crate::member::{
     Alarm, Backend, BackendError, ClockReading, Consistency, Member, MembersError, Status, Summary, Traffic,
     View, Watch, WatchEvent, WatchItem, WatchRequest, Written,
 };
-use crate::auth::Auth;
 use crate::replica::{ChangeError, MemberChange};
 use crate::store::{
     ClusterTime, Command, ErrorCode, Event, HistoryLimits, Outcome, Store, StoreError, WatcherHub, WatcherId,

@@ -1,9 +1,8 @@
 //! Requests to a member in the same process.
 
 use super::watch::{Event, NodeWatch, Watch, WatchRequest};
-use crate::api::{self, Backend as _, ClockReading, Member, Status, Summary, Traffic, View};
+use crate::member::{self, Backend as _, ClockReading, Member, Status, Summary, Traffic, View};
 use crate::replica::{ChangeError, MemberChange};
-use crate::server;
 use crate::store::{self, Command, Key, StoreError};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -71,42 +70,42 @@ pub enum BackendError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// No quorum responded in time. A write may still be applied.
-    #[error("{}", api::BackendError::Timeout)]
+    #[error("{}", member::BackendError::Timeout)]
     Timeout,
     /// There was no leader. A write was not applied.
-    #[error("{}", api::BackendError::NoLeader)]
+    #[error("{}", member::BackendError::NoLeader)]
     NoLeader,
     /// The member is shutting down.
-    #[error("{}", api::BackendError::Stopped)]
+    #[error("{}", member::BackendError::Stopped)]
     Stopped,
     /// The queue of the member is full. A write was not applied.
-    #[error("{}", api::BackendError::Overloaded)]
+    #[error("{}", member::BackendError::Overloaded)]
     Overloaded,
     /// The disks of too many members are nearly full.
-    #[error("{}", api::BackendError::NoSpace)]
+    #[error("{}", member::BackendError::NoSpace)]
     NoSpace,
     /// The keyspace has reached its quota.
-    #[error("{}", api::BackendError::Quota)]
+    #[error("{}", member::BackendError::Quota)]
     Quota,
     /// The state of the member differs from that of the others.
-    #[error("{}", api::BackendError::Corrupt)]
+    #[error("{}", member::BackendError::Corrupt)]
     Corrupt,
     /// The member was removed from its cluster. A write may still be applied.
-    #[error("{}", api::BackendError::Removed)]
+    #[error("{}", member::BackendError::Removed)]
     Removed,
 }
 
 impl BackendError {
-    fn of(error: api::BackendError) -> Self {
+    fn of(error: member::BackendError) -> Self {
         match error {
-            api::BackendError::Store(error) => Self::Store(error),
-            api::BackendError::NoLeader => Self::NoLeader,
-            api::BackendError::Stopped => Self::Stopped,
-            api::BackendError::Overloaded => Self::Overloaded,
-            api::BackendError::NoSpace => Self::NoSpace,
-            api::BackendError::Quota => Self::Quota,
-            api::BackendError::Corrupt => Self::Corrupt,
-            api::BackendError::Removed => Self::Removed,
+            member::BackendError::Store(error) => Self::Store(error),
+            member::BackendError::NoLeader => Self::NoLeader,
+            member::BackendError::Stopped => Self::Stopped,
+            member::BackendError::Overloaded => Self::Overloaded,
+            member::BackendError::NoSpace => Self::NoSpace,
+            member::BackendError::Quota => Self::Quota,
+            member::BackendError::Corrupt => Self::Corrupt,
+            member::BackendError::Removed => Self::Removed,
             // A timeout promises nothing about a write, so it is safe for all newer errors.
             _ => Self::Timeout,
         }
@@ -126,7 +125,7 @@ pub enum MembersError {
 
 /// Sends requests to a [`Node`](super::Node). Clones are cheap and refer to the same member.
 #[derive(Clone)]
-pub struct Handle(pub(super) server::Handle);
+pub struct Handle(pub(super) member::Handle);
 
 impl Handle {
     /// Sets a key, optionally with a time to live. Returns when a quorum has the write on disk.
@@ -170,8 +169,8 @@ impl Backend for Handle {
 
     async fn change_members(&self, change: MemberChange) -> Result<Member, MembersError> {
         self.0.change_members(change).await.map_err(|error| match error {
-            api::MembersError::Refused(error) => error.into(),
-            api::MembersError::Backend(error) => BackendError::of(error).into(),
+            member::MembersError::Refused(error) => error.into(),
+            member::MembersError::Backend(error) => BackendError::of(error).into(),
         })
     }
 
@@ -181,8 +180,8 @@ impl Backend for Handle {
 
     async fn read(&self, consistency: Consistency) -> Result<Arc<View>, BackendError> {
         let consistency = match consistency {
-            Consistency::Linearizable => api::Consistency::Linearizable,
-            Consistency::Local => api::Consistency::Local,
+            Consistency::Linearizable => member::Consistency::Linearizable,
+            Consistency::Local => member::Consistency::Local,
         };
         self.0.read(consistency).await.map_err(BackendError::of)
     }
@@ -193,7 +192,7 @@ impl Backend for Handle {
 
     fn watch(&self, request: WatchRequest) -> Result<NodeWatch, StoreError> {
         let WatchRequest { key, recursive, stream, since } = request;
-        self.0.watch(api::WatchRequest { key, recursive, stream, since }).map(NodeWatch)
+        self.0.watch(member::WatchRequest { key, recursive, stream, since }).map(NodeWatch)
     }
 
     fn clock(&self) -> ClockReading {
@@ -213,7 +212,7 @@ impl Backend for Handle {
     }
 
     fn metrics(&self, out: &mut String) {
-        let mut metrics = api::Metrics::default();
+        let mut metrics = member::Metrics::default();
         self.0.metrics(&mut metrics);
         out.extend(metrics.encode());
     }

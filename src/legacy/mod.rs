@@ -33,7 +33,7 @@ pub use watch::{Event, NodeWatch, Notice, Watch, WatchItem, WatchRequest};
 pub mod unstable {
     #[doc(hidden)]
     pub use crate::{
-        api::{Alarm, ClockReading, Status, Summary, Traffic, View},
+        member::{Alarm, ClockReading, Status, Summary, Traffic, View},
         replica::{ChangeError, MemberChange},
         server::config::Bootstrap,
         store::{ClusterTime, Compare, ErrorCode, Node},

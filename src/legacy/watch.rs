@@ -1,7 +1,7 @@
 //! Events and watches of a member in the same process.
 
-use crate::api::{self, ClockReading, Watch as _};
-use crate::server::ServerWatch;
+use crate::member::ServerWatch;
+use crate::member::{self, ClockReading, Watch as _};
 use crate::store::{self, Action, ClusterTime, Key};
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock};
@@ -98,13 +98,13 @@ impl Watch for NodeWatch {
 
     async fn next(&mut self) -> Option<WatchItem> {
         Some(match self.0.next().await? {
-            api::WatchItem::Event(item) => {
+            member::WatchItem::Event(item) => {
                 let notice =
                     Notice { event: Event::of(&item.event), clock: item.clock, rendered: OnceLock::new() };
                 WatchItem::Event(Arc::new(notice))
             }
-            api::WatchItem::Lagged { delivered } => WatchItem::Lagged { delivered },
-            api::WatchItem::Cleared => WatchItem::Cleared,
+            member::WatchItem::Lagged { delivered } => WatchItem::Lagged { delivered },
+            member::WatchItem::Cleared => WatchItem::Cleared,
         })
     }
 }

@@ -72,13 +72,7 @@ pub enum StartError {
     #[error("no member of the running cluster answers, so this member cannot join it: {0}")]
     NoAnswer(String),
     /// This member lost log entries that it acknowledged.
-    #[error(
-        "the other members know member {id:x} with another data directory. Log entries that the member acknowledged are \
-         missing in this one, so it must not vote. Put the old data directory back; or remove the member with \
-         `etcdctl member remove {id:x}`, add it again with `etcdctl member add`, and start it with an empty data \
-         directory and -initial-cluster-state existing. If the others have no leader, first start one that has its \
-         data with -force-new-cluster"
-    )]
+    #[error("{}", crate::member::peers::participation::replaced_message(*id))]
     Replaced {
         /// The id of this member.
         id: u64,

@@ -19,35 +19,26 @@
 //!
 //! Everything that all members must agree on is decided in `replica` and `store`, not here.
 
-mod alarms;
+mod addresses;
 pub mod config;
-mod core;
-mod disk;
 mod error;
-mod handle;
-mod log;
 mod memory;
-mod peers;
+mod peer_routes;
 mod preflight;
 #[cfg(feature = "server")]
 mod process;
 mod running;
 mod start;
 mod starting;
-mod stats;
 mod tls;
-mod watch;
 mod wiring;
 
-pub use error::{ServerError, StartError};
-pub use handle::Handle;
 #[cfg(feature = "server")]
-pub use log::print_problem;
+pub use crate::logging::print_problem;
+pub use error::{ServerError, StartError};
 #[cfg(feature = "server")]
 pub use preflight::dry_run;
 #[cfg(feature = "server")]
 pub use process::serve;
 pub use running::Server;
-pub use start::ids;
 pub use start::restore::{RestoreError, Restored, restore};
-pub use watch::ServerWatch;

@@ -43,7 +43,7 @@ pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(
 /// may be running, so its ports and its data directory may be in use.
 #[cfg(feature = "server")]
 pub fn dry_run(mut config: Config, warnings: &mut Vec<String>) -> Result<(), StartError> {
-    super::log::check_outputs(&config.log_outputs).map_err(ConfigError)?;
+    crate::logging::check_outputs(&config.log_outputs).map_err(ConfigError)?;
     check(&mut config, warnings)?;
     let mut taken: Vec<SocketAddr> = Vec::new();
     for (urls, fallback, what) in [

@@ -1,25 +1,25 @@
 //! Starts and stops a member.
 
+use super::addresses;
 use super::config::{Config, HttpUrl};
-use super::core::input::DriverInput;
-use super::core::thread::{CoreRuntime, register_listeners};
 use super::error::{ServerError, StartError};
-use super::handle::Handle;
 use super::memory::client_memory_bytes;
-use super::peers::addresses;
-use super::peers::clocks::ClockComparison;
-use super::peers::connections::Peers;
-use super::peers::inbox::MemberInbox;
-use super::peers::routes;
+use super::peer_routes;
 use super::start::bootstrap;
 use super::start::listen::listen;
 use super::start::restore::restore_in_place;
 use super::starting::Frontend;
 use super::tls::TlsPorts;
 use super::wiring::StartedMember;
-use crate::api::{Backend as _, Status};
 use crate::frontend;
 use crate::limits::LogLimit;
+use crate::member::core::input::DriverInput;
+use crate::member::core::thread::{CoreRuntime, register_listeners};
+use crate::member::handle::Handle;
+use crate::member::peers::clocks::ClockComparison;
+use crate::member::peers::connections::Peers;
+use crate::member::peers::inbox::MemberInbox;
+use crate::member::{Backend as _, Status};
 use crate::replica::{COMMAND_VERSION, Input};
 use crate::storage::DataDir;
 use crate::tls::Listener;
@@ -249,7 +249,7 @@ impl Server {
             replaced_log: LogLimit::new(1),
         };
         let handle = started.handle;
-        let routes = routes::routes(handle.clone());
+        let routes = peer_routes::routes(handle.clone());
         let transport = {
             let _core = started.core.enter();
             let listeners = register_listeners(peer_listeners).map_err(StartError::Thread)?;

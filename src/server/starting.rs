@@ -4,16 +4,16 @@
 //! members. Meanwhile `/health` already responds, and the requests of clients wait for
 //! [`Backend::announced`].
 
-use super::handle::Handle;
-use super::log;
-use super::start::ids;
 use super::tls::TlsPorts;
-use super::watch::ServerWatch;
-use crate::api::{
+use crate::auth::{Auth, TokenChange};
+use crate::logging;
+use crate::member::handle::Handle;
+use crate::member::ids;
+use crate::member::watch::ServerWatch;
+use crate::member::{
     Backend, BackendError, ClockReading, Consistency, Member, MembersError, Metrics, Status, Summary,
     Traffic, V3Error, View, WatchRequest, WatchStream, Written,
 };
-use crate::auth::{Auth, TokenChange};
 use crate::replica::{MemberChange, MigrationStep};
 use crate::store::{ClusterTime, Command, ErrorCode, Key, StoreError, v3};
 use std::sync::Arc;
@@ -151,7 +151,7 @@ impl Backend for Frontend {
     }
 
     fn set_log_level(&self, level: &str) -> Result<(), String> {
-        log::set_level(level)
+        logging::set_level(level)
     }
 
     fn metrics(&self, metrics: &mut Metrics) {

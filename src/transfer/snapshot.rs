@@ -8,8 +8,8 @@
 
 use super::backup::head_of;
 use super::bolt::{Item, Writer};
-use crate::api::{Status, View};
 use crate::auth::{Auth, Grant, ROOT};
+use crate::member::{Status, View};
 use crate::proto::etcd::{KeyValue, Lease, Permission, Role, User, UserOptions};
 use crate::proto::state::record::Body;
 use crate::proto::state::{self, Head, Record};

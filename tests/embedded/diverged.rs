@@ -3,7 +3,7 @@
 
 use crate::support::cluster::Cluster;
 use quorate::StartError;
-use quorate::internals::api::{
+use quorate::internals::member::{
     Alarm, Backend as _, BackendError, Consistency, Metrics, Watch as _, WatchRequest,
 };
 use quorate::internals::proto::state::record::Body;

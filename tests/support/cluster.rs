@@ -1,8 +1,8 @@
 //! A cluster whose members run inside the test's process.
 
 use super::process::free_port;
-use quorate::internals::api::Backend as _;
-use quorate::internals::server::Handle;
+use quorate::internals::member::Backend as _;
+use quorate::internals::member::Handle;
 use quorate::{Config, Server, StartError};
 use std::path::Path;
 use std::time::{Duration, Instant};

@@ -1,7 +1,7 @@
 //! One call of a method, and the meaning of its errors.
 
-use crate::api::BackendError;
 use crate::embed::error::Error;
+use crate::member::BackendError;
 use crate::proto::v3::etcdserverpb as pb;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};

@@ -1,10 +1,10 @@
 //! `GET /v2/backup`: all keys, in the format of [`crate::transfer::backup`].
 
-use crate::api::{Backend, Consistency};
 use crate::frontend::http::chunks::Aborted;
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::download::{self, Sender};
+use crate::member::{Backend, Consistency};
 use crate::transfer::backup::{BackupStream, OMITTED_HEADER};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;

@@ -1,12 +1,12 @@
 //! Health checks: `/health` of etcd, `/livez` and `/readyz` as in Kubernetes, and `/ok-to-stop` for
 //! restarts. They use only what the member knows already, so the responses never wait.
 
-use crate::api::{Alarm, Backend, BackendError};
 use crate::frontend::http::compat::form;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::http::route::Rejection;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::readiness::{Check, needs_cluster, readiness};
+use crate::member::{Alarm, Backend, BackendError};
 use hyper::{Method, StatusCode};
 use std::fmt::Write as _;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! `/config/local/log` of etcd: changes the log level of this member until it restarts.
 
-use crate::api::Backend;
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::request_body;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
+use crate::member::Backend;
 use hyper::{Request, StatusCode};
 use serde::Deserialize;
 

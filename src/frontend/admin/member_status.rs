@@ -5,11 +5,11 @@
 //! seconds. IDs are hexadecimal, as in `/v2/members`.
 
 use super::v3_lists::Availability;
-use crate::api::{Backend, Member, Summary, Traffic};
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::{BOUNDED_BUCKETS, Counters, FAILURE_STATUSES, RequestKind};
 use crate::frontend::shared::readiness::is_healthy;
+use crate::member::{Backend, Member, Summary, Traffic};
 use crate::store::ClusterTime;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};

@@ -2,11 +2,11 @@
 //! dashboards work. The names of other metrics begin with `quorate_`.
 
 use super::process::Process;
-use crate::api::{Backend, DurationCounts, Metrics, PeerTraffic, Traffic};
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::{Counters, FAILURE_STATUSES, FIRST_BOUND, Operation, RequestKind};
 use crate::frontend::shared::readiness::is_healthy;
+use crate::member::{Backend, DurationCounts, Metrics, PeerTraffic, Traffic};
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use std::sync::atomic::{AtomicU64, Ordering};

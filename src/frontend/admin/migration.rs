@@ -8,7 +8,6 @@
 //! - `POST` requests the cut-over; with `force=true`, even if the etcd does not answer.
 //! - `DELETE` ends it, and empties the cluster.
 
-use crate::api::{Backend, Consistency};
 use crate::frontend::http::compat::form;
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::request_body;
@@ -16,6 +15,7 @@ use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::access;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
+use crate::member::{Backend, Consistency};
 use crate::replica::{MigrationCutOver, MigrationPhase, MigrationSource, MigrationStep};
 use crate::store::Event;
 use crate::transfer::migration::{left_behind, split_credentials};

@@ -1,8 +1,8 @@
 //! `/debug/requests`: a JSON document for `etcdctl top` and for people.
 
-use crate::api::Backend;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
+use crate::member::Backend;
 use hyper::StatusCode;
 
 /// Responds to `/debug/requests`.

@@ -1,13 +1,13 @@
 //! `/version` and `/debug/vars`.
 
 use super::process::Process;
-use crate::api::Backend;
 use crate::discovery::redact;
 use crate::frontend::http::compat::json;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::config::V3_VERSION;
 use crate::frontend::shared::readiness::state;
+use crate::member::Backend;
 use bytes::BytesMut;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT, VARY};

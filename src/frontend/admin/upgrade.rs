@@ -1,8 +1,8 @@
 //! `/v2/upgrade`: which command version the cluster uses, see `replica::state::version`.
 
-use crate::api::Backend;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
+use crate::member::Backend;
 use hyper::{Method, StatusCode};
 use serde_json::json;
 

@@ -2,9 +2,9 @@
 
 use super::incoming::Incoming;
 use super::response::{self, Response};
-use crate::api::Backend;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::client_memory::ClientMemory;
+use crate::member::Backend;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use http_body_util::BodyExt as _;

@@ -2,12 +2,12 @@
 
 use super::connection;
 use super::places::Places;
-use crate::api::Backend;
 use crate::frontend::shared::affinity::CoreRuntime;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::config::ServeConfig;
 use crate::frontend::shared::state::{Client, ServerState};
 use crate::limits::LogLimit;
+use crate::member::Backend;
 use crate::tls::Listener;
 use rustix::process::{Resource, getrlimit};
 use std::io;

@@ -16,13 +16,13 @@ use super::http2;
 use super::large_head::HEAD_BYTES_MAX;
 use super::places::Place;
 use super::stream::{Limits, TimedStream};
-use crate::api::Backend;
 use crate::frontend::http::chunks::Events;
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::shared::affinity::{Affinity, Migrate};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::ConnectionCount;
 use crate::frontend::shared::state::{Client, ConnectionState, ServerState};
+use crate::member::Backend;
 use crate::tls::{RemoteCertificate, Socket, TlsPort};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -309,7 +309,7 @@ mod tests {
             head.push(client.read_u8().await.unwrap());
         }
         assert!(head.starts_with(b"HTTP/1.1 200 OK\r\n"));
-        member.end_watches(&crate::api::WatchItem::Cleared);
+        member.end_watches(&crate::member::WatchItem::Cleared);
         let (sent, result) = serving.await.unwrap();
         assert!(sent && result.is_err(), "a watch for one event is aborted");
         drop(running);

@@ -1,7 +1,6 @@
 //! Passes each request to its handler.
 
 use super::rights;
-use crate::api::{Backend, BackendError};
 use crate::frontend::admin::web::handler as web_page;
 use crate::frontend::admin::{backup, health, log_level, member_status, metrics, migration, status, upgrade};
 use crate::frontend::admin::{requests, v3_lists};
@@ -22,6 +21,7 @@ use crate::frontend::v2::{auth, discovery, legacy, members, stats};
 #[cfg(feature = "v3")]
 use crate::frontend::v3;
 use crate::limits::browser::is_browser;
+use crate::member::{Backend, BackendError};
 use crate::store::Key;
 use hyper::body::Body as _;
 use hyper::header::CONNECTION;

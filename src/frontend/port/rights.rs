@@ -1,6 +1,5 @@
 //! The right that each route requires.
 
-use crate::api::{Backend, Consistency};
 use crate::auth::Access;
 use crate::frontend::admin::backup;
 use crate::frontend::http::incoming::Incoming;
@@ -8,6 +7,7 @@ use crate::frontend::http::route::{AdminRoute, AuthRoute, MembersRoute, Rejectio
 use crate::frontend::shared::access::{Caller, Permit, Refusal};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
+use crate::member::{Backend, Consistency};
 use crate::store::REGISTRY;
 use hyper::{Method, Request, StatusCode};
 use std::sync::Arc;

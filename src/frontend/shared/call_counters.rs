@@ -1,6 +1,6 @@
 //! Counters of the calls of the v3 API, with the names and labels of etcd's metrics.
 
-use crate::api::{Durations, Labels, Metrics};
+use crate::member::{Durations, Labels, Metrics};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -2,7 +2,7 @@
 
 use super::app::App;
 use super::snapshots::Abort;
-use crate::api::{Backend, View};
+use crate::member::{Backend, View};
 use crate::transfer::backup::Pace;
 use futures_util::{Stream, stream};
 use std::io;

@@ -1,7 +1,7 @@
 //! The gRPC status of errors that any call can have. Clients compare the texts with those of etcd.
 
 use super::access::Refusal;
-use crate::api::BackendError;
+use crate::member::BackendError;
 use tonic::Status;
 
 impl From<BackendError> for Status {

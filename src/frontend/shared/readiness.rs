@@ -1,7 +1,7 @@
 //! The condition of this member, as health checks and statistics report it.
 
 use super::app::App;
-use crate::api::{Alarm, Backend, Status};
+use crate::member::{Alarm, Backend, Status};
 use crate::replica::DiskHealth;
 
 /// One condition, and the problem if it is not met.

@@ -19,8 +19,8 @@
 
 use super::access::Refusal;
 use super::app::App;
-use crate::api::{Backend, BackendError, Consistency};
 use crate::discovery::parse_members;
+use crate::member::{Backend, BackendError, Consistency};
 use crate::store::{Command, Compare, ErrorCode, Key, Node, REGISTRY, StoreError};
 use bytes::Bytes;
 

@@ -9,8 +9,8 @@
 //! share a snapshot. [`Snapshots`] keeps at most [`SNAPSHOTS_MAX`] of them, each for [`KEEP_UNUSED`]
 //! after its last use.
 
-use crate::api::{Backend, ClockReading, View};
 use crate::limits::LogLimit;
+use crate::member::{Backend, ClockReading, View};
 use crate::store::Key;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -259,7 +259,7 @@ pub(crate) async fn is_unchanged(view: &View, dir: &Key, since: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::Summary;
+    use crate::member::Summary;
     use crate::store::{ClusterTime, Command, HistoryLimits, Store};
     use std::time::SystemTime;
 

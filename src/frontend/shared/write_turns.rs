@@ -4,7 +4,7 @@
 //! these are few, a small write is fast, and the leader sends its heartbeats in time.
 
 use super::shares::{Budget, ClientId, Limits, Share};
-use crate::api::BackendError;
+use crate::member::BackendError;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -4,7 +4,6 @@
 //! state, which then replaces it. If somebody else has changed the state in the meantime, the change
 //! is made again.
 
-use crate::api::Backend;
 use crate::auth::{Auth, AuthError, Grant, Permissions, ROOT, Role, User};
 use crate::frontend::http::compat::json;
 use crate::frontend::http::headers::CLUSTER_ID;
@@ -15,6 +14,7 @@ use crate::frontend::http::route::AuthRoute;
 use crate::frontend::shared::access::{self, Caller, Refusal};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
+use crate::member::Backend;
 use bytes::{BufMut, BytesMut};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, StatusCode};

@@ -8,13 +8,13 @@
 //! Any client that knows a token can use it, so tokens are random numbers from the operating
 //! system. Unlike discovery.etcd.io, this service checks the `size`.
 
-use crate::api::Backend;
 use crate::frontend::http::compat::form;
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
+use crate::member::Backend;
 use hyper::header::{HOST, HeaderValue, RETRY_AFTER};
 use hyper::{Request, StatusCode};
 use rand::TryRng;

@@ -11,13 +11,13 @@
 
 use super::keys::reply;
 use super::members;
-use crate::api::{Backend, Member};
 use crate::frontend::http::compat::json;
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::request_body;
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::http::route::AdminRoute;
 use crate::frontend::shared::app::App;
+use crate::member::{Backend, Member};
 use crate::replica::MemberChange;
 use crate::store::{ErrorCode, StoreError};
 use bytes::{BufMut, Bytes, BytesMut};

@@ -7,7 +7,6 @@
 //! - If etcd responds to a refused change with 500 and no reason, Quorate responds with a more
 //!   specific status and the reason.
 
-use crate::api::{Backend, BackendError, Member, MembersError};
 use crate::frontend::http::compat::json;
 use crate::frontend::http::headers::CLUSTER_ID;
 use crate::frontend::http::incoming::Incoming;
@@ -18,6 +17,7 @@ use crate::frontend::shared::access;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::peer_urls;
 use crate::frontend::shared::state::ConnectionState;
+use crate::member::{Backend, BackendError, Member, MembersError};
 use crate::replica::{ChangeError, MemberChange};
 use bytes::{BufMut, BytesMut};
 use hyper::header::CONTENT_TYPE;

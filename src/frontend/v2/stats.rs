@@ -5,12 +5,12 @@
 //! several messages are sent together. For a follower, `latency` is the latency of acknowledged
 //! messages, `success` is their number, and `fail` is the number of failed connections.
 
-use crate::api::{Appends, Backend, Latency, PeerTraffic};
 use crate::frontend::http::compat::{json, time};
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::{Counters, Operation};
 use crate::frontend::shared::readiness::state;
+use crate::member::{Appends, Backend, Latency, PeerTraffic};
 use bytes::{BufMut, BytesMut};
 use hyper::StatusCode;
 use std::fmt::Write as _;

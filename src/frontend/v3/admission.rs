@@ -2,10 +2,10 @@
 
 use super::blocking;
 use super::error::Result;
-use crate::api::{Backend, Consistency};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::shares::ClientId;
 use crate::frontend::shared::write_turns::{SMALL_WRITE_BYTES, Turn};
+use crate::member::{Backend, Consistency};
 use crate::store::v3::Command;
 
 /// The cost of a larger command is estimated on another thread, in bytes.

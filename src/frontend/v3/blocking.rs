@@ -1,8 +1,8 @@
 //! Keeps long computations off the threads that serve connections.
 
 use super::error::Result;
-use crate::api::BackendError;
 use crate::frontend::shared::shares::{Budget, ClientId, Limits};
+use crate::member::BackendError;
 use crate::store::v3::Cancellation;
 use std::sync::{Arc, LazyLock};
 

@@ -3,13 +3,13 @@
 use super::error::{self, Result};
 use super::lease_rights;
 use super::messages::{Encoded, Format, Reply};
-use crate::api::{Backend, Consistency, V3Error, View};
 use crate::frontend::shared::access::{Caller, Permit};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::calls::ObservedCall;
 use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::gate;
 use crate::frontend::shared::state::ConnectionState;
+use crate::member::{Backend, Consistency, V3Error, View};
 use crate::proto::v3::etcdserverpb::ResponseHeader;
 use crate::store::v3::{Applied, Command, Error, Write};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! The errors of etcd. Clients recognize them by their whole text.
 
-use crate::api::V3Error;
+use crate::member::V3Error;
 use crate::store::v3::Error;
 use tonic::{Code, Status};
 

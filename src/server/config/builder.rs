@@ -1,7 +1,7 @@
 //! Creates a [`Config`] in a program, without text to parse.
 
 use super::{ClusterState, Config, HttpUrl, InitialMember};
-use crate::api::Member;
+use crate::member::Member;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 

@@ -4,9 +4,9 @@ mod systemd;
 
 use super::config::{Config, HttpUrl};
 use super::error::ServerError;
-use super::log;
 use super::running::Server;
-use crate::api::Backend as _;
+use crate::logging;
+use crate::member::Backend as _;
 use std::process::ExitCode;
 use std::time::Duration;
 use systemd::Systemd;
@@ -20,7 +20,7 @@ const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs a member until it fails or is removed from its cluster, or until a SIGTERM or SIGINT. Blocks.
 pub fn serve(config: Config, warnings: Vec<String>) -> ExitCode {
-    if let Err(error) = log::init(&config.log_level, config.log_json, &config.log_outputs) {
+    if let Err(error) = logging::init(&config.log_level, config.log_json, &config.log_outputs) {
         return fail(&error);
     }
     log_start(&config);
@@ -79,7 +79,7 @@ fn raise_descriptor_limit() {
 }
 
 fn fail(error: &str) -> ExitCode {
-    log::print_failure(error);
+    logging::print_failure(error);
     ExitCode::FAILURE
 }
 

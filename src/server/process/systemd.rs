@@ -1,6 +1,6 @@
 //! Tells systemd whether this member is ready, and what it is waiting for. See sd_notify(3).
 
-use crate::api::{Member, Status, Summary, Traffic};
+use crate::member::{Member, Status, Summary, Traffic};
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io;
@@ -142,7 +142,7 @@ pub(super) fn describe(status: &Status, summary: &Summary, traffic: &Traffic) ->
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{Alarm, PeerTraffic};
+    use crate::member::{Alarm, PeerTraffic};
     use std::sync::Arc;
 
     const IDLE: Duration = Duration::ZERO;

@@ -7,9 +7,10 @@
 
 use super::force_new_cluster::force_new_cluster;
 use super::member::RecoveredMember;
-use super::resume::resume;
-use super::{dns, ids, join, notes, saved_data};
+use super::resume::{check_not_diverged, resume};
+use super::{dns, join, saved_data};
 use crate::discovery::{self, DiscoveryError, DiscoveryRequest, FoundMember};
+use crate::member::ids;
 use crate::proto::state::Record;
 use crate::replica::{LogPosition, MemberInfo, Recovered, State};
 use crate::server::StartError;
@@ -39,7 +40,7 @@ pub(crate) async fn open(
     let limits = history_limits(config);
     match dir.identity()? {
         Some(identity) => {
-            notes::check_not_diverged(config, dir)?;
+            check_not_diverged(config, dir)?;
             // The member announces its present name, as in etcd.
             let member = resume(dir, Identity { name: config.name.clone(), ..identity }, limits)?;
             if !config.force_new_cluster {

@@ -3,12 +3,10 @@
 pub(crate) mod bootstrap;
 mod dns;
 mod force_new_cluster;
-pub mod ids;
 pub(crate) mod join;
 pub(super) mod keyless;
 pub(crate) mod listen;
 pub(crate) mod member;
-pub(crate) mod notes;
 pub(super) mod quota;
 pub(crate) mod restore;
 mod resume;

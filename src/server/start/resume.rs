@@ -2,11 +2,13 @@
 //!
 //! Both are applied while they are read, so a start needs no more memory than the running member.
 
+use super::keyless;
 use super::member::RecoveredMember;
-use super::{keyless, notes};
+use crate::member::notes;
 use crate::proto::state::record::Body;
 use crate::replica::{COMMAND_VERSION, CommandVersions, Recovered, Replay, State};
 use crate::server::StartError;
+use crate::server::config::Config;
 use crate::server::memory::LOG_HELD_BYTES;
 use crate::storage::{DataDir, Identity, Records};
 use crate::store::{ClusterTime, HistoryLimits};
@@ -69,4 +71,24 @@ fn build_state(records: Records, limits: HistoryLimits) -> Result<State, StartEr
     }
     State::from_stream(records.map(Ok), limits, None)
         .map_err(|error| StartError::Damaged(format!("its newest checkpoint is invalid: {error}")))
+}
+
+/// Fails if the state differs from the other members, unless the operator has accepted it.
+/// Forgets the objections to a state that the operator has accepted.
+pub(super) fn check_not_diverged(config: &Config, dir: &DataDir) -> Result<(), StartError> {
+    if let Some(index) = notes::objected_at(dir)?
+        && (config.force_new_cluster || config.accept_state_at == Some(index))
+    {
+        tracing::warn!(index, "starting with a data directory to which other members have objected");
+        notes::forget_objections(dir)?;
+    }
+    let Some(index) = notes::diverged_at(dir)? else { return Ok(()) };
+    if config.accept_state_at.is_some_and(|accepted| accepted.to_string() == index) {
+        tracing::warn!(
+            index,
+            "-accept-state-at: starting with a state that differs from the state of the other members"
+        );
+        return Ok(notes::forget_diverged(dir)?);
+    }
+    Err(StartError::Diverged { path: config.data_dir().display().to_string(), index })
 }

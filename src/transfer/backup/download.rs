@@ -6,7 +6,7 @@ use super::pace::Pace;
 use super::read::{BackupReader, Contents};
 use super::stopped::save_stopped;
 use super::{FILE_IN_DIR, MAGIC};
-use crate::api::BackendError;
+use crate::member::BackendError;
 use crate::proto::state::record::Body;
 use crate::storage::{Owner, StorageError};
 use crate::text::{printable, root_cause};

@@ -1,7 +1,7 @@
 //! Encodes a backup in pieces, while it is sent.
 
 use super::MAGIC;
-use crate::api::{Status, View};
+use crate::member::{Status, View};
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Member, Membership, Record};
 use crate::replica::{State, V3_VERSION, auth_record, membership_record, node_pages, v3_head};
@@ -89,7 +89,7 @@ impl BackupStream {
 
 /// The head for a backup of this view, without the part for v3.
 pub(crate) fn head_of(view: &View, status: &Status, time: ClusterTime) -> Head {
-    let member = |member: &crate::api::Member| Member {
+    let member = |member: &crate::member::Member| Member {
         id: member.id,
         name: member.name.clone(),
         peer_urls: member.peer_urls.clone(),

@@ -15,7 +15,7 @@
 use super::compare::{Found, compare, hidden_keys, imported_event, is_copied};
 use super::etcd::{Etcd, EtcdError, Listing, PROBE_INTERVAL};
 use super::events::{Change, follow};
-use crate::api::{Backend, BackendError, Consistency, Summary};
+use crate::member::{Backend, BackendError, Consistency, Summary};
 use crate::replica::{Import, Migration, MigrationFailure, MigrationFinish, MigrationPhase, MigrationStep};
 use crate::store::Key;
 use crate::tls::TlsFiles;

@@ -4,7 +4,7 @@
 //! members, so that no client is left behind at the etcd.
 
 use super::etcd::{Etcd, EtcdError, PROBE_INTERVAL};
-use crate::api::Backend;
+use crate::member::Backend;
 use crate::tls::TlsFiles;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};

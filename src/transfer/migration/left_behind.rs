@@ -2,8 +2,8 @@
 
 use super::compare::NOT_COPIED;
 use super::etcd::{Etcd, EtcdRequest, read_body};
-use crate::api::View;
 use crate::auth::{Auth, ROOT};
+use crate::member::View;
 use crate::store::Key;
 use crate::transfer::report::{self, NAMES_SHOWN};
 use base64::Engine as _;

@@ -1,8 +1,8 @@
 //! All endpoints except `/v2/keys`.
 
 use super::{Server, body, status};
-use quorate::internals::api::{Appends, Latency, PeerTraffic, Traffic};
 use quorate::internals::frontend::ServeConfig;
+use quorate::internals::member::{Appends, Latency, PeerTraffic, Traffic};
 use std::collections::BTreeMap;
 use std::time::Duration;
 

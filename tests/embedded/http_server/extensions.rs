@@ -1,8 +1,8 @@
 //! Extensions of the etcd API.
 
 use super::{Server, body, get_request, read_to_end, read_until, status, unchunked, wait_until};
-use quorate::internals::api::WatchItem;
 use quorate::internals::frontend::ServeConfig;
+use quorate::internals::member::WatchItem;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;

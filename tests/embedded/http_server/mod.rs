@@ -11,9 +11,9 @@ mod reports;
 mod rights;
 mod tls;
 
-use quorate::internals::api::{BackendError, WatchItem};
 use quorate::internals::frontend::testing::SingleMember;
 use quorate::internals::frontend::{ServeConfig, serve};
+use quorate::internals::member::{BackendError, WatchItem};
 use quorate::internals::store::HistoryLimits;
 use std::fmt::Write as _;
 use std::net::SocketAddr;

@@ -8,7 +8,7 @@ mod with_data;
 use crate::support::process::{ETCD_FLAGS, Process, flags, free_port};
 use crate::support::single::{Product, Single};
 use quorate::internals::discovery::{DiscoveryError, DiscoveryRequest, join, redact};
-use quorate::internals::server::ids::member_id;
+use quorate::internals::member::ids::member_id;
 use quorate::internals::tls::TlsFiles;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

@@ -8,12 +8,12 @@ mod leases;
 mod query;
 
 use self::query::Query;
-use crate::api::{Backend, Consistency, Summary};
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::http::route::V3List;
 use crate::frontend::shared::access::{Caller, Permit};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate;
+use crate::member::{Backend, Consistency, Summary};
 use crate::store::v3::Error;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};

@@ -1,11 +1,11 @@
 //! The web page at `/`, and its files below `/web/`.
 
 use super::{IMPORT_MAP_HASH, INDEX, find};
-use crate::api::Backend;
 use crate::frontend::http::cross_site;
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::http::route::Rejection;
 use crate::frontend::shared::app::App;
+use crate::member::Backend;
 use bytes::Bytes;
 use hyper::header::{
     ACCEPT, ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG,

@@ -3,7 +3,6 @@
 use super::request::RequestBody;
 use super::unsent::{Message, STALL, Unsent};
 use super::{authority, response};
-use crate::api::{Backend, BackendError};
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::response::{Response, message};
 use crate::frontend::port::body::ResponseBody;
@@ -11,6 +10,7 @@ use crate::frontend::port::dispatch;
 use crate::frontend::port::stream::LINGER;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::{ConnectionState, InFlight};
+use crate::member::{Backend, BackendError};
 use h2::server::SendResponse;
 use http_body_util::BodyExt as _;
 use hyper::body::Body as _;

@@ -2,10 +2,10 @@
 
 use super::credentials::Credentials;
 use super::tokens::Token;
-use crate::api::{Backend, BackendError, Consistency};
 use crate::auth::{Access, Auth, KeyRange};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
+use crate::member::{Backend, BackendError, Consistency};
 use crate::store::{Key, Store};
 use hyper::header::AUTHORIZATION;
 use hyper::{HeaderMap, Request, StatusCode};

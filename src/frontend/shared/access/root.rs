@@ -1,10 +1,10 @@
 //! What only root may do.
 
 use super::caller::{Caller, Permit, Refusal};
-use crate::api::{Backend, Consistency};
 use crate::auth::{Auth, AuthError, check_password};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
+use crate::member::{Backend, Consistency};
 use hyper::Request;
 use std::sync::Arc;
 

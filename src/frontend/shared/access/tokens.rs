@@ -1,7 +1,7 @@
 //! Issues, recognizes and renews the tokens of the v3 API.
 
-use crate::api::{Backend, BackendError};
 use crate::auth::{Auth, TokenChange, TokenHash};
+use crate::member::{Backend, BackendError};
 use ring::digest::{SHA256, digest};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};

@@ -1,10 +1,10 @@
 //! Checks requests of the v2 API.
 
-use crate::api::{Backend, BackendError, Consistency, View, WatchRequest, Written};
 use crate::auth::{Access, Auth, KeyRange};
 use crate::frontend::shared::access::{Caller, Permit, Refusal, WatchGuard, path};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::registry;
+use crate::member::{Backend, BackendError, Consistency, View, WatchRequest, Written};
 use crate::store::{Command, Compare, ErrorCode, Key, Node, Store, StoreError};
 use std::sync::Arc;
 

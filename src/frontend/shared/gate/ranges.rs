@@ -1,8 +1,8 @@
 //! Checks calls of the v3 API. `is_allowed` says which rights a call needs.
 
-use crate::api::{Backend, BackendError, Consistency, Summary, View};
 use crate::frontend::shared::access::{Caller, Permit, Refusal};
 use crate::frontend::shared::app::App;
+use crate::member::{Backend, BackendError, Consistency, Summary, View};
 use std::sync::Arc;
 
 /// Returns a state to read, if its users and roles allow the call.

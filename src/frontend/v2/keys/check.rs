@@ -1,11 +1,11 @@
 //! Checks the rights to a request that an etcd will answer.
 
 use super::params::{KeysRequest, ReadRequest};
-use crate::api::{Backend, Consistency};
 use crate::auth::Access;
 use crate::frontend::shared::access::{Caller, Permit, Refusal};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate::{check_command, check_key};
+use crate::member::{Backend, Consistency};
 use std::sync::Arc;
 
 /// Checks the right to a request with the newest users and roles, but does not execute it. The

@@ -5,8 +5,8 @@
 //! instead of text that it might parse differently, and the client gets only what it may read.
 
 use super::params::KeysRequest;
-use crate::api::Consistency;
 use crate::frontend::http::compat::url::percent_encode;
+use crate::member::Consistency;
 use crate::store::{Command, ErrorCode};
 use crate::transfer::migration::EtcdRequest;
 use bytes::Bytes;

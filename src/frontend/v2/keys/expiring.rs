@@ -4,8 +4,8 @@ use super::document::Document;
 use super::listing::PAGE_BYTES;
 use super::params::ReadRequest;
 use super::render::{self, NodeRenderer, READ_PREFIX};
-use crate::api::View;
 use crate::frontend::shared::access::Permit;
+use crate::member::View;
 use crate::store::Node;
 use bytes::BufMut as _;
 

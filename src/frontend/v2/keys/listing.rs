@@ -253,7 +253,7 @@ impl OpenDir {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{ClockReading, Summary, View};
+    use crate::member::{ClockReading, Summary, View};
     use crate::store::{ClusterTime, Command, HistoryLimits, Store};
     use proptest::prelude::*;
     use serde_json::{Value, json};

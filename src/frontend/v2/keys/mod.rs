@@ -22,7 +22,6 @@ mod write;
 
 use self::params::{KeysMethod, KeysRequest};
 use self::serve::{read_form, release_head, serve};
-use crate::api::{Backend, Consistency};
 use crate::frontend::http::headers::CLUSTER_ID;
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::response::Response;
@@ -32,6 +31,7 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate;
 use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
+use crate::member::{Backend, Consistency};
 use crate::store::{Key, StoreError};
 use hyper::Request;
 

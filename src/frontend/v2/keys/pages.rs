@@ -2,8 +2,8 @@
 
 use super::extensions::PageRequest;
 use super::params::ReadRequest;
-use crate::api::{Backend, BackendError, View};
 use crate::frontend::shared::snapshots::{Snapshot, Snapshots, is_unchanged};
+use crate::member::{Backend, BackendError, View};
 use crate::store::{ErrorCode, StoreError};
 use std::sync::Arc;
 

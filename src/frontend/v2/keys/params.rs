@@ -12,8 +12,8 @@
 
 use super::extensions::{self, Contents, PageRequest};
 use super::fields::{Fields, boolean, invalid, number};
-use crate::api::{Consistency, WatchRequest};
 use crate::frontend::http::compat::form::FormError;
+use crate::member::{Consistency, WatchRequest};
 use crate::store::{Command, Compare, ErrorCode, Key, StoreError};
 use bytes::Bytes;
 use hyper::Method;

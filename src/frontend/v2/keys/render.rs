@@ -5,9 +5,9 @@
 //! now for a read, to the deadline. `expiration` is the wall clock time of the deadline.
 
 use super::document::Document;
-use crate::api::ClockReading;
 use crate::frontend::http::compat::{json, time};
 use crate::frontend::shared::affinity::LARGE_BYTES;
+use crate::member::ClockReading;
 use crate::store::{ClusterTime, ErrorCode, Event, Node, StoreError};
 use bytes::{BufMut, Bytes, BytesMut};
 use hyper::StatusCode;

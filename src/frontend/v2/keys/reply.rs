@@ -1,10 +1,10 @@
 //! The responses of `/v2/keys`.
 
 use super::render;
-use crate::api::{BackendError, Summary};
 use crate::frontend::http::headers::{ETCD_INDEX, RAFT_INDEX, RAFT_TERM};
 use crate::frontend::http::response::{Content, JSON, Response, with_type};
 use crate::frontend::shared::access::Refusal;
+use crate::member::{BackendError, Summary};
 use crate::store::{ErrorCode, StoreError};
 use bytes::Bytes;
 use hyper::StatusCode;

@@ -4,12 +4,12 @@
 use super::params::ReadRequest;
 use super::read;
 use super::reply;
-use crate::api::{Backend, Consistency};
 use crate::frontend::http::headers::STALE;
 use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::affinity::Affinity;
 use crate::frontend::shared::app::App;
+use crate::member::{Backend, Consistency};
 use hyper::Uri;
 use hyper::header::HeaderValue;
 use std::time::Duration;

@@ -2,7 +2,6 @@
 
 use super::render::{self, value_len};
 use super::reply::{self, Indexes};
-use crate::api::{Backend, BackendError, Written};
 use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::{Caller, Refusal};
 use crate::frontend::shared::affinity::LARGE_BYTES;
@@ -11,6 +10,7 @@ use crate::frontend::shared::counters::Operation;
 use crate::frontend::shared::gate::{self, Previous, Write};
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::write_turns::SMALL_WRITE_BYTES;
+use crate::member::{Backend, BackendError, Written};
 use crate::store::{Action, Command, Event};
 use bytes::Bytes;
 use hyper::StatusCode;

@@ -2,13 +2,13 @@
 //! exists, and the user `root` always has it. So a call that adds this role or grants it a right
 //! succeeds, as scripts for etcd expect, and a call that would take something from it fails.
 
-use crate::api::{Backend, Consistency};
 use crate::auth::{Auth, AuthError, GUEST, Grant, KeyRange, Permissions, ROOT, Role, User, check_password};
 use crate::frontend::shared::access::passwords::Login;
 use crate::frontend::shared::access::{self, Permit, Refusal};
 use crate::frontend::shared::gate;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
+use crate::member::{Backend, Consistency};
 use crate::proto::v3::authpb::Permission;
 use crate::proto::v3::authpb::permission::Type;
 use crate::proto::v3::etcdserverpb as pb;

@@ -1,10 +1,10 @@
 //! The service Cluster. A learner of etcd is a standby: it gets no vote until it is promoted.
 
-use crate::api::{Backend, Consistency, Member, MembersError};
 use crate::frontend::shared::gate;
 use crate::frontend::shared::peer_urls;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
+use crate::member::{Backend, Consistency, Member, MembersError};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::replica::{ChangeError, MemberChange};
 use std::time::Duration;

@@ -2,13 +2,13 @@
 
 use super::queue::{Place, Queue};
 use super::render;
-use crate::api::{Backend, BackendError, Consistency, WatchStream};
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::frontend::v3::messages::Messages;
 use crate::frontend::v3::validate;
+use crate::member::{Backend, BackendError, Consistency, WatchStream};
 use crate::proto::v3::v3electionpb as pb;
 use crate::store::Node;
 use crate::store::v3::{Applied, Command, Error, KeyRange, Op, Put, WatchItem};

@@ -1,9 +1,9 @@
 //! The health service of gRPC, for probes and load balancers.
 
-use crate::api::Backend;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::frontend::v3::messages::Messages;
+use crate::member::Backend;
 use futures_util::{StreamExt as _, stream};
 use std::future::{Ready, ready};
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! The service KV: ranges, puts, deletes, transactions and compaction.
 
 use super::render::{self, Renderer, SMALL_RESPONSE_BYTES};
-use crate::api::{Backend, Consistency, View};
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::shares::{Budget, Limits};
@@ -11,6 +10,7 @@ use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::frontend::v3::responder::{Responder, respond};
 use crate::frontend::v3::{blocking, validate};
+use crate::member::{Backend, Consistency, View};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::mvccpb::KeyValue;
 use crate::store::Node;

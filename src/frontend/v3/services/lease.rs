@@ -1,12 +1,12 @@
 //! The service Lease. The store checks the right to change the keys of a lease, because they are
 //! only known when the command is applied.
 
-use crate::api::{Backend, Consistency};
 use crate::frontend::shared::access::Permit;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::frontend::v3::responder::respond;
+use crate::member::{Backend, Consistency};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::store::v3::{Command, Error, Lease};
 use futures_util::{StreamExt as _, TryStreamExt as _};

@@ -1,11 +1,11 @@
 //! The service Lock.
 
 use super::queue::Queue;
-use crate::api::Backend;
 use crate::auth::Access;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::frontend::v3::validate;
+use crate::member::Backend;
 use crate::proto::v3::v3lockpb as pb;
 use crate::store::v3::{Command, Op, Txn};
 use bytes::Bytes;

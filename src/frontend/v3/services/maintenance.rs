@@ -1,13 +1,13 @@
 //! The service Maintenance, except for snapshots.
 
 use super::cluster::wait_until;
-use crate::api::{self, Alarm, Backend, BackendError, Consistency};
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::config::V3_VERSION;
 use crate::frontend::shared::gate;
 use crate::frontend::v3::blocking;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
+use crate::member::{self, Alarm, Backend, BackendError, Consistency};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::alarm_request::AlarmAction;
 use crate::store::v3::{KeyRange, Range};
@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 /// The alarms of this member that etcd knows. A disk that is only nearly full is none, because
 /// clients take a member with an alarm for unhealthy.
-fn alarms(status: &api::Status) -> impl Iterator<Item = pb::AlarmType> {
+fn alarms(status: &member::Status) -> impl Iterator<Item = pb::AlarmType> {
     let has = |alarm| status.alarms.contains(&alarm);
     let lacks_space = has(Alarm::WritesRefused) || has(Alarm::Quota) || has(Alarm::DiskFull);
     lacks_space

@@ -15,13 +15,13 @@
 //! call changes the key before it reports success, unless it knows that the creator has succeeded.
 
 use super::{lease, render};
-use crate::api::{Backend, BackendError, Consistency, View};
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::shares::ClientId;
 use crate::frontend::v3::blocking;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
+use crate::member::{Backend, BackendError, Consistency, View};
 use crate::proto::v3::etcdserverpb::LeaseGrantRequest;
 use crate::store::Node;
 use crate::store::v3::{

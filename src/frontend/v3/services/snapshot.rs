@@ -1,12 +1,12 @@
 //! `Maintenance.Snapshot`: the whole state, in the format of etcd. It has the rules of `/v2/backup`.
 //! Without a quorum, a member sends its own state, as etcd does: that is when operators need it most.
 
-use crate::api::{Backend, BackendError, Consistency};
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::download::{self, Sender, TooSlow};
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::frontend::v3::messages::Messages;
+use crate::member::{Backend, BackendError, Consistency};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::transfer::snapshot::{Snapshot, SnapshotPart};
 use futures_util::StreamExt as _;

@@ -1,10 +1,10 @@
 //! Converts a batch of events to the responses for the watches of one stream.
 
-use crate::api::Backend;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::frontend::v3::messages::Encoded;
 use crate::frontend::v3::services::render::{self, SMALL_RESPONSE_BYTES};
+use crate::member::Backend;
 use crate::proto::v3::etcdserverpb::{self as pb, WatchResponse};
 use crate::proto::v3::mvccpb;
 use crate::store::v3::Batch;

@@ -5,7 +5,6 @@
 
 mod delivery;
 
-use crate::api::{Backend, BackendError, Consistency, WatchStream};
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::client_memory::Reserved;
@@ -15,6 +14,7 @@ use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::frontend::v3::responder::memory_bytes;
+use crate::member::{Backend, BackendError, Consistency, WatchStream};
 use crate::proto::v3::etcdserverpb::{self as pb, WatchResponse};
 use crate::store::v3::{Error, KeyRange, WatchItem};
 use bytes::Bytes;

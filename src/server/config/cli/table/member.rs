@@ -1,8 +1,8 @@
 //! The flags for this member alone.
 
 use super::flag::{Flag, Group::Member, switch, text, valued};
+use crate::logging::parse_level;
 use crate::server::config::cli::draft::{list, path};
-use crate::server::log::parse_level;
 
 pub(super) static MEMBER_FLAGS: &[Flag] = &[
     // The parser reads the file.

@@ -1,0 +1,80 @@
+//! Alarms for the operator. `/health` and the metrics show them. The code that raises an alarm also
+//! logs it.
+
+use crate::member::{Alarm, BackendError};
+use crate::replica::{Failure, LowSpace, RaftStatus};
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio_util::sync::CancellationToken;
+
+/// The alarms of this member, and whether each is active.
+#[derive(Debug, Default)]
+pub(crate) struct Alarms {
+    /// The disk is nearly full.
+    pub space: AtomicBool,
+    /// The disk is full, and the log waits for space.
+    pub full: AtomicBool,
+    /// The keyspace has reached its quota.
+    pub quota: AtomicBool,
+    /// The state of this member differs from the other members. It no longer serves clients.
+    pub diverged: AtomicBool,
+    /// This member was removed from its cluster. It no longer serves clients.
+    pub removed: AtomicBool,
+    /// Cancelled after `removed` is set. The member then closes its ports for clients.
+    pub left: CancellationToken,
+    /// Other members report a problem with this one. It serves no clients until a majority confirms
+    /// the problem or another member contradicts it.
+    pub suspended: AtomicBool,
+    /// This member cannot read an entry of its leader's log.
+    pub outdated: AtomicBool,
+    /// There seem to be two clusters with the id of this one.
+    pub split: AtomicBool,
+}
+
+impl Alarms {
+    pub(crate) fn all(&self) -> impl Iterator<Item = (Alarm, bool)> {
+        [
+            (Alarm::NoSpace, &self.space),
+            (Alarm::DiskFull, &self.full),
+            (Alarm::Quota, &self.quota),
+            (Alarm::Corrupt, &self.diverged),
+            (Alarm::Removed, &self.removed),
+            (Alarm::Suspended, &self.suspended),
+            (Alarm::Outdated, &self.outdated),
+            (Alarm::Split, &self.split),
+        ]
+        .into_iter()
+        .map(|(alarm, active)| (alarm, active.load(Ordering::Relaxed)))
+    }
+}
+
+/// Converts a failure of the replica to the error that the client gets.
+pub(crate) fn error_of(reason: Failure) -> BackendError {
+    match reason {
+        Failure::Timeout => BackendError::Timeout,
+        Failure::NoLeader => BackendError::NoLeader,
+        Failure::Overloaded => BackendError::Overloaded,
+        Failure::NoSpace(LowSpace::Disk) | Failure::RefusedByLeader(LowSpace::Disk) => BackendError::NoSpace,
+        Failure::NoSpace(LowSpace::Quota) | Failure::RefusedByLeader(LowSpace::Quota) => BackendError::Quota,
+        Failure::Removed => BackendError::Removed,
+        Failure::Diverged => BackendError::Corrupt,
+        Failure::Suspended => BackendError::Suspended,
+        Failure::UnsupportedByMembers => BackendError::UnsupportedByMembers,
+        Failure::UpgradeNotFinished => BackendError::UpgradeNotFinished,
+    }
+}
+
+/// Logs that the cluster has started or stopped refusing writes.
+pub(crate) fn log_refusal(now: &RaftStatus) {
+    match now.low_space {
+        Some(LowSpace::Disk) => tracing::warn!(
+            leads = now.leads,
+            "the cluster refuses writes, because the disks of too many members are nearly full; reads and deletes still work"
+        ),
+        Some(LowSpace::Quota) => tracing::warn!(
+            leads = now.leads,
+            "the cluster refuses writes that need memory, because its keys have reached -quota-backend-bytes; reads, \
+             deletes and renewals still work"
+        ),
+        None => tracing::info!("the cluster accepts writes again"),
+    }
+}

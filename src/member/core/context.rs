@@ -1,0 +1,69 @@
+//! Connects the driver with the other parts of the member.
+
+use super::clock::ClusterClock;
+use super::input::DriverInput;
+use super::published::Published;
+use super::request_queue::RequestReceiver;
+use crate::limits::LogLimit;
+use crate::member::Status;
+use crate::member::alarms::Alarms;
+use crate::member::disk::checkpoint_plan::CheckpointPlan;
+use crate::member::disk::log_thread::DiskJob;
+use crate::member::peers::connections::Peers;
+use crate::member::stats::ServerStats;
+use crate::member::watch::{AppliedBatch, WatchDispatcher};
+use crate::replica::{LogRead, Roster};
+use crate::storage::{Checkpoints, DataDir};
+use arc_swap::ArcSwap;
+use crossbeam_channel::{Receiver, Sender};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+use tokio::sync::{mpsc, watch};
+
+/// The status of this member, and when it first saw the current leader.
+#[derive(Clone, Debug)]
+pub(crate) struct KnownStatus {
+    pub status: Status,
+    pub leader_since: Instant,
+}
+
+/// The queues and the shared state that connect the driver with the other parts.
+pub(crate) struct DriverContext {
+    pub inputs: mpsc::Receiver<DriverInput>,
+    pub requests: RequestReceiver,
+    /// Sends to `inputs`, for threads that the driver starts.
+    pub driver_sender: mpsc::Sender<DriverInput>,
+    pub disk: mpsc::UnboundedSender<DiskJob>,
+    pub log_reads: Sender<LogRead>,
+    pub watch_batches: Sender<AppliedBatch>,
+    pub watches: Arc<WatchDispatcher>,
+    pub peers: Peers,
+    pub published: Arc<Published>,
+    pub status: Arc<ArcSwap<KnownStatus>>,
+    /// Whether the published state contains the client URLs of this member.
+    pub client_urls_known: watch::Sender<bool>,
+    pub roster: Arc<ArcSwap<Roster>>,
+    pub clock: Arc<ClusterClock>,
+    pub checkpoints: Arc<Checkpoints>,
+    pub stats: Arc<ServerStats>,
+    pub alarms: Arc<Alarms>,
+    /// For lines that say whether the cluster refuses writes.
+    pub refusal_log: LogLimit,
+    /// For lines that say whether the disk is slow.
+    pub disk_log: LogLimit,
+    pub data_dir: Weak<DataDir>,
+    /// Closes `stopped` when the driver is dropped. Nothing is ever sent.
+    pub _running: Sender<()>,
+    /// Closed when the member stops. Background threads wait on it instead of sleeping.
+    pub stopped: Receiver<()>,
+    /// Terms and cluster times in milliseconds, for the thread that saves them.
+    pub saved_times: Sender<(u64, u64)>,
+}
+
+/// Settings of the driver.
+#[derive(Debug)]
+pub(crate) struct Settings {
+    /// The heartbeat interval.
+    pub tick: Duration,
+    pub checkpoints: CheckpointPlan,
+}

@@ -1,0 +1,105 @@
+//! Logs problems of other members: once when one has lasted for a while, and once when it has ended.
+
+use crate::member::peers::connections::Peers;
+use crate::replica::Replica;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Time between two checks.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// A problem, or its end, is logged after this time.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// A member is far behind if it lacks more committed entries.
+const LAG_MAX: u64 = 1_000;
+
+/// Messages are slow if the last one took longer until its acknowledgement.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(250);
+
+/// A condition that must last before it counts.
+#[derive(Debug, Default)]
+struct Problem {
+    /// Whether the last line says that the problem exists.
+    is_logged: bool,
+    /// Since when that line has been wrong.
+    wrong_since: Option<Duration>,
+}
+
+impl Problem {
+    /// Returns whether to write a line.
+    fn observe(&mut self, now: Duration, exists: bool) -> bool {
+        if exists == self.is_logged {
+            self.wrong_since = None;
+            return false;
+        }
+        let since = *self.wrong_since.get_or_insert(now);
+        let has_lasted = now.saturating_sub(since) >= PATIENCE;
+        if has_lasted {
+            *self = Self { is_logged: exists, wrong_since: None };
+        }
+        has_lasted
+    }
+}
+
+/// The known problems of other members.
+#[derive(Debug, Default)]
+pub(crate) struct Diagnosis {
+    checked_at: Duration,
+    lagging: BTreeMap<u64, Problem>,
+    slow: BTreeMap<u64, Problem>,
+}
+
+impl Diagnosis {
+    /// Called with each tick.
+    pub(crate) fn check(&mut self, now: Duration, replica: &Replica, peers: &Peers) {
+        if now < self.checked_at + INTERVAL {
+            return;
+        }
+        self.checked_at = now;
+        // Only the leader knows the progress of the others.
+        let (progress, commit) = (replica.progress(), replica.status().commit);
+        self.lagging.retain(|id, _| progress.contains_key(id));
+        for (id, matched) in progress {
+            let entries = commit.saturating_sub(matched);
+            let is_behind = entries > LAG_MAX;
+            let changed = self.lagging.entry(id).or_default().observe(now, is_behind);
+            let member = format_args!("{id:x}");
+            if changed && is_behind {
+                tracing::warn!(
+                    member,
+                    entries,
+                    "a member lacks many log entries: start it, or check its disk and its network"
+                );
+            } else if changed {
+                tracing::info!(member, "the member has caught up with the log");
+            }
+        }
+        let traffic = peers.traffic().peers;
+        self.slow.retain(|id, _| traffic.contains_key(id));
+        for (id, peer) in traffic {
+            let is_slow = peer.connected && peer.latency.last > ROUND_TRIP_MAX;
+            let changed = self.slow.entry(id).or_default().observe(now, is_slow);
+            let member = format_args!("{id:x}");
+            if changed && is_slow {
+                tracing::warn!(
+                    member,
+                    round_trip_ms = peer.latency.last.as_millis() as u64,
+                    "messages to a member are slow: check the network to it, and whether its machine is overloaded"
+                );
+            } else if changed {
+                tracing::info!(member, "messages to the member are fast again");
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_problem_is_logged_once_when_it_lasts() {
+    let mut problem = Problem::default();
+    let seconds =
+        [(0, true), (5, false), (6, true), (15, true), (16, true), (30, true), (31, false), (41, false)];
+    let lines = seconds.map(|(at, exists)| problem.observe(Duration::from_secs(at), exists));
+    assert_eq!(lines, [false, false, false, false, true, false, false, true]);
+}

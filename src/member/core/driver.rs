@@ -1,0 +1,387 @@
+//! Steps the replica with the inputs that arrive, and executes the effects that it returns.
+//!
+//! The driver never blocks on a disk or a socket. The inputs that arrive while it works are its next
+//! batch. So batches grow with the load, and a single client never waits for a batch to fill.
+//!
+//! The connections to the other members run on the same thread, as tasks of the same runtime. The
+//! driver yields to them between two batches.
+
+use super::context::{DriverContext, Settings};
+use super::diagnosis::Diagnosis;
+use super::input::DriverInput;
+use super::publisher::{self, Publisher};
+use super::request_queue::Request;
+use super::short_history::ShortHistory;
+use super::waiters::{Waiter, Waiters};
+use crate::member::BackendError;
+use crate::member::disk::background::BackgroundThread;
+use crate::member::disk::checkpoint;
+use crate::member::disk::checkpoint_plan::CheckpointPlan;
+use crate::member::disk::log_thread::DiskJob;
+use crate::member::peers::participation;
+use crate::member::watch::AppliedBatch;
+use crate::replica::{Effect, Input, MemberChange, Replica, SnapshotToSend, WakeThresholds};
+use crate::store::v3::{Command, Revision};
+use crate::store::{Action, ClusterTime, Outcome};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::timeout;
+
+/// Inputs in one batch, at most.
+const BATCH_MAX: usize = 4_096;
+
+/// Runs the replica of this member.
+pub(crate) struct Driver {
+    replica: Replica,
+    context: DriverContext,
+    /// The heartbeat interval.
+    tick: Duration,
+    waiters: Waiters,
+    checkpoint_plan: CheckpointPlan,
+    checkpoint_thread: BackgroundThread,
+    publisher: Publisher,
+    diagnosis: Diagnosis,
+    short_history: ShortHistory,
+    /// The term and the cluster time that were saved last.
+    saved_time: (u64, u64),
+    unanswered_surveys: participation::UnansweredSurveys,
+    /// The queue of the watch thread was full, so it lacks a batch of events.
+    watch_batch_dropped: bool,
+    /// The last revision that the watch thread has got, or did not need.
+    notified_revision: i64,
+    /// How many requests of clients must wait before they wake the driver.
+    wake_thresholds: WakeThresholds,
+}
+
+impl Driver {
+    pub(crate) fn new(replica: Replica, context: DriverContext, settings: Settings) -> Self {
+        let Settings { tick, checkpoints: checkpoint_plan } = settings;
+        Self {
+            short_history: ShortHistory::new(&replica.state().store),
+            replica,
+            waiters: Waiters::new(Arc::clone(&context.stats)),
+            context,
+            tick,
+            checkpoint_plan,
+            checkpoint_thread: BackgroundThread::default(),
+            publisher: Publisher::default(),
+            diagnosis: Diagnosis::default(),
+            saved_time: (0, 0),
+            unanswered_surveys: participation::UnansweredSurveys::default(),
+            watch_batch_dropped: false,
+            notified_revision: 0,
+            wake_thresholds: WakeThresholds::default(),
+        }
+    }
+
+    /// Runs until [`DriverInput::Stop`]. Returns the thread of the last checkpoint, which may still
+    /// be writing.
+    ///
+    /// # Errors
+    /// The member must stop, because its disk or an invariant failed. The text says which.
+    pub(crate) async fn run(mut self) -> (Result<(), String>, BackgroundThread) {
+        (self.run_batches().await, self.checkpoint_thread)
+    }
+
+    async fn run_batches(&mut self) -> Result<(), String> {
+        let mut next_tick = self.context.clock.now() + self.tick;
+        participation::restore_objections(&mut self.replica, &self.context)?;
+        let mut wake_at = self.flush()?;
+        loop {
+            let now = self.context.clock.now();
+            let until = wake_at.map_or(next_tick, |wake| wake.min(next_tick));
+            let can_sleep =
+                self.context.inputs.is_empty() && self.context.requests.try_park(self.wake_thresholds);
+            let first = if can_sleep {
+                // The channel cannot be closed: the driver holds a sender too.
+                timeout(until.saturating_sub(now), self.context.inputs.recv()).await.ok().flatten()
+            } else {
+                // Without this, the connections to the peers would starve under load.
+                tokio::task::yield_now().await;
+                self.context.inputs.try_recv().ok()
+            };
+            let before = self.replica.status();
+            let stop = self.take_batch(first)?;
+            let now = self.context.clock.now();
+            let status = self.replica.status();
+            // These are the moments at which the core sends requests again.
+            if now >= next_tick || (before.term, before.leader) != (status.term, status.leader) {
+                self.forget_abandoned(now);
+            }
+            if now >= next_tick {
+                self.replica.step(now, Input::Tick);
+                self.save_cluster_time(now);
+                self.context.stats.update(&self.replica);
+                self.short_history.check(&self.replica.state().store);
+                self.diagnosis.check(now, &self.replica, &self.context.peers);
+                if self.replica.has_lost_leader() {
+                    self.waiters.fail_impatient_reads();
+                }
+                // After a pause, missed ticks are skipped: the member could not hear its leader
+                // during the pause, so they must not count towards an election.
+                next_tick = now + self.tick;
+            }
+            if stop {
+                self.replica.step(now, Input::Stopping);
+            }
+            wake_at = self.flush()?;
+            if stop {
+                self.save_cluster_time(now);
+                return Ok(());
+            }
+        }
+    }
+
+    /// Tells the replica which clients have given up.
+    fn forget_abandoned(&mut self, now: Duration) {
+        let tokens = self.waiters.take_abandoned();
+        if !tokens.is_empty() {
+            self.replica.step(now, Input::Abandoned { tokens });
+        }
+    }
+
+    /// Steps the replica with `first` and with everything that is queued. Returns whether to stop.
+    fn take_batch(&mut self, first: Option<DriverInput>) -> Result<bool, String> {
+        let now = self.context.clock.now();
+        let mut stop = false;
+        let (mut next, mut taken) = (first, 0);
+        while let Some(input) = next {
+            stop |= self.take_input(now, input)?;
+            taken += 1;
+            next = if taken < BATCH_MAX { self.context.inputs.try_recv().ok() } else { None };
+        }
+        let mut requests = self.context.requests.take_all();
+        let taken = Instant::now();
+        for request in requests.drain(..) {
+            self.take_request(now, taken, request);
+        }
+        self.context.requests.recycle(requests);
+        Ok(stop)
+    }
+
+    fn take_request(&mut self, now: Duration, taken: Instant, request: Request) {
+        let input = match request {
+            Request::Write { command, auth_revision, submitted, reply } => {
+                let timing = self.waiters.slow_writes.begin(command.key().to_bytes(), submitted);
+                let token = self.waiters.add(Waiter::Write(reply, timing));
+                match auth_revision {
+                    Some(auth_revision) => Input::ClientWrite { token, command, auth_revision },
+                    None => Input::Write { token, command },
+                }
+            }
+            Request::WriteV3 { write, submitted, reply } => {
+                let timing = self.waiters.slow_writes.begin(write.first_key(), submitted);
+                let waiter = Waiter::WriteV3(reply, timing);
+                // A late renewal harms nobody, and a lost one could end the lease.
+                let token = match write.command {
+                    Command::KeepAlive(_) => self.waiters.add_lasting(waiter),
+                    _ => self.waiters.add(waiter),
+                };
+                Input::WriteV3 { token, write }
+            }
+            Request::Read { reply, fail_fast } => {
+                if fail_fast && self.replica.has_lost_leader() {
+                    return drop(reply.send(Err(BackendError::NoLeader)));
+                }
+                let waiter = if fail_fast { Waiter::ImpatientRead } else { Waiter::Read };
+                Input::Read { token: self.waiters.add(waiter(reply, taken)) }
+            }
+        };
+        self.replica.step(now, input);
+    }
+
+    /// Returns whether to stop.
+    fn take_input(&mut self, now: Duration, input: DriverInput) -> Result<bool, String> {
+        match input {
+            DriverInput::Replica(input) => {
+                if let Input::Reports { reports, .. } = &input {
+                    self.unanswered_surveys.note(!reports.is_empty(), &self.replica);
+                }
+                if let Input::Connected { .. } = input {
+                    self.forget_abandoned(now);
+                }
+                if let Input::DiskSpace { low: short } = input {
+                    self.checkpoint_plan.set_low_space(short);
+                }
+                self.replica.step(now, input);
+            }
+            DriverInput::RequestsWaiting => {} // `take_batch` takes them afterwards
+            DriverInput::Report { reply } => drop(reply.send(self.replica.report())),
+            DriverInput::ReadView { reply } => self.publisher.add_reader(reply),
+            DriverInput::Announce { name, client_urls, reply } => {
+                let token = self.waiters.add(Waiter::Announce(reply));
+                self.replica.step(now, Input::Announce { token, name, client_urls });
+            }
+            DriverInput::Migrate { step, reply } => {
+                let token = self.waiters.add(Waiter::Migrate(reply));
+                self.replica.step(now, Input::Migrate { token, step });
+            }
+            DriverInput::FinishUpgrade { reply } => {
+                let token = self.waiters.add(Waiter::Announce(reply));
+                self.replica.step(now, Input::FinishUpgrade { token });
+            }
+            DriverInput::ChangeMembers { change, reply } => {
+                crash_point!("change.requested");
+                // Nobody waits for the new address of a member that has moved.
+                let token = match change {
+                    MemberChange::Move { .. } => self.waiters.add_lasting(Waiter::Change(reply)),
+                    _ => self.waiters.add(Waiter::Change(reply)),
+                };
+                self.replica.step(now, Input::Change { token, change });
+            }
+            DriverInput::ChangeAuth { auth, reply } => {
+                let token = self.waiters.add(Waiter::ChangeAuth(reply));
+                self.replica.step(now, Input::ChangeAuth { token, auth });
+            }
+            DriverInput::ChangeTokens { change, reply } => {
+                let token = self.waiters.add(Waiter::ChangeAuth(reply));
+                self.replica.step(now, Input::ChangeTokens { token, change });
+            }
+            DriverInput::CheckpointDone { upto } => {
+                self.checkpoint_plan.on_done();
+                self.replica.step(now, Input::Compactable { upto });
+            }
+            DriverInput::CheckpointFailed => self.checkpoint_plan.on_failed(now),
+            DriverInput::Fatal(error) => return Err(error),
+            DriverInput::Stop => return Ok(true),
+        }
+        Ok(false)
+    }
+
+    /// Executes the effects of the inputs since the last call. Returns when the replica must be
+    /// stepped again, even without an input.
+    fn flush(&mut self) -> Result<Option<Duration>, String> {
+        let now = self.context.clock.now();
+        self.publisher.reclaim_view(&self.context);
+        let mut effects = self.replica.flush(now)?;
+        let revisions = std::mem::take(&mut effects.revisions);
+        let wake_at = effects.wake_at;
+        if let Some(to) = effects.handed_over_to {
+            let to = format_args!("{to:x}");
+            tracing::warn!(to, "the other members have much faster disks: handing the leadership over");
+        }
+        self.wake_thresholds = effects.wake_thresholds;
+        self.context.clock.set_offset(self.replica.clock_offset_micros());
+        self.context.clock.on_driver_ran(now, self.replica.last_leader_contact());
+        let expired = effects.events().iter().filter(|o| o.event.action == Action::Expire).count();
+        publisher::update_status(&self.replica, &self.context, expired as u64);
+        if self.watch_batch_dropped {
+            self.notify_watchers(Vec::new(), false);
+        }
+        let mut result = Ok(());
+        effects.in_order(|effect| {
+            if result.is_ok() {
+                result = self.execute(effect);
+            }
+        });
+        result?;
+        self.notify_range_watchers(revisions);
+        self.publisher.answer_readers(&self.replica, &self.context);
+        self.checkpoint_if_due();
+        Ok(wake_at)
+    }
+
+    fn execute(&mut self, effect: Effect) -> Result<(), String> {
+        match effect {
+            Effect::Send { to, outgoing } => self.context.peers.send(to, outgoing),
+            Effect::Write(write) => {
+                crash_point!("write.sent");
+                self.checkpoint_plan.on_write(write.entries.iter().map(|e| e.data.len() as u64 + 64).sum());
+                if self.context.disk.send(DiskJob::Write(write)).is_err() {
+                    return Err(self.log_thread_error());
+                }
+            }
+            Effect::Publish => self.publisher.publish(&self.replica, &self.context),
+            Effect::Participation(change) => {
+                participation::on_change(&change, self.replica.state().applied, &self.context)?;
+            }
+            Effect::Split => participation::on_split(self.replica.split(), &self.context),
+            Effect::LostEntries(lost) => participation::on_missing_entries(lost, &self.context),
+            Effect::Unreadable(entry) => participation::on_unreadable_entry(&entry, &self.context),
+            Effect::AskMembers => self.context.peers.request_reports(self.context.driver_sender.clone()),
+            Effect::Notify { events, cleared } => self.notify_watchers(events, cleared),
+            Effect::Reply(reply) => {
+                let view = || self.publisher.view(&self.replica, &self.context);
+                self.waiters.answer(reply, &self.replica, view);
+            }
+            Effect::SendSnapshot(SnapshotToSend { to, message, state }) => {
+                tracing::info!(
+                    to = format_args!("{to:x}"),
+                    index = state.applied.index,
+                    "a member needs log entries that were compacted: sending it the whole state"
+                );
+                crash_point!("snapshot.begun");
+                self.context.peers.send_snapshot(to, &message, *state);
+            }
+            Effect::ReadLog(read) => drop(self.context.log_reads.send(read)),
+            Effect::Compact(upto) => drop(self.context.disk.send(DiskJob::Compact(upto))),
+        }
+        Ok(())
+    }
+
+    /// Passes events to the watch thread, if there may be a watcher for them. If its queue is full,
+    /// the next batch tells it that events are missing.
+    fn notify_watchers(&mut self, outcomes: Vec<Outcome>, history_replaced: bool) {
+        let gap = history_replaced || self.watch_batch_dropped;
+        let watches = &self.context.watches;
+        if (gap && watches.has_live_watchers()) || watches.has_watcher_for(&outcomes) {
+            let clock = self.context.clock.read();
+            let batch = AppliedBatch { outcomes, clock, gap, open: None, revisions: None };
+            self.watch_batch_dropped = !watches.offer(&self.context.watch_batches, batch);
+        }
+    }
+
+    /// Passes new revisions to the watch thread, if there are v3 watchers. If its queue is full, the next
+    /// call retries, and the watch thread finds the missing revisions in the history.
+    fn notify_range_watchers(&mut self, newest: Vec<Arc<Revision>>) {
+        let store = &self.replica.state().store;
+        if store.revision() != self.notified_revision && self.context.watches.ranges.has_streams() {
+            let (clock, revisions) = (self.context.clock.read(), Some((store.revisions().clone(), newest)));
+            let batch = AppliedBatch { outcomes: Vec::new(), clock, gap: false, open: None, revisions };
+            if !self.context.watches.offer(&self.context.watch_batches, batch) {
+                return;
+            }
+        }
+        self.notified_revision = store.revision();
+    }
+
+    /// Why the log thread ended. It sends the reason before it ends, unless it panicked.
+    fn log_thread_error(&mut self) -> String {
+        let mut inputs = std::iter::from_fn(|| self.context.inputs.try_recv().ok());
+        let error = inputs.find_map(|input| match input {
+            DriverInput::Fatal(error) => Some(error),
+            _ => None,
+        });
+        error.unwrap_or_else(|| "the log thread panicked; this log contains its message".into())
+    }
+
+    fn checkpoint_if_due(&mut self) {
+        let state = self.replica.state();
+        if !self.checkpoint_plan.begin_if_due(state, self.context.clock.now()) {
+            return;
+        }
+        self.checkpoint_thread = checkpoint::write_in_background(
+            Arc::clone(&self.context.checkpoints),
+            state.clone(),
+            self.context.driver_sender.clone(),
+            Arc::clone(&self.context.stats),
+            self.context.stopped.clone(),
+        );
+        if !self.checkpoint_thread.has_started() {
+            self.checkpoint_plan.on_failed(self.context.clock.now());
+        }
+    }
+
+    /// Saves the cluster time once a second, so that a restarted cluster continues from it. Only
+    /// needed while there are leases, or keys with a TTL.
+    fn save_cluster_time(&mut self, now: Duration) {
+        const INTERVAL_MS: u64 = 1_000;
+        let (term, ClusterTime(ms)) = self.replica.known_time(now);
+        let (saved_term, saved_ms) = self.saved_time;
+        let due = term != saved_term || ms >= saved_ms.saturating_add(INTERVAL_MS);
+        if self.replica.state().store.next_deadline().is_some() && due {
+            self.saved_time = (term, ms);
+            let _ = self.context.saved_times.send((term, ms));
+        }
+    }
+}

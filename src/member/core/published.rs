@@ -1,0 +1,109 @@
+//! The applied state that the driver publishes for readers.
+//!
+//! The published state shares its pages with the state of the replica. The replica must copy a
+//! shared page before it writes to it, which is most of the cost of a write in the store. So if
+//! nobody has read the published state, the driver withdraws it before it applies the next batch. A
+//! reader that arrives during this batch asks the driver, which answers when the batch is applied.
+//!
+//! Invariants: the published state is never older than the published summary. The summary is never
+//! older than a response that the driver has sent.
+
+use super::input::DriverInput;
+use crate::auth::Auth;
+use crate::member::{BackendError, Summary, View};
+use arc_swap::{ArcSwap, ArcSwapOption};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::mpsc::{self, error::TrySendError};
+use tokio::sync::oneshot;
+
+pub(crate) struct Published {
+    summary: ArcSwap<Summary>,
+    /// `None` if the driver has withdrawn it for a batch.
+    view: ArcSwapOption<View>,
+    /// Whether there was a reader since the last call of [`Self::take_was_read`].
+    was_read: AtomicBool,
+    driver: mpsc::Sender<DriverInput>,
+}
+
+impl Published {
+    pub(crate) fn new(view: View, driver: mpsc::Sender<DriverInput>) -> Arc<Self> {
+        Arc::new(Self {
+            summary: ArcSwap::new(Arc::clone(&view.summary)),
+            view: ArcSwapOption::from_pointee(view),
+            was_read: AtomicBool::new(false),
+            driver,
+        })
+    }
+
+    pub(crate) fn summary(&self) -> Arc<Summary> {
+        self.summary.load_full()
+    }
+
+    /// Returns the users and roles if this revision is not the published one.
+    pub(crate) fn auth_if_changed(&self, revision: u64) -> Option<Arc<Auth>> {
+        let summary = self.summary.load();
+        (summary.auth.revision != revision).then(|| Arc::clone(&summary.auth))
+    }
+
+    /// Index of the last event in the published state.
+    pub(crate) fn index(&self) -> u64 {
+        self.summary.load().index
+    }
+
+    /// Returns the published state. If the driver has withdrawn it, waits until the current batch
+    /// is applied.
+    ///
+    /// # Errors
+    /// The member is stopping, or the queue of the driver is full.
+    pub(crate) async fn view(&self) -> Result<Arc<View>, BackendError> {
+        match self.try_view() {
+            Some(view) => Ok(view),
+            None => self.ask_driver()?.await.unwrap_or(Err(BackendError::Stopped)),
+        }
+    }
+
+    /// [`Self::view`] for threads outside of a runtime.
+    pub(crate) fn blocking_view(&self) -> Result<Arc<View>, BackendError> {
+        match self.try_view() {
+            Some(view) => Ok(view),
+            None => self.ask_driver()?.blocking_recv().unwrap_or(Err(BackendError::Stopped)),
+        }
+    }
+
+    fn try_view(&self) -> Option<Arc<View>> {
+        // Stores only if needed, so that readers on several processors do not compete for the cache
+        // line.
+        if !self.was_read.load(Ordering::Relaxed) {
+            self.was_read.store(true, Ordering::Relaxed);
+        }
+        self.view.load_full()
+    }
+
+    fn ask_driver(&self) -> Result<oneshot::Receiver<Result<Arc<View>, BackendError>>, BackendError> {
+        let (reply, answer) = oneshot::channel();
+        match self.driver.try_send(DriverInput::ReadView { reply }) {
+            Ok(()) => Ok(answer),
+            Err(TrySendError::Full(_)) => Err(BackendError::Overloaded),
+            Err(TrySendError::Closed(_)) => Err(BackendError::Stopped),
+        }
+    }
+
+    /// For the driver: returns whether there was a reader since the last call.
+    pub(crate) fn take_was_read(&self) -> bool {
+        self.was_read.load(Ordering::Relaxed) && self.was_read.swap(false, Ordering::Relaxed)
+    }
+
+    /// For the driver: publishes a state and its summary.
+    pub(crate) fn publish(&self, view: Arc<View>) {
+        let summary = Arc::clone(&view.summary);
+        // Stores the state first, so that it is never older than the summary.
+        self.view.store(Some(view));
+        self.summary.store(summary);
+    }
+
+    /// For the driver: replaces the state, but not the summary.
+    pub(crate) fn set_view(&self, view: Option<Arc<View>>) {
+        self.view.store(view);
+    }
+}

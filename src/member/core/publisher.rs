@@ -1,0 +1,182 @@
+//! Publishes the applied state, the members and the status of this member after each batch.
+
+use super::context::{DriverContext, KnownStatus};
+use super::view::{log_members, log_promotions, members_of, summary_of};
+use super::waiters::ReadReply;
+use crate::logging::set_names;
+use crate::member::alarms::log_refusal;
+use crate::member::{Alarm, Member, Status, Summary, View};
+use crate::replica::{DiskHealth, LowSpace, MemberInfo, RaftStatus, Replica, Roster};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+/// The last published state, members and roster.
+#[derive(Default)]
+pub(crate) struct Publisher {
+    summary: Arc<Summary>,
+    /// `None` if it was withdrawn, see [`super::published`].
+    view: Option<Arc<View>>,
+    /// Readers that found no published state.
+    readers: Vec<ReadReply>,
+    /// The members that the transport knows.
+    roster: Option<Roster>,
+    /// The members in the replicated state. `members` was computed from them.
+    member_infos: Option<Arc<BTreeMap<u64, MemberInfo>>>,
+    members: Arc<BTreeMap<u64, Member>>,
+}
+
+impl Publisher {
+    /// Adds a reader that found no published state. [`Self::answer_readers`] answers it.
+    pub(crate) fn add_reader(&mut self, reply: ReadReply) {
+        self.readers.push(reply);
+    }
+
+    /// Withdraws the published state if nobody has read it, so that the replica can change it in
+    /// place. Must be called before the state changes.
+    pub(crate) fn reclaim_view(&mut self, context: &DriverContext) {
+        if !context.published.take_was_read() {
+            context.published.set_view(None);
+            self.view = None;
+        }
+    }
+
+    /// Returns the state that belongs to the published summary, and publishes it again if it was
+    /// withdrawn.
+    pub(crate) fn view(&mut self, replica: &Replica, context: &DriverContext) -> Arc<View> {
+        let view = self.view.get_or_insert_with(|| {
+            let store = replica.state().store.clone();
+            let view = Arc::new(View { store, summary: Arc::clone(&self.summary) });
+            context.published.set_view(Some(Arc::clone(&view)));
+            view
+        });
+        Arc::clone(view)
+    }
+
+    /// Publishes the state again if it was withdrawn, and sends it to the readers that wait for it.
+    pub(crate) fn answer_readers(&mut self, replica: &Replica, context: &DriverContext) {
+        let view = self.view(replica, context);
+        for reply in self.readers.drain(..) {
+            let _ = reply.send(Ok(Arc::clone(&view)));
+        }
+    }
+
+    /// Publishes the state, and updates the transport if the members have changed.
+    pub(crate) fn publish(&mut self, replica: &Replica, context: &DriverContext) {
+        let (state, roster) = (replica.state(), replica.roster());
+        let same_roster = self.roster.as_ref().is_some_and(|known| {
+            Arc::ptr_eq(&known.members, &roster.members)
+                && Arc::ptr_eq(&known.introduced, &roster.introduced)
+                && known.command_version == roster.command_version
+        });
+        if !same_roster {
+            let own_id = context.status.load().status.id;
+            let others = roster.introduced.iter().filter(|(id, _)| !roster.removed.contains(id));
+            let others = others.chain(&*roster.members).filter(|(id, _)| **id != own_id);
+            let others = others.map(|(id, info)| (*id, info.peer_urls.clone())).collect();
+            // Stores the roster first: `set_peers` uses it to decide which connections to close.
+            context.roster.store(Arc::new(roster.clone()));
+            context.peers.set_peers(others);
+            self.roster = Some(roster);
+        }
+        if !self.member_infos.as_ref().is_some_and(|known| Arc::ptr_eq(known, &state.members)) {
+            let infos = Arc::clone(&state.members);
+            log_members(self.member_infos.as_deref(), &infos);
+            let before = std::mem::replace(&mut self.members, Arc::new(members_of(state)));
+            log_promotions(&before, &self.members);
+            set_names(self.members.values().map(|member| (member.id, &*member.name)));
+            self.member_infos = Some(infos);
+        }
+        let own = self.members.get(&context.status.load().status.id);
+        let has_client_urls = own.is_some_and(|member| !member.client_urls.is_empty());
+        let term = replica.status().term;
+        let members = Arc::clone(&self.members);
+        self.summary = Arc::new(summary_of(state, term, members));
+        let view = Arc::new(View { store: state.store.clone(), summary: Arc::clone(&self.summary) });
+        context.published.publish(Arc::clone(&view));
+        self.view = Some(view);
+        // Only now, because the clients that wait for it read the published state.
+        context
+            .client_urls_known
+            .send_if_modified(|known| has_client_urls && !std::mem::replace(known, true));
+    }
+}
+
+/// Updates the published status of this member, and logs changes. `expired` is the number of keys
+/// that expired since the last call.
+pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired: u64) {
+    let now = replica.status();
+    let applied = replica.state().applied.index;
+    let known = context.status.load();
+    let before = &known.status;
+    let leader_changed = (before.term, before.leader) != (now.term, now.leader);
+    let health_changed =
+        (before.healthy, before.can_stop, before.disk) != (now.healthy, now.can_stop, now.disk);
+    let refused_writes = before.alarms.contains(&Alarm::WritesRefused);
+    let over_quota = now.low_space == Some(LowSpace::Quota);
+    let refusal_changed = context.alarms.quota.swap(over_quota, Ordering::Relaxed) != over_quota
+        || refused_writes != now.low_space.is_some();
+    let progress = (before.commit, before.applied) != (now.commit, applied);
+    if !leader_changed && !health_changed && !refusal_changed && !progress && expired == 0 {
+        return;
+    }
+    // At the quota, each expiry and each new key may change it.
+    if refusal_changed && context.refusal_log.allows() {
+        log_refusal(&now);
+    }
+    if before.disk != now.disk && context.disk_log.allows() {
+        log_disk(now.disk);
+    }
+    if leader_changed {
+        log_leader(before, &now);
+        if now.leader != 0 {
+            context.stats.leader_changes.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+    if before.leader == before.id && !now.leads {
+        context.peers.stop_snapshots();
+    }
+    let leader_since = if leader_changed { Instant::now() } else { known.leader_since };
+    let status = Status {
+        leader: now.leader,
+        term: now.term,
+        commit: now.commit,
+        applied,
+        healthy: now.healthy,
+        can_stop: now.can_stop,
+        disk: now.disk,
+        expired: before.expired + expired,
+        alarms: now.low_space.map(|_| Alarm::WritesRefused).into_iter().collect(),
+        ..before.clone()
+    };
+    drop(known);
+    context.status.store(Arc::new(KnownStatus { status, leader_since }));
+}
+
+fn log_disk(disk: DiskHealth) {
+    match disk {
+        DiskHealth::Normal => tracing::info!("the disk of this member is fast again"),
+        DiskHealth::Slow => {
+            tracing::warn!("the disk of this member is slow: writes of the log take more than 100 ms");
+        }
+        DiskHealth::Stalled => tracing::error!(
+            "the disk of this member has stalled: a write of the log takes more than an election timeout. \
+             Check the disk, and what else uses it"
+        ),
+    }
+}
+
+fn log_leader(before: &Status, now: &RaftStatus) {
+    if now.leads {
+        tracing::info!(term = now.term, "this member became the leader");
+    } else if now.leader != 0 {
+        tracing::info!(
+            term = now.term,
+            leader = format_args!("{:x}", now.leader),
+            "the cluster has a leader"
+        );
+    } else if before.leader != 0 {
+        tracing::warn!(term = now.term, "there is no leader any more; an election follows");
+    }
+}

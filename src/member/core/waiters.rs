@@ -1,0 +1,171 @@
+//! The clients that wait for a reply of the replica, by the token of their request.
+
+use super::slow_requests::{SlowWrites, Timing};
+use super::view::member;
+use crate::member::alarms::error_of;
+use crate::member::stats::ServerStats;
+use crate::member::{BackendError, Member, MembersError, V3Error, View, Written};
+use crate::replica::{ChangeError, MemberInfo, Replica, Reply, Token};
+use crate::store::{Event, StoreError, v3};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+
+pub(crate) type WriteReply = oneshot::Sender<Result<Written, BackendError>>;
+pub(crate) type WriteV3Reply = oneshot::Sender<Result<v3::Applied, V3Error>>;
+pub(crate) type ChangeReply = oneshot::Sender<Result<Member, MembersError>>;
+pub(crate) type ChangeAuthReply = oneshot::Sender<Result<bool, BackendError>>;
+pub(crate) type MigrateReply = oneshot::Sender<Result<(), BackendError>>;
+pub(crate) type ReadReply = oneshot::Sender<Result<Arc<View>, BackendError>>;
+/// Also gets the time when the core thread took the read from the queue.
+pub(crate) type TimedReadReply = oneshot::Sender<Result<(Arc<View>, Instant), BackendError>>;
+
+/// A write counts as abandoned only after this time. So a client may send one and close its connection at
+/// once, as with etcd's v2 API.
+const ABANDONED_AFTER: Duration = Duration::from_millis(20);
+
+/// This bit marks the token of a request that continues after its client has given up.
+const LASTING: u64 = 1 << 63;
+
+/// Where to send the result of a request.
+pub(crate) enum Waiter {
+    Write(WriteReply, Timing),
+    WriteV3(WriteV3Reply, Timing),
+    Read(TimedReadReply, Instant),
+    /// A read with [`Consistency::FailFast`](crate::member::Consistency).
+    ImpatientRead(TimedReadReply, Instant),
+    Announce(oneshot::Sender<bool>),
+    Migrate(MigrateReply),
+    Change(ChangeReply),
+    ChangeAuth(ChangeAuthReply),
+}
+
+pub(crate) struct Waiters {
+    by_token: HashMap<Token, Waiter>,
+    next_token: u64,
+    pub(crate) slow_writes: SlowWrites,
+}
+
+impl Waiters {
+    pub(crate) fn new(stats: Arc<ServerStats>) -> Self {
+        Self { by_token: HashMap::new(), next_token: 0, slow_writes: SlowWrites::new(stats) }
+    }
+
+    /// Adds a client, and returns the token for its request.
+    pub(crate) fn add(&mut self, waiter: Waiter) -> Token {
+        self.insert(Token(self.next_token), waiter)
+    }
+
+    /// The same for a request that [`Self::take_abandoned`] never returns.
+    pub(crate) fn add_lasting(&mut self, waiter: Waiter) -> Token {
+        self.insert(Token(self.next_token | LASTING), waiter)
+    }
+
+    fn insert(&mut self, token: Token, waiter: Waiter) -> Token {
+        self.next_token += 1;
+        self.by_token.insert(token, waiter);
+        token
+    }
+
+    /// Removes the changes whose clients have given up, and returns their tokens.
+    pub(crate) fn take_abandoned(&mut self) -> BTreeSet<Token> {
+        let abandoned =
+            self.by_token.extract_if(|token, waiter| token.0 & LASTING == 0 && waiter.is_abandoned());
+        abandoned.map(|(token, _)| token).collect()
+    }
+
+    /// There is no leader: fails the reads that do not wait for the next one.
+    pub(crate) fn fail_impatient_reads(&mut self) {
+        let impatient = self.by_token.extract_if(|_, waiter| matches!(waiter, Waiter::ImpatientRead(..)));
+        impatient.for_each(|(_, waiter)| waiter.fail(BackendError::NoLeader));
+    }
+
+    /// Sends a reply to its client, if the client is still connected. The state that contains the
+    /// effect of the request must already be published; `view` returns this state.
+    pub(crate) fn answer(&mut self, reply: Reply, replica: &Replica, view: impl FnOnce() -> Arc<View>) {
+        match reply {
+            Reply::Write { token, result } => {
+                if let Some(Waiter::Write(reply, timing)) = self.by_token.remove(&token) {
+                    self.slow_writes.end(&timing);
+                    let _ = reply.send(written(result, replica));
+                }
+            }
+            Reply::WriteV3 { token, result } => {
+                if let Some(Waiter::WriteV3(reply, timing)) = self.by_token.remove(&token) {
+                    self.slow_writes.end(&timing);
+                    let _ = reply.send(result.map_err(V3Error::Store));
+                }
+            }
+            Reply::Read { token } => {
+                let waiter = self.by_token.remove(&token);
+                if let Some(Waiter::Read(reply, taken) | Waiter::ImpatientRead(reply, taken)) = waiter {
+                    let _ = reply.send(Ok((view(), taken)));
+                }
+            }
+            Reply::Announced { token } => match self.by_token.remove(&token) {
+                Some(Waiter::Announce(reply)) => drop(reply.send(true)),
+                Some(Waiter::Migrate(reply)) => drop(reply.send(Ok(()))),
+                _ => {}
+            },
+            Reply::Changed { token, result } => {
+                if let Some(Waiter::Change(reply)) = self.by_token.remove(&token) {
+                    let _ = reply.send(changed(result, replica));
+                }
+            }
+            Reply::AuthChanged { token, applied } => {
+                if let Some(Waiter::ChangeAuth(reply)) = self.by_token.remove(&token) {
+                    let _ = reply.send(Ok(applied));
+                }
+            }
+            Reply::Failed { token, reason } => {
+                if let Some(waiter) = self.by_token.remove(&token) {
+                    if let Waiter::Write(_, timing) | Waiter::WriteV3(_, timing) = &waiter {
+                        self.slow_writes.end(timing);
+                    }
+                    waiter.fail(error_of(reason));
+                }
+            }
+        }
+    }
+}
+
+impl Waiter {
+    fn is_abandoned(&self) -> bool {
+        match self {
+            Self::Write(reply, timing) => reply.is_closed() && timing.age() >= ABANDONED_AFTER,
+            Self::WriteV3(reply, timing) => reply.is_closed() && timing.age() >= ABANDONED_AFTER,
+            Self::Change(reply) => reply.is_closed(),
+            Self::ChangeAuth(reply) => reply.is_closed(),
+            Self::Migrate(reply) => reply.is_closed(),
+            Self::Announce(reply) => reply.is_closed(),
+            Self::Read(..) | Self::ImpatientRead(..) => false,
+        }
+    }
+
+    fn fail(self, error: BackendError) {
+        match self {
+            Self::Write(reply, _) => drop(reply.send(Err(error))),
+            Self::WriteV3(reply, _) => drop(reply.send(Err(error.into()))),
+            Self::Read(reply, _) | Self::ImpatientRead(reply, _) => drop(reply.send(Err(error))),
+            Self::Announce(reply) => drop(reply.send(false)),
+            Self::Migrate(reply) => drop(reply.send(Err(error))),
+            Self::Change(reply) => drop(reply.send(Err(error.into()))),
+            Self::ChangeAuth(reply) => drop(reply.send(Err(error))),
+        }
+    }
+}
+
+fn changed(
+    result: Result<(u64, MemberInfo), ChangeError>,
+    replica: &Replica,
+) -> Result<Member, MembersError> {
+    let (id, info) = result?;
+    Ok(member(id, &info, replica.state().membership.learners.contains(&id)))
+}
+
+fn written(result: Result<Arc<Event>, StoreError>, replica: &Replica) -> Result<Written, BackendError> {
+    let raft_index = replica.state().applied.index;
+    let raft_term = replica.status().term;
+    Ok(Written { event: result?, raft_index, raft_term })
+}

@@ -1,0 +1,100 @@
+//! Writes checkpoints in the background.
+
+use super::background::BackgroundThread;
+use crate::member::core::input::DriverInput;
+use crate::member::stats::ServerStats;
+use crate::replica::State;
+use crate::storage::Checkpoints;
+use crossbeam_channel::Receiver;
+use rustix::process::setpriority_process;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::mpsc;
+
+/// Niceness of the checkpoint thread, so that threads that serve clients run first.
+const NICENESS: i32 = 10;
+
+/// An iterator over the records of a checkpoint that pauses regularly, for twice the time since the
+/// last pause. Without pauses, a checkpoint of some hundred MiB would slow down the log and all
+/// requests for a second. There are no pauses while the member stops, because it waits for the
+/// checkpoint.
+struct Throttled<I> {
+    records: I,
+    /// When the last pause ended.
+    resumed: Instant,
+    stopped: Receiver<()>,
+}
+
+impl<I: Iterator> Iterator for Throttled<I> {
+    type Item = I::Item;
+
+    fn next(&mut self) -> Option<I::Item> {
+        /// Minimum time between two pauses. A pause is at most 20 times as long, even after the
+        /// disk was blocked.
+        const WORK: Duration = Duration::from_millis(2);
+        let worked = self.resumed.elapsed();
+        if worked >= WORK {
+            let _ = self.stopped.recv_timeout(2 * worked.min(10 * WORK));
+            self.resumed = Instant::now();
+        }
+        self.records.next()
+    }
+}
+
+/// Writes a checkpoint on a separate thread, and sends the result to the driver.
+pub(crate) fn write_in_background(
+    checkpoints: Arc<Checkpoints>,
+    state: State,
+    driver: mpsc::Sender<DriverInput>,
+    stats: Arc<ServerStats>,
+    stopped: Receiver<()>,
+) -> BackgroundThread {
+    let work = move || {
+        let at = state.applied;
+        let started = Instant::now();
+        // Threads that sled starts inherit the niceness. A failure does no harm.
+        let _ = setpriority_process(None, NICENESS);
+        let records = Throttled { records: state.into_records(), resumed: started, stopped };
+        // sled panics on some errors of the disk. The incomplete checkpoint is never used.
+        let save = std::panic::AssertUnwindSafe(|| checkpoints.save(at, records));
+        let result = match std::panic::catch_unwind(save) {
+            Ok(Ok(())) => {
+                stats.checkpoints.record(started.elapsed());
+                let took_ms = started.elapsed().as_millis() as u64;
+                tracing::info!(index = at.index, took_ms, "wrote a checkpoint");
+                crash_point!("checkpoint.done");
+                DriverInput::CheckpointDone { upto: checkpoints.oldest_kept().unwrap_or_default() }
+            }
+            // The log still contains all entries, so the member can continue and retry later.
+            Ok(Err(error)) => {
+                tracing::error!(%error, "could not write a checkpoint; the log is kept instead");
+                DriverInput::CheckpointFailed
+            }
+            Err(_) => {
+                tracing::error!("writing a checkpoint panicked; the log is kept instead");
+                DriverInput::CheckpointFailed
+            }
+        };
+        let _ = driver.blocking_send(result);
+    };
+    BackgroundThread::spawn("checkpoint", work)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_is_not_throttled_while_the_member_stops() {
+        let (running, stopped) = crossbeam_channel::bounded::<()>(0);
+        drop(running);
+        let started = Instant::now();
+        let mut records = Throttled { records: 0..50, resumed: started, stopped };
+        for number in 0..50 {
+            // Simulates that the last pause was a second ago.
+            records.resumed = started.checked_sub(Duration::from_secs(1)).unwrap();
+            assert_eq!(records.next(), Some(number));
+        }
+        assert!(started.elapsed() < Duration::from_secs(1), "it paused");
+    }
+}

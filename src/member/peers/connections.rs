@@ -1,0 +1,141 @@
+//! Sends to the other members through the transport.
+
+use super::clocks::wall_ms;
+use super::codec::encode;
+use super::traffic::AppendCounter;
+use crate::member::core::input::DriverInput;
+use crate::member::{DurationCounts, Latency, PeerTraffic, Traffic};
+use crate::proto::peer::LeaderStatus;
+use crate::replica::{Input, Outgoing, State};
+use crate::transport::{self, PeerStats, RoundTrips, Transport};
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use raft::eraftpb::{Message, MessageType};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use tokio::sync::mpsc;
+
+/// The connections to the other members. Clones share them. Before the transport has started,
+/// messages are dropped.
+#[derive(Clone, Default)]
+pub(crate) struct Peers {
+    transport: Arc<ArcSwapOption<Transport>>,
+    /// The peers and their URLs. Kept here because they may be set before the transport has
+    /// started. The lock is held while they are passed to the transport, so that the transport gets
+    /// concurrent updates in order.
+    urls: Arc<Mutex<BTreeMap<u64, Vec<String>>>>,
+    sent: Arc<AppendCounter>,
+    received: Arc<AppendCounter>,
+}
+
+impl Peers {
+    pub(crate) fn start(&self, transport: Transport) {
+        let urls = self.urls.lock().unwrap_or_else(PoisonError::into_inner);
+        transport.set_peers(urls.clone());
+        self.transport.store(Some(Arc::new(transport)));
+    }
+
+    /// Removes the transport, so that the caller can shut it down.
+    pub(crate) fn take_transport(&self) -> Option<Arc<Transport>> {
+        self.transport.swap(None)
+    }
+
+    pub(crate) fn set_peers(&self, peers: BTreeMap<u64, Vec<String>>) {
+        let mut urls = self.urls.lock().unwrap_or_else(PoisonError::into_inner);
+        urls.clone_from(&peers);
+        if let Some(transport) = &*self.transport.load() {
+            transport.set_peers(peers);
+        }
+    }
+
+    /// Sets further URLs at which the other members may be. Ignored before the transport has started.
+    pub(crate) fn set_hints(&self, urls: BTreeMap<u64, Vec<String>>) {
+        if let Some(transport) = &*self.transport.load() {
+            transport.set_hints(urls);
+        }
+    }
+
+    /// Returns the URL at which another process with a copy of this data directory answers, if any.
+    pub(crate) async fn find_copy(&self, urls: &[String]) -> Option<String> {
+        let transport = self.transport.load_full()?;
+        transport.find_copy(urls).await
+    }
+
+    pub(crate) fn send(&self, to: u64, outgoing: Outgoing) {
+        let Some(transport) = &*self.transport.load() else { return };
+        let encoded = |message| {
+            let bytes = encode(message)?;
+            if message.msg_type == MessageType::MsgAppend {
+                self.sent.add(bytes.len());
+            }
+            Some(bytes)
+        };
+        let raft: Vec<Bytes> = outgoing.messages.iter().filter_map(encoded).collect();
+        let outgoing = transport::Outgoing {
+            raft,
+            forwarded: outgoing.forwarded,
+            leader_status: outgoing.leader_status.map(|status| LeaderStatus { wall_ms: wall_ms(), ..status }),
+        };
+        transport.send(to, outgoing);
+    }
+
+    pub(crate) fn send_snapshot(&self, to: u64, message: &Message, state: State) {
+        let Some(transport) = &*self.transport.load() else { return };
+        let Some(message) = encode(message) else { return };
+        // The clone is cheap: the keys are copy-on-write.
+        transport.send_snapshot(to, message, Box::new(move || Box::new(state.clone().into_records())));
+    }
+
+    /// Cancels all snapshots that are being sent, because this member is no longer the leader.
+    pub(crate) fn stop_snapshots(&self) {
+        if let Some(transport) = &*self.transport.load() {
+            transport.stop_snapshots();
+        }
+    }
+
+    /// Asks all peers for a report of their view of the cluster. The reports become an input of the
+    /// driver.
+    pub(crate) fn request_reports(&self, driver: mpsc::Sender<DriverInput>) {
+        if let Some(transport) = &*self.transport.load() {
+            transport.request_reports(move |reports, complete| {
+                drop(driver.try_send(DriverInput::Replica(Input::Reports { reports, complete })));
+            });
+        }
+    }
+
+    /// Number of peers that this member has a connection to.
+    pub(crate) fn connected(&self) -> usize {
+        let transport = self.transport.load();
+        transport
+            .as_ref()
+            .map_or(0, |t| t.peer_stats().values().filter(|s| s.connected_since.is_some()).count())
+    }
+
+    pub(crate) fn traffic(&self) -> Traffic {
+        let transport = self.transport.load();
+        let stats = transport.as_ref().map(|transport| transport.peer_stats()).unwrap_or_default();
+        Traffic {
+            peers: stats.into_iter().map(|(id, stats)| (id, traffic_of(&stats))).collect(),
+            received: self.received.appends(),
+            sent: self.sent.appends(),
+        }
+    }
+
+    /// The counter of received messages with log entries.
+    pub(crate) fn received(&self) -> Arc<AppendCounter> {
+        Arc::clone(&self.received)
+    }
+}
+
+fn traffic_of(stats: &PeerStats) -> PeerTraffic {
+    let RoundTrips { count, last, mean, deviation, min, max, sum, buckets } = stats.round_trips;
+    PeerTraffic {
+        connected: stats.connected_since.is_some(),
+        receipts: count,
+        latency: Latency { last, mean, deviation, min, max },
+        round_trips: DurationCounts { buckets: buckets.to_vec(), sum },
+        failures: stats.failures,
+        bytes_sent: stats.bytes_out,
+        bytes_received: stats.bytes_in,
+    }
+}

@@ -1,0 +1,9 @@
+//! Connects the core with the transport to the other members.
+
+pub(crate) mod clocks;
+pub(crate) mod codec;
+pub(crate) mod connections;
+pub(crate) mod inbox;
+pub(crate) mod participation;
+pub(crate) mod snapshots;
+pub(crate) mod traffic;

@@ -1,0 +1,220 @@
+//! Raises alarms and stops watches when this member can no longer fully take part in its cluster:
+//! it was removed, its state is wrong, or it cannot read the log.
+//!
+//! `replica::participation` decides this. This module also logs the answers of the other members,
+//! and what an operator can do.
+
+use crate::member::core::context::DriverContext;
+use crate::member::notes;
+use crate::member::watch::AppliedBatch;
+use crate::replica::{
+    LogPosition, Participation, ParticipationChange, Problem, Replica, Split, SplitSign, Unreadable,
+};
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+/// A round takes about two seconds with the default heartbeat interval.
+const ROUNDS_PER_WARNING: u32 = 5;
+
+/// Advice for a member that may have the only copy of the data.
+pub(super) const RECOVERY: &str = "If a majority of the members have lost their data, keep this data directory: \
+    stop all members, start this one once with -force-new-cluster, and add the others again (deploy/repair.md)";
+
+fn describe(problem: Problem) -> &'static str {
+    match problem {
+        Problem::Removed => "it was removed from the cluster",
+        Problem::Replaced => "its data directory is not the one that they know",
+        Problem::Diverged => "its state differs from theirs",
+        Problem::Conflict => "it has committed other log entries than they have",
+    }
+}
+
+/// Formats the answer of each member.
+fn describe_answers(change: &ParticipationChange) -> String {
+    let answer = |(id, problem): &(u64, Option<Problem>)| {
+        format!("{id:x}: {}", problem.map_or("it is a member", describe))
+    };
+    change.answers.iter().map(answer).collect::<Vec<_>>().join("; ")
+}
+
+/// Reacts to a change of this member's participation. `applied` is the last applied log entry.
+///
+/// # Errors
+/// Fails if the member must stop.
+pub(crate) fn on_change(
+    change: &ParticipationChange,
+    applied: LogPosition,
+    context: &DriverContext,
+) -> Result<(), String> {
+    let alarms = &context.alarms;
+    let suspended = matches!(change.now, Participation::Suspended(_));
+    alarms.suspended.store(suspended, Ordering::SeqCst);
+    let answers = describe_answers(change);
+    if let Some(dir) = context.data_dir.upgrade() {
+        notes::save_objectors(&dir, applied.index, &change.objectors);
+    }
+    match change.now {
+        Participation::Full => {
+            tracing::warn!(answers, "this member takes part in its cluster again");
+        }
+        Participation::Suspended(problem) if !change.objectors.is_empty() => tracing::error!(
+            objectors = change.objectors.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(","),
+            "this member is suspended, because members with older data report that {}. It does not vote or \
+             serve clients, also after a restart. Put its old data directory back, or add it to their cluster \
+             as a new member (deploy/repair.md). If their data is obsolete, stop them, and start this member \
+             once with -accept-state-at {}",
+            describe(problem),
+            applied.index
+        ),
+        Participation::Suspended(Problem::Conflict) => tracing::error!(
+            answers,
+            "this member is suspended, because too many voters have another history. It may have the only \
+             copy of acknowledged writes: stop it, and save them with `quorate backup --data-dir`. Then replace \
+             this member, or stop all others and start it with -force-new-cluster (deploy/repair.md)"
+        ),
+        Participation::Suspended(problem) => tracing::error!(
+            answers,
+            "this member is suspended, because other members report that {}. It keeps its data, but does \
+             not vote or serve clients until a majority confirms this or a member contradicts it",
+            describe(problem)
+        ),
+        Participation::Ended(Problem::Removed) => {
+            crash_point!("leave.noticed");
+            alarms.removed.store(true, Ordering::SeqCst);
+            context.peers.set_peers(BTreeMap::new());
+            tracing::error!(
+                answers,
+                "this member was removed from its cluster, and stops. To let this machine join again, add it \
+                 with `etcdctl member add`, and start it with an empty data directory and \
+                 -initial-cluster-state existing"
+            );
+            alarms.left.cancel();
+        }
+        Participation::Ended(Problem::Replaced) => {
+            let id = context.status.load().status.id;
+            return Err(replaced_message(id));
+        }
+        Participation::Ended(Problem::Diverged | Problem::Conflict) => {
+            stop_serving_diverged_state(&answers, applied, context);
+        }
+    }
+    let open = Some(change.now == Participation::Full);
+    let batch =
+        AppliedBatch { outcomes: Vec::new(), clock: context.clock.read(), gap: false, open, revisions: None };
+    // Blocks if the queue is full, but not for long: the watch thread never waits for a watcher.
+    let _ = context.watch_batches.send(batch);
+    Ok(())
+}
+
+/// Suspends a starting member if others objected to it before it stopped.
+///
+/// # Errors
+/// The note with the objections cannot be read.
+pub(crate) fn restore_objections(replica: &mut Replica, context: &DriverContext) -> Result<(), String> {
+    if let Some(dir) = context.data_dir.upgrade() {
+        replica.suspend_for(context.clock.now(), notes::objectors(&dir).map_err(|error| error.to_string())?);
+    }
+    Ok(())
+}
+
+/// Raises or ends the alarm about a second cluster.
+pub(crate) fn on_split(split: Option<Split>, context: &DriverContext) {
+    context.alarms.split.store(split.is_some(), Ordering::SeqCst);
+    let Some(Split { member, sign }) = split else {
+        return tracing::info!("there are no more signs of a second cluster");
+    };
+    let sign = match sign {
+        SplitSign::Entries => "The log of another member conflicts with committed entries of this one",
+        SplitSign::State => "The state of the leader differs from the state of this member",
+        SplitSign::DataDirectory => "Another member has lost its data, and has begun a new history",
+        SplitSign::Call => {
+            "A caller reports an older cluster of this member, whose data directory may have been emptied or \
+             restored from a copy"
+        }
+    };
+    tracing::warn!(
+        member = format_args!("{member:x}"),
+        "ALARM: there seem to be two clusters with the same ID. {sign}. Delete no data directory before you \
+         have compared them: see SPLIT in deploy/repair.md"
+    );
+}
+
+fn stop_serving_diverged_state(answers: &str, applied: LogPosition, context: &DriverContext) {
+    context.alarms.diverged.store(true, Ordering::SeqCst);
+    if let Some(dir) = context.data_dir.upgrade() {
+        notes::save_diverged(&dir, applied.index);
+    }
+    tracing::error!(
+        index = applied.index,
+        term = applied.term,
+        answers,
+        "ALARM: the state of this member differs from the state of the other members. It no longer votes \
+         or serves clients. Remove it from the cluster, keep its data directory for a bug report, and let \
+         it join again with an empty one"
+    );
+}
+
+/// Number of consecutive surveys of the other members without any answer and without a leader.
+#[derive(Default)]
+pub(crate) struct UnansweredSurveys(u32);
+
+impl UnansweredSurveys {
+    /// Logs advice for the operator after every [`ROUNDS_PER_WARNING`] unanswered rounds.
+    pub(crate) fn note(&mut self, answered: bool, replica: &Replica) {
+        if answered || replica.status().leader != 0 {
+            self.0 = 0;
+            return;
+        }
+        self.0 += 1;
+        if self.0.is_multiple_of(ROUNDS_PER_WARNING) {
+            let members = &replica.state().members;
+            let urls: Vec<_> =
+                members.values().flat_map(|info| &info.peer_urls).map(String::as_str).collect();
+            tracing::warn!(
+                members = urls.join(","),
+                "no other member that this one lists answers, and there is no leader. This member keeps its \
+                 data and waits for one of them. If all their addresses have changed, set -initial-cluster to \
+                 the new ones. {RECOVERY}. Only if the cluster runs with new members and has all data, add this \
+                 member to it again with `etcdctl member add`"
+            );
+        }
+    }
+}
+
+/// Called when this member notices that it lacks log entries that it acknowledged (`missing`), and
+/// when it has received them again.
+pub(crate) fn on_missing_entries(missing: bool, context: &DriverContext) {
+    if let Some(dir) = context.data_dir.upgrade() {
+        notes::save_entries_missing(&dir, missing);
+    }
+    if missing {
+        tracing::warn!(
+            "this member lacks log entries that it acknowledged: its disk was restored from an older copy. It \
+             does not vote until it has caught up with a leader"
+        );
+    } else {
+        tracing::info!("this member has caught up and votes again");
+    }
+}
+
+/// Called when the log contains an entry that this version of Quorate does not understand.
+pub(crate) fn on_unreadable_entry(entry: &Unreadable, context: &DriverContext) {
+    if !context.alarms.outdated.swap(true, Ordering::SeqCst) {
+        tracing::error!(
+            index = entry.index,
+            reason = entry.reason,
+            "this member cannot read an entry of its leader's log, and falls behind: upgrade it"
+        );
+    }
+}
+
+/// Why a member that has lost its log stops, and what the operator can do.
+pub(crate) fn replaced_message(id: u64) -> String {
+    format!(
+        "the other members know member {id:x} with another data directory. Log entries that the member acknowledged are \
+         missing in this one, so it must not vote. Put the old data directory back; or remove the member with \
+         `etcdctl member remove {id:x}`, add it again with `etcdctl member add`, and start it with an empty data \
+         directory and -initial-cluster-state existing. If the others have no leader, first start one that has its \
+         data with -force-new-cluster"
+    )
+}

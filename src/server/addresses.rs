@@ -1,0 +1,84 @@
+//! Helps members to find each other after their addresses have changed.
+//!
+//! The transport finds a member that has moved if that member can call this one. If all members have
+//! moved, they need the addresses in `-initial-cluster` or at the discovery service. These are only
+//! hints: each member proves its identity wherever it answers.
+
+use crate::discovery::{self, DiscoveryRequest};
+use crate::member::core::input::DriverInput;
+use crate::member::handle::Handle;
+use crate::member::peers::connections::Peers;
+use crate::member::{Backend as _, Member};
+use crate::server::StartError;
+use crate::server::config::Config;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+use tokio::time::sleep;
+
+/// How often a member without a leader asks the discovery service.
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(3);
+
+/// The URLs in `-initial-cluster` by member id. The members are found by their names.
+pub(crate) fn initial_cluster(
+    config: &Config,
+    members: &BTreeMap<u64, Member>,
+) -> BTreeMap<u64, Vec<String>> {
+    let urls = |(id, member): (&u64, &Member)| {
+        let configured = config.initial_cluster.iter().find(|configured| configured.name == member.name)?;
+        Some((*id, configured.peer_urls.iter().map(ToString::to_string).collect()))
+    };
+    members.iter().filter_map(urls).collect()
+}
+
+/// Looks for the other members until this one stops.
+pub(crate) async fn find_members(
+    config: Config,
+    handle: Handle,
+    peers: Peers,
+    driver: mpsc::Sender<DriverInput>,
+    mut stopped: watch::Receiver<bool>,
+) {
+    let search = async {
+        stop_if_copied(&handle, &peers, &driver).await;
+        match &config.discovery {
+            Some(url) => ask_discovery_service(url, &config, &handle, &peers).await,
+            None => std::future::pending().await,
+        }
+    };
+    tokio::select! {
+        () = search => {}
+        _ = stopped.wait_for(|stop| *stop) => {}
+    }
+}
+
+/// Stops this member if another process with a copy of its data directory answers at the address that the
+/// cluster lists. The other members reject this one anyway.
+async fn stop_if_copied(handle: &Handle, peers: &Peers, driver: &mpsc::Sender<DriverInput>) {
+    let (id, summary) = (handle.status().id, handle.summary());
+    let Some(member) = summary.members.get(&id).filter(|_| summary.members.len() > 1) else { return };
+    if let Some(url) = peers.find_copy(&member.peer_urls).await {
+        let _ = driver.send(DriverInput::Fatal(StartError::Copied { id, url }.to_string())).await;
+    }
+}
+
+/// While there is no leader, exchanges addresses with the other members at the discovery service.
+async fn ask_discovery_service(url: &str, config: &Config, handle: &Handle, peers: &Peers) {
+    let request = DiscoveryRequest {
+        url: url.to_owned(),
+        name: config.name.clone(),
+        peer_urls: config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect(),
+        member_id: handle.status().id,
+        tls: config.client_tls.clone(),
+        phase: watch::Sender::default(),
+    };
+    loop {
+        sleep(DISCOVERY_INTERVAL).await;
+        if handle.status().leader == 0 {
+            match discovery::exchange_addresses(&request).await {
+                Ok(urls) => peers.set_hints(urls),
+                Err(error) => tracing::warn!(%error, "cannot look for members that have moved"),
+            }
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Plain HTTP routes of the peer port, for tools and for joining members. They are read-only,
+//! because requests are not authenticated.
+
+use crate::frontend;
+use crate::member::Backend as _;
+use crate::member::handle::Handle;
+use crate::server::start::join::CLUSTER_ID_HEADER;
+use axum::Router;
+use axum::extract::{Path, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::response::IntoResponse;
+use axum::routing::get;
+use bytes::Bytes;
+use serde_json::json;
+
+pub(crate) fn routes(handle: Handle) -> Router {
+    Router::new()
+        .route("/version", get(version))
+        .route("/members", get(members))
+        .route("/v2/admin/config", get(admin_config))
+        .route("/v2/admin/machines", get(admin_machines))
+        .route("/v2/admin/machines/{name}", get(admin_machine))
+        .with_state(handle)
+}
+
+fn json_bytes(body: Bytes) -> impl IntoResponse + use<> {
+    ([(CONTENT_TYPE, "application/json")], body)
+}
+
+async fn admin_config(State(handle): State<Handle>) -> impl IntoResponse {
+    json_bytes(frontend::config_json(&handle))
+}
+
+async fn admin_machines(State(handle): State<Handle>) -> impl IntoResponse {
+    json_bytes(frontend::machines_json(&handle, None))
+}
+
+async fn admin_machine(State(handle): State<Handle>, Path(name): Path<String>) -> impl IntoResponse {
+    json_bytes(frontend::machines_json(&handle, Some(name.as_bytes())))
+}
+
+fn json_value(body: &serde_json::Value) -> impl IntoResponse + use<> {
+    ([(CONTENT_TYPE, "application/json")], body.to_string())
+}
+
+async fn version() -> impl IntoResponse {
+    json_value(&json!({ "quorate": env!("CARGO_PKG_VERSION") }))
+}
+
+/// The format of etcd 2.x: an array, with decimal ids.
+async fn members(State(handle): State<Handle>) -> impl IntoResponse {
+    let cluster = format!("{:x}", handle.status().cluster_id);
+    let summary = handle.summary();
+    let members: Vec<_> = summary
+        .members
+        .values()
+        .map(|m| json!({ "id": m.id, "peerURLs": m.peer_urls, "name": m.name, "clientURLs": m.client_urls }))
+        .collect();
+    ([(CLUSTER_ID_HEADER, cluster)], json_value(&json!(members)))
+}
