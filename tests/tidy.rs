@@ -292,7 +292,7 @@ fn the_reference_has_all_routes_parameters_and_error_codes() {
     for (source, begin, end, in_page) in [
         ("frontend/http/route/mod.rs", "b\"/v2", '"', "/v2"),
         ("frontend/v2/keys/fields.rs", "            b\"", '"', "`"),
-        ("store/error.rs", " = ", ',', "| "),
+        ("store/v2/error.rs", " = ", ',', "| "),
     ] {
         let code = read(source);
         let names: Vec<&str> = code.split(begin).skip(1).filter_map(|rest| rest.split(end).next()).collect();

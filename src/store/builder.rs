@@ -1,7 +1,6 @@
 //! Builds a store from the nodes and events of a checkpoint or snapshot.
 
 use super::event::{Event, Node};
-use super::history::{EventHistory, HistoryLimits};
 use super::key::Key;
 use super::key_range::KeyRange;
 use super::keyspace::Keyspace;
@@ -10,6 +9,7 @@ use super::revisions::Counters;
 use super::revisions_builder::RevisionsBuilder;
 use super::state_machine::Store;
 use super::time::ClusterTime;
+use super::v2::history::{EventHistory, HistoryLimits};
 use bytes::Bytes;
 use std::sync::Arc;
 

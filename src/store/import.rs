@@ -5,13 +5,13 @@
 //!
 //! The data comes from another program. Whatever it contains, the invariants of the store hold.
 
-use super::apply::Timing;
 use super::digest;
 use super::event::{Action, Event, Node};
-use super::history::EventHistory;
 use super::key::Key;
 use super::state_machine::{Outcome, Store};
 use super::time::ClusterTime;
+use super::v2::apply::Timing;
+use super::v2::history::EventHistory;
 use std::sync::Arc;
 
 impl Store {

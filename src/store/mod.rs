@@ -17,16 +17,12 @@
 //!
 //! The callers decide when keys expire, deliver events to watchers, and format responses.
 
-mod apply;
 mod btree;
 mod builder;
 mod byte_order;
-mod command;
 mod digest;
-mod error;
 mod event;
 mod expire;
-mod history;
 mod import;
 mod key;
 mod key_range;
@@ -41,15 +37,15 @@ mod state_machine;
 #[cfg(test)]
 mod tests;
 mod time;
+mod v2;
 pub mod v3;
-mod watch;
 
 pub use builder::StoreBuilder;
-pub use command::{COMMAND_BYTES_MAX, Command, Compare};
-pub use error::{ErrorCode, StoreError};
 pub use event::{Action, Event, Node, REGISTRY};
-pub use history::{EventHistory, HistoryLimits};
 pub use key::Key;
 pub use state_machine::{Outcome, Store};
 pub use time::ClusterTime;
-pub use watch::{WatcherHub, WatcherId};
+pub use v2::command::{COMMAND_BYTES_MAX, Command, Compare};
+pub use v2::error::{ErrorCode, StoreError};
+pub use v2::history::{EventHistory, HistoryLimits};
+pub use v2::watch::{WatcherHub, WatcherId};

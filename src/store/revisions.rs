@@ -4,11 +4,11 @@
 //! own decision, so the result of a command must never depend on them.
 
 use super::event::{NODE_BYTES, Node};
-use super::history::HistoryLimits;
 use super::key_range::KeyRange;
 use super::removed::{FREE_INLINE_MAX, Removed, free_elsewhere};
 use super::revision_index::{BLOCK_REVISIONS, BlockIndex, Place};
 use super::time::ClusterTime;
+use super::v2::history::HistoryLimits;
 use imbl::Vector;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

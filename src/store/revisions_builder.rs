@@ -4,11 +4,11 @@
 //! one before its next change, or else the present one.
 
 use super::event::Node;
-use super::history::HistoryLimits;
 use super::keyspace::Keyspace;
 use super::removed::Removed;
 use super::revisions::{Change, Counters, Revision, Revisions};
 use super::time::ClusterTime;
+use super::v2::history::HistoryLimits;
 use std::collections::HashMap;
 use std::sync::Arc;
 

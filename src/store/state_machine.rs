@@ -1,16 +1,16 @@
-//! The store and its read operations. See [`apply`](super::apply) for the write operations.
+//! The store and its read operations. See [`apply`](super::v2::apply) for the write operations.
 
-use super::command::Command;
 use super::digest;
-use super::error::{ErrorCode, StoreError};
 use super::event::{Event, Node};
-use super::history::{EventHistory, HistoryLimits};
 use super::key::Key;
 use super::keyspace::{Keyspace, Missing};
 use super::leases::Leases;
 use super::removed::Removed;
 use super::revisions::{Revision, Revisions};
 use super::time::ClusterTime;
+use super::v2::command::Command;
+use super::v2::error::{ErrorCode, StoreError};
+use super::v2::history::{EventHistory, HistoryLimits};
 use bytes::Bytes;
 use std::borrow::Cow;
 use std::sync::Arc;

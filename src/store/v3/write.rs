@@ -5,7 +5,6 @@ use super::cancellation::Cancellation;
 use super::command::{Command, Error, Op, Put, Range, Write, tree_key};
 use super::plan::{Plan, Planner, Step};
 use super::result::{Applied, DeferredRange, Deleted, OpResult, RangeResult, TxnResult};
-use crate::store::apply::Timing;
 use crate::store::digest;
 use crate::store::event::{Action, Fields, Node};
 use crate::store::key::{Key, common_prefix_len};
@@ -16,6 +15,7 @@ use crate::store::removed::Removed;
 use crate::store::revisions::{Change, Counters, Revisions};
 use crate::store::state_machine::{Changes, Store};
 use crate::store::time::ClusterTime;
+use crate::store::v2::apply::Timing;
 use bytes::Bytes;
 use std::sync::Arc;
 

@@ -4,20 +4,20 @@
 //! advances the index by one. If it changes a key that v3 sees, it also adds one revision.
 
 use super::command::{Command, Compare};
-use super::digest;
 use super::error::{ErrorCode, StoreError};
-use super::event::{Action, Event, Fields, Node, is_reserved};
-use super::key::Key;
-use super::keyspace::Missing;
-use super::revisions::{Change, ChangeList, Revision};
-use super::state_machine::{Outcome, Store};
-use super::time::ClusterTime;
+use crate::store::digest;
+use crate::store::event::{Action, Event, Fields, Node, is_reserved};
+use crate::store::key::Key;
+use crate::store::keyspace::Missing;
+use crate::store::revisions::{Change, ChangeList, Revision};
+use crate::store::state_machine::{Outcome, Store};
+use crate::store::time::ClusterTime;
 use bytes::Bytes;
 use std::sync::Arc;
 
 /// The time-related parameters of a command.
 #[derive(Clone, Copy)]
-pub(super) struct Timing {
+pub(in crate::store) struct Timing {
     /// Cluster time at which the command is applied.
     now: ClusterTime,
     deadline: Option<ClusterTime>,
@@ -25,7 +25,7 @@ pub(super) struct Timing {
 }
 
 impl Timing {
-    pub(super) fn new(now: ClusterTime, ttl: Option<u64>, refresh: bool) -> Self {
+    pub(in crate::store) fn new(now: ClusterTime, ttl: Option<u64>, refresh: bool) -> Self {
         Self { now, deadline: ttl.map(|ttl| now.plus(ttl)), refresh }
     }
 }
@@ -223,19 +223,19 @@ impl Store {
     }
 
     /// The fields of a key without a lease that is written in the next revision.
-    pub(super) fn next_fields(&self, before: Option<&Arc<Node>>) -> Fields {
+    pub(in crate::store) fn next_fields(&self, before: Option<&Arc<Node>>) -> Fields {
         let revision = self.revisions.counters.current + 1;
         let before =
             before.map_or(Fields { create_revision: revision, ..Fields::default() }, |node| node.fields());
         Fields { mod_revision: revision, version: before.version.saturating_add(1), lease: 0, ..before }
     }
 
-    pub(super) fn add_revision(&mut self, time: ClusterTime, changes: ChangeList) -> Arc<Revision> {
+    pub(in crate::store) fn add_revision(&mut self, time: ClusterTime, changes: ChangeList) -> Arc<Revision> {
         self.revisions.push(time, changes, self.history.limits())
     }
 
     /// Creates the missing directories above a key.
-    pub(super) fn create_parents(&mut self, key: &Key, index: u64, by_v3: bool) {
+    pub(in crate::store) fn create_parents(&mut self, key: &Key, index: u64, by_v3: bool) {
         let missing: Vec<Key> = key
             .ancestors()
             .rev()
@@ -257,7 +257,7 @@ impl Store {
     }
 
     /// Removes a node and all its descendants.
-    pub(super) fn remove(&mut self, time: ClusterTime, old: &Arc<Node>, action: Action) -> Outcome {
+    pub(in crate::store) fn remove(&mut self, time: ClusterTime, old: &Arc<Node>, action: Action) -> Outcome {
         let (mut before_removal, mut removed) = (None, None);
         if old.dir && !self.nodes.is_empty_dir(&old.key) {
             before_removal = Some(Box::new(self.clone()));
@@ -273,20 +273,30 @@ impl Store {
     }
 
     /// Removes a node without children. Adds an event, but no revision.
-    pub(super) fn remove_one(&mut self, time: ClusterTime, old: &Arc<Node>, action: Action) -> Outcome {
+    pub(in crate::store) fn remove_one(
+        &mut self,
+        time: ClusterTime,
+        old: &Arc<Node>,
+        action: Action,
+    ) -> Outcome {
         self.nodes.remove(&old.key);
         self.record_removed(time, old, action)
     }
 
     /// Adds the event for a node that was removed.
-    pub(super) fn record_removed(&mut self, time: ClusterTime, old: &Arc<Node>, action: Action) -> Outcome {
+    pub(in crate::store) fn record_removed(
+        &mut self,
+        time: ClusterTime,
+        old: &Arc<Node>,
+        action: Action,
+    ) -> Outcome {
         let node =
             Node { dir: old.dir, created: old.created, ..Node::directory(old.key.clone(), self.index + 1) };
         self.record(action, Arc::new(node), Some(Arc::clone(old)), Timing::new(time, None, false))
     }
 
     /// Adds the next event, and advances index and digest.
-    pub(super) fn record(
+    pub(in crate::store) fn record(
         &mut self,
         action: Action,
         node: Arc<Node>,

@@ -12,8 +12,8 @@
 //!
 //! The hub does not deliver events, and it does not store at which index a watcher starts.
 
-use super::key::Key;
-use super::state_machine::Outcome;
+use crate::store::key::Key;
+use crate::store::state_machine::Outcome;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

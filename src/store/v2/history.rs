@@ -2,7 +2,7 @@
 //!
 //! Invariant: all events from [`EventHistory::first_index`] to [`EventHistory::last_index`], in
 //! order. Normally each of these indexes has an event. Data of an etcd has gaps, because its index
-//! also counts internal writes, see [`Store::advance_to`](super::Store::advance_to).
+//! also counts internal writes, see [`Store::advance_to`](crate::store::Store::advance_to).
 //!
 //! As in etcd, a scan of the history returns more events than a live watcher gets: also changes of
 //! hidden keys, and the removal of a directory above a watched key that did not exist.
@@ -10,8 +10,8 @@
 //! One deliberate difference: this module compares whole path segments. etcd compares the path of a
 //! removed directory as a string, so a watcher of `/wdx` gets the removal of `/wd`.
 
-use super::event::Event;
-use super::key::Key;
+use crate::store::event::Event;
+use crate::store::key::Key;
 use imbl::Vector;
 use std::sync::Arc;
 
@@ -40,13 +40,13 @@ pub struct EventHistory {
 
 impl EventHistory {
     /// An empty history whose first event will have at least the index `first_index`.
-    pub(super) fn new(limits: HistoryLimits, first_index: u64) -> Self {
+    pub(in crate::store) fn new(limits: HistoryLimits, first_index: u64) -> Self {
         let last_index = first_index.saturating_sub(1);
         Self { limits, events: Vector::new(), bytes: 0, first_index, last_index }
     }
 
     /// Appends the next event and drops old ones beyond the limits.
-    pub(super) fn push(&mut self, event: Arc<Event>) {
+    pub(in crate::store) fn push(&mut self, event: Arc<Event>) {
         assert!(event.index > self.last_index, "events are added in order");
         self.last_index = event.index;
         self.bytes += event.bytes();
@@ -59,7 +59,7 @@ impl EventHistory {
     }
 
     /// Records that there is no event up to `index` after the last one.
-    pub(super) fn advance_to(&mut self, index: u64) {
+    pub(in crate::store) fn advance_to(&mut self, index: u64) {
         self.last_index = self.last_index.max(index);
     }
 

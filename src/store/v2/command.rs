@@ -1,7 +1,7 @@
 //! Commands: the changes that clients request.
 
 use super::error::{ErrorCode, StoreError};
-use super::key::Key;
+use crate::store::key::Key;
 use bytes::Bytes;
 
 /// Maximum size of a command, in bytes. Members cannot send messages of more than 64 MiB to each
@@ -12,7 +12,7 @@ pub const COMMAND_BYTES_MAX: usize = 32 << 20;
 /// is a node with its whole path, so a small command could create megabytes.
 ///
 /// It must never change, because it decides whether a v3 put creates a flat key.
-pub(super) const DIRECTORY_BYTES_MAX: usize = 256 * 1024;
+pub(in crate::store) const DIRECTORY_BYTES_MAX: usize = 256 * 1024;
 
 /// The condition of a compare-and-swap or compare-and-delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
