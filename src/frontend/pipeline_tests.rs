@@ -6,7 +6,7 @@
 use super::http::chunks::Chunks as _;
 use super::http::compat::form;
 use super::http::route::{self, Rejection, Route};
-use super::shared::snapshots::ReadView;
+use super::shared::views::ReadView;
 use super::v2::keys::event_stream;
 use super::v2::keys::listing::Listing;
 use super::v2::keys::params::{self, KeysMethod, KeysRequest, ReadRequest};

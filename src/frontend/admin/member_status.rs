@@ -7,8 +7,10 @@
 use super::v3_lists::Availability;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
-use crate::frontend::shared::counters::{BOUNDED_BUCKETS, Counters, FAILURE_STATUSES, RequestKind};
 use crate::frontend::shared::readiness::is_healthy;
+use crate::frontend::shared::statistics::counters::{
+    BOUNDED_BUCKETS, Counters, FAILURE_STATUSES, RequestKind,
+};
 use crate::member::{Backend, Member, Summary, Traffic};
 use crate::store::ClusterTime;
 use hyper::StatusCode;

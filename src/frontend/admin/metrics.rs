@@ -4,8 +4,10 @@
 use super::process::Process;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
-use crate::frontend::shared::counters::{Counters, FAILURE_STATUSES, FIRST_BOUND, Operation, RequestKind};
 use crate::frontend::shared::readiness::is_healthy;
+use crate::frontend::shared::statistics::counters::{
+    Counters, FAILURE_STATUSES, FIRST_BOUND, Operation, RequestKind,
+};
 use crate::member::{Backend, DurationCounts, Metrics, PeerTraffic, Traffic};
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderValue};

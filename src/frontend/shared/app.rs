@@ -2,13 +2,13 @@
 
 use super::access::passwords::Passwords;
 use super::access::tokens::Logins;
-use super::activity::Activity;
 use super::client_memory::ClientMemory;
 use super::config::ServeConfig;
-use super::counters::Counters;
 use super::granted::Granted;
 use super::new_tokens::NewTokens;
-use super::snapshots::Snapshots;
+use super::statistics::activity::Activity;
+use super::statistics::counters::Counters;
+use super::views::Snapshots;
 use super::write_turns::WriteTurns;
 use crate::auth::Auth;
 use crate::member::{Backend, BackendError};

@@ -1,7 +1,7 @@
 //! Sends the whole state to a client, as a backup or a snapshot, without delaying other clients.
 
 use super::app::App;
-use super::snapshots::Abort;
+use super::views::Abort;
 use crate::member::{Backend, View};
 use crate::transfer::backup::Pace;
 use futures_util::{Stream, stream};

@@ -1,14 +1,10 @@
 //! The state, rules and limits for every client, whichever protocol it speaks.
 
 pub(super) mod access;
-pub(super) mod activity;
 pub(super) mod affinity;
 pub(super) mod app;
-mod call_counters;
-pub(super) mod calls;
 pub(super) mod client_memory;
 pub(super) mod config;
-pub(super) mod counters;
 pub(crate) mod download;
 pub(super) mod gate;
 mod granted;
@@ -18,6 +14,7 @@ pub(super) mod peer_urls;
 pub(super) mod readiness;
 pub(super) mod registry;
 pub(super) mod shares;
-pub(super) mod snapshots;
 pub(super) mod state;
+pub(super) mod statistics;
+pub(super) mod views;
 pub(super) mod write_turns;

@@ -8,8 +8,8 @@
 use crate::frontend::http::compat::{json, time};
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
-use crate::frontend::shared::counters::{Counters, Operation};
 use crate::frontend::shared::readiness::state;
+use crate::frontend::shared::statistics::counters::{Counters, Operation};
 use crate::member::{Appends, Backend, Latency, PeerTraffic};
 use bytes::{BufMut, BytesMut};
 use hyper::StatusCode;
@@ -106,7 +106,7 @@ fn write_latency(out: &mut String, peer: &PeerTraffic) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::frontend::shared::counters::WatcherCount;
+    use crate::frontend::shared::statistics::counters::WatcherCount;
     use std::sync::Arc;
 
     /// The format is that of etcd 3.4.23.

@@ -4,7 +4,7 @@
 //! (`//`, `.`, `..`), the response is a redirect to the clean path.
 
 use super::compat::url::{clean_path, location, percent_decode};
-use crate::frontend::shared::activity::page as activity;
+use crate::frontend::shared::statistics::activity::page as activity;
 use crate::store::{Key, REGISTRY};
 use bytes::Bytes;
 use hyper::{Method, StatusCode};

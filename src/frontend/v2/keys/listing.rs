@@ -13,7 +13,7 @@ use super::document::Document;
 use super::render::{self, NodeRenderer, READ_PREFIX};
 use crate::frontend::http::chunks::{Aborted, Chunks};
 use crate::frontend::shared::access::Permit;
-use crate::frontend::shared::snapshots::ReadView;
+use crate::frontend::shared::views::ReadView;
 use crate::store::{Key, Node};
 use bytes::{BufMut, Bytes};
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 
 use super::extensions::PageRequest;
 use super::params::ReadRequest;
-use crate::frontend::shared::snapshots::{Snapshot, Snapshots, is_unchanged};
+use crate::frontend::shared::views::{Snapshot, Snapshots, is_unchanged};
 use crate::member::{Backend, BackendError, View};
 use crate::store::{ErrorCode, StoreError};
 use std::sync::Arc;

@@ -21,7 +21,7 @@ use crate::frontend::http::chunks::{Aborted, Events};
 use crate::frontend::http::headers::ETCD_INDEX;
 use crate::frontend::shared::access::WatchGuard;
 use crate::frontend::shared::affinity::LARGE_BYTES;
-use crate::frontend::shared::counters::WatcherCount;
+use crate::frontend::shared::statistics::counters::WatcherCount;
 use crate::member::{QUEUED_BYTES_MAX, Watch, WatchEvent, WatchItem};
 use crate::store::{ErrorCode, StoreError};
 use bytes::{BufMut as _, Bytes};

@@ -4,7 +4,7 @@ use super::render::{self, Renderer, SMALL_RESPONSE_BYTES};
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::shares::{Budget, Limits};
-use crate::frontend::shared::snapshots::Abort;
+use crate::frontend::shared::views::Abort;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};

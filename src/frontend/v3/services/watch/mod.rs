@@ -8,7 +8,7 @@ mod delivery;
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::client_memory::Reserved;
-use crate::frontend::shared::counters::WatcherCount;
+use crate::frontend::shared::statistics::counters::WatcherCount;
 use crate::frontend::v3::blocking;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};

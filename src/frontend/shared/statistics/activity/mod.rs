@@ -7,7 +7,7 @@
 mod frequent;
 pub(crate) mod page;
 
-use super::state::{ConnectionState, RunningRequest};
+use crate::frontend::shared::state::{ConnectionState, RunningRequest};
 use frequent::Frequent;
 use std::collections::HashMap;
 use std::net::IpAddr;

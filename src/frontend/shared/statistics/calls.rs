@@ -4,9 +4,9 @@ pub(crate) use super::call_counters::CallType;
 
 use super::activity::Activity;
 use super::activity::page::shown_key;
-use super::app::App;
 use super::call_counters::{CODES, MethodCounters};
-use super::state::RunningRequest;
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::state::RunningRequest;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};

@@ -1,0 +1,6 @@
+//! Counts the requests of clients, for the metrics, `/v2/stats` and `/debug/requests`.
+
+pub(crate) mod activity;
+mod call_counters;
+pub(crate) mod calls;
+pub(crate) mod counters;
