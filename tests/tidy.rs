@@ -271,11 +271,11 @@ fn requests_for_keys_pass_the_gate() {
         (".read_for_client(", &["shared/gate/paths.rs"][..]),
         (".write_for_client(", &["shared/gate/paths.rs"]),
         // The functions in these files ask the gate first.
-        (".backend.watch(", &["v2/keys/watch.rs"]),
+        (".member.watch(", &["v2/keys/watch.rs"]),
         (".read_v3(", &["v3/call.rs", "v3/services/queue.rs"]),
         (".write_v3(", &["v3/call.rs", "v3/services/queue.rs"]),
         // These create discovery tokens.
-        (".backend.write(", &["shared/registry.rs", "v2/discovery.rs"]),
+        (".member.write(", &["shared/registry.rs", "v2/discovery.rs"]),
     ] {
         for path in source_files("frontend") {
             let code: String = read_without_tests(&path).split_whitespace().collect();

@@ -4,9 +4,7 @@ use super::error::Error;
 use super::operations::{Condition, Depth, Read, Write};
 use super::types::{Event, Node};
 use crate::member::Handle;
-use crate::member::{
-    Backend as _, BackendError, ClockReading, Consistency, Member, Watch as _, WatchItem, WatchRequest,
-};
+use crate::member::{BackendError, ClockReading, Consistency, Member, WatchItem, WatchRequest};
 use crate::replica::MemberChange;
 use crate::store::{self, Command, Compare, Key};
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -97,7 +95,6 @@ pub(super) fn watch(
             Some(WatchItem::Lagged { delivered }) => {
                 Error::EventsLost(format!("the watcher was too slow, and got events up to {delivered}"))
             }
-            Some(WatchItem::Cleared) => Error::EventsLost("the member has installed a snapshot".into()),
             None => Error::from_member(&BackendError::Stopped, false),
         };
         Some((Err(lost), None))

@@ -7,7 +7,7 @@
 //! | `http` | routes, request bodies and responses |
 //! | `shared` | the rules and limits for every client, whichever protocol it speaks |
 //!
-//! A [`Backend`](crate::member::Backend) serves the requests. The port uses hyper without a web
+//! A [`Handle`](crate::member::Handle) of the member serves the requests. The port uses hyper without a web
 //! framework, because it needs only one table of routes, and a framework would make each request
 //! slower.
 //!

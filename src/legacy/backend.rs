@@ -1,7 +1,7 @@
 //! Requests to a member in the same process.
 
 use super::watch::{Event, NodeWatch, Watch, WatchRequest};
-use crate::member::{self, Backend as _, ClockReading, Member, Status, Summary, Traffic, View};
+use crate::member::{self, ClockReading, Member, Status, Summary, Traffic, View};
 use crate::replica::{ChangeError, MemberChange};
 use crate::store::{self, Command, Key, StoreError};
 use bytes::Bytes;

@@ -1,7 +1,6 @@
 //! Events and watches of a member in the same process.
 
-use crate::member::ServerWatch;
-use crate::member::{self, ClockReading, Watch as _};
+use crate::member::{self, ClockReading};
 use crate::store::{self, Action, ClusterTime, Key};
 use bytes::Bytes;
 use std::sync::{Arc, OnceLock};
@@ -85,7 +84,7 @@ pub trait Watch: Send + 'static {
 }
 
 /// The watch of a [`Handle`](super::Handle).
-pub struct NodeWatch(pub(super) ServerWatch);
+pub struct NodeWatch(pub(super) member::Watch);
 
 impl Watch for NodeWatch {
     fn registered_index(&self) -> u64 {
@@ -104,7 +103,6 @@ impl Watch for NodeWatch {
                 WatchItem::Event(Arc::new(notice))
             }
             member::WatchItem::Lagged { delivered } => WatchItem::Lagged { delivered },
-            member::WatchItem::Cleared => WatchItem::Cleared,
         })
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::auth::{Auth, Tokens};
 use crate::replica::Migration;
-use crate::store::{ClusterTime, Key, Store};
+use crate::store::{ClusterTime, Event, Key, Store};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -160,4 +160,15 @@ pub struct WatchRequest {
     /// The index of the first event to return. Past events are read from the history. 0 means the
     /// next event.
     pub since: u64,
+}
+
+/// The result of a write.
+#[derive(Clone, Debug)]
+pub struct Written {
+    /// The event of the write.
+    pub event: Arc<Event>,
+    /// The member's applied log index after the write (X-Raft-Index).
+    pub raft_index: u64,
+    /// The member's Raft term after the write (X-Raft-Term).
+    pub raft_term: u64,
 }

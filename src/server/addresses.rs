@@ -5,10 +5,10 @@
 //! hints: each member proves its identity wherever it answers.
 
 use crate::discovery::{self, DiscoveryRequest};
+use crate::member::Member;
 use crate::member::core::input::DriverInput;
 use crate::member::handle::Handle;
 use crate::member::peers::connections::Peers;
-use crate::member::{Backend as _, Member};
 use crate::server::StartError;
 use crate::server::config::Config;
 use std::collections::BTreeMap;

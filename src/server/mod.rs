@@ -1,23 +1,5 @@
-//! A running member: connects the replica with the disk, the network and the clients.
-//!
-//! ```text
-//!  clients ─────────── http ──┐                        ┌── transport ── other members
-//!                             ├── Handle ── driver ────┤
-//!  embedding program ─────────┘    (replica + store)   └── log thread, checkpoints ── storage
-//! ```
-//!
-//! The driver runs the consensus core, and publishes the applied state after each batch. Reads and
-//! watches use the published state.
-//!
-//! Threads:
-//! - The core thread runs the driver and the connections to the other members, so that clients
-//!   cannot delay a heartbeat.
-//! - The log thread writes the log. Checkpoints have a thread with low priority.
-//! - The watch thread sends events to watchers.
-//! - Clients are served on the runtime of the caller. While only a few clients are active, the core
-//!   thread serves their short requests, which is faster (`frontend::shared::affinity`).
-//!
-//! Everything that all members must agree on is decided in `replica` and `store`, not here.
+//! Starts and stops a member: reads its configuration, recovers its data directory or forms a
+//! cluster, creates its threads, and opens its ports.
 
 mod addresses;
 pub mod config;
@@ -29,7 +11,6 @@ mod preflight;
 mod process;
 mod running;
 mod start;
-mod starting;
 mod tls;
 mod wiring;
 

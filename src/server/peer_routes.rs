@@ -2,7 +2,6 @@
 //! because requests are not authenticated.
 
 use crate::frontend;
-use crate::member::Backend as _;
 use crate::member::handle::Handle;
 use crate::server::start::join::CLUSTER_ID_HEADER;
 use axum::Router;

@@ -8,18 +8,17 @@ use super::peer_routes;
 use super::start::bootstrap;
 use super::start::listen::listen;
 use super::start::restore::restore_in_place;
-use super::starting::Frontend;
 use super::tls::TlsPorts;
 use super::wiring::StartedMember;
 use crate::frontend;
 use crate::limits::LogLimit;
+use crate::member::Status;
 use crate::member::core::input::DriverInput;
 use crate::member::core::thread::{CoreRuntime, register_listeners};
 use crate::member::handle::Handle;
 use crate::member::peers::clocks::ClockComparison;
 use crate::member::peers::connections::Peers;
 use crate::member::peers::inbox::MemberInbox;
-use crate::member::{Backend as _, Status};
 use crate::replica::{COMMAND_VERSION, Input};
 use crate::storage::DataDir;
 use crate::tls::Listener;
@@ -205,6 +204,7 @@ impl Server {
             election_timeout: config.election_timeout,
             metrics_addresses,
             optional_tls_addresses,
+            tls_ports: tls.all().map(|(name, port)| (name, Arc::clone(port))).collect(),
             client_tls: config.client_tls.clone(),
             certified_users: config.client_cert_auth,
             max_connections_per_address: config.max_connections_per_address,
@@ -218,11 +218,10 @@ impl Server {
         let shutdown = async move {
             let _ = stop.wait_for(|stop| *stop).await;
         };
-        let frontend =
-            Frontend::new(tls.clone(), phase.subscribe(), bootstrap::is_founding(&config, &data_dir)?);
+        let handle = Handle::starting(phase.subscribe(), bootstrap::is_founding(&config, &data_dir)?);
         #[cfg(feature = "v3")]
-        let v3 = frontend::InProcess::new(frontend.clone(), &serve_config);
-        http.spawn(frontend::serve(client_listeners, frontend.clone(), serve_config, shutdown));
+        let v3 = frontend::InProcess::new(handle.clone(), &serve_config);
+        http.spawn(frontend::serve(client_listeners, handle.clone(), serve_config, shutdown));
         http.spawn(until_stopped(tls.clone().follow_files(), stopped.clone()));
 
         let member = match restore_in_place(&config, &data_dir)? {
@@ -231,7 +230,7 @@ impl Server {
         };
         let own_urls = texts(&[&client_urls[..], &config.listen_client_urls[..]].concat());
         crate::storage::Owner::save_client_urls(&data_dir, &own_urls);
-        let started = StartedMember::start(&config, member, &data_dir, core)?;
+        let started = StartedMember::start(&config, member, &data_dir, core, &handle)?;
         let identity = PeerIdentity {
             cluster_id: started.cluster_id,
             member_id: started.member_id,
@@ -248,7 +247,6 @@ impl Server {
             clocks: ClockComparison::default(),
             replaced_log: LogLimit::new(1),
         };
-        let handle = started.handle;
         let routes = peer_routes::routes(handle.clone());
         let transport = {
             let _core = started.core.enter();
@@ -258,21 +256,16 @@ impl Server {
         };
         started.peers.start(transport);
         started.peers.set_hints(addresses::initial_cluster(&config, &handle.summary().members));
-        frontend.set_started(handle.clone());
         let (announced_sender, announced) = watch::channel(false);
-        http.spawn(handle.clone().announce(
-            config.name.clone(),
-            texts(&config.advertise_client_urls),
-            stopped.clone(),
-            announced_sender,
-        ));
-        let (copier, tls_files, mut stop) = (handle.clone(), config.client_tls.clone(), stopped.clone());
-        http.spawn(async move {
-            tokio::select! {
-                () = migration::copy_from_etcd(copier, tls_files) => {}
-                _ = stop.wait_for(|stop| *stop) => {}
-            }
-        });
+        let (announcer, name, urls) =
+            (handle.clone(), config.name.clone(), texts(&config.advertise_client_urls));
+        let announce = async move {
+            announcer.announce(name, urls).await;
+            announced_sender.send_replace(true);
+        };
+        http.spawn(until_stopped(announce, stopped.clone()));
+        let copy = migration::copy_from_etcd(handle.clone(), config.client_tls.clone());
+        http.spawn(until_stopped(copy, stopped.clone()));
         // Clients only leave a member whose port is closed. The request for the removal is still answered.
         let (left, stop) = (started.left.clone(), stop_http.clone());
         let close_ports = async move {

@@ -1,7 +1,6 @@
 //! TLS on both ports of a member.
 
 use super::config::{Config, Port};
-use crate::member::Metrics;
 use crate::tls::{AllowedNames, Credentials, TlsError, TlsPort, self_signed};
 use std::future::pending;
 use std::sync::Arc;
@@ -46,7 +45,8 @@ impl TlsPorts {
         Ok(Self { clients: open_port(config, &clients)?, members: open_port(config, &members)? })
     }
 
-    fn all(&self) -> impl Iterator<Item = (&'static str, &Arc<TlsPort>)> {
+    /// The ports that use TLS, with their names.
+    pub(super) fn all(&self) -> impl Iterator<Item = (&'static str, &Arc<TlsPort>)> {
         let ports = [("client", &self.clients), ("peer", &self.members)];
         ports.into_iter().filter_map(|(name, port)| Some((name, port.as_ref()?)))
     }
@@ -65,25 +65,5 @@ impl TlsPorts {
             }
         };
         tokio::join!(follow(self.clients), follow(self.members));
-    }
-
-    pub(super) fn write_metrics(&self, metrics: &mut Metrics) {
-        let expiries = self.all().flat_map(|(name, port)| {
-            port.expiries().into_iter().map(move |expiry| {
-                let labels = vec![("port", name.to_owned()), ("file", expiry.path.display().to_string())];
-                (labels, expiry.left().as_secs() as f64)
-            })
-        });
-        metrics.gauges(
-            "quorate_tls_expiry_seconds",
-            "Time until a certificate or revocation list expires; 0 if it has expired.",
-            expiries,
-        );
-        metrics.gauges(
-            "quorate_tls_files_invalid",
-            "Whether the TLS files have changed, but cannot be used.",
-            self.all()
-                .map(|(name, port)| (vec![("port", name.to_owned())], f64::from(port.has_invalid_files()))),
-        );
     }
 }

@@ -24,7 +24,7 @@ use crate::member::disk::checkpoint_plan::{CheckpointPlan, CheckpointPolicy};
 use crate::member::disk::log_reader::{Convert, LogReader};
 use crate::member::disk::log_thread::LogThread;
 use crate::member::disk::monitor::{DiskMonitor, FreeSpace};
-use crate::member::handle::{Handle, Shared};
+use crate::member::handle::{Handle, Running};
 use crate::member::peers::connections::Peers;
 use crate::member::peers::snapshots::SnapshotReceiver;
 use crate::member::stats::ServerStats;
@@ -45,7 +45,6 @@ pub(super) struct StartedMember {
     pub(super) cluster_id: u64,
     pub(super) member_id: u64,
     pub(super) key: MemberKey,
-    pub(super) handle: Handle,
     pub(super) driver: mpsc::Sender<DriverInput>,
     /// The runtime of the core thread.
     pub(super) core: RuntimeHandle,
@@ -72,6 +71,7 @@ impl StartedMember {
         member: RecoveredMember,
         data_dir: &Arc<DataDir>,
         (runtime, core): (CoreRuntime, RuntimeHandle),
+        handle: &Handle,
     ) -> Result<Self, StartError> {
         let RecoveredMember { identity, mut storage, recovered } = member;
         let clock = Arc::new(ClusterClock::new());
@@ -190,7 +190,7 @@ impl StartedMember {
             spawn("watches", move || watch_thread.run(&watch_batches))?,
             spawn("core", move || runtime.run(driver, &ended_sender, linger))?,
         ];
-        let shared = Shared {
+        handle.set_running(Running {
             driver: driver_sender.clone(),
             requests,
             published,
@@ -203,12 +203,11 @@ impl StartedMember {
             alarms: Arc::clone(&alarms),
             peers: peers.clone(),
             slow_reads: SlowReads::new(),
-        };
+        });
         Ok(Self {
             cluster_id: identity.cluster_id,
             member_id: identity.member_id,
             key: MemberKey::new(&identity.key.0),
-            handle: Handle::new(shared),
             driver: driver_sender,
             core,
             linger: linger_sender,

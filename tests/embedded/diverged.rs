@@ -3,9 +3,7 @@
 
 use crate::support::cluster::Cluster;
 use quorate::StartError;
-use quorate::internals::member::{
-    Alarm, Backend as _, BackendError, Consistency, Metrics, Watch as _, WatchRequest,
-};
+use quorate::internals::member::{Alarm, BackendError, Consistency, Metrics, WatchRequest};
 use quorate::internals::proto::state::record::Body;
 use quorate::internals::storage::{Checkpoints, DataDir};
 use quorate::internals::store::Key;

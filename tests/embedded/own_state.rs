@@ -2,8 +2,8 @@
 //! back.
 
 use crate::support::cluster::Cluster;
+use quorate::internals::member::Consistency;
 use quorate::internals::member::Handle;
-use quorate::internals::member::{Backend as _, Consistency};
 use quorate::internals::store::Key;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

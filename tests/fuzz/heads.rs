@@ -2,9 +2,8 @@
 
 #![no_main]
 
-use quorate::internals::frontend::testing::SingleMember;
 use quorate::internals::frontend::{ServeConfig, serve};
-use quorate::internals::store::HistoryLimits;
+use quorate::{Config, Server};
 use std::io::{Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::sync::OnceLock;
@@ -13,16 +12,28 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-/// Starts the server. It runs until the process ends.
+/// Starts a member and its HTTP server. They run until the process ends.
 fn start() -> (Runtime, SocketAddr) {
     let runtime = Runtime::new().expect("a runtime");
     let listener = runtime.block_on(TcpListener::bind("0.0.0.0:0")).expect("a free port");
     let address = listener.local_addr().expect("an address");
-    let guard = runtime.enter();
-    let member =
-        SingleMember::start(&format!("http://{address}"), HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 });
-    runtime.spawn(serve(vec![listener.into()], member, ServeConfig::default(), std::future::pending()));
-    drop(guard);
+    let dir = std::env::temp_dir().join(format!("quorate-fuzz-{}", std::process::id()));
+    let config = Config::new("m", dir).client_url(("127.0.0.1", 0)).peer_url(("127.0.0.1", 0));
+    let member = Box::leak(Box::new(runtime.block_on(Server::start(config)).expect("a member")));
+    runtime.block_on(member.ready()).expect("a leader");
+    let config = ServeConfig { auth_guest: true, ..ServeConfig::default() };
+    runtime.spawn(serve(vec![listener.into()], member.handle(), config, std::future::pending()));
+    // With users, the fuzzer has the rights of a guest. Otherwise, it could add members or start a
+    // migration, and the member would connect to any address that the fuzzer invents.
+    let root = r#"{"user":"root","password":"no corpus has this text"}"#;
+    for (path, body) in [("users/root", root), ("enable", "")] {
+        let head = format!("Host: 127.0.0.1\r\nContent-Type: application/json\r\nContent-Length: {}", body.len());
+        let mut stream = TcpStream::connect(("127.0.0.1", address.port())).expect("a connection");
+        write!(stream, "PUT /v2/auth/{path} HTTP/1.1\r\n{head}\r\n\r\n{body}").expect("a request");
+        let mut status = [0; 10];
+        stream.read_exact(&mut status).expect("a response");
+        assert_eq!(&status, b"HTTP/1.1 2");
+    }
     (runtime, address)
 }
 

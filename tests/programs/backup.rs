@@ -5,7 +5,7 @@ use crate::support::http::{Connection, Request};
 use crate::support::process::flags;
 use crate::support::single::{Product, Single};
 use quorate::internals::member::Handle;
-use quorate::internals::member::{Backend as _, Consistency, WatchRequest};
+use quorate::internals::member::{Consistency, WatchRequest};
 use quorate::internals::store::{Command as Write, Key};
 use quorate::{Config, Server};
 use std::net::SocketAddr;

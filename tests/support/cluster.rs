@@ -1,7 +1,6 @@
 //! A cluster whose members run inside the test's process.
 
 use super::process::free_port;
-use quorate::internals::member::Backend as _;
 use quorate::internals::member::Handle;
 use quorate::{Config, Server, StartError};
 use std::path::Path;

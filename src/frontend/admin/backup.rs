@@ -4,7 +4,7 @@ use crate::frontend::http::chunks::Aborted;
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::download::{self, Sender};
-use crate::member::{Backend, Consistency};
+use crate::member::Consistency;
 use crate::transfer::backup::{BackupStream, OMITTED_HEADER};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
@@ -17,7 +17,7 @@ pub(crate) fn reads_own_state(query: Option<&str>) -> bool {
 
 /// Sends a backup. It contains all writes that were acknowledged before the request, unless the
 /// query is `quorum=false`.
-pub(crate) async fn handle<B: Backend>(app: &App<B>, query: Option<&str>) -> Response {
+pub(crate) async fn handle(app: &App, query: Option<&str>) -> Response {
     let consistency = match query.unwrap_or("") {
         "" | "quorum=true" => Consistency::Linearizable,
         "quorum=false" => Consistency::Local,
@@ -28,9 +28,9 @@ pub(crate) async fn handle<B: Backend>(app: &App<B>, query: Option<&str>) -> Res
             );
         }
     };
-    let view = match app.backend.refusal() {
+    let view = match app.member.refusal() {
         Some(refusal) => Err(refusal),
-        None => app.backend.read(consistency).await,
+        None => app.member.read(consistency).await,
     };
     let view = match view {
         Ok(view) => view,
@@ -41,7 +41,7 @@ pub(crate) async fn handle<B: Backend>(app: &App<B>, query: Option<&str>) -> Res
         let text = "this cluster copies the keys of an etcd; back it up after the cut-over\n";
         return response::plain_error(StatusCode::SERVICE_UNAVAILABLE, text);
     }
-    let mut backup = BackupStream::new(&view, &app.backend.status(), app.backend.clock().cluster);
+    let mut backup = BackupStream::new(&view, &app.member.status(), app.member.clock().cluster);
     let encode = move |send: Sender<'_, Bytes>| {
         std::iter::from_fn(|| backup.next_chunk()).map(Some).try_for_each(send)
     };

@@ -6,7 +6,7 @@ use crate::frontend::http::response::{self, Response};
 use crate::frontend::http::route::Rejection;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::readiness::{Check, needs_cluster, readiness};
-use crate::member::{Alarm, Backend, BackendError};
+use crate::member::{Alarm, BackendError};
 use hyper::{Method, StatusCode};
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -43,8 +43,8 @@ impl Query {
 ///
 /// It names all alarms. With `exclude=NOSPACE`, as in etcd, a member that only lacks space is healthy:
 /// it still serves reads. With `serializable=true`, so is one without a leader.
-pub(crate) fn health<B: Backend>(app: &App<B>, query: Option<&str>) -> Response {
-    let (status, query) = (app.backend.status(), Query::parse(query));
+pub(crate) fn health(app: &App, query: Option<&str>) -> Response {
+    let (status, query) = (app.member.status(), Query::parse(query));
     let mut checks = readiness(app, &status);
     checks.retain(|(name, _)| !query.excludes("NOSPACE") || *name != "writes");
     checks.retain(|(name, _)| !query.is_serializable || !needs_cluster(name));
@@ -66,15 +66,15 @@ pub(crate) fn health<B: Backend>(app: &App<B>, query: Option<&str>) -> Response 
 ///
 /// A lack of space does not count, as in etcd. It concerns all members at once, and a load balancer
 /// would then also refuse the deletes that end it.
-pub(crate) fn ready<B: Backend>(app: &App<B>, only: Option<&[u8]>, query: Option<&str>) -> Response {
-    let (status, query) = (app.backend.status(), Query::parse(query));
+pub(crate) fn ready(app: &App, only: Option<&[u8]>, query: Option<&str>) -> Response {
+    let (status, query) = (app.member.status(), Query::parse(query));
     let mut checks = readiness(app, &status);
     checks.retain(|(name, _)| *name != "writes");
     let first_problem = |is_part: fn(&str) -> bool| {
         checks.iter().filter(|(name, _)| is_part(name)).find_map(|(_, problem)| problem.clone())
     };
     let is_corrupt = status.alarms.contains(&Alarm::Corrupt);
-    let is_learner = app.backend.summary().members.get(&status.id).is_some_and(|member| member.learner);
+    let is_learner = app.member.summary().members.get(&status.id).is_some_and(|member| member.learner);
     let checks_of_etcd = [
         ("data_corruption", is_corrupt.then(|| "alarm activated: CORRUPT".to_owned())),
         ("serializable_read", first_problem(|name| !needs_cluster(name))),
@@ -93,8 +93,8 @@ pub(crate) fn ready<B: Backend>(app: &App<B>, only: Option<&[u8]>, query: Option
 /// `/livez` and `/livez/CHECK`: whether the process works. If not, restart it.
 ///
 /// A member that refuses clients is alive: a restart would not help.
-pub(crate) fn live<B: Backend>(app: &App<B>, only: Option<&[u8]>, query: Option<&str>) -> Response {
-    let (delay, query) = (app.backend.status().core_delay, Query::parse(query));
+pub(crate) fn live(app: &App, only: Option<&[u8]>, query: Option<&str>) -> Response {
+    let (delay, query) = (app.member.status().core_delay, Query::parse(query));
     let problem = (delay > CORE_DELAY_MAX)
         .then(|| format!("the thread that runs Raft has been stuck for {} s", delay.as_secs()));
     // One check with two names.
@@ -114,14 +114,14 @@ fn probe(mut checks: Vec<Check>, only: Option<&[u8]>, query: &Query) -> Response
 }
 
 /// `/ok-to-stop`: whether the cluster keeps its quorum if this member stops now.
-pub(crate) fn ok_to_stop<B: Backend>(app: &App<B>) -> Response {
-    let status = app.backend.status();
-    let does_not_vote = matches!(app.backend.refusal(), Some(BackendError::Removed | BackendError::Corrupt));
+pub(crate) fn ok_to_stop(app: &App) -> Response {
+    let status = app.member.status();
+    let does_not_vote = matches!(app.member.refusal(), Some(BackendError::Removed | BackendError::Corrupt));
     let problem = if status.can_stop || does_not_vote {
         None
     } else if status.leader == 0 {
         Some("there is no leader, so the cluster may already lack a quorum")
-    } else if app.backend.summary().members.len() == 1 {
+    } else if app.member.summary().members.len() == 1 {
         Some("this is the only member")
     } else {
         Some("the other members are not a quorum: some are down, unreachable, or have not caught up yet")

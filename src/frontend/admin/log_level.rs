@@ -4,7 +4,6 @@ use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::request_body;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
-use crate::member::Backend;
 use hyper::{Request, StatusCode};
 use serde::Deserialize;
 
@@ -16,7 +15,7 @@ struct NewLevel {
 }
 
 /// Responds to `PUT /config/local/log`.
-pub(crate) async fn handle<B: Backend>(app: &App<B>, request: &mut Request<Incoming>) -> Response {
+pub(crate) async fn handle(app: &App, request: &mut Request<Incoming>) -> Response {
     let body = match request_body::read(app, request, app.config.max_body_bytes).await {
         Ok(body) => body,
         Err(error) => {
@@ -26,7 +25,7 @@ pub(crate) async fn handle<B: Backend>(app: &App<B>, request: &mut Request<Incom
     };
     let level = serde_json::from_slice::<NewLevel>(&body).map(|new| new.level.to_lowercase());
     let changed =
-        level.map_err(|_| "Invalid json body".to_owned()).and_then(|level| app.backend.set_log_level(&level));
+        level.map_err(|_| "Invalid json body".to_owned()).and_then(|level| crate::logging::set_level(&level));
     match changed {
         Ok(()) => response::empty(StatusCode::NO_CONTENT),
         Err(error) => response::message(StatusCode::BAD_REQUEST, &error),

@@ -11,7 +11,7 @@ use crate::frontend::shared::readiness::is_healthy;
 use crate::frontend::shared::statistics::counters::{
     BOUNDED_BUCKETS, Counters, FAILURE_STATUSES, RequestKind,
 };
-use crate::member::{Backend, Member, Summary, Traffic};
+use crate::member::{Member, Summary, Traffic};
 use crate::store::ClusterTime;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
@@ -100,10 +100,10 @@ struct ListedMember<'a> {
 }
 
 /// Responds to `/v2/status`. Uses only what the member knows, so the response never waits.
-pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response {
-    let status = app.backend.status();
-    let state = app.backend.summary();
-    let traffic = app.backend.traffic();
+pub(crate) fn handle(app: &App) -> Response {
+    let status = app.member.status();
+    let state = app.member.summary();
+    let traffic = app.member.traffic();
     let document = MemberStatus {
         id: hex(status.id),
         name: &status.name,
@@ -117,7 +117,7 @@ pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response {
         applied: status.applied,
         healthy: is_healthy(app, &status),
         alarms: status.alarms.iter().map(|alarm| alarm.name()).collect(),
-        refusal: app.backend.refusal().map(|refusal| refusal.to_string()),
+        refusal: app.member.refusal().map(|refusal| refusal.to_string()),
         index: state.index,
         keys: state.nodes,
         keys_with_ttl: state.ttl_nodes,
@@ -129,7 +129,7 @@ pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response {
         writes: Requests::sum(&app.counters, &[RequestKind::Put, RequestKind::Post, RequestKind::Delete]),
         web_editing: app.config.web_editing,
         v2_enabled: app.config.enable_v2,
-        v3: V3Status::new(&state, app.backend.clock().cluster),
+        v3: V3Status::new(&state, app.member.clock().cluster),
         members: state.members.values().map(|member| ListedMember::new(member, &traffic)).collect(),
     };
     match serde_json::to_vec(&document) {

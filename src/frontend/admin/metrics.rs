@@ -8,9 +8,11 @@ use crate::frontend::shared::readiness::is_healthy;
 use crate::frontend::shared::statistics::counters::{
     Counters, FAILURE_STATUSES, FIRST_BOUND, Operation, RequestKind,
 };
-use crate::member::{Backend, DurationCounts, Metrics, PeerTraffic, Traffic};
+use crate::member::{DurationCounts, Metrics, PeerTraffic, Traffic};
+use crate::tls::TlsPort;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -18,15 +20,16 @@ use std::time::{Duration, UNIX_EPOCH};
 const ROUND_TRIP_FIRST_BOUND: f64 = 0.0001;
 
 /// Responds to `/metrics`.
-pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response {
+pub(crate) fn handle(app: &App) -> Response {
     let mut metrics = Metrics::default();
     member(&mut metrics, app);
     operations(&mut metrics, &app.counters);
     requests(&mut metrics, &app.counters);
     app.counters.calls.write_metrics(&mut metrics);
-    peers(&mut metrics, &app.backend.traffic());
+    peers(&mut metrics, &app.member.traffic());
     process(&mut metrics, app);
-    app.backend.metrics(&mut metrics);
+    certificates(&mut metrics, &app.config.tls_ports);
+    app.member.metrics(&mut metrics);
     let text = match metrics.encode() {
         Ok(text) => text,
         Err(error) => return response::message(StatusCode::INTERNAL_SERVER_ERROR, &error),
@@ -80,9 +83,9 @@ fn requests(metrics: &mut Metrics, counters: &Counters) {
     );
 }
 
-fn member<B: Backend>(metrics: &mut Metrics, app: &App<B>) {
-    let status = app.backend.status();
-    let state = app.backend.summary();
+fn member(metrics: &mut Metrics, app: &App) {
+    let status = app.member.status();
+    let state = app.member.summary();
     let is_leader = status.leader != 0 && status.leader == status.id;
     let is_learner = state.members.get(&status.id).is_some_and(|member| member.learner);
     let mut gauge = |name, help, value: u64| metrics.gauge(name, help, value as f64);
@@ -169,7 +172,7 @@ fn peers(metrics: &mut Metrics, traffic: &Traffic) {
     );
 }
 
-fn process<B: Backend>(metrics: &mut Metrics, app: &App<B>) {
+fn process(metrics: &mut Metrics, app: &App) {
     let Process { resident, virtual_size, cpu, open_files, max_files } = Process::read();
     let mut gauge = |name, help, value: Option<u64>| {
         if let Some(value) = value {
@@ -185,4 +188,25 @@ fn process<B: Backend>(metrics: &mut Metrics, app: &App<B>) {
     }
     let started = app.started.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
     metrics.gauge("process_start_time_seconds", "Start time, in seconds since 1970.", started);
+}
+
+fn certificates(metrics: &mut Metrics, ports: &[(&str, Arc<TlsPort>)]) {
+    let expiries = ports.iter().flat_map(|(name, port)| {
+        port.expiries().into_iter().map(|expiry| {
+            let labels = vec![("port", name.to_string()), ("file", expiry.path.display().to_string())];
+            (labels, expiry.left().as_secs() as f64)
+        })
+    });
+    metrics.gauges(
+        "quorate_tls_expiry_seconds",
+        "Time until a certificate or revocation list expires; 0 if it has expired.",
+        expiries,
+    );
+    metrics.gauges(
+        "quorate_tls_files_invalid",
+        "Whether the TLS files have changed, but cannot be used.",
+        ports
+            .iter()
+            .map(|(name, port)| (vec![("port", name.to_string())], f64::from(port.has_invalid_files()))),
+    );
 }

@@ -15,7 +15,7 @@ use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::access;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
-use crate::member::{Backend, Consistency};
+use crate::member::Consistency;
 use crate::replica::{MigrationCutOver, MigrationPhase, MigrationSource, MigrationStep};
 use crate::store::Event;
 use crate::transfer::migration::{left_behind, split_credentials};
@@ -79,8 +79,8 @@ impl Parameters {
 }
 
 /// Responds to `/v2/migration`.
-pub(crate) async fn handle<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn handle(
+    app: &App,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
 ) -> Response {
@@ -101,14 +101,14 @@ pub(crate) async fn handle<B: Backend>(
         Ok(parameters) => parameters,
         Err(reason) => return response::message(StatusCode::BAD_REQUEST, &reason),
     };
-    let before = app.backend.summary().migration.clone();
+    let before = app.member.summary().migration.clone();
     let phase = before.as_ref().map(|migration| migration.phase());
     let conflict = |reason: &str| response::message(StatusCode::CONFLICT, reason);
     if *method == Method::PUT {
         if parameters.from.is_empty() {
             return response::message(StatusCode::BAD_REQUEST, "the URL of the etcd is missing");
         }
-        let has_users = app.backend.summary().auth.enabled;
+        let has_users = app.member.summary().auth.enabled;
         let etcd = app.forwarder.etcd(&parameters.from, &parameters.authorization);
         if let Err(error) = async { etcd?.check(has_users).await }.await {
             return conflict(&error.to_string());
@@ -132,10 +132,10 @@ pub(crate) async fn handle<B: Backend>(
         Method::DELETE => MigrationStep::Abort(true),
         _ => return status(app, &parameters).await,
     };
-    if let Err(error) = app.backend.migrate(step).await {
+    if let Err(error) = app.member.migrate(step).await {
         return response::message(StatusCode::SERVICE_UNAVAILABLE, &error.to_string());
     }
-    let now = app.backend.summary().migration.clone();
+    let now = app.member.summary().migration.clone();
     if *method == Method::PUT && now.as_ref().is_none_or(|migration| migration.from != parameters.from) {
         return conflict("only a cluster in which no key was ever written can take over the keys of an etcd");
     }
@@ -147,8 +147,8 @@ pub(crate) async fn handle<B: Backend>(
     status(app, &Parameters::default()).await
 }
 
-async fn status<B: Backend>(app: &App<B>, parameters: &Parameters) -> Response {
-    let view = match app.backend.read(Consistency::Local).await {
+async fn status(app: &App, parameters: &Parameters) -> Response {
+    let view = match app.member.read(Consistency::Local).await {
         Ok(view) => view,
         Err(error) => return response::message(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
     };
@@ -187,7 +187,7 @@ async fn status<B: Backend>(app: &App<B>, parameters: &Parameters) -> Response {
             status["startIndex"] = observed.map(|(index, _)| index).into();
             status["observedSeconds"] = observed.map_or(0, |(_, period)| period.as_secs()).into();
         }
-        let since = app.backend.clock().cluster.0.saturating_sub(seconds.saturating_mul(1000));
+        let since = app.member.clock().cluster.0.saturating_sub(seconds.saturating_mul(1000));
         let show = |event: &Event| json!({ "index": event.index, "action": event.action.name(), "key": event.node.key.to_string() });
         let recent = view.store.history().iter_from(0).filter(|event| event.time.0 >= since);
         status["events"] = recent.map(|event| show(event)).collect();

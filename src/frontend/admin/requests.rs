@@ -2,13 +2,12 @@
 
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
-use crate::member::Backend;
 use hyper::StatusCode;
 
 /// Responds to `/debug/requests`.
-pub(crate) fn handle<B: Backend>(app: &App<B>) -> Response {
-    let id = app.backend.status().id;
-    let member = app.backend.summary().members.get(&id).map(|member| member.name.clone()).unwrap_or_default();
+pub(crate) fn handle(app: &App) -> Response {
+    let id = app.member.status().id;
+    let member = app.member.summary().members.get(&id).map(|member| member.name.clone()).unwrap_or_default();
     let mut page = app.activity.page(member);
     (page.connections, page.watchers) = (app.counters.connections(), app.counters.watchers());
     let mut body = serde_json::to_vec_pretty(&page).unwrap_or_default(); // it has no key that can fail

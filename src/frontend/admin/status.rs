@@ -7,7 +7,6 @@ use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::config::V3_VERSION;
 use crate::frontend::shared::readiness::state;
-use crate::member::Backend;
 use bytes::BytesMut;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT, VARY};
@@ -24,11 +23,11 @@ const V3_AGENTS: [&str; 2] = ["Patroni/", "LuaSocket"];
 ///
 /// The version of Quorate must not be in this response: some clients search the whole text for a
 /// version. For example, registrator takes each server for etcd 0.4 whose response contains `0.4`.
-pub(crate) fn version<B: Backend>(app: &App<B>, headers: &HeaderMap) -> Response {
+pub(crate) fn version(app: &App, headers: &HeaderMap) -> Response {
     let agent = headers.get(USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
     let needs_v3 = V3_AGENTS.iter().any(|name| agent.starts_with(name.as_bytes()));
     // The version is 0 while this member starts.
-    let is_for_agent = needs_v3 && cfg!(feature = "v3") && app.backend.summary().enabled_version != 1;
+    let is_for_agent = needs_v3 && cfg!(feature = "v3") && app.member.summary().enabled_version != 1;
     let says_v3 = is_for_agent || app.config.report_v3 || !app.config.enable_v2;
     let (server, cluster) = if says_v3 { (V3_VERSION, "3.5.0") } else { ("2.3.8", "2.3.0") };
     let body = format!(r#"{{"etcdserver":"{server}","etcdcluster":"{cluster}"}}"#);
@@ -41,8 +40,8 @@ pub(crate) fn version<B: Backend>(app: &App<B>, headers: &HeaderMap) -> Response
 
 /// `/debug/vars`. Everybody can read it, so URLs are shown without secrets. `memstats` is the memory
 /// of the process as the operating system reports it.
-pub(crate) fn debug_vars<B: Backend>(app: &App<B>) -> Response {
-    let status = app.backend.status();
+pub(crate) fn debug_vars(app: &App) -> Response {
+    let status = app.member.status();
     let command_line: Vec<String> =
         std::env::args_os().map(|argument| redact(&argument.to_string_lossy())).collect();
     let mut out = BytesMut::from(&b"{\n\"cmdline\": "[..]);

@@ -2,19 +2,18 @@
 
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
-use crate::member::Backend;
 use hyper::{Method, StatusCode};
 use serde_json::json;
 
 /// Shows the versions. A `POST` finishes the upgrade first: afterwards, the cluster may use all commands that
 /// all members support.
-pub(crate) async fn handle<B: Backend>(app: &App<B>, method: &Method) -> Response {
+pub(crate) async fn handle(app: &App, method: &Method) -> Response {
     if method == Method::POST
-        && let Err(error) = app.backend.finish_upgrade().await
+        && let Err(error) = app.member.finish_upgrade().await
     {
         return response::message(StatusCode::SERVICE_UNAVAILABLE, &error.to_string());
     }
-    let summary = app.backend.summary();
+    let summary = app.member.summary();
     let versions = json!({
         "enabled": summary.enabled_version,
         "supported": summary.supported_version,

@@ -4,7 +4,6 @@ use super::incoming::Incoming;
 use super::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::client_memory::ClientMemory;
-use crate::member::Backend;
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use http_body_util::BodyExt as _;
@@ -51,8 +50,8 @@ impl BodyError {
 }
 
 /// Reads the whole body of a request, at most `limit` bytes.
-pub(crate) async fn read<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn read(
+    app: &App,
     request: &mut Request<Incoming>,
     limit: usize,
 ) -> Result<Bytes, BodyError> {

@@ -7,7 +7,7 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::config::ServeConfig;
 use crate::frontend::shared::state::{Client, ServerState};
 use crate::limits::LogLimit;
-use crate::member::Backend;
+use crate::member::Handle;
 use crate::tls::Listener;
 use rustix::process::{Resource, getrlimit};
 use std::io;
@@ -29,9 +29,9 @@ const MONITORS_MAX: u32 = 64;
 /// Serves clients on all listeners until `shutdown` is ready. Then it stops accepting connections,
 /// ends watches, waits for requests in flight for at most [`ServeConfig::shutdown_grace`], and
 /// returns. Needs a tokio runtime with timers and I/O.
-pub fn serve<B: Backend>(
+pub fn serve(
     listeners: Vec<Listener>,
-    backend: B,
+    member: Handle,
     config: ServeConfig,
     shutdown: impl Future<Output = ()>,
 ) -> impl Future<Output = ()> {
@@ -40,7 +40,7 @@ pub fn serve<B: Backend>(
     let per_address = config.max_connections_per_address.unwrap_or(connections);
     let places = Arc::new(Places::new(connections, per_address, config.header_timeout));
     let core = config.core_runtime.clone().map(CoreRuntime::new);
-    let app = Arc::new(App::new(backend, config));
+    let app = Arc::new(App::new(member, config));
     let (closing, calls) = (Arc::clone(&app.closing), app.shutdown.clone());
     async move {
         let (state, server) = watch::channel(ServerState::Running);
@@ -49,7 +49,7 @@ pub fn serve<B: Backend>(
                 listeners.iter().map(|listener| accept(listener, &app, &places, &server, core.as_ref()));
             let accepting = futures_util::future::join_all(accepting);
             let accepting =
-                Box::pin(futures_util::future::join(accepting, app.forwarder.observe(&app.backend)));
+                Box::pin(futures_util::future::join(accepting, app.forwarder.observe(&app.member)));
             let shutdown = pin!(shutdown);
             futures_util::future::select(accepting, shutdown).await;
         }
@@ -78,9 +78,9 @@ fn connections_max(config: &ServeConfig) -> u32 {
 }
 
 /// Accepts connections in an endless loop.
-async fn accept<B: Backend>(
+async fn accept(
     listener: &Listener,
-    app: &Arc<App<B>>,
+    app: &Arc<App>,
     places: &Arc<Places>,
     server: &watch::Receiver<ServerState>,
     core: Option<&CoreRuntime>,

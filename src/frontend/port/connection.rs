@@ -22,7 +22,6 @@ use crate::frontend::shared::affinity::{Affinity, Migrate};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::{Client, ConnectionState, ServerState};
 use crate::frontend::shared::statistics::counters::ConnectionCount;
-use crate::member::Backend;
 use crate::tls::{RemoteCertificate, Socket, TlsPort};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -46,10 +45,10 @@ type Accepted = (TcpStream, Client, Option<Arc<TlsPort>>);
 
 /// Serves a connection until the client disconnects, the server shuts down, or another client needs the
 /// place.
-pub(super) async fn serve<B: Backend>(
+pub(super) async fn serve(
     (socket, client, mut tls): Accepted,
     is_tls_optional: bool,
-    app: Arc<App<B>>,
+    app: Arc<App>,
     mut place: Place,
     mut server: watch::Receiver<ServerState>,
     affinity: Arc<Affinity>,
@@ -81,9 +80,9 @@ pub(super) async fn serve<B: Backend>(
 }
 
 /// Serves a connection that the client has begun to use.
-async fn serve_requests<B: Backend>(
+async fn serve_requests(
     (socket, mut client, tls): Accepted,
-    app: Arc<App<B>>,
+    app: Arc<App>,
     mut server: watch::Receiver<ServerState>,
     affinity: Arc<Affinity>,
 ) {
@@ -170,9 +169,9 @@ enum Detached {
 }
 
 /// Serves requests with hyper. Returns when the connection ends or can be detached.
-async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin, B: Backend>(
+async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
     stream: &mut TimedStream<S>,
-    app: &Arc<App<B>>,
+    app: &Arc<App>,
     state: &ConnectionState,
     server: &mut watch::Receiver<ServerState>,
 ) -> Detached {
@@ -276,15 +275,17 @@ fn configure(socket: &TcpStream) -> io::Result<()> {
 mod tests {
     use super::*;
     use crate::frontend::ServeConfig;
-    use crate::frontend::testing::SingleMember;
-    use crate::store::HistoryLimits;
     use tokio::io::AsyncReadExt as _;
 
     #[tokio::test]
     async fn a_watch_is_not_detached_before_its_head_is_sent() {
-        let member =
-            SingleMember::start("http://m", HistoryLimits { events: 10, bytes: 1 << 20, v3_bytes: 1 << 20 });
-        let app = Arc::new(App::new(member.clone(), ServeConfig::default()));
+        let dir = tempfile::tempdir().unwrap();
+        let config =
+            crate::Config::new("m", dir.path()).client_url(("127.0.0.1", 0)).peer_url(("127.0.0.1", 0));
+        let started = crate::Server::start(config).await.unwrap();
+        started.ready().await.unwrap();
+        let member = started.handle();
+        let app = Arc::new(App::new(member, ServeConfig::default()));
         let (running, mut server) = watch::channel(ServerState::Running);
         let (mut client, socket) = tokio::io::duplex(64); // less than a head
         let second = Duration::from_secs(1);
@@ -301,7 +302,7 @@ mod tests {
             (state.is_sent(), detached::finish_response(&mut socket, watch).await)
         });
         client.write_all(b"GET /v2/keys/k?wait=true HTTP/1.1\r\nHost: m\r\n\r\n").await.unwrap();
-        while member.watchers() == 0 {
+        while app.counters.watchers() == 0 {
             tokio::task::yield_now().await;
         }
         let mut head = Vec::new();
@@ -309,7 +310,7 @@ mod tests {
             head.push(client.read_u8().await.unwrap());
         }
         assert!(head.starts_with(b"HTTP/1.1 200 OK\r\n"));
-        member.end_watches(&crate::member::WatchItem::Cleared);
+        started.shutdown().await.unwrap();
         let (sent, result) = serving.await.unwrap();
         assert!(sent && result.is_err(), "a watch for one event is aborted");
         drop(running);

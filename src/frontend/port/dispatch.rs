@@ -21,7 +21,7 @@ use crate::frontend::v2::{auth, discovery, legacy, members, stats};
 #[cfg(feature = "v3")]
 use crate::frontend::v3;
 use crate::limits::browser::is_browser;
-use crate::member::{Backend, BackendError};
+use crate::member::BackendError;
 use crate::store::Key;
 use hyper::body::Body as _;
 use hyper::header::CONNECTION;
@@ -31,8 +31,8 @@ use std::time::Instant;
 use tonic::Status;
 
 /// Responds to one request, and logs it if the level of the target `access` is `debug`.
-pub(crate) async fn respond<B: Backend>(
-    app: &Arc<App<B>>,
+pub(crate) async fn respond(
+    app: &Arc<App>,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
 ) -> Response {
@@ -67,8 +67,8 @@ fn logged_path(path: &str) -> String {
 
 /// Every request allocates this future, which is as large as the largest future that it awaits.
 /// Therefore, the futures of rare and long-running handlers are boxed.
-async fn respond_to<B: Backend>(
-    app: &Arc<App<B>>,
+async fn respond_to(
+    app: &Arc<App>,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
 ) -> Response {
@@ -158,8 +158,8 @@ async fn respond_to<B: Backend>(
 
 /// Responds to a call of gRPC.
 #[cfg_attr(not(feature = "v3"), allow(unused_variables, clippy::unused_async, reason = "only v3 has calls"))]
-pub(super) async fn respond_to_call<B: Backend>(
-    app: &Arc<App<B>>,
+pub(super) async fn respond_to_call(
+    app: &Arc<App>,
     request: Request<tonic::body::Body>,
     connection: &ConnectionState,
 ) -> hyper::Response<tonic::body::Body> {
@@ -174,7 +174,7 @@ pub(super) async fn respond_to_call<B: Backend>(
 }
 
 /// Whether the configuration offers this route on the port of this connection.
-fn is_open<B>(app: &App<B>, route: &Route, connection: &ConnectionState) -> bool {
+fn is_open(app: &App, route: &Route, connection: &ConnectionState) -> bool {
     match route {
         Route::Metrics | Route::Health | Route::Live(_) | Route::Ready(_) | Route::OkToStop => true,
         _ if connection.is_monitor() => false,

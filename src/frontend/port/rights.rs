@@ -7,7 +7,7 @@ use crate::frontend::http::route::{AdminRoute, AuthRoute, MembersRoute, Rejectio
 use crate::frontend::shared::access::{Caller, Permit, Refusal};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
-use crate::member::{Backend, Consistency};
+use crate::member::Consistency;
 use crate::store::REGISTRY;
 use hyper::{Method, Request, StatusCode};
 use std::sync::Arc;
@@ -71,8 +71,8 @@ fn requirement(route: &Route) -> Requirement {
 }
 
 /// Checks whether a request is allowed. The handler of keys checks its requests itself.
-pub(crate) async fn check<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn check(
+    app: &App,
     route: Route,
     request: &Request<Incoming>,
     connection: &ConnectionState,
@@ -83,13 +83,13 @@ pub(crate) async fn check<B: Backend>(
         return Ok(route);
     }
     let auth = if needs_newest_rights(&route, request.method(), request.uri().query()) {
-        let view = app.backend.read(Consistency::Linearizable).await;
+        let view = app.member.read(Consistency::Linearizable).await;
         view.map(|view| Arc::clone(&view.summary.auth)).map_err(|error| reject(&error.into()))?
-    } else if !app.backend.knows_users() {
+    } else if !app.member.knows_users() {
         let reason = "this member does not know the users of the cluster yet; /readyz says what it waits for";
         return Err(Rejection::NotPermitted(StatusCode::SERVICE_UNAVAILABLE, reason.to_owned()));
     } else {
-        app.backend.auth_if_changed(0).unwrap_or_default()
+        app.member.auth_if_changed(0).unwrap_or_default()
     };
     if !auth.enabled {
         return Ok(route);

@@ -11,7 +11,7 @@ use super::statistics::counters::Counters;
 use super::views::Snapshots;
 use super::write_turns::WriteTurns;
 use crate::auth::Auth;
-use crate::member::{Backend, BackendError};
+use crate::member::{BackendError, Handle};
 use crate::transfer::migration::Forwarder;
 use hyper::header::HeaderValue;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,8 +27,8 @@ const BACKUPS_MAX: usize = 2;
 pub(crate) type AuthSource = Arc<dyn Fn(u64) -> Option<Arc<Auth>> + Send + Sync>;
 
 /// State that all requests share.
-pub(crate) struct App<B> {
-    pub(crate) backend: B,
+pub(crate) struct App {
+    pub(crate) member: Handle,
     pub(crate) config: ServeConfig,
     pub(crate) counters: Arc<Counters>,
     pub(crate) activity: Arc<Activity>,
@@ -60,13 +60,13 @@ pub(crate) struct App<B> {
     held_requests: Semaphore,
 }
 
-impl<B: Backend> App<B> {
-    pub(crate) fn new(backend: B, config: ServeConfig) -> Self {
-        let auth_backend = backend.clone();
+impl App {
+    pub(crate) fn new(member: Handle, config: ServeConfig) -> Self {
+        let auth_backend = member.clone();
         Self {
             held_requests: Semaphore::new(config.max_held_requests),
             is_announced: AtomicBool::new(false),
-            backend,
+            member,
             counters: Arc::default(),
             activity: Arc::default(),
             started: SystemTime::now(),
@@ -100,13 +100,13 @@ impl<B: Backend> App<B> {
     /// They are still unknown after the timeout, or too many requests wait already.
     pub(crate) async fn wait_until_announced(&self) -> Result<(), BackendError> {
         // A member that the others reject never announces anything. Its response says why.
-        if self.backend.refusal().is_some() {
+        if self.member.refusal().is_some() {
             return Ok(());
         }
-        let announced = self.backend.announced();
+        let announced = self.member.announced();
         let Ok(_permit) = self.held_requests.try_acquire() else { return Err(BackendError::Overloaded) };
         if tokio::time::timeout(self.config.request_timeout, announced).await.is_err() {
-            let has_leader = self.backend.status().leader != 0;
+            let has_leader = self.member.status().leader != 0;
             return Err(if has_leader { BackendError::Timeout } else { BackendError::NoLeader });
         }
         self.is_announced.store(true, Ordering::Relaxed);
@@ -118,7 +118,7 @@ impl<B: Backend> App<B> {
         if let Some(ids) = self.ids.get() {
             return *ids;
         }
-        let status = self.backend.status();
+        let status = self.member.status();
         let ids = (status.cluster_id, status.id);
         if status.cluster_id == 0 { ids } else { *self.ids.get_or_init(|| ids) }
     }
@@ -128,7 +128,7 @@ impl<B: Backend> App<B> {
         if let Some(id) = self.cluster_id.get() {
             return Some(id.clone());
         }
-        let id = self.backend.status().cluster_id;
+        let id = self.member.status().cluster_id;
         let value = HeaderValue::from_str(&format!("{id:x}")).ok().filter(|_| id != 0)?;
         Some(self.cluster_id.get_or_init(|| value).clone())
     }

@@ -1,7 +1,8 @@
 //! Limits and timeouts of the server.
 
-use crate::tls::TlsFiles;
+use crate::tls::{TlsFiles, TlsPort};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
@@ -79,6 +80,8 @@ pub struct ServeConfig {
     pub metrics_addresses: Vec<SocketAddr>,
     /// The addresses of the listeners with TLS that also serve clients without it.
     pub optional_tls_addresses: Vec<SocketAddr>,
+    /// The ports of the member that use TLS, with their names in the metrics.
+    pub tls_ports: Vec<(&'static str, Arc<TlsPort>)>,
     /// The certificates for connections to an etcd whose keys this cluster takes over.
     pub client_tls: TlsFiles,
     /// Whether a client needs no password if the common name of its certificate is the name of a user.
@@ -120,6 +123,7 @@ impl Default for ServeConfig {
             election_timeout: Duration::from_secs(1),
             metrics_addresses: Vec::new(),
             optional_tls_addresses: Vec::new(),
+            tls_ports: Vec::new(),
             client_tls: TlsFiles::default(),
             certified_users: false,
             core_runtime: None,

@@ -2,7 +2,7 @@
 
 use super::app::App;
 use super::views::Abort;
-use crate::member::{Backend, View};
+use crate::member::View;
 use crate::transfer::backup::Pace;
 use futures_util::{Stream, stream};
 use std::io;
@@ -48,11 +48,11 @@ impl<T: Send + std::fmt::Debug> Abort for Mutex<Download<T>> {
 }
 
 /// Encodes the state of `view` on its own thread, which ends with the returned stream.
-pub(crate) fn start<B: Backend, T: Send + std::fmt::Debug + 'static>(
-    app: &App<B>,
+pub(crate) fn start<T: Send + std::fmt::Debug + 'static>(
+    app: &App,
     view: &View,
     encode: Encode<T>,
-) -> io::Result<impl Stream<Item = Result<T, TooSlow>> + use<B, T>> {
+) -> io::Result<impl Stream<Item = Result<T, TooSlow>> + use<T>> {
     let permit = Arc::clone(&app.backups).try_acquire_owned();
     let permit = permit.map_err(|_| io::Error::other("too many backups at the same time"))?;
     let (sender, chunks) = mpsc::channel(CHUNKS_AHEAD);
@@ -70,7 +70,7 @@ pub(crate) fn start<B: Backend, T: Send + std::fmt::Debug + 'static>(
     let download = Arc::new(Mutex::new(Download { chunks, is_aborted: false }));
     let deadline = Instant::now() + GRACE + Duration::from_secs(view.store.memory_bytes() / SPEED_MIN);
     let response: Weak<Mutex<Download<T>>> = Arc::downgrade(&download);
-    app.snapshots.add_backup(view, deadline, response, &app.backend);
+    app.snapshots.add_backup(view, deadline, response, &app.member);
     Ok(stream::poll_fn(move |context| {
         let mut download = download.lock().unwrap_or_else(PoisonError::into_inner);
         let chunk = ready!(download.chunks.poll_recv(context));

@@ -1,19 +1,19 @@
 //! The condition of this member, as health checks and statistics report it.
 
 use super::app::App;
-use crate::member::{Alarm, Backend, Status};
+use crate::member::{Alarm, Status};
 use crate::replica::DiskHealth;
 
 /// One condition, and the problem if it is not met.
 pub(crate) type Check = (&'static str, Option<String>);
 
 /// Whether `/health` returns 200.
-pub(crate) fn is_healthy<B: Backend>(app: &App<B>, status: &Status) -> bool {
+pub(crate) fn is_healthy(app: &App, status: &Status) -> bool {
     readiness(app, status).iter().all(|(_, problem)| problem.is_none())
 }
 
 /// The conditions for a member that accepts reads and writes.
-pub(crate) fn readiness<B: Backend>(app: &App<B>, status: &Status) -> Vec<Check> {
+pub(crate) fn readiness(app: &App, status: &Status) -> Vec<Check> {
     let has_alarm = |alarm| status.alarms.contains(&alarm);
     let starting = format!("this member is starting: {}", status.start_phase);
     let leader = match status.leader_contact {
@@ -37,7 +37,7 @@ pub(crate) fn readiness<B: Backend>(app: &App<B>, status: &Status) -> Vec<Check>
     let has_leader = status.leader != 0;
     vec![
         ("started", (!has_started).then_some(starting)),
-        ("membership", app.backend.refusal().map(|refusal| refusal.to_string())),
+        ("membership", app.member.refusal().map(|refusal| refusal.to_string())),
         ("leader", (has_started && !has_leader).then_some(leader)),
         ("disk", is_stalled.then(|| "the disk of this member does not finish its writes".to_owned())),
         ("caught-up", (has_leader && !status.healthy && !is_stalled).then(|| behind.to_owned())),

@@ -20,7 +20,7 @@
 use super::access::Refusal;
 use super::app::App;
 use crate::discovery::parse_members;
-use crate::member::{Backend, BackendError, Consistency};
+use crate::member::{BackendError, Consistency};
 use crate::store::{Command, Compare, ErrorCode, Key, Node, REGISTRY, StoreError};
 use bytes::Bytes;
 
@@ -57,10 +57,10 @@ pub(super) fn check_read(key: &Key, recursive: bool) -> Result<(), Refusal> {
 }
 
 /// Checks a write. Returns the command to execute instead.
-pub(super) async fn check_write<B: Backend>(app: &App<B>, command: Command) -> Result<Command, Refusal> {
+pub(super) async fn check_write(app: &App, command: Command) -> Result<Command, Refusal> {
     let (key, value, ttl, can_renew) = match command {
         Command::Update { key, value, ttl, refresh: false } if is_registration(&key) => {
-            let view = app.backend.read(Consistency::Linearizable).await?;
+            let view = app.member.read(Consistency::Linearizable).await?;
             let found = view.store.get(&key).map_err(BackendError::Store)?;
             if !found.value.as_ref().is_some_and(|found| is_same_machine(found, &value)) {
                 return Err(UNCHANGEABLE);
@@ -70,7 +70,7 @@ pub(super) async fn check_write<B: Backend>(app: &App<B>, command: Command) -> R
         Command::Delete { ref key, recursive: true, .. }
             if segments(key).len() == 1 && !is_above_tokens(key.as_bytes()) =>
         {
-            let view = app.backend.read(Consistency::Linearizable).await?;
+            let view = app.member.read(Consistency::Linearizable).await?;
             let size = view.store.get(&key.child(b"_config").child(b"size"));
             let is_probe = size.is_ok_and(|size| size.value.as_ref().is_some_and(|size| size == PROBE_SIZE));
             let is_unused = view.store.children(key).count() == 1;
@@ -132,15 +132,11 @@ fn token_key(token: &[u8]) -> Key {
 
 /// Creates the directory of a token, which expires if no machine registers. Returns the command that
 /// completes the token. It fails if the token exists.
-pub(crate) async fn create_token<B: Backend>(
-    app: &App<B>,
-    token: &[u8],
-    size: u32,
-) -> Result<Command, BackendError> {
+pub(crate) async fn create_token(app: &App, token: &[u8], size: u32) -> Result<Command, BackendError> {
     let key = token_key(token);
     let size_key = key.child(b"_config").child(b"size");
     let create = |key, value, dir, ttl| Command::Create { key, value, dir, ttl, refresh: false };
-    match app.backend.write(create(key, Bytes::new(), true, Some(DAY_MS))).await {
+    match app.member.write(create(key, Bytes::new(), true, Some(DAY_MS))).await {
         Err(BackendError::Store(StoreError { code: ErrorCode::NodeExist, .. })) | Ok(_) => {}
         Err(error) => return Err(error),
     }
@@ -157,17 +153,13 @@ struct Registration {
 
 /// Makes the token permanent. Returns the command that creates or renews the registration. It fails
 /// if there is a registration with another value.
-async fn register<B: Backend>(
-    app: &App<B>,
-    token: &Key,
-    registration: Registration,
-) -> Result<Command, BackendError> {
+async fn register(app: &App, token: &Key, registration: Registration) -> Result<Command, BackendError> {
     let Registration { key, value, ttl, can_renew } = registration;
-    let view = app.backend.read(Consistency::Linearizable).await?;
+    let view = app.member.read(Consistency::Linearizable).await?;
     if view.store.get(token).is_ok_and(|token| token.deadline.is_some()) {
         // With `refresh`, watchers do not get this event. etcd would take it for a registration.
         let keep = Command::Update { key: token.clone(), value: Bytes::new(), ttl: None, refresh: true };
-        app.backend.write(keep).await?;
+        app.member.write(keep).await?;
     }
     let found = view.store.get(&key).ok().filter(|found| can_renew && found.value.as_ref() == Some(&value));
     Ok(match found {

@@ -10,7 +10,7 @@
 //! after its last use.
 
 use crate::limits::LogLimit;
-use crate::member::{Backend, ClockReading, View};
+use crate::member::{ClockReading, Handle, View};
 use crate::store::Key;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -171,28 +171,23 @@ impl Snapshots {
     }
 
     /// Keeps a snapshot for the client's next page.
-    pub(crate) fn keep(self: &Arc<Self>, snapshot: Snapshot, backend: &impl Backend) {
+    pub(crate) fn keep(self: &Arc<Self>, snapshot: Snapshot, member: &Handle) {
         if self.insert(snapshot) {
-            self.start_cleanup(backend);
+            self.start_cleanup(member);
         }
     }
 
     /// Limits the memory for a listing.
-    pub(crate) fn add_listing(self: &Arc<Self>, view: &ReadView, backend: &impl Backend) {
+    pub(crate) fn add_listing(self: &Arc<Self>, view: &ReadView, member: &Handle) {
         let Some(replaced) = view.get().map(|view| view.store.replaced_bytes()) else { return };
         let response: Weak<SharedView> = Arc::downgrade(&view.0);
-        self.add_reader(Reader { replaced, deadline: None, response }, backend);
+        self.add_reader(Reader { replaced, deadline: None, response }, member);
     }
 
     /// Limits the memory for a response with keys from a store that had these `replaced` bytes.
     #[cfg(feature = "v3")]
-    pub(crate) fn add_keys(
-        self: &Arc<Self>,
-        replaced: u64,
-        response: Weak<dyn Abort>,
-        backend: &impl Backend,
-    ) {
-        self.add_reader(Reader { replaced, deadline: None, response }, backend);
+    pub(crate) fn add_keys(self: &Arc<Self>, replaced: u64, response: Weak<dyn Abort>, member: &Handle) {
+        self.add_reader(Reader { replaced, deadline: None, response }, member);
     }
 
     /// Limits the memory and the duration of a backup of this view.
@@ -201,28 +196,28 @@ impl Snapshots {
         view: &View,
         deadline: Instant,
         response: Weak<dyn Abort>,
-        backend: &impl Backend,
+        member: &Handle,
     ) {
         let replaced = view.store.replaced_bytes();
-        self.add_reader(Reader { replaced, deadline: Some(deadline), response }, backend);
+        self.add_reader(Reader { replaced, deadline: Some(deadline), response }, member);
     }
 
-    fn add_reader(self: &Arc<Self>, reader: Reader, backend: &impl Backend) {
+    fn add_reader(self: &Arc<Self>, reader: Reader, member: &Handle) {
         let mut entries = self.entries();
         let is_first = entries.is_empty();
         entries.readers.push(reader);
         drop(entries);
         if is_first {
-            self.start_cleanup(backend);
+            self.start_cleanup(member);
         }
     }
 
-    fn start_cleanup(self: &Arc<Self>, backend: &impl Backend) {
-        let (snapshots, backend) = (Arc::downgrade(self), backend.clone());
+    fn start_cleanup(self: &Arc<Self>, member: &Handle) {
+        let (snapshots, member) = (Arc::downgrade(self), member.clone());
         tokio::spawn(async move {
             loop {
                 tokio::time::sleep(CLEANUP_INTERVAL).await;
-                let replaced = backend.summary().replaced_bytes;
+                let replaced = member.summary().replaced_bytes;
                 if !snapshots.upgrade().is_some_and(|kept| kept.remove_expired(replaced, Instant::now())) {
                     return;
                 }

@@ -14,7 +14,6 @@ use crate::frontend::http::route::AuthRoute;
 use crate::frontend::shared::access::{self, Caller, Refusal};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
-use crate::member::Backend;
 use bytes::{BufMut, BytesMut};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use hyper::{Method, Request, StatusCode};
@@ -80,8 +79,8 @@ impl From<Refusal> for Failure {
 }
 
 /// Responds to `/v2/auth`.
-pub(crate) async fn handle<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn handle(
+    app: &App,
     route: AuthRoute,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
@@ -106,8 +105,8 @@ pub(crate) async fn handle<B: Backend>(
     response
 }
 
-async fn serve<B: Backend>(
-    app: &App<B>,
+async fn serve(
+    app: &App,
     route: AuthRoute,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
@@ -119,7 +118,7 @@ async fn serve<B: Backend>(
     match (route, method) {
         (AuthRoute::InvalidPath, _) => {}
         (AuthRoute::IsEnabled, _) => {
-            let enabled = app.backend.summary().auth.enabled;
+            let enabled = app.member.summary().auth.enabled;
             out.put_slice(format!("{{\"enabled\":{enabled}}}\n").as_bytes());
         }
         (AuthRoute::Enable, _) => {
@@ -133,10 +132,10 @@ async fn serve<B: Backend>(
             change(app, caller, Auth::disable).await?;
             tracing::warn!("authentication was disabled: everybody can read and change all keys");
         }
-        (AuthRoute::Users, _) => write_users(&mut out, &app.backend.summary().auth),
-        (AuthRoute::Roles, _) => write_roles(&mut out, &app.backend.summary().auth),
+        (AuthRoute::Users, _) => write_users(&mut out, &app.member.summary().auth),
+        (AuthRoute::Roles, _) => write_roles(&mut out, &app.member.summary().auth),
         (AuthRoute::User(name), Method::GET) => {
-            let auth = &app.backend.summary().auth;
+            let auth = &app.member.summary().auth;
             let user = auth.user(&name)?;
             // As in etcd, a role that does not exist is an error here, but not in the list of users.
             for role in user.roles.iter().flatten() {
@@ -157,19 +156,14 @@ async fn serve<B: Backend>(
         }
         (AuthRoute::User(name), _) => change(app, caller, |auth| auth.delete_user(&name)).await?,
         (AuthRoute::Role(name), Method::GET) => {
-            write_role(
-                &mut out,
-                &app.backend.summary().auth,
-                &name,
-                &app.backend.summary().auth.role(&name)?,
-            );
+            write_role(&mut out, &app.member.summary().auth, &name, &app.member.summary().auth.role(&name)?);
             out.put_u8(b'\n');
         }
         (AuthRoute::Role(name), Method::PUT) => {
             let (created, permissions) =
                 put_role(app, caller, &name, read_json(app, request, connection).await?).await?;
             status = created;
-            write_role(&mut out, &app.backend.summary().auth, &name, &permissions);
+            write_role(&mut out, &app.member.summary().auth, &name, &permissions);
             out.put_u8(b'\n');
         }
         (AuthRoute::Role(name), _) => change(app, caller, |auth| auth.delete_role(&name)).await?,
@@ -178,8 +172,8 @@ async fn serve<B: Backend>(
 }
 
 /// Changes the users and roles.
-async fn change<B: Backend, T>(
-    app: &App<B>,
+async fn change<T>(
+    app: &App,
     caller: &Caller,
     change: impl Fn(&mut Auth) -> Result<T, AuthError>,
 ) -> Result<T, Failure> {
@@ -187,8 +181,8 @@ async fn change<B: Backend, T>(
 }
 
 /// Creates or changes a user. As in etcd, the status of a creation is 200 if the request has roles.
-async fn put_user<B: Backend>(
-    app: &App<B>,
+async fn put_user(
+    app: &App,
     caller: &Caller,
     name: &str,
     body: UserBody,
@@ -205,7 +199,7 @@ async fn put_user<B: Backend>(
     }
     let password = match body.password.filter(|password| !password.is_empty()) {
         None => None,
-        Some(password) => Some(access::hash_password::<_, Failure>(app, password).await?),
+        Some(password) => Some(access::hash_password::<Failure>(app, password).await?),
     };
     change(app, caller, |auth| {
         let creates = has_roles || (!updates && !auth.users.contains_key(name));
@@ -218,8 +212,8 @@ async fn put_user<B: Backend>(
     .await
 }
 
-async fn put_role<B: Backend>(
-    app: &App<B>,
+async fn put_role(
+    app: &App,
     caller: &Caller,
     name: &str,
     body: RoleBody,
@@ -247,8 +241,8 @@ async fn put_role<B: Backend>(
 }
 
 /// Reads the body of a request, which must be a JSON object. Ignores its content type, as etcd does.
-async fn read_json<B: Backend, T: DeserializeOwned>(
-    app: &App<B>,
+async fn read_json<T: DeserializeOwned>(
+    app: &App,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
 ) -> Result<T, Failure> {

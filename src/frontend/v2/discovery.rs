@@ -14,7 +14,6 @@ use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
-use crate::member::Backend;
 use hyper::header::{HOST, HeaderValue, RETRY_AFTER};
 use hyper::{Request, StatusCode};
 use rand::TryRng;
@@ -24,8 +23,8 @@ use std::time::Instant;
 const DEFAULT_SIZE: u32 = 3;
 
 /// Responds to `/new`.
-pub(crate) async fn new_token<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn new_token(
+    app: &App,
     request: &Request<Incoming>,
     connection: &ConnectionState,
 ) -> Response {
@@ -50,14 +49,14 @@ pub(crate) async fn new_token<B: Backend>(
 }
 
 /// Creates a token for a cluster of this size.
-async fn create<B: Backend>(app: &App<B>, size: u32) -> Result<String, String> {
+async fn create(app: &App, size: u32) -> Result<String, String> {
     let mut random = [0; 16];
     rand::rngs::SysRng
         .try_fill_bytes(&mut random)
         .map_err(|error| format!("cannot read random numbers: {error}\n"))?;
     let token = format!("{:032x}", u128::from_be_bytes(random));
     let created =
-        async { app.backend.write(registry::create_token(app, token.as_bytes(), size).await?).await };
+        async { app.member.write(registry::create_token(app, token.as_bytes(), size).await?).await };
     match created.await {
         Ok(_) => Ok(token),
         Err(error) => Err(format!("unable to generate token: {error}\n")),
@@ -79,11 +78,7 @@ fn size(query: &str) -> Result<u32, String> {
 
 /// Returns the URL at which the client reaches this member: the host of the request, or else the
 /// member's first client URL.
-fn base_url<B: Backend>(
-    app: &App<B>,
-    request: &Request<Incoming>,
-    connection: &ConnectionState,
-) -> Option<String> {
+fn base_url(app: &App, request: &Request<Incoming>, connection: &ConnectionState) -> Option<String> {
     let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
     let host = host.or_else(|| request.uri().authority().map(hyper::http::uri::Authority::as_str));
     let is_host = |host: &&str| {
@@ -100,8 +95,8 @@ fn base_url<B: Backend>(
             if connection.is_encrypted() || is_forwarded || is_advertised { "https" } else { "http" };
         return Some(format!("{scheme}://{host}"));
     }
-    let summary = app.backend.summary();
-    let own = summary.members.get(&app.backend.status().id)?;
+    let summary = app.member.summary();
+    let own = summary.members.get(&app.member.status().id)?;
     own.client_urls.first().map(|url| url.trim_end_matches('/').to_owned())
 }
 

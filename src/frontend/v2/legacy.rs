@@ -17,7 +17,7 @@ use crate::frontend::http::request_body;
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::http::route::AdminRoute;
 use crate::frontend::shared::app::App;
-use crate::member::{Backend, Member};
+use crate::member::{Handle, Member};
 use crate::replica::MemberChange;
 use crate::store::{ErrorCode, StoreError};
 use bytes::{BufMut, Bytes, BytesMut};
@@ -28,9 +28,9 @@ const REMOVE_DELAY_SECONDS: f64 = 1800.0;
 const SYNC_INTERVAL_SECONDS: f64 = 5.0;
 
 /// Responds to `/v2/leader` with the leader's peer URL.
-pub(crate) fn leader<B: Backend>(app: &App<B>) -> Response {
-    let summary = app.backend.summary();
-    let leader = summary.members.get(&app.backend.status().leader);
+pub(crate) fn leader(app: &App) -> Response {
+    let summary = app.member.summary();
+    let leader = summary.members.get(&app.member.status().leader);
     match leader.and_then(|member| member.peer_urls.first()) {
         Some(url) => response::text(StatusCode::OK, url.clone()),
         None => reply::error(&StoreError::new(ErrorCode::LeaderElect, "", summary.index)),
@@ -38,13 +38,9 @@ pub(crate) fn leader<B: Backend>(app: &App<B>) -> Response {
 }
 
 /// Responds to `/v2/admin`.
-pub(crate) async fn handle<B: Backend>(
-    app: &App<B>,
-    route: AdminRoute,
-    request: &mut Request<Incoming>,
-) -> Response {
+pub(crate) async fn handle(app: &App, route: AdminRoute, request: &mut Request<Incoming>) -> Response {
     match route {
-        AdminRoute::Config => response::json(StatusCode::OK, config_json(&app.backend)),
+        AdminRoute::Config => response::json(StatusCode::OK, config_json(&app.member)),
         AdminRoute::ChangeConfig => {
             let body = request_body::read(app, request, app.config.max_body_bytes).await;
             match body.ok().and_then(|body| serde_json::from_slice::<ConfigBody>(&body).ok()) {
@@ -52,9 +48,9 @@ pub(crate) async fn handle<B: Backend>(
                 None => response::closing(response::message(StatusCode::BAD_REQUEST, "Invalid json body")),
             }
         }
-        AdminRoute::Machines => response::json(StatusCode::OK, machines_json(&app.backend, None)),
-        AdminRoute::Machine(name) => response::json(StatusCode::OK, machines_json(&app.backend, Some(&name))),
-        AdminRoute::Remove(name) => match remove_machine(&app.backend, &name).await {
+        AdminRoute::Machines => response::json(StatusCode::OK, machines_json(&app.member, None)),
+        AdminRoute::Machine(name) => response::json(StatusCode::OK, machines_json(&app.member, Some(&name))),
+        AdminRoute::Remove(name) => match remove_machine(&app.member, &name).await {
             Ok(index) => response::octets(Content::Full(index)),
             Err((status, reason)) => response::json(status, reason),
         },
@@ -70,25 +66,25 @@ struct ConfigBody {
     sync_interval: Option<f64>,
 }
 
-fn change_config<B: Backend>(app: &App<B>, config: &ConfigBody) -> Response {
+fn change_config(app: &App, config: &ConfigBody) -> Response {
     let is_same = |new: Option<f64>, current: f64| new.is_none_or(|new| (new - current).abs() < 1e-9);
-    if is_same(config.active_size, active_size(&app.backend) as f64)
+    if is_same(config.active_size, active_size(&app.member) as f64)
         && is_same(config.remove_delay, REMOVE_DELAY_SECONDS)
         && is_same(config.sync_interval, SYNC_INTERVAL_SECONDS)
     {
-        return response::json(StatusCode::OK, config_json(&app.backend));
+        return response::json(StatusCode::OK, config_json(&app.member));
     }
     let text = "the cluster does not change its size automatically; add and remove members at /v2/members";
     response::message(StatusCode::NOT_IMPLEMENTED, text)
 }
 
-fn active_size(backend: &impl Backend) -> usize {
-    backend.summary().members.values().filter(|member| !member.learner).count()
+fn active_size(member: &Handle) -> usize {
+    member.summary().members.values().filter(|member| !member.learner).count()
 }
 
 /// The response to `GET /v2/admin/config`.
-pub fn config_json(backend: &impl Backend) -> Bytes {
-    let active = active_size(backend);
+pub fn config_json(member: &Handle) -> Bytes {
+    let active = active_size(member);
     let config = format!(
         "{{\"activeSize\":{active},\"removeDelay\":{REMOVE_DELAY_SECONDS},\"syncInterval\":{SYNC_INTERVAL_SECONDS}}}\n"
     );
@@ -97,9 +93,9 @@ pub fn config_json(backend: &impl Backend) -> Bytes {
 
 /// The response to `GET /v2/admin/machines`, or to `GET /v2/admin/machines/<name>`. The latter is
 /// `null` if there is no such machine.
-pub fn machines_json(backend: &impl Backend, name: Option<&[u8]>) -> Bytes {
-    let summary = backend.summary();
-    let leader = backend.status().leader;
+pub fn machines_json(member: &Handle, name: Option<&[u8]>) -> Bytes {
+    let summary = member.summary();
+    let leader = member.status().leader;
     let mut out = BytesMut::new();
     if let Some(name) = name {
         match summary.members.values().find(|member| member.name.as_bytes() == name) {
@@ -140,16 +136,16 @@ fn write_machine(out: &mut BytesMut, member: &Member, leader: u64) {
 ///
 /// # Errors
 /// Returns the status and body of the response.
-async fn remove_machine(backend: &impl Backend, name: &[u8]) -> Result<Bytes, (StatusCode, Bytes)> {
-    let summary = backend.summary();
-    let Some(member) = summary.members.values().find(|member| member.name.as_bytes() == name) else {
+async fn remove_machine(member: &Handle, name: &[u8]) -> Result<Bytes, (StatusCode, Bytes)> {
+    let summary = member.summary();
+    let Some(removed) = summary.members.values().find(|member| member.name.as_bytes() == name) else {
         return Ok(Bytes::new());
     };
-    match backend.change_members(MemberChange::Remove { id: member.id }).await {
-        Ok(_) => Ok(uvarint(backend.status().commit)),
+    match member.change_members(MemberChange::Remove { id: removed.id }).await {
+        Ok(_) => Ok(uvarint(member.status().commit)),
         Err(error) => {
             let (status, text) =
-                members::describe_error(&error, &Method::DELETE, &format!("{:x}", member.id));
+                members::describe_error(&error, &Method::DELETE, &format!("{:x}", removed.id));
             Err((status, response::message_body(&text)))
         }
     }

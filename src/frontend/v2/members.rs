@@ -17,7 +17,7 @@ use crate::frontend::shared::access;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::peer_urls;
 use crate::frontend::shared::state::ConnectionState;
-use crate::member::{Backend, BackendError, Member, MembersError};
+use crate::member::{BackendError, Member, MembersError};
 use crate::replica::{ChangeError, MemberChange};
 use bytes::{BufMut, BytesMut};
 use hyper::header::CONTENT_TYPE;
@@ -40,8 +40,8 @@ struct MemberBody {
 struct Invalid(StatusCode, String);
 
 /// Responds to `/v2/members`.
-pub(crate) async fn handle<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn handle(
+    app: &App,
     route: MembersRoute,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
@@ -60,18 +60,18 @@ pub(crate) async fn handle<B: Backend>(
 }
 
 /// Responds to `/v2/machines` with all client URLs. Clients of etcd 0.4 use it to find all members.
-pub(crate) fn machines<B: Backend>(app: &App<B>) -> Response {
-    let summary = app.backend.summary();
+pub(crate) fn machines(app: &App) -> Response {
+    let summary = app.member.summary();
     let mut urls: Vec<&str> =
         summary.members.values().flat_map(|member| &member.client_urls).map(String::as_str).collect();
     urls.sort_unstable();
     response::text(StatusCode::OK, urls.join(", "))
 }
 
-fn list<B: Backend>(app: &App<B>) -> Response {
+fn list(app: &App) -> Response {
     let mut out = BytesMut::new();
     out.put_slice(b"{\"members\":[");
-    for (at, member) in app.backend.summary().members.values().enumerate() {
+    for (at, member) in app.member.summary().members.values().enumerate() {
         if at > 0 {
             out.put_u8(b',');
         }
@@ -81,8 +81,8 @@ fn list<B: Backend>(app: &App<B>) -> Response {
     response::json(StatusCode::OK, out.freeze())
 }
 
-fn leader<B: Backend>(app: &App<B>) -> Response {
-    match app.backend.summary().members.get(&app.backend.status().leader) {
+fn leader(app: &App) -> Response {
+    match app.member.summary().members.get(&app.member.status().leader) {
         Some(member) => single_member(StatusCode::OK, member),
         None => response::message(StatusCode::SERVICE_UNAVAILABLE, "During election"),
     }
@@ -110,11 +110,7 @@ fn write_member(out: &mut BytesMut, member: &Member) {
     out.put_u8(b'}');
 }
 
-async fn change<B: Backend>(
-    app: &App<B>,
-    request: &mut Request<Incoming>,
-    connection: &ConnectionState,
-) -> Response {
+async fn change(app: &App, request: &mut Request<Incoming>, connection: &ConnectionState) -> Response {
     let method = request.method().clone();
     let path = request.uri().path();
     let id = path.strip_prefix("/v2/members").unwrap_or_default().trim_matches('/').to_owned();
@@ -133,7 +129,7 @@ async fn change<B: Backend>(
         Err(Invalid(status, text)) => return response::message(status, &text),
     };
     let adds = matches!(change, MemberChange::Add { .. });
-    match app.backend.change_members(change).await {
+    match app.member.change_members(change).await {
         Ok(member) if adds => single_member(StatusCode::CREATED, &member),
         Ok(_) => response::empty(StatusCode::NO_CONTENT),
         Err(error) => {
@@ -146,8 +142,8 @@ async fn change<B: Backend>(
 /// Parses a change, and checks the id, the content type and the body in the order of etcd. As in
 /// etcd, a `POST` to any path below `/v2/members` adds a member, except for
 /// `/v2/members/<id>/promote`.
-fn parse_change<B: Backend>(
-    app: &App<B>,
+fn parse_change(
+    app: &App,
     method: &Method,
     id: &str,
     content_type: &str,
@@ -159,7 +155,7 @@ fn parse_change<B: Backend>(
         }
         let MemberBody { peer_urls, standby } = parse_body(content_type, body)?;
         let peer_urls = check_urls(peer_urls)?;
-        return Ok(MemberChange::Add { id: app.backend.new_member_id(&peer_urls), peer_urls, standby });
+        return Ok(MemberChange::Add { id: app.member.new_member_id(&peer_urls), peer_urls, standby });
     }
     let id = parse_id(id)?;
     if *method == Method::PUT {

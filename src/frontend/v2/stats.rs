@@ -10,15 +10,16 @@ use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::readiness::state;
 use crate::frontend::shared::statistics::counters::{Counters, Operation};
-use crate::member::{Appends, Backend, Latency, PeerTraffic};
+use crate::member::{Appends, Latency, PeerTraffic};
 use bytes::{BufMut, BytesMut};
 use hyper::StatusCode;
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::SystemTime;
 
 /// `/v2/stats/store`.
-pub(crate) fn store<B: Backend>(app: &App<B>) -> Response {
-    let stats = store_json(&app.counters, app.backend.status().expired);
+pub(crate) fn store(app: &App) -> Response {
+    let stats = store_json(&app.counters, app.member.status().expired);
     response::json(StatusCode::OK, stats.into())
 }
 
@@ -38,8 +39,8 @@ fn store_json(counters: &Counters, expired: u64) -> String {
 }
 
 /// `/v2/stats/self`.
-pub(crate) fn member<B: Backend>(app: &App<B>) -> Response {
-    let status = app.backend.status();
+pub(crate) fn member(app: &App) -> Response {
+    let status = app.member.status();
     let mut out = BytesMut::with_capacity(320);
     out.put_slice(b"{\"name\":");
     json::string(&mut out, status.name.as_bytes());
@@ -52,7 +53,7 @@ pub(crate) fn member<B: Backend>(app: &App<B>) -> Response {
     let leader_since = SystemTime::now().checked_sub(status.leader_uptime);
     time::rfc3339(&mut out, leader_since.unwrap_or(SystemTime::UNIX_EPOCH));
     out.put_slice(b"\"}");
-    let traffic = app.backend.traffic();
+    let traffic = app.member.traffic();
     write_appends(&mut out, "recv", traffic.received);
     write_appends(&mut out, "send", traffic.sent);
     out.put_u8(b'}');
@@ -70,14 +71,18 @@ fn write_appends(out: &mut BytesMut, prefix: &str, appends: Appends) {
 }
 
 /// `/v2/stats/leader`, which only the leader has.
-pub(crate) fn leader<B: Backend>(app: &App<B>) -> Response {
-    let status = app.backend.status();
+pub(crate) fn leader(app: &App) -> Response {
+    let status = app.member.status();
     if state(&status) != "StateLeader" {
         return response::message(StatusCode::FORBIDDEN, "not current leader");
     }
+    response::json(StatusCode::OK, leader_json(status.id, &app.member.traffic().peers).into())
+}
+
+fn leader_json(leader: u64, followers: &BTreeMap<u64, PeerTraffic>) -> String {
     let mut out = String::with_capacity(1024);
-    _ = write!(out, "{{\"leader\":\"{:x}\",\"followers\":{{", status.id);
-    for (at, (id, peer)) in app.backend.traffic().peers.iter().enumerate() {
+    _ = write!(out, "{{\"leader\":\"{leader:x}\",\"followers\":{{");
+    for (at, (id, peer)) in followers.iter().enumerate() {
         let separator = if at > 0 { "," } else { "" };
         _ = write!(out, "{separator}\"{id:x}\":{{\"latency\":{{");
         write_latency(&mut out, peer);
@@ -85,7 +90,7 @@ pub(crate) fn leader<B: Backend>(app: &App<B>) -> Response {
         _ = write!(out, "}},\"counts\":{{\"fail\":{failures},\"success\":{receipts}}}}}");
     }
     out.push_str("}}");
-    response::json(StatusCode::OK, out.into())
+    out
 }
 
 /// Writes the latencies of a follower in milliseconds. As in etcd, the minimum is a huge number if
@@ -108,6 +113,29 @@ mod tests {
     use super::*;
     use crate::frontend::shared::statistics::counters::WatcherCount;
     use std::sync::Arc;
+
+    #[test]
+    fn traffic_between_members() {
+        let micros = std::time::Duration::from_micros;
+        let [last, mean, deviation, min, max] = [1500, 2000, 250, 1000, 3000].map(micros);
+        let latency = Latency { last, mean, deviation, min, max };
+        let connected =
+            PeerTraffic { connected: true, receipts: 4, latency, failures: 2, ..PeerTraffic::default() };
+        let expected = concat!(
+            r#"{"leader":"99c4","followers":{"a":{"latency":{"current":1.5,"average":2,"standardDeviation":0.25,"#,
+            r#""minimum":1,"maximum":3},"counts":{"fail":2,"success":4}},"b":{"latency":{"current":0,"average":0,"#,
+            r#""standardDeviation":0,"minimum":9223372036854776000,"maximum":0},"counts":{"fail":0,"success":0}}}}"#
+        );
+        assert_eq!(leader_json(0x99c4, &[(0xa, connected), (0xb, PeerTraffic::default())].into()), expected);
+
+        let mut out = BytesMut::new();
+        write_appends(&mut out, "recv", Appends { count: 7, per_second: 2.5, bytes_per_second: 80.0 });
+        write_appends(&mut out, "send", Appends { count: 9, ..Appends::default() });
+        assert_eq!(
+            out,
+            r#","recvAppendRequestCnt":7,"recvPkgRate":2.5,"recvBandwidthRate":80,"sendAppendRequestCnt":9"#
+        );
+    }
 
     /// The format is that of etcd 3.4.23.
     #[test]

@@ -9,7 +9,7 @@ use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::gate;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::calls::ObservedCall;
-use crate::member::{Backend, Consistency, V3Error, View};
+use crate::member::{Consistency, V3Error, View};
 use crate::proto::v3::etcdserverpb::ResponseHeader;
 use crate::store::v3::{Applied, Command, Error, Write};
 use std::sync::Arc;
@@ -22,25 +22,25 @@ pub(crate) type IsAllowed<'a> = &'a (dyn Fn(&Permit) -> bool + Send + Sync);
 
 /// One call of a method.
 #[derive(Clone)]
-pub(crate) struct Call<B> {
-    pub(super) app: Arc<App<B>>,
+pub(crate) struct Call {
+    pub(super) app: Arc<App>,
     pub(super) caller: Caller,
     pub(super) connection: ConnectionState,
     pub(super) observed: Arc<ObservedCall>,
     pub(super) format: Format,
 }
 
-impl<B: Backend> Call<B> {
+impl Call {
     #[expect(clippy::unnecessary_wraps, reason = "the type of the field in each response")]
     pub(super) fn header(&self, revision: i64) -> Option<ResponseHeader> {
         let (cluster_id, member_id) = self.app.ids();
-        let raft_term = self.app.backend.summary().raft_term;
+        let raft_term = self.app.member.summary().raft_term;
         Some(ResponseHeader { cluster_id, member_id, revision, raft_term })
     }
 
     /// The header with the revision that this member has applied.
     pub(super) fn current_header(&self) -> Option<ResponseHeader> {
-        self.header(self.app.backend.summary().revision)
+        self.header(self.app.member.summary().revision)
     }
 
     pub(super) fn encode(&self, response: impl Reply) -> Result<Encoded> {
@@ -79,7 +79,7 @@ impl<B: Backend> Call<B> {
             }
             drop(view);
             // This fails, unless a new cluster is about to turn v3 on.
-            Box::pin(self.app.backend.read_v3(consistency)).await?;
+            Box::pin(self.app.member.read_v3(consistency)).await?;
         }
     }
 
@@ -92,7 +92,7 @@ impl<B: Backend> Call<B> {
             let mut rights = if leases.is_empty() { None } else { permit.write_ranges() };
             let long = rights.take_if(|rights| !lease_rights::is_short(rights));
             if let Some(all) = &long {
-                let view = Box::pin(self.app.backend.read_v3(Consistency::Linearizable)).await?;
+                let view = Box::pin(self.app.member.read_v3(Consistency::Linearizable)).await?;
                 if view.summary.auth.revision != permit.auth.revision {
                     continue;
                 }
@@ -107,7 +107,7 @@ impl<B: Backend> Call<B> {
                 writable: rights.map(lease_rights::for_log),
                 ..Write::new(command.clone())
             };
-            match self.app.backend.write_v3(write).await {
+            match self.app.member.write_v3(write).await {
                 Err(V3Error::Store(Error::RightsChanged)) => {}
                 // The lease has got another key since the read.
                 Err(V3Error::Store(Error::PermissionDenied)) if is_partial => {}

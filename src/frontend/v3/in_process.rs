@@ -7,7 +7,7 @@ use super::methods;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::config::ServeConfig;
 use crate::frontend::shared::state::{Client, ConnectionState};
-use crate::member::Backend;
+use crate::member::Handle;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::HeaderMap;
@@ -23,8 +23,8 @@ pub(crate) struct InProcess(Arc<Start>);
 
 impl InProcess {
     /// The calls have their own memory limit, so clients of the port cannot take it from them.
-    pub(crate) fn new<B: Backend>(backend: B, config: &ServeConfig) -> Self {
-        let app = Arc::new(App::new(backend, ServeConfig { core_runtime: None, ..config.clone() }));
+    pub(crate) fn new(member: Handle, config: &ServeConfig) -> Self {
+        let app = Arc::new(App::new(member, ServeConfig { core_runtime: None, ..config.clone() }));
         // This user exists whenever authentication is on.
         let root =
             Client { certified_user: Some("root".into()), ..Client::plain(Ipv4Addr::LOCALHOST.into()) };

@@ -8,7 +8,7 @@ use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::calls::{CallType, ObservedCall};
-use crate::member::{Backend, BackendError};
+use crate::member::BackendError;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, Stream, StreamExt as _, TryStreamExt as _};
@@ -23,9 +23,9 @@ use tonic::{Code, Status};
 const LEADERLESS_TIMEOUTS: u32 = 3;
 
 /// Starts a call, and returns its responses. Dropping them cancels it.
-pub(super) async fn invoke<B: Backend>(
-    app: &Arc<App<B>>,
-    method: &Method<B>,
+pub(super) async fn invoke(
+    app: &Arc<App>,
+    method: &Method,
     headers: &HeaderMap,
     connection: &ConnectionState,
     format: Format,
@@ -53,18 +53,18 @@ pub(super) async fn invoke<B: Backend>(
     Ok(Responses { messages, interruption, observed, is_unary: matches!(method.kind, CallType::Unary) })
 }
 
-async fn admit<B: Backend>(app: &App<B>, method: &Method<B>, needs_leader: bool) -> Result<()> {
+async fn admit(app: &App, method: &Method, needs_leader: bool) -> Result<()> {
     if !app.is_announced() && !method.path.starts_with("/grpc.health.") {
         Box::pin(app.wait_until_announced()).await?;
     }
-    if needs_leader && app.backend.status().leader == 0 {
+    if needs_leader && app.member.status().leader == 0 {
         return Err(BackendError::NoLeader.into());
     }
     Ok(())
 }
 
 /// Waits for a reason to end a long call.
-async fn interruption<B: Backend>(app: Arc<App<B>>, timeout: Option<Duration>, needs_leader: bool) -> Status {
+async fn interruption(app: Arc<App>, timeout: Option<Duration>, needs_leader: bool) -> Status {
     tokio::select! {
         () = app.shutdown.cancelled() => BackendError::Stopped.into(),
         () = leader_lost(&app), if needs_leader => BackendError::NoLeader.into(),
@@ -74,11 +74,11 @@ async fn interruption<B: Backend>(app: Arc<App<B>>, timeout: Option<Duration>, n
     }
 }
 
-async fn leader_lost<B: Backend>(app: &App<B>) {
+async fn leader_lost(app: &App) {
     let mut timeouts = 0;
     while timeouts < LEADERLESS_TIMEOUTS {
         tokio::time::sleep(app.config.election_timeout).await;
-        timeouts = if app.backend.status().leader == 0 { timeouts + 1 } else { 0 };
+        timeouts = if app.member.status().leader == 0 { timeouts + 1 } else { 0 };
     }
 }
 

@@ -8,7 +8,6 @@ use super::services::{auth, cluster, election, health, kv, lease, lock, maintena
 use super::validate;
 use crate::frontend::shared::shares::Share;
 use crate::frontend::shared::statistics::calls::CallType;
-use crate::member::Backend;
 use crate::proto::v3::etcdserverpb::TxnRequest;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -18,13 +17,13 @@ use tonic::Status;
 /// A larger request counts for the memory of clients while it is served, in bytes.
 const SMALL_REQUEST_BYTES: usize = 4096;
 
-pub(super) struct Method<B> {
+pub(super) struct Method {
     /// `/package.Service/Method`
     pub(super) path: &'static str,
     pub(super) kind: CallType,
     /// Whether a call can last for any time.
     pub(super) waits: bool,
-    pub(super) run: fn(Call<B>, Messages<Bytes>) -> Messages<Encoded>,
+    pub(super) run: fn(Call, Messages<Bytes>) -> Messages<Encoded>,
 }
 
 macro_rules! methods {
@@ -34,7 +33,7 @@ macro_rules! methods {
     (@server_stream) => { (CallType::ServerStream, true) };
     (@bidi_stream) => { (CallType::BidiStream, true) };
     ($($path:literal => $kind:ident($service:path),)*) => {
-        pub(super) fn find<B: Backend>(path: &str) -> Option<Method<B>> {
+        pub(super) fn find(path: &str) -> Option<Method> {
             match path {
                 $($path => {
                     let (kind, waits) = methods!(@$kind);
@@ -99,9 +98,8 @@ methods! {
     "/grpc.health.v1.Health/Watch" => server_stream(health::watch),
 }
 
-fn unary<B, Q, R, F>(call: Call<B>, input: Messages<Bytes>, service: fn(Call<B>, Q) -> F) -> Messages<Encoded>
+fn unary<Q, R, F>(call: Call, input: Messages<Bytes>, service: fn(Call, Q) -> F) -> Messages<Encoded>
 where
-    B: Backend,
     Q: Message + Default + 'static,
     R: Reply,
     F: Future<Output = Result<R>> + Send + 'static,
@@ -114,13 +112,8 @@ where
 }
 
 /// Like [`unary`], for a call that may last for ever. Other requests must not wait for its memory.
-fn waiting_unary<B, Q, R, F>(
-    call: Call<B>,
-    input: Messages<Bytes>,
-    service: fn(Call<B>, Q) -> F,
-) -> Messages<Encoded>
+fn waiting_unary<Q, R, F>(call: Call, input: Messages<Bytes>, service: fn(Call, Q) -> F) -> Messages<Encoded>
 where
-    B: Backend,
     Q: Message + Default + 'static,
     R: Reply,
     F: Future<Output = Result<R>> + Send + 'static,
@@ -133,23 +126,18 @@ where
 }
 
 /// Like [`unary`], but refuses a transaction with too many operations before it is decoded.
-fn counted_unary<B: Backend, F: Future<Output = Result<Encoded>> + Send + 'static>(
-    call: Call<B>,
+fn counted_unary<F: Future<Output = Result<Encoded>> + Send + 'static>(
+    call: Call,
     input: Messages<Bytes>,
-    service: fn(Call<B>, TxnRequest) -> F,
+    service: fn(Call, TxnRequest) -> F,
 ) -> Messages<Encoded> {
     let ops_max = call.app.config.max_txn_ops;
     let check = move |request: Bytes| validate::encoded_txn(&request, ops_max).map(|()| request);
     unary(call, input.map(move |request| request.and_then(check)).boxed(), service)
 }
 
-fn server_stream<B, Q, R, F>(
-    call: Call<B>,
-    input: Messages<Bytes>,
-    service: fn(Call<B>, Q) -> F,
-) -> Messages<Encoded>
+fn server_stream<Q, R, F>(call: Call, input: Messages<Bytes>, service: fn(Call, Q) -> F) -> Messages<Encoded>
 where
-    B: Backend,
     Q: Message + Default + 'static,
     R: Reply,
     F: Future<Output = Result<Messages<R>>> + Send + 'static,
@@ -165,20 +153,17 @@ where
     Box::pin(stream::once(responses).try_flatten())
 }
 
-fn bidi_stream<B: Backend, Q: Message + Default + 'static, R: Reply>(
-    call: Call<B>,
+fn bidi_stream<Q: Message + Default + 'static, R: Reply>(
+    call: Call,
     input: Messages<Bytes>,
-    service: fn(Call<B>, Messages<Q>) -> Messages<R>,
+    service: fn(Call, Messages<Q>) -> Messages<R>,
 ) -> Messages<Encoded> {
     let format = call.format.clone();
     let responses = service(call, input.map(|request| decode(request?)).boxed());
     responses.map(move |response| response?.into_encoded(&format)).boxed()
 }
 
-async fn only_request<B: Backend>(
-    call: &Call<B>,
-    mut input: Messages<Bytes>,
-) -> Result<(Bytes, Option<Share>)> {
+async fn only_request(call: &Call, mut input: Messages<Bytes>) -> Result<(Bytes, Option<Share>)> {
     let request = input.try_next().await?.ok_or_else(|| Status::internal("the request is missing"))?;
     if input.try_next().await?.is_some() {
         return Err(Status::internal("this method takes only one request"));
@@ -192,10 +177,7 @@ async fn only_request<B: Backend>(
 }
 
 /// Like [`only_request`], but with the memory for streams.
-async fn lasting_request<B: Backend>(
-    call: &Call<B>,
-    input: Messages<Bytes>,
-) -> Result<(Bytes, Option<Share>)> {
+async fn lasting_request(call: &Call, input: Messages<Bytes>) -> Result<(Bytes, Option<Share>)> {
     let (request, memory) = only_request(call, input).await?;
     let memory = memory.map(|_| call.reserve(request.len())).transpose()?;
     Ok((request, memory))

@@ -6,7 +6,6 @@ use super::error::Result;
 use super::messages::{Encoded, Format};
 use crate::frontend::shared::client_memory::SMALL_MESSAGE_BYTES;
 use crate::frontend::shared::shares::Share;
-use crate::member::Backend;
 use crate::store::v3::Cancellation;
 use prost::Message;
 use std::sync::Arc;
@@ -22,8 +21,8 @@ const JSON_FACTOR: usize = 3;
 ///
 /// Its size is known only after the keys were read. If the memory is not free then, the caller reads
 /// them again later. So a call that waits keeps neither a result nor old versions of the keys.
-pub(super) struct Responder<'a, B> {
-    call: &'a Call<B>,
+pub(super) struct Responder<'a> {
+    call: &'a Call,
     memory: Option<Share>,
     /// The caller keeps its result while it waits.
     keeps_result: bool,
@@ -32,8 +31,8 @@ pub(super) struct Responder<'a, B> {
 /// A response, or the memory that it lacks, in bytes.
 type Attempt = std::result::Result<Encoded, usize>;
 
-impl<'a, B: Backend> Responder<'a, B> {
-    pub(super) fn new(call: &'a Call<B>) -> Self {
+impl<'a> Responder<'a> {
+    pub(super) fn new(call: &'a Call) -> Self {
         Self { call, memory: None, keeps_result: false }
     }
 
@@ -42,7 +41,7 @@ impl<'a, B: Backend> Responder<'a, B> {
     pub(super) async fn attempt<R: Message + 'static>(
         &mut self,
         is_cheap: bool,
-        render: impl FnOnce(&Call<B>, &Cancellation) -> Result<R> + Send + 'static,
+        render: impl FnOnce(&Call, &Cancellation) -> Result<R> + Send + 'static,
     ) -> Result<Option<Encoded>> {
         let (call, memory) = (self.call, self.memory.take());
         let client = call.connection.id();
@@ -88,10 +87,10 @@ impl<'a, B: Backend> Responder<'a, B> {
 }
 
 /// Creates the response to a request that cannot be repeated, such as a write.
-pub(super) async fn respond<B: Backend, R: Message + 'static>(
-    call: &Call<B>,
+pub(super) async fn respond<R: Message + 'static>(
+    call: &Call,
     is_cheap: bool,
-    render: impl Fn(&Call<B>) -> Result<R> + Send + Sync + 'static,
+    render: impl Fn(&Call) -> Result<R> + Send + Sync + 'static,
 ) -> Result<Encoded> {
     let (render, mut responder) =
         (Arc::new(render), Responder { keeps_result: true, ..Responder::new(call) });
@@ -104,15 +103,11 @@ pub(super) async fn respond<B: Backend, R: Message + 'static>(
 }
 
 /// The memory for a message of this size in the format of the call, in bytes.
-pub(super) fn memory_bytes<B>(call: &Call<B>, protobuf_bytes: usize) -> usize {
+pub(super) fn memory_bytes(call: &Call, protobuf_bytes: usize) -> usize {
     if matches!(call.format, Format::Grpc) { protobuf_bytes } else { protobuf_bytes * JSON_FACTOR }
 }
 
-fn encode<B: Backend>(
-    call: &Call<B>,
-    response: impl Message + 'static,
-    memory: Option<Share>,
-) -> Result<Attempt> {
+fn encode(call: &Call, response: impl Message + 'static, memory: Option<Share>) -> Result<Attempt> {
     let bytes = memory_bytes(call, response.encoded_len());
     if bytes <= SMALL_MESSAGE_BYTES {
         return call.encode(response).map(Ok);

@@ -20,7 +20,7 @@ use crate::member::disk::checkpoint_plan::CheckpointPlan;
 use crate::member::disk::log_thread::DiskJob;
 use crate::member::peers::participation;
 use crate::member::watch::AppliedBatch;
-use crate::replica::{Effect, Input, MemberChange, Replica, SnapshotToSend, WakeThresholds};
+use crate::replica::{Effect, Input, Replica, SnapshotToSend, WakeThresholds};
 use crate::store::v3::{Command, Revision};
 use crate::store::{Action, ClusterTime, Outcome};
 use std::sync::Arc;
@@ -208,34 +208,14 @@ impl Driver {
             DriverInput::RequestsWaiting => {} // `take_batch` takes them afterwards
             DriverInput::Report { reply } => drop(reply.send(self.replica.report())),
             DriverInput::ReadView { reply } => self.publisher.add_reader(reply),
-            DriverInput::Announce { name, client_urls, reply } => {
-                let token = self.waiters.add(Waiter::Announce(reply));
-                self.replica.step(now, Input::Announce { token, name, client_urls });
-            }
-            DriverInput::Migrate { step, reply } => {
-                let token = self.waiters.add(Waiter::Migrate(reply));
-                self.replica.step(now, Input::Migrate { token, step });
-            }
-            DriverInput::FinishUpgrade { reply } => {
-                let token = self.waiters.add(Waiter::Announce(reply));
-                self.replica.step(now, Input::FinishUpgrade { token });
-            }
-            DriverInput::ChangeMembers { change, reply } => {
-                crash_point!("change.requested");
-                // Nobody waits for the new address of a member that has moved.
-                let token = match change {
-                    MemberChange::Move { .. } => self.waiters.add_lasting(Waiter::Change(reply)),
-                    _ => self.waiters.add(Waiter::Change(reply)),
+            DriverInput::Change { change, reply } => {
+                let waiter = Waiter::Change(reply);
+                let token = if change.is_lasting() {
+                    self.waiters.add_lasting(waiter)
+                } else {
+                    self.waiters.add(waiter)
                 };
-                self.replica.step(now, Input::Change { token, change });
-            }
-            DriverInput::ChangeAuth { auth, reply } => {
-                let token = self.waiters.add(Waiter::ChangeAuth(reply));
-                self.replica.step(now, Input::ChangeAuth { token, auth });
-            }
-            DriverInput::ChangeTokens { change, reply } => {
-                let token = self.waiters.add(Waiter::ChangeAuth(reply));
-                self.replica.step(now, Input::ChangeTokens { token, change });
+                self.replica.step(now, change.into_input(token));
             }
             DriverInput::CheckpointDone { upto } => {
                 self.checkpoint_plan.on_done();

@@ -1,10 +1,10 @@
 //! The inputs that the driver receives from other threads. Client requests have a separate queue
 //! (`request_queue`).
 
-use super::waiters::{ChangeAuthReply, ChangeReply, MigrateReply, ReadReply};
-use crate::auth::{Auth, TokenChange};
+use super::change::{Change, ChangeReply};
+use super::waiters::ReadReply;
 use crate::proto::peer::Report;
-use crate::replica::{Input, LogPosition, MemberChange, MigrationStep};
+use crate::replica::{Input, LogPosition};
 use tokio::sync::oneshot;
 
 /// Capacity of the driver's queues. When they are full, clients get an error and messages of peers
@@ -21,18 +21,8 @@ pub(crate) enum DriverInput {
     Report { reply: oneshot::Sender<Report> },
     /// A reader needs the applied state while none is published.
     ReadView { reply: ReadReply },
-    /// Announces the name and client URLs of this member to the cluster.
-    Announce { name: String, client_urls: Vec<String>, reply: oneshot::Sender<bool> },
-    /// A migration from an etcd continues.
-    Migrate { step: MigrationStep, reply: MigrateReply },
-    /// The operator has finished an upgrade.
-    FinishUpgrade { reply: oneshot::Sender<bool> },
-    /// A client requests a membership change.
-    ChangeMembers { change: MemberChange, reply: ChangeReply },
-    /// A client changes the users and roles.
-    ChangeAuth { auth: Box<Auth>, reply: ChangeAuthReply },
-    /// Adds or renews tokens.
-    ChangeTokens { change: TokenChange, reply: ChangeAuthReply },
+    /// A change of the cluster, and where to send its result.
+    Change { change: Change, reply: ChangeReply },
     /// A checkpoint is on disk. The log is not needed up to this position.
     CheckpointDone { upto: LogPosition },
     /// A checkpoint could not be written.

@@ -1,11 +1,12 @@
 //! The clients that wait for a reply of the replica, by the token of their request.
 
+use super::change::{ChangeReply, Changed};
 use super::slow_requests::{SlowWrites, Timing};
 use super::view::member;
 use crate::member::alarms::error_of;
 use crate::member::stats::ServerStats;
-use crate::member::{BackendError, Member, MembersError, V3Error, View, Written};
-use crate::replica::{ChangeError, MemberInfo, Replica, Reply, Token};
+use crate::member::{BackendError, V3Error, View, Written};
+use crate::replica::{Replica, Reply, Token};
 use crate::store::{Event, StoreError, v3};
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -14,9 +15,6 @@ use tokio::sync::oneshot;
 
 pub(crate) type WriteReply = oneshot::Sender<Result<Written, BackendError>>;
 pub(crate) type WriteV3Reply = oneshot::Sender<Result<v3::Applied, V3Error>>;
-pub(crate) type ChangeReply = oneshot::Sender<Result<Member, MembersError>>;
-pub(crate) type ChangeAuthReply = oneshot::Sender<Result<bool, BackendError>>;
-pub(crate) type MigrateReply = oneshot::Sender<Result<(), BackendError>>;
 pub(crate) type ReadReply = oneshot::Sender<Result<Arc<View>, BackendError>>;
 /// Also gets the time when the core thread took the read from the queue.
 pub(crate) type TimedReadReply = oneshot::Sender<Result<(Arc<View>, Instant), BackendError>>;
@@ -35,10 +33,7 @@ pub(crate) enum Waiter {
     Read(TimedReadReply, Instant),
     /// A read with [`Consistency::FailFast`](crate::member::Consistency).
     ImpatientRead(TimedReadReply, Instant),
-    Announce(oneshot::Sender<bool>),
-    Migrate(MigrateReply),
     Change(ChangeReply),
-    ChangeAuth(ChangeAuthReply),
 }
 
 pub(crate) struct Waiters {
@@ -103,20 +98,14 @@ impl Waiters {
                     let _ = reply.send(Ok((view(), taken)));
                 }
             }
-            Reply::Announced { token } => match self.by_token.remove(&token) {
-                Some(Waiter::Announce(reply)) => drop(reply.send(true)),
-                Some(Waiter::Migrate(reply)) => drop(reply.send(Ok(()))),
-                _ => {}
-            },
-            Reply::Changed { token, result } => {
-                if let Some(Waiter::Change(reply)) = self.by_token.remove(&token) {
-                    let _ = reply.send(changed(result, replica));
-                }
-            }
+            Reply::Announced { token } => self.answer_change(token, Changed::Applied),
             Reply::AuthChanged { token, applied } => {
-                if let Some(Waiter::ChangeAuth(reply)) = self.by_token.remove(&token) {
-                    let _ = reply.send(Ok(applied));
-                }
+                self.answer_change(token, if applied { Changed::Applied } else { Changed::Outdated });
+            }
+            Reply::Changed { token, result } => {
+                let learners = &replica.state().membership.learners;
+                let result = result.map(|(id, info)| member(id, &info, learners.contains(&id)));
+                self.answer_change(token, Changed::Members(result));
             }
             Reply::Failed { token, reason } => {
                 if let Some(waiter) = self.by_token.remove(&token) {
@@ -128,6 +117,12 @@ impl Waiters {
             }
         }
     }
+
+    fn answer_change(&mut self, token: Token, changed: Changed) {
+        if let Some(Waiter::Change(reply)) = self.by_token.remove(&token) {
+            let _ = reply.send(Ok(changed));
+        }
+    }
 }
 
 impl Waiter {
@@ -136,9 +131,6 @@ impl Waiter {
             Self::Write(reply, timing) => reply.is_closed() && timing.age() >= ABANDONED_AFTER,
             Self::WriteV3(reply, timing) => reply.is_closed() && timing.age() >= ABANDONED_AFTER,
             Self::Change(reply) => reply.is_closed(),
-            Self::ChangeAuth(reply) => reply.is_closed(),
-            Self::Migrate(reply) => reply.is_closed(),
-            Self::Announce(reply) => reply.is_closed(),
             Self::Read(..) | Self::ImpatientRead(..) => false,
         }
     }
@@ -148,20 +140,9 @@ impl Waiter {
             Self::Write(reply, _) => drop(reply.send(Err(error))),
             Self::WriteV3(reply, _) => drop(reply.send(Err(error.into()))),
             Self::Read(reply, _) | Self::ImpatientRead(reply, _) => drop(reply.send(Err(error))),
-            Self::Announce(reply) => drop(reply.send(false)),
-            Self::Migrate(reply) => drop(reply.send(Err(error))),
-            Self::Change(reply) => drop(reply.send(Err(error.into()))),
-            Self::ChangeAuth(reply) => drop(reply.send(Err(error))),
+            Self::Change(reply) => drop(reply.send(Err(error))),
         }
     }
-}
-
-fn changed(
-    result: Result<(u64, MemberInfo), ChangeError>,
-    replica: &Replica,
-) -> Result<Member, MembersError> {
-    let (id, info) = result?;
-    Ok(member(id, &info, replica.state().membership.learners.contains(&id)))
 }
 
 fn written(result: Result<Arc<Event>, StoreError>, replica: &Replica) -> Result<Written, BackendError> {

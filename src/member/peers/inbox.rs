@@ -6,6 +6,7 @@ use super::participation::RECOVERY;
 use super::snapshots::SnapshotReceiver;
 use super::traffic::AppendCounter;
 use crate::limits::LogLimit;
+use crate::member::core::change::Change;
 use crate::member::core::input::DriverInput;
 use crate::proto::peer;
 use crate::replica::{Input, MemberChange, Refused, Roster};
@@ -125,8 +126,8 @@ impl Inbox for MemberInbox {
 
     fn moved(&self, peer: u64, peer_urls: Vec<String>) {
         // No one waits for the result: the transport repeats this call until the URLs are updated.
-        let change = MemberChange::Move { id: peer, peer_urls };
-        let _ = self.driver.try_send(DriverInput::ChangeMembers { change, reply: oneshot::channel().0 });
+        let change = Change::Members(MemberChange::Move { id: peer, peer_urls });
+        let _ = self.driver.try_send(DriverInput::Change { change, reply: oneshot::channel().0 });
     }
 
     fn unverified_claim(&self) {

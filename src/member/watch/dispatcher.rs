@@ -76,6 +76,8 @@ pub(crate) struct WatchDispatcher {
     live: Mutex<Live>,
     /// Number of live watchers, including one that is registering.
     count: AtomicUsize,
+    /// Number of all watches, including those that read the history.
+    pub(crate) open_watches: AtomicUsize,
     /// Size of the batches that wait for the watch thread.
     queued_bytes: AtomicUsize,
     /// Limits the watchers that search a long history at the same time.
@@ -89,6 +91,7 @@ impl WatchDispatcher {
             ranges: Arc::default(),
             live: Mutex::default(),
             count: AtomicUsize::new(0),
+            open_watches: AtomicUsize::new(0),
             queued_bytes: AtomicUsize::new(0),
             searches: Semaphore::new(SEARCHES_MAX),
         })

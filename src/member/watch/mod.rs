@@ -38,6 +38,6 @@ mod tests;
 mod watcher;
 
 pub(crate) use dispatcher::{AppliedBatch, BATCHES_MAX, WatchDispatcher};
-pub use item::{QUEUED_BYTES_MAX, Watch, WatchEvent, WatchItem};
+pub use item::{QUEUED_BYTES_MAX, WatchEvent, WatchItem};
 pub use ranges::{RangeWatches, WatchStream};
-pub use watcher::ServerWatch;
+pub use watcher::Watch;

@@ -1,6 +1,6 @@
-use super::{AppliedBatch, BATCHES_MAX, ServerWatch, WatchDispatcher};
+use super::{AppliedBatch, BATCHES_MAX, Watch, WatchDispatcher};
 use crate::member::core::published::Published;
-use crate::member::{ClockReading, Summary, View, Watch as _, WatchItem, WatchRequest};
+use crate::member::{ClockReading, Summary, View, WatchItem, WatchRequest};
 use crate::store::{ClusterTime, Command, HistoryLimits, Key, Outcome, Store};
 use std::future::Future as _;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ async fn large_events_wait_in_the_history() {
     let view = published(&store);
     let watches = WatchDispatcher::new(Arc::clone(&view));
     let request = WatchRequest { key: Key::parse(b"/a"), recursive: false, stream: true, since: 0 };
-    let mut watch = ServerWatch::begin(&watches, request, CLOCK).unwrap();
+    let mut watch = Watch::begin(&watches, request, CLOCK).unwrap();
     assert!(is_waiting(&mut watch));
     let mut events = Vec::new();
     for _ in 0..5 {
@@ -54,7 +54,7 @@ fn the_queue_of_the_watch_thread_is_limited_in_bytes() {
     assert_eq!(queue.len(), 9, "all events but the first have two values");
 }
 
-fn is_waiting(watch: &mut ServerWatch) -> bool {
+fn is_waiting(watch: &mut Watch) -> bool {
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     std::pin::pin!(watch.next()).poll(&mut context).is_pending()
 }
@@ -79,8 +79,8 @@ async fn seen_advances_up_to_the_next_undelivered_event() {
     let view = published(&store);
     let watches = WatchDispatcher::new(Arc::clone(&view));
     let request = |since| WatchRequest { key: Key::parse(b"/a"), recursive: false, stream: true, since };
-    let mut watch = ServerWatch::begin(&watches, request(0), CLOCK).unwrap();
-    let mut future = ServerWatch::begin(&watches, request(50), CLOCK).unwrap();
+    let mut watch = Watch::begin(&watches, request(0), CLOCK).unwrap();
+    let mut future = Watch::begin(&watches, request(50), CLOCK).unwrap();
     assert!(is_waiting(&mut watch) && is_waiting(&mut future));
     let mut set_key = |key, delivered| {
         let outcome = set(&mut store, key);
@@ -122,7 +122,7 @@ async fn events_without_a_watcher_count_as_delivered() {
     };
     assert!(!set_key("/c").0, "no watcher");
     let request = WatchRequest { key: Key::parse(b"/a"), recursive: true, stream: true, since: 0 };
-    let mut watch = ServerWatch::begin(&watches, request, CLOCK).unwrap();
+    let mut watch = Watch::begin(&watches, request, CLOCK).unwrap();
     assert!(is_waiting(&mut watch));
     assert!(!set_key("/b").0 && !set_key("/b").0);
     assert_eq!(watch.seen(), 3);
@@ -146,8 +146,8 @@ async fn a_live_watcher_is_told_about_a_gap_after_a_snapshot() {
     let watches = WatchDispatcher::new(Arc::clone(&view));
     let key = Key::parse(b"/");
     let request = WatchRequest { key, recursive: true, stream: true, since: 0 };
-    let mut watch = ServerWatch::begin(&watches, request.clone(), CLOCK).unwrap();
-    let mut later = ServerWatch::begin(&watches, request, CLOCK).unwrap();
+    let mut watch = Watch::begin(&watches, request.clone(), CLOCK).unwrap();
+    let mut later = Watch::begin(&watches, request, CLOCK).unwrap();
     let first = set(&mut store, "/a");
     publish(&view, &store);
     // Both read the first event from the history, and then become live.
@@ -169,7 +169,7 @@ async fn a_live_watcher_is_told_about_a_gap_after_a_snapshot() {
     // Dropping an old watcher does not unregister a new one.
     let key = Key::parse(b"/");
     let request = WatchRequest { key, recursive: true, stream: true, since: 0 };
-    let mut new = ServerWatch::begin(&watches, request, CLOCK).unwrap();
+    let mut new = Watch::begin(&watches, request, CLOCK).unwrap();
     assert!(is_waiting(&mut new));
     drop(later);
     let last = set(&mut store, "/a");
@@ -188,15 +188,15 @@ async fn watchers_take_turns_to_search_a_long_history() {
     let last = set(&mut store, "/a");
     let watches = WatchDispatcher::new(published(&store));
     let request = WatchRequest { key: Key::parse(b"/a"), recursive: false, stream: false, since: 1 };
-    let begin = |_| ServerWatch::begin(&watches, request.clone(), CLOCK).unwrap();
+    let begin = |_| Watch::begin(&watches, request.clone(), CLOCK).unwrap();
     let mut waiting: Vec<_> = (0..10).map(begin).collect();
-    let mut items = std::pin::pin!(futures_util::future::join_all(waiting.iter_mut().map(ServerWatch::next)));
+    let mut items = std::pin::pin!(futures_util::future::join_all(waiting.iter_mut().map(Watch::next)));
     let mut context = std::task::Context::from_waker(std::task::Waker::noop());
     assert!(items.as_mut().poll(&mut context).is_pending());
     assert_eq!(watches.searches.available_permits(), 0, "some of them search, the others wait");
     // A watcher that finds an event soon does not wait for its turn.
     let request = WatchRequest { key: Key::parse(b"/b"), ..request };
-    let mut matching = ServerWatch::begin(&watches, request, CLOCK).unwrap();
+    let mut matching = Watch::begin(&watches, request, CLOCK).unwrap();
     assert!(matches!(matching.next().await, Some(WatchItem::Event(event)) if event.event.index == 1));
     for item in items.await {
         assert!(matches!(item, Some(WatchItem::Event(event)) if event.event.index == last.event.index));

@@ -2,9 +2,10 @@
 
 use super::dispatcher::{Registration, WatchDispatcher, watch_event};
 use super::queue::Queue;
-use crate::member::{BackendError, ClockReading, View, Watch, WatchEvent, WatchItem, WatchRequest};
+use crate::member::{BackendError, ClockReading, View, WatchEvent, WatchItem, WatchRequest};
 use crate::store::{ErrorCode, Event, Key, StoreError, WatcherId};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// Number of events in the history that a watcher searches before it yields to other tasks.
@@ -22,7 +23,7 @@ enum Mode {
 }
 
 /// A watch of a [`Handle`](crate::member::Handle). Dropping it removes the watcher.
-pub struct ServerWatch {
+pub struct Watch {
     dispatcher: Arc<WatchDispatcher>,
     key: Key,
     recursive: bool,
@@ -45,7 +46,7 @@ enum Scan {
     Stopped,
 }
 
-impl ServerWatch {
+impl Watch {
     /// Starts a watch.
     ///
     /// # Errors
@@ -62,6 +63,7 @@ impl ServerWatch {
             return Err(StoreError::new(ErrorCode::EventIndexCleared, cause, index));
         }
         let next = if request.since == 0 { index + 1 } else { request.since };
+        dispatcher.open_watches.fetch_add(1, Ordering::Relaxed);
         Ok(Self {
             dispatcher: Arc::clone(dispatcher),
             key: request.key,
@@ -165,14 +167,15 @@ impl ServerWatch {
             self.dispatcher.unregister(id);
         }
     }
-}
 
-impl Watch for ServerWatch {
-    fn registered_index(&self) -> u64 {
+    /// Returns the index of the store at the time when the watcher was registered.
+    pub fn registered_index(&self) -> u64 {
         self.registered_index
     }
 
-    fn seen(&self) -> u64 {
+    /// Returns an index up to which `next` has returned all matching events. It is at most the
+    /// index of the store. Call this only after a call of `next` was pending.
+    pub fn seen(&self) -> u64 {
         let read = self.next.saturating_sub(1);
         let live = self.dispatcher.live();
         // A registered watcher with an empty queue has seen everything that was delivered.
@@ -184,7 +187,9 @@ impl Watch for ServerWatch {
         seen.min(self.dispatcher.published.index())
     }
 
-    async fn next(&mut self) -> Option<WatchItem> {
+    /// Returns the next item. Returns `None` when the member shuts down, or after the first event
+    /// if the watch is not a stream. No item is lost if the future is dropped before it is ready.
+    pub async fn next(&mut self) -> Option<WatchItem> {
         loop {
             match &mut self.mode {
                 Mode::Finished => return None,
@@ -217,8 +222,9 @@ impl Watch for ServerWatch {
     }
 }
 
-impl Drop for ServerWatch {
+impl Drop for Watch {
     fn drop(&mut self) {
         self.finish();
+        self.dispatcher.open_watches.fetch_sub(1, Ordering::Relaxed);
     }
 }

@@ -6,7 +6,6 @@ use super::config::{Config, HttpUrl};
 use super::error::ServerError;
 use super::running::Server;
 use crate::logging;
-use crate::member::Backend as _;
 use std::process::ExitCode;
 use std::time::Duration;
 use systemd::Systemd;

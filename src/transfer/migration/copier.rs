@@ -15,7 +15,7 @@
 use super::compare::{Found, compare, hidden_keys, imported_event, is_copied};
 use super::etcd::{Etcd, EtcdError, Listing, PROBE_INTERVAL};
 use super::events::{Change, follow};
-use crate::member::{Backend, BackendError, Consistency, Summary};
+use crate::member::{BackendError, Consistency, Handle, Summary};
 use crate::replica::{Import, Migration, MigrationFailure, MigrationFinish, MigrationPhase, MigrationStep};
 use crate::store::Key;
 use crate::tls::TlsFiles;
@@ -83,15 +83,15 @@ enum CopyError {
 
 /// Copies whenever this member leads a cluster with an unfinished migration. Never returns. `tls`
 /// contains the files of the client port.
-pub(crate) async fn run<B: Backend>(backend: B, tls: TlsFiles) {
+pub(crate) async fn run(member: Handle, tls: TlsFiles) {
     loop {
         sleep(INTERVAL).await;
-        let status = backend.status();
+        let status = member.status();
         let leads = status.leader != 0 && status.leader == status.id;
-        if !leads || unfinished(&backend.summary()).is_none() {
+        if !leads || unfinished(&member.summary()).is_none() {
             continue;
         }
-        match copy(&backend, &tls).await {
+        match copy(&member, &tls).await {
             Ok(()) | Err(CopyError::Replaced) => {}
             Err(error) => {
                 tracing::warn!(%error, "copying the keys of the etcd was interrupted");
@@ -106,22 +106,22 @@ fn unfinished(summary: &Summary) -> Option<Arc<Migration>> {
 }
 
 /// Copies until another member does so, or until a cut-over has succeeded or failed.
-async fn copy<B: Backend>(backend: &B, tls: &TlsFiles) -> Result<(), CopyError> {
+async fn copy(member: &Handle, tls: &TlsFiles) -> Result<(), CopyError> {
     let id = rand::random();
-    backend.migrate(MigrationStep::Claim(id)).await?;
-    let Err(error) = copy_as(id, backend, tls).await else { return Ok(()) };
-    let migration = unfinished(&backend.summary()).filter(|migration| migration.copier == id);
+    member.migrate(MigrationStep::Claim(id)).await?;
+    let Err(error) = copy_as(id, member, tls).await else { return Ok(()) };
+    let migration = unfinished(&member.summary()).filter(|migration| migration.copier == id);
     let migration = migration.ok_or(CopyError::Replaced)?;
     let reason = error.to_string();
     if migration.phase() == MigrationPhase::CuttingOver || migration.report != reason {
-        backend.migrate(MigrationStep::Fail(MigrationFailure { copier: id, reason })).await?;
+        member.migrate(MigrationStep::Fail(MigrationFailure { copier: id, reason })).await?;
     }
     Err(error)
 }
 
 /// Copies after the migration was claimed with this id.
-async fn copy_as<B: Backend>(id: u64, backend: &B, tls: &TlsFiles) -> Result<(), CopyError> {
-    let summary = backend.summary();
+async fn copy_as(id: u64, member: &Handle, tls: &TlsFiles) -> Result<(), CopyError> {
+    let summary = member.summary();
     let migration = unfinished(&summary).ok_or(CopyError::Replaced)?;
     let etcd = Arc::new(Etcd::new(&migration.from, &migration.authorization, tls)?);
     let (seen, is_complete) = (summary.index, migration.is_complete);
@@ -137,11 +137,11 @@ async fn copy_as<B: Backend>(id: u64, backend: &B, tls: &TlsFiles) -> Result<(),
             sleep(PROBE_INTERVAL).await;
         }
     });
-    Copier { backend, etcd, id, changes, held: None, seen, is_complete }.run().await
+    Copier { member, etcd, id, changes, held: None, seen, is_complete }.run().await
 }
 
-struct Copier<'a, B> {
-    backend: &'a B,
+struct Copier<'a> {
+    member: &'a Handle,
     etcd: Arc<Etcd>,
     /// See [`MigrationStep::Claim`].
     id: u64,
@@ -154,7 +154,7 @@ struct Copier<'a, B> {
     is_complete: bool,
 }
 
-impl<B: Backend> Copier<'_, B> {
+impl Copier<'_> {
     async fn run(&mut self) -> Result<(), CopyError> {
         loop {
             let migration = self.migration()?;
@@ -172,13 +172,13 @@ impl<B: Backend> Copier<'_, B> {
 
     /// The migration, unless another copier has claimed it.
     fn migration(&self) -> Result<Arc<Migration>, CopyError> {
-        let migration = unfinished(&self.backend.summary());
+        let migration = unfinished(&self.member.summary());
         migration.filter(|migration| migration.copier == self.id).ok_or(CopyError::Replaced)
     }
 
     async fn import(&self, import: Import) -> Result<(), CopyError> {
         let import = Import { copier: self.id, is_complete: self.is_complete, ..import };
-        self.backend.migrate(MigrationStep::Import(import)).await?;
+        self.member.migrate(MigrationStep::Import(import)).await?;
         self.migration().map(drop)
     }
 
@@ -250,7 +250,7 @@ impl<B: Backend> Copier<'_, B> {
         // The events show which hidden keys exist.
         let index = self.etcd.index(true).await?;
         self.catch_up(index).await?;
-        let view = self.backend.read(Consistency::Local).await?;
+        let view = self.member.read(Consistency::Local).await?;
         let mut hidden: BTreeSet<Key> = hidden_keys(&view.store).collect();
         hidden.extend(migration.also.iter().map(|path| Key::parse(path.as_bytes())));
         drop(view);
@@ -285,7 +285,7 @@ impl<B: Backend> Copier<'_, B> {
             self.catch_up(listing.index).await?;
         }
         found.indexes.insert(listing.index);
-        let view = self.backend.read(Consistency::Local).await?;
+        let view = self.member.read(Consistency::Local).await?;
         let compared = tokio::task::spawn_blocking(move || compare(&view.store, &path, &listing, ttls));
         let differences = compared.await.map_err(|error| CopyError::Failed(error.to_string()))?;
         found.refreshed += differences.refreshed;
@@ -329,8 +329,8 @@ impl<B: Backend> Copier<'_, B> {
             Err(error) => return Err(error.into()),
         };
         let last_index = finish.last_index;
-        self.backend.migrate(MigrationStep::Finish(MigrationFinish { copier: self.id, ..finish })).await?;
-        if unfinished(&self.backend.summary()).is_some() {
+        self.member.migrate(MigrationStep::Finish(MigrationFinish { copier: self.id, ..finish })).await?;
+        if unfinished(&self.member.summary()).is_some() {
             return Err(CopyError::Replaced);
         }
         tracing::info!(last_index, "the cluster has taken over from the etcd");

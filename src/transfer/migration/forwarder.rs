@@ -4,7 +4,7 @@
 //! members, so that no client is left behind at the etcd.
 
 use super::etcd::{Etcd, EtcdError, PROBE_INTERVAL};
-use crate::member::Backend;
+use crate::member::Handle;
 use crate::tls::TlsFiles;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -41,8 +41,8 @@ impl Forwarder {
 
     /// During a migration, keeps to a member of the etcd with a quorum, and notes the index of the copy.
     /// Never returns.
-    pub(crate) async fn observe<B: Backend>(&self, backend: &B) {
-        let migration = || backend.summary().migration.clone().filter(|migration| !migration.is_finished());
+    pub(crate) async fn observe(&self, member: &Handle) {
+        let migration = || member.summary().migration.clone().filter(|migration| !migration.is_finished());
         let probe = async {
             loop {
                 if let Some(Ok(etcd)) =
@@ -56,7 +56,7 @@ impl Forwarder {
         let sample = async {
             loop {
                 let is_complete = migration().is_some_and(|migration| migration.is_complete);
-                self.add_index(is_complete.then(|| backend.summary().index));
+                self.add_index(is_complete.then(|| member.summary().index));
                 sleep(SAMPLE_INTERVAL).await;
             }
         };

@@ -3,7 +3,7 @@
 
 use super::etcd::Etcd;
 use super::events::{Change, follow};
-use crate::member::{Backend as _, Consistency};
+use crate::member::Consistency;
 use crate::replica::{Migration, MigrationCutOver, MigrationPhase, MigrationSource, MigrationStep};
 use crate::store::Key;
 use crate::tls::TlsFiles;

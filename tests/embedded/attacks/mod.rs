@@ -8,7 +8,7 @@ use crate::support::cluster::Cluster;
 use attacker::{Attacker, forward, frame, with_status};
 use byzantine::ByzantineFollower;
 use prost::Message as _;
-use quorate::internals::member::{Backend as _, Consistency};
+use quorate::internals::member::Consistency;
 use quorate::internals::proto::command::{
     Batch, Change, ChangeKind, Entry, Operation, Request, Write, request::Body,
 };

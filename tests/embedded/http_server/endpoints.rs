@@ -2,9 +2,6 @@
 
 use super::{Server, body, status};
 use quorate::internals::frontend::ServeConfig;
-use quorate::internals::member::{Appends, Latency, PeerTraffic, Traffic};
-use std::collections::BTreeMap;
-use std::time::Duration;
 
 async fn server() -> Server {
     Server::start(ServeConfig::default()).await
@@ -14,25 +11,21 @@ async fn server() -> Server {
 async fn leaders_and_machines_of_etcd_0_4() {
     let server = server().await;
     let url = format!("http://{}", server.address);
+    let own = server.member.summary().members[&server.member.status().id].clone();
+    let (name, peer_url) = (&own.name, &own.peer_urls[0]);
     let leader = server.get("/v2/leader").await;
-    assert_eq!((status(&leader), body(&leader)), ("200", "http://127.0.0.1:7001"));
+    assert_eq!((status(&leader), body(&leader)), ("200", &**peer_url));
     assert!(leader.contains("\r\nContent-Type: text/plain; charset=utf-8\r\n"));
-    let machine = |state: &str| {
-        format!(r#"{{"name":"m1","state":"{state}","clientURL":"{url}","peerURL":"http://127.0.0.1:7001"}}"#)
-    };
-    assert_eq!(body(&server.get("/v2/admin/machines").await), format!("[{}]", machine("leader")));
-    assert_eq!(body(&server.get("/v2/admin/machines/m%31").await), machine("leader"));
-    assert_eq!(body(&server.get("/v2/admin/machines/m2").await), "null");
-    let last_voter = server.send("DELETE", "/v2/admin/machines/m1", "").await;
+    let machine =
+        format!(r#"{{"name":"{name}","state":"leader","clientURL":"{url}","peerURL":"{peer_url}"}}"#);
+    assert_eq!(body(&server.get("/v2/admin/machines").await), format!("[{machine}]"));
+    let escaped = format!("/v2/admin/machines/%{:x}{}", name.as_bytes()[0], &name[1..]);
+    assert_eq!(body(&server.get(&escaped).await), machine);
+    assert_eq!(body(&server.get("/v2/admin/machines/other").await), "null");
+    let last_voter = server.send("DELETE", &escaped, "").await;
     assert_eq!(status(&last_voter), "409", "{}", body(&last_voter));
-    let unknown = server.send("DELETE", "/v2/admin/machines/m2", "").await;
+    let unknown = server.send("DELETE", "/v2/admin/machines/other", "").await;
     assert_eq!((status(&unknown), body(&unknown)), ("200", ""));
-    server.member.set_leader(0);
-    server.send("PUT", "/v2/keys/k", "value=1").await;
-    let none = server.get("/v2/leader").await;
-    let expected = "{\"errorCode\":301,\"message\":\"During Leader Election\",\"index\":1}\n";
-    assert_eq!((status(&none), body(&none)), ("500", expected));
-    assert_eq!(body(&server.get("/v2/admin/machines/m1").await), machine("follower"));
     for (method, path) in
         [("PUT", "/v2/leader"), ("POST", "/v2/admin/config"), ("HEAD", "/v2/admin/machines")]
     {
@@ -73,41 +66,31 @@ async fn the_version_is_only_that_of_etcd() {
 }
 
 #[tokio::test]
-async fn stats_of_the_traffic_between_members() {
-    let server = server().await;
-    let micros = Duration::from_micros;
-    let connected = PeerTraffic {
-        connected: true,
-        receipts: 4,
-        latency: Latency {
-            last: micros(1500),
-            mean: micros(2000),
-            deviation: micros(250),
-            min: micros(1000),
-            max: micros(3000),
-        },
-        failures: 2,
-        ..PeerTraffic::default()
-    };
-    server.member.set_traffic(Traffic {
-        peers: BTreeMap::from([(0xa, connected), (0xb, PeerTraffic::default())]),
-        received: Appends { count: 7, per_second: 2.5, bytes_per_second: 80.0 },
-        sent: Appends { count: 9, ..Appends::default() },
-    });
-    let expected = concat!(
-        r#"{"leader":"99c4081ed0ff5f2e","followers":{"a":{"latency":{"current":1.5,"average":2,"standardDeviation":0.25,"#,
-        r#""minimum":1,"maximum":3},"counts":{"fail":2,"success":4}},"b":{"latency":{"current":0,"average":0,"#,
-        r#""standardDeviation":0,"minimum":9223372036854776000,"maximum":0},"counts":{"fail":0,"success":0}}}}"#
-    );
-    assert_eq!(body(&server.get("/v2/stats/leader").await), expected);
-    let stats = server.get("/v2/stats/self").await;
-    let end =
-        r#""},"recvAppendRequestCnt":7,"recvPkgRate":2.5,"recvBandwidthRate":80,"sendAppendRequestCnt":9}"#;
-    assert!(stats.ends_with(end), "{stats}");
-    serde_json::from_str::<serde_json::Value>(body(&stats)).unwrap();
-    server.member.set_leader(7);
+async fn only_a_leader_has_statistics_of_followers_and_is_named_as_leader() {
+    let mut server = Server::first_of(2, ServeConfig::default(), |_| {}).await;
+    server.member.start_others().await;
+    let id = server.member.status().id;
+    let (other, other_id) =
+        server.member.servers.last().map(|other| (other.handle(), other.handle().status().id)).unwrap();
+    super::wait_until(|| {
+        other.move_leader(id).unwrap();
+        server.member.status().leader == id
+    })
+    .await;
+    assert_eq!(status(&server.send("PUT", "/v2/keys/k", "value=1").await), "201");
+    let json = |response: String| serde_json::from_str::<serde_json::Value>(body(&response)).unwrap();
+    let leader = json(server.get("/v2/stats/leader").await);
+    assert_eq!(leader["leader"], format!("{id:x}"));
+    assert!(leader["followers"][format!("{other_id:x}")]["counts"]["success"].is_u64(), "{leader}");
+    assert!(json(server.get("/v2/stats/self").await)["sendAppendRequestCnt"].as_u64() > Some(0));
+
+    server.member.lose_quorum().await;
     let follower = server.get("/v2/stats/leader").await;
     assert_eq!((status(&follower), body(&follower)), ("403", r#"{"message":"not current leader"}"#));
+    let none = server.get("/v2/leader").await;
+    let expected = "{\"errorCode\":301,\"message\":\"During Leader Election\",\"index\":1}\n";
+    assert_eq!((status(&none), body(&none)), ("500", expected));
+    assert!(!server.get("/v2/admin/machines").await.contains("\"leader\""));
 }
 
 #[tokio::test]
@@ -129,7 +112,7 @@ async fn metrics_and_vars_count_requests() {
         r#"etcd_http_successful_duration_seconds_bucket{method="PUT",le="+Inf"} 1"#,
         r#"etcd_http_successful_duration_seconds_count{method="QGET"} 1"#,
         r#"etcd_debugging_store_writes_total{action="set"} 1"#,
-        r#"etcd_server_id{server_id="99c4081ed0ff5f2e"} 1"#,
+        &format!(r#"etcd_server_id{{server_id="{:x}"}} 1"#, server.member.status().id),
     ] {
         assert!(metrics.lines().any(|found| found == line), "{line}: {metrics}");
     }

@@ -2,7 +2,6 @@
 
 use super::{Server, body, get_request, read_to_end, read_until, status, unchunked, wait_until};
 use quorate::internals::frontend::ServeConfig;
-use quorate::internals::member::WatchItem;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 use tokio::io::AsyncWriteExt;
@@ -61,15 +60,12 @@ async fn a_long_poll_with_a_timeout_returns_the_index_at_its_end() {
 #[tokio::test]
 async fn errors_end_a_long_poll_with_a_timeout() {
     let mut server = server().await;
-    for (item, code) in [(WatchItem::Lagged { delivered: 0 }, 401), (WatchItem::Cleared, 400)] {
-        let mut waiter = server.connect().await;
-        waiter.write_all(get_request("/v2/keys/k?wait=true&waitTimeout=60").as_bytes()).await.unwrap();
-        wait_until(|| server.member.watchers() == 1).await;
-        server.member.end_watches(&item);
-        let response = read_until(&mut waiter, "}\n").await;
-        assert!(body(&response).starts_with(&format!("{{\"errorCode\":{code},")), "{response}");
-        assert_eq!(status(&response), "400");
-    }
+    let mut waiter = server.connect().await;
+    waiter.write_all(get_request("/v2/keys/k?wait=true&waitTimeout=60").as_bytes()).await.unwrap();
+    wait_until(|| server.member.watchers() == 1).await;
+    server.member.lose_events();
+    let response = read_until(&mut waiter, "}\n").await;
+    assert!(status(&response) == "400" && body(&response).starts_with("{\"errorCode\":401,"), "{response}");
     let mut waiter = server.connect().await;
     waiter.write_all(get_request("/v2/keys/k?wait=true&waitTimeout=60").as_bytes()).await.unwrap();
     wait_until(|| server.member.watchers() == 1).await;
@@ -322,7 +318,7 @@ async fn errors_of_server_sent_events() {
     let request = "GET /v2/keys/k?wait=true HTTP/1.1\r\nHost: m\r\nAccept: text/event-stream\r\nConnection: close\r\n\r\n";
     stream.write_all(request.as_bytes()).await.unwrap();
     read_until(&mut stream, "id: 150\n\n").await;
-    server.member.end_watches(&WatchItem::Lagged { delivered: 150 });
+    server.member.lose_events();
     let end = read_to_end(&mut stream).await;
     assert!(end.contains("event: error\nid: 150\ndata: {\"errorCode\":401,"), "{end}");
     let preflight = server.exchange("OPTIONS /v2/keys/k HTTP/1.1\r\nHost: m\r\nOrigin: https://p\r\nAccess-Control-Request-Headers: Last-Event-ID\r\nConnection: close\r\n\r\n").await;

@@ -1,4 +1,4 @@
-//! Tests of the HTTP server over real sockets, with a simple backend for a single member.
+//! Tests of the HTTP server over real sockets, in front of a real member.
 
 mod browsers;
 mod closing;
@@ -6,15 +6,16 @@ mod detached;
 mod endpoints;
 mod extensions;
 mod hostile;
+mod member;
 mod registry;
 mod reports;
 mod rights;
 mod tls;
 
-use quorate::internals::frontend::testing::SingleMember;
+use futures_util::future::join_all;
+use member::Member;
+use quorate::Config;
 use quorate::internals::frontend::{ServeConfig, serve};
-use quorate::internals::member::{BackendError, WatchItem};
-use quorate::internals::store::HistoryLimits;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -28,17 +29,21 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 struct Server {
     address: SocketAddr,
-    member: SingleMember,
+    member: Member,
     shutdown: Option<oneshot::Sender<()>>,
     serving: JoinHandle<()>,
 }
 
 impl Server {
     async fn start(config: ServeConfig) -> Self {
+        Self::first_of(1, config, |_| {}).await
+    }
+
+    /// Serves the first member of a cluster. The others have not started.
+    async fn first_of(size: usize, config: ServeConfig, adjust: impl FnOnce(&mut Config)) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let limits = HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 };
-        let member = SingleMember::start(&format!("http://{address}"), limits);
+        let member = Member::first_of(size, &format!("http://{address}"), adjust).await;
         let (shutdown, stopped) = oneshot::channel();
         let serving =
             tokio::spawn(serve(vec![listener.into()], member.clone(), config, async { _ = stopped.await }));
@@ -154,7 +159,8 @@ async fn pipelined_requests_get_responses_in_order() {
     assert!(responses.ends_with(
         "{\"action\":\"get\",\"node\":{\"key\":\"/k\",\"value\":\"19\",\"modifiedIndex\":20,\"createdIndex\":20}}\n"
     ));
-    assert!(responses.contains("\r\nX-Etcd-Index: 20\r\n") && responses.contains("\r\nX-Raft-Term: 2\r\n"));
+    let term = format!("\r\nX-Raft-Term: {}\r\n", server.member.status().term);
+    assert!(responses.contains("\r\nX-Etcd-Index: 20\r\n") && responses.contains(&term));
 }
 
 #[tokio::test]
@@ -258,27 +264,20 @@ async fn the_watcher_is_removed_when_its_client_disconnects() {
 #[tokio::test]
 async fn lost_events_end_a_stream_with_an_error_and_abort_a_long_poll() {
     let server = Server::start(ServeConfig::default()).await;
-    for (item, expected) in [
-        (
-            WatchItem::Lagged { delivered: 7 },
-            "{\"errorCode\":401,\"message\":\"The event in requested index is outdated and cleared\",\"cause\":\"the watcher did not keep up; the last event delivered has index 7\",\"index\":7}\n",
-        ),
-        (
-            WatchItem::Cleared,
-            "{\"errorCode\":400,\"message\":\"watcher is cleared due to etcd recovery\",\"cause\":\"events were skipped by a snapshot; nothing after index 0 was delivered\",\"index\":0}\n",
-        ),
-    ] {
-        let mut stream = server.connect().await;
-        let close = "GET /v2/keys/k?wait=true&stream=true HTTP/1.1\r\nHost: m\r\nConnection: close\r\n\r\n";
-        stream.write_all(close.as_bytes()).await.unwrap();
-        let mut long_poll = server.connect().await;
-        long_poll.write_all(get_request("/v2/keys/k?wait=true").as_bytes()).await.unwrap();
-        let head = read_until(&mut stream, "\r\n\r\n").await;
-        read_until(&mut long_poll, "\r\n\r\n").await;
-        server.member.end_watches(&item);
-        assert_eq!(unchunked(&(head + &read_to_end(&mut stream).await)), expected);
-        assert_eq!(read_to_end(&mut long_poll).await, "", "the body must be incomplete");
+    for _ in 0..7 {
+        server.send("PUT", "/v2/keys/other", "value=1").await;
     }
+    let mut stream = server.connect().await;
+    let close = "GET /v2/keys/k?wait=true&stream=true HTTP/1.1\r\nHost: m\r\nConnection: close\r\n\r\n";
+    stream.write_all(close.as_bytes()).await.unwrap();
+    let mut long_poll = server.connect().await;
+    long_poll.write_all(get_request("/v2/keys/k?wait=true").as_bytes()).await.unwrap();
+    let head = read_until(&mut stream, "\r\n\r\n").await;
+    read_until(&mut long_poll, "\r\n\r\n").await;
+    server.member.lose_events();
+    let expected = "{\"errorCode\":401,\"message\":\"The event in requested index is outdated and cleared\",\"cause\":\"the watcher did not keep up; the last event delivered has index 7\",\"index\":7}\n";
+    assert_eq!(unchunked(&(head + &read_to_end(&mut stream).await)), expected);
+    assert_eq!(read_to_end(&mut long_poll).await, "", "the body must be incomplete");
 }
 
 #[tokio::test]
@@ -359,61 +358,85 @@ async fn large_values_are_sent_in_chunks_and_others_with_their_length() {
     }
 }
 
+fn internal_error(cause: &str) -> String {
+    format!("{{\"errorCode\":300,\"message\":\"Raft Internal Error\",\"cause\":\"{cause}\",\"index\":0}}\n")
+}
+
+#[tokio::test]
+async fn a_member_without_space_refuses_only_writes() {
+    let full_disk: fn(&mut Config) = |config| config.disk_reserve_bytes = Some(1 << 60);
+    for (adjust, cause) in [
+        (full_disk, "etcdserver: no space: the disks of the members are nearly full"),
+        (|config| config.quota_backend_bytes = 2_000, "etcdserver: mvcc: database space exceeded"),
+    ] {
+        let server = Server::first_of(1, ServeConfig::default(), adjust).await;
+        let value = format!("value={}", "x".repeat(5_000));
+        server.send("PUT", "/v2/keys/large", &value).await;
+        wait_until(|| !server.member.status().alarms.is_empty()).await;
+        let response = server.send("PUT", "/v2/keys/k", &value).await;
+        assert_eq!((status(&response), body(&response)), ("507", &*internal_error(cause)));
+        let health = server.get("/health").await;
+        assert_eq!(status(&health), "503");
+        assert!(body(&health).starts_with("{\"health\":\"false\",\"reason\":\"ALARM "), "{health}");
+        assert_eq!(status(&server.get("/health?exclude=NOSPACE").await), "200");
+        assert_eq!(status(&server.get("/v2/keys/k?quorum=true").await), "404", "reads still work");
+    }
+}
+
 #[tokio::test]
 async fn responses_contain_the_errors_of_the_member() {
-    let server = Server::start(ServeConfig::default()).await;
+    let mut server = Server::first_of(2, ServeConfig::default(), |_| {}).await;
+    server.member.start_others().await;
     assert_eq!(body(&server.get("/health").await), "{\"health\":\"true\"}");
-    for (failure, expected) in [
-        (BackendError::Timeout, ("500", "etcdserver: request timed out")),
-        (BackendError::NoLeader, ("500", "etcdserver: no leader")),
-        (BackendError::Stopped, ("500", "etcdserver: server stopped")),
-        (BackendError::Overloaded, ("503", "etcdserver: too many requests")),
-        (BackendError::NoSpace, ("507", "etcdserver: no space: the disks of the members are nearly full")),
-        (BackendError::Quota, ("507", "etcdserver: mvcc: database space exceeded")),
-    ] {
-        server.member.fail_with(Some(failure));
-        let text = format!(
-            "{{\"errorCode\":300,\"message\":\"Raft Internal Error\",\"cause\":\"{}\",\"index\":0}}\n",
-            expected.1
+    server.member.lose_quorum().await;
+    for cause in ["etcdserver: no leader", "etcdserver: server stopped"] {
+        let (write, read, health) = tokio::join!(
+            server.send("PUT", "/v2/keys/k", "value=1"),
+            server.get("/v2/keys/k?quorum=true"),
+            server.get("/health"),
         );
-        for response in
-            [server.send("PUT", "/v2/keys/k", "value=1").await, server.get("/v2/keys/k?quorum=true").await]
-        {
-            assert_eq!((status(&response), body(&response)), (expected.0, text.as_str()));
+        for response in [write, read] {
+            assert_eq!((status(&response), body(&response)), ("500", &*internal_error(cause)));
         }
-        let (health, reads) = (server.get("/health").await, server.get("/health?exclude=NOSPACE").await);
-        let expected = match expected.0 {
-            "507" => ("{\"health\":\"false\",\"reason\":\"ALARM WRITESREFUSED\"}\n", "200"),
-            _ => ("{\"health\":\"false\"}\n", "503"),
-        };
-        assert_eq!((status(&health), body(&health), status(&reads)), ("503", expected.0, expected.1));
-        assert_eq!(status(&server.get("/v2/keys/k?quorum=false").await), "404", "local reads still work");
+        assert_eq!((status(&health), body(&health)), ("503", "{\"health\":\"false\"}\n"));
+        if let Some(member) = server.member.servers.pop() {
+            assert_eq!(status(&server.get("/v2/keys/k?quorum=false").await), "404", "local reads still work");
+            member.shutdown().await.unwrap();
+        }
     }
 }
 
 #[tokio::test]
 async fn without_a_leader_reads_return_old_data_unless_they_are_strict() {
-    for strict_reads in [false, true] {
-        let server = Server::start(ServeConfig { strict_reads, ..ServeConfig::default() }).await;
+    let check = async |strict_reads| {
+        let config = ServeConfig { strict_reads, ..ServeConfig::default() };
+        let mut server = Server::first_of(2, config, |_| {}).await;
+        server.member.start_others().await;
         assert_eq!(status(&server.send("PUT", "/v2/keys/k", "value=1").await), "201");
         assert!(!server.get("/v2/keys/k").await.contains("X-Quorate-Stale"), "there is a leader");
-        server.member.fail_with(Some(BackendError::NoLeader));
-        server.member.set_leader(0);
-        for (path, fallback) in [("k", "200"), ("none", "404"), ("?limit=1", "200")] {
-            let response = server.get(&format!("/v2/keys/{path}")).await;
-            assert_eq!(status(&response), if strict_reads { "500" } else { fallback }, "{response}");
-            assert_eq!(response.contains("\r\nX-Quorate-Stale: unknown\r\n"), !strict_reads, "{response}");
-        }
-        for path in ["k?quorum=true", "_etcd/registry/0123456789abcdef0123456789abcdef"] {
-            let response = server.get(&format!("/v2/keys/{path}")).await;
-            assert_eq!(status(&response), "500", "{response}");
-        }
+        server.member.lose_quorum().await;
+        let server = &server;
+        // Strict reads wait for a leader until their timeout, so they all run at once.
+        let plain =
+            join_all([("k", "200"), ("none", "404"), ("?limit=1", "200")].map(async |(path, fallback)| {
+                let response = server.get(&format!("/v2/keys/{path}")).await;
+                assert_eq!(status(&response), if strict_reads { "500" } else { fallback }, "{response}");
+                assert_eq!(response.contains("\r\nX-Quorate-Stale: "), !strict_reads, "{response}");
+            }));
+        let strict = join_all(["k?quorum=true", "_etcd/registry/0123456789abcdef0123456789abcdef"].map(
+            async |path| {
+                let response = server.get(&format!("/v2/keys/{path}")).await;
+                assert_eq!(status(&response), "500", "{response}");
+            },
+        ));
+        tokio::join!(plain, strict);
         assert!(server.get("/metrics").await.contains(if strict_reads {
             "\nquorate_stale_reads_total 0\n"
         } else {
             "\nquorate_stale_reads_total 3\n"
         }));
-    }
+    };
+    join_all([false, true].map(|strict_reads| Box::pin(check(strict_reads)))).await;
 }
 
 #[tokio::test]
@@ -423,8 +446,7 @@ async fn clients_wait_for_the_urls_of_the_member_and_monitoring_does_not() {
         request_timeout: Duration::from_secs(3),
         ..ServeConfig::default()
     };
-    let server = Server::start(config).await;
-    server.member.set_announced(false);
+    let server = Server::first_of(2, config, |_| {}).await;
     let held = ["/v2/keys/k", "/v2/members"].map(|path| server.get(path));
     let others = async {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -433,20 +455,23 @@ async fn clients_wait_for_the_urls_of_the_member_and_monitoring_does_not() {
             assert_eq!(status(&response), "503", "{path} is one too many: {response}");
             assert!(response.contains("too many requests"), "{response}");
         }
-        for path in ["/health", "/metrics", "/version", "/v2/stats/self"] {
+        for path in ["/livez", "/metrics", "/version", "/v2/stats/self"] {
             assert_eq!(status(&server.get(path).await), "200", "{path}");
         }
     };
-    let (held, ()) = tokio::join!(futures_util::future::join_all(held), others);
+    let (held, ()) = tokio::join!(join_all(held), others);
     assert_eq!([status(&held[0]), status(&held[1])], ["500", "503"]);
-    assert!(held.iter().all(|response| response.contains("etcdserver: request timed out")), "{held:?}");
+    assert!(held.iter().all(|response| response.contains("etcdserver: no leader")), "{held:?}");
+}
 
-    let announce = async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        server.member.set_announced(true);
-    };
-    let (written, ()) = tokio::join!(server.send("PUT", "/v2/keys/k", "value=1"), announce);
-    assert_eq!(status(&written), "201");
+#[tokio::test]
+async fn a_client_that_waits_for_the_urls_of_the_member_is_served_afterwards() {
+    let config = ServeConfig { request_timeout: TIMEOUT, ..ServeConfig::default() };
+    let mut server = Server::first_of(2, config, |_| {}).await;
+    let mut client = server.connect().await;
+    client.write_all(b"PUT /v2/keys/k?value=1 HTTP/1.1\r\nHost: m\r\n\r\n").await.unwrap();
+    server.member.start_others().await;
+    assert_eq!(status(&read_until(&mut client, "}}\n").await), "201");
 }
 
 #[tokio::test]

@@ -1,7 +1,8 @@
 //! Users and roles: no request shows or changes what its user has no right to.
 
 use super::{Server, body, read_until, status};
-use quorate::internals::frontend::ServeConfig;
+use quorate::internals::frontend::{ServeConfig, serve};
+use quorate::internals::member::Handle;
 use tokio::io::AsyncWriteExt;
 
 /// `root:correct_horse`.
@@ -232,19 +233,24 @@ async fn passwords_cannot_be_guessed_quickly() {
 /// A member that joins a cluster has no state yet. The cluster may have users.
 #[tokio::test]
 async fn a_member_that_does_not_know_the_users_shows_only_its_health() {
-    let server = Server::start(ServeConfig::default()).await;
-    server.member.set_knows_users(false);
-    for (path, expected) in [
-        ("/metrics", "503"),
-        ("/v2/status", "503"),
-        ("/v2/stats/self", "503"),
-        ("/debug/vars", "503"),
-        ("/debug/requests", "503"),
-        ("/health", "200"),
-        ("/livez", "200"),
-        ("/readyz", "200"),
-        ("/version", "200"),
-    ] {
-        assert_eq!(status(&server.get(path).await), expected, "{path}");
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let joining = Handle::starting(tokio::sync::watch::channel("joining".to_owned()).1, false);
+    tokio::spawn(serve(vec![listener.into()], joining, ServeConfig::default(), std::future::pending()));
+    let get = async |path| {
+        let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();
+        let request = format!("GET {path} HTTP/1.1\r\nHost: m\r\nConnection: close\r\n\r\n");
+        stream.write_all(request.as_bytes()).await.unwrap();
+        super::read_to_end(&mut stream).await
+    };
+    let refusal = get("/metrics").await;
+    assert_eq!(status(&refusal), "503");
+    for path in ["/v2/status", "/v2/stats/self", "/debug/vars", "/debug/requests"] {
+        let response = get(path).await;
+        assert_eq!((status(&response), body(&response)), ("503", body(&refusal)), "{path}");
+    }
+    for (path, expected) in [("/health", "503"), ("/readyz", "503"), ("/livez", "200"), ("/version", "200")] {
+        let response = get(path).await;
+        assert!(status(&response) == expected && body(&response) != body(&refusal), "{path}: {response}");
     }
 }

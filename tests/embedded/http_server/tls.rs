@@ -1,12 +1,11 @@
 //! The HTTP server with TLS.
 
+use super::member::Member;
 use super::{TIMEOUT, unchunked};
 use crate::support::certificates::Authority;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-use quorate::internals::frontend::testing::SingleMember;
 use quorate::internals::frontend::{ServeConfig, serve};
-use quorate::internals::store::HistoryLimits;
 use quorate::internals::tls::{AllowedNames, Listener, Role, TlsFiles, TlsPort, TlsProtocol};
 use std::io;
 use std::net::SocketAddr;
@@ -29,7 +28,7 @@ fn port(dir: &Path, name: &str) -> Arc<TlsPort> {
 /// A server that requires client certificates, and a client with one.
 struct Secure {
     address: SocketAddr,
-    member: SingleMember,
+    member: Member,
     client: TlsConnector,
     ca: Authority,
     dir: tempfile::TempDir,
@@ -44,8 +43,7 @@ impl Secure {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
         let listener = Listener { socket, tls: Some(port(dir.path(), "server")) };
-        let limits = HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 };
-        let member = SingleMember::start(&format!("https://{address}"), limits);
+        let member = Member::first_of(1, &format!("http://{address}"), |_| {}).await;
         tokio::spawn(serve(vec![listener], member.clone(), config, std::future::pending()));
         let client = port(dir.path(), "client").client_config().into();
         Self { address, member, client, ca, dir }

@@ -3,7 +3,6 @@
 use crate::power::disk::{Disk, Fate, Mark, Op};
 use crate::power::mount::Mount;
 use crate::support::cluster::configs;
-use quorate::internals::member::Backend as _;
 use quorate::{Config, Server};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;

@@ -13,7 +13,7 @@ use crate::frontend::http::route::V3List;
 use crate::frontend::shared::access::{Caller, Permit};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate;
-use crate::member::{Backend, Consistency, Summary};
+use crate::member::{Consistency, Summary};
 use crate::store::v3::Error;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
@@ -48,17 +48,12 @@ impl Availability {
 }
 
 /// Responds with one page, from the state of this member.
-pub(crate) async fn handle<B: Backend>(
-    app: &App<B>,
-    list: V3List,
-    query: Option<&str>,
-    caller: Caller,
-) -> Response {
+pub(crate) async fn handle(app: &App, list: V3List, query: Option<&str>, caller: Caller) -> Response {
     let query = match Query::parse(list, query.unwrap_or_default()) {
         Ok(query) => query,
         Err(reason) => return response::message(StatusCode::BAD_REQUEST, &reason),
     };
-    if let Some(refusal) = app.backend.refusal() {
+    if let Some(refusal) = app.member.refusal() {
         return response::message(StatusCode::SERVICE_UNAVAILABLE, &refusal.to_string());
     }
     // Before the read, so that a waiting request keeps no old state in memory.
@@ -79,7 +74,7 @@ pub(crate) async fn handle<B: Backend>(
             return response::message(StatusCode::SERVICE_UNAVAILABLE, &Error::NotStarted.to_string());
         }
     }
-    let now = app.backend.clock().cluster;
+    let now = app.member.clock().cluster;
     let page = tokio::task::spawn_blocking(move || {
         let _thread = thread;
         match list {

@@ -5,7 +5,6 @@ use crate::frontend::http::cross_site;
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::http::route::Rejection;
 use crate::frontend::shared::app::App;
-use crate::member::Backend;
 use bytes::Bytes;
 use hyper::header::{
     ACCEPT, ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG,
@@ -15,12 +14,7 @@ use hyper::{Method, StatusCode};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Responds with a file of the page.
-pub(crate) fn handle<B: Backend>(
-    app: &App<B>,
-    path: &[u8],
-    method: &Method,
-    headers: &HeaderMap,
-) -> Response {
+pub(crate) fn handle(app: &App, path: &[u8], method: &Method, headers: &HeaderMap) -> Response {
     let Some(file) = find(path) else { return response::not_routed(Rejection::NotFound, method) };
     let is_index = file.path == INDEX;
     if is_index && !contains(headers, &ACCEPT, "text/html") {

@@ -25,16 +25,16 @@ use super::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::config::ServeConfig;
 use crate::limits::browser::{SEC_FETCH_SITE, is_browser};
-use crate::member::{Backend, Member};
+use crate::member::Member;
 use hyper::header::{HOST, HeaderValue, ORIGIN};
 use hyper::{HeaderMap, Method, Request, StatusCode, Uri};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// Returns the permissions of the page that sends a request; `None` if no header says that there is one.
-pub(crate) fn allow<B: Backend>(app: &App<B>, headers: &HeaderMap) -> Option<Cors> {
+pub(crate) fn allow(app: &App, headers: &HeaderMap) -> Option<Cors> {
     let is_member = |origin: &HeaderValue| {
-        let summary = app.backend.summary();
+        let summary = app.member.summary();
         let origin = origin.to_str().ok().and_then(Origin::parse);
         origin.is_some_and(|origin| Policy::new(app, &summary.members).is_member_origin(&origin))
     };
@@ -46,8 +46,8 @@ pub(crate) fn allow<B: Backend>(app: &App<B>, headers: &HeaderMap) -> Option<Cor
 }
 
 /// Returns the origins of all members as source expressions of a Content-Security-Policy.
-pub(crate) fn member_origins<B: Backend>(app: &App<B>) -> Vec<String> {
-    let summary = app.backend.summary();
+pub(crate) fn member_origins(app: &App) -> Vec<String> {
+    let summary = app.member.summary();
     let policy = Policy::new(app, &summary.members);
     let mut origins: Vec<_> =
         policy.urls().filter_map(Origin::parse).map(|origin| origin.as_source()).collect();
@@ -58,12 +58,12 @@ pub(crate) fn member_origins<B: Backend>(app: &App<B>) -> Vec<String> {
 
 /// Returns the response to a forbidden request; `None` if the request is allowed. `changes` is
 /// whether the request may change something.
-pub(crate) fn refuse<B: Backend, T>(app: &App<B>, request: &Request<T>, changes: bool) -> Option<Response> {
+pub(crate) fn refuse<T>(app: &App, request: &Request<T>, changes: bool) -> Option<Response> {
     let (method, uri, headers) = (request.method(), request.uri(), request.headers());
     if app.config.host_whitelist.is_empty() && !is_browser(headers) {
         return None;
     }
-    let summary = app.backend.summary();
+    let summary = app.member.summary();
     let (status, text) = Policy::new(app, &summary.members).check(method, uri, headers, changes).err()?;
     Some(response::closing(response::plain_error(status, text))) // the body was not read
 }
@@ -78,7 +78,7 @@ struct Policy<'a> {
 }
 
 impl<'a> Policy<'a> {
-    fn new<B>(app: &'a App<B>, members: &'a BTreeMap<u64, Member>) -> Self {
+    fn new(app: &'a App, members: &'a BTreeMap<u64, Member>) -> Self {
         let ServeConfig { cors, host_whitelist, client_urls, .. } = &app.config;
         Self { cors, host_whitelist, client_urls, members }
     }

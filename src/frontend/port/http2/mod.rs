@@ -30,7 +30,7 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::config::ServeConfig;
 use crate::frontend::shared::state::{ConnectionState, Phase, ServerState};
-use crate::member::{Backend, BackendError};
+use crate::member::BackendError;
 use crate::tls::Socket;
 use corked::Corked;
 use h2::RecvStream;
@@ -90,14 +90,14 @@ impl Streams {
 }
 
 /// Serves a connection until the client disconnects, exceeds a limit, or the server shuts down.
-pub(super) async fn serve<B: Backend>(
+pub(super) async fn serve(
     socket: &mut TimedStream<Socket>,
-    app: &Arc<App<B>>,
+    app: &Arc<App>,
     state: &ConnectionState,
     server: &mut watch::Receiver<ServerState>,
 ) {
     state.set_phase(Phase::Multiplexed);
-    if app.backend.refusal().is_some() && !shed::sends_request_at_once(socket).await {
+    if app.member.refusal().is_some() && !shed::sends_request_at_once(socket).await {
         return;
     }
     let placement = Placement::new(state.affinity());
@@ -115,10 +115,10 @@ pub(super) async fn serve<B: Backend>(
     .await;
 }
 
-async fn serve_streams<B: Backend>(
+async fn serve_streams(
     socket: &Corked<impl AsyncRead + AsyncWrite + Unpin>,
     placement: &Placement<'_>,
-    app: &Arc<App<B>>,
+    app: &Arc<App>,
     state: &ConnectionState,
     server: &mut watch::Receiver<ServerState>,
 ) {
@@ -134,7 +134,7 @@ async fn serve_streams<B: Backend>(
     let must_close = AtomicBool::new(false);
     let on_call = |request: Request<RecvStream>, mut reply: SendResponse<Message>| {
         let is_grpc = !state.is_monitor() && is_grpc(&request);
-        if is_grpc && app.backend.refusal().is_some() {
+        if is_grpc && app.member.refusal().is_some() {
             // After this error, clients also repeat a write. GOAWAY makes them use another member.
             must_close.store(true, Ordering::Relaxed);
             return reply.send_reset(h2::Reason::REFUSED_STREAM);
@@ -229,8 +229,8 @@ fn is_grpc<T>(request: &Request<T>) -> bool {
     request.headers().get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }
 
-fn start_call<B: Backend>(
-    app: &Arc<App<B>>,
+fn start_call(
+    app: &Arc<App>,
     state: &ConnectionState,
     spawner: &Spawner,
     stream: OpenStream,
@@ -276,8 +276,8 @@ fn start_call<B: Backend>(
     });
 }
 
-async fn respond<B: Backend>(
-    app: Arc<App<B>>,
+async fn respond(
+    app: Arc<App>,
     request: Request<Body>,
     state: ConnectionState,
     is_admitted: bool,
@@ -300,9 +300,9 @@ struct OpenStream {
 }
 
 impl OpenStream {
-    fn new<B>(
+    fn new(
         streams: &Arc<Streams>,
-        app: &App<B>,
+        app: &App,
         request: &Request<RecvStream>,
         is_grpc: bool,
         placement: &Placement<'_>,

@@ -10,7 +10,7 @@ use crate::frontend::port::dispatch;
 use crate::frontend::port::stream::LINGER;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::{ConnectionState, InFlight};
-use crate::member::{Backend, BackendError};
+use crate::member::BackendError;
 use h2::server::SendResponse;
 use http_body_util::BodyExt as _;
 use hyper::body::Body as _;
@@ -23,8 +23,8 @@ use tonic::Status;
 use tonic::body::Body;
 
 /// Responds to a request. `is_admitted` is whether there is memory for it.
-pub(super) async fn serve<B: Backend>(
-    app: &Arc<App<B>>,
+pub(super) async fn serve(
+    app: &Arc<App>,
     connection: &ConnectionState,
     request: Request<RequestBody>,
     mut reply: SendResponse<Message>,

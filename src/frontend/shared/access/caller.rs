@@ -5,7 +5,7 @@ use super::tokens::Token;
 use crate::auth::{Access, Auth, KeyRange};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
-use crate::member::{Backend, BackendError, Consistency};
+use crate::member::{BackendError, Consistency, Handle};
 use crate::store::{Key, Store};
 use hyper::header::AUTHORIZATION;
 use hyper::{HeaderMap, Request, StatusCode};
@@ -104,21 +104,17 @@ impl Caller {
     }
 
     /// The user of a request without credentials. `None` is a guest.
-    fn user_without_password<B: Backend>(
-        &self,
-        app: &App<B>,
-        auth: &Auth,
-    ) -> Result<Option<Arc<str>>, Refusal> {
+    fn user_without_password(&self, app: &App, auth: &Auth) -> Result<Option<Arc<str>>, Refusal> {
         match &self.token {
             Some(token) if auth.enabled => {
-                app.logins.user(&app.backend, token, auth).map(Some).ok_or(Refusal::InvalidToken)
+                app.logins.user(&app.member, token, auth).map(Some).ok_or(Refusal::InvalidToken)
             }
             _ => Ok(self.certified_user.clone().filter(|name| auth.users.contains_key(&**name))),
         }
     }
 
     /// Returns the rights of the client if no password has to be verified.
-    pub(crate) fn known_permit<B: Backend>(&self, app: &App<B>, auth: &Arc<Auth>) -> Option<Permit> {
+    pub(crate) fn known_permit(&self, app: &App, auth: &Arc<Auth>) -> Option<Permit> {
         let user = match &self.credentials {
             None => self.user_without_password(app, auth).ok()?,
             Some(credentials) => {
@@ -136,9 +132,9 @@ impl Caller {
 
     /// Checks a request with the users and roles of `auth`. If it
     /// is not allowed, or if this member does not know the password yet, the newest ones decide.
-    pub(crate) async fn check<B: Backend>(
+    pub(crate) async fn check(
         &self,
-        app: &App<B>,
+        app: &App,
         auth: Arc<Auth>,
         is_allowed: impl Fn(&Permit) -> bool + Send,
     ) -> Result<Permit, Refusal> {
@@ -149,9 +145,9 @@ impl Caller {
         }
     }
 
-    async fn check_newest<B: Backend>(
+    async fn check_newest(
         &self,
-        app: &App<B>,
+        app: &App,
         known: Arc<Auth>,
         is_allowed: impl Fn(&Permit) -> bool + Send,
     ) -> Result<Permit, Refusal> {
@@ -173,11 +169,11 @@ impl Caller {
 }
 
 /// Returns the newest users and roles. Without a leader, returns those of `known`.
-async fn newest<B: Backend>(app: &App<B>, known: Arc<Auth>) -> Arc<Auth> {
-    if app.backend.status().leader == 0 {
+async fn newest(app: &App, known: Arc<Auth>) -> Arc<Auth> {
+    if app.member.status().leader == 0 {
         return known;
     }
-    match app.backend.read(Consistency::Linearizable).await {
+    match app.member.read(Consistency::Linearizable).await {
         Ok(view) => Arc::clone(&view.summary.auth),
         Err(_) => known,
     }
@@ -227,8 +223,8 @@ impl Permit {
     }
 
     /// Whether something that was allowed still is. A permit ends with the user and the password.
-    pub(crate) fn still(&mut self, backend: &impl Backend, is_allowed: impl Fn(&Self) -> bool) -> bool {
-        let Some(auth) = backend.auth_if_changed(self.auth.revision) else { return true };
+    pub(crate) fn still(&mut self, member: &Handle, is_allowed: impl Fn(&Self) -> bool) -> bool {
+        let Some(auth) = member.auth_if_changed(self.auth.revision) else { return true };
         let is_same = self.user.as_deref().is_none_or(|user| auth.password(user) == self.auth.password(user));
         let next = Self { user: self.user.clone().filter(|_| is_same), auth };
         let holds = (is_same || !next.auth.enabled) && is_allowed(&next);

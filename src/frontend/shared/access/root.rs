@@ -4,14 +4,14 @@ use super::caller::{Caller, Permit, Refusal};
 use crate::auth::{Auth, AuthError, check_password};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
-use crate::member::{Backend, Consistency};
+use crate::member::Consistency;
 use hyper::Request;
 use std::sync::Arc;
 
 /// Checks again whether a request comes from root, after its body has arrived: the client may have
 /// sent it slowly, and may have lost its rights meanwhile.
-pub(crate) async fn check_root_again<B: Backend, T>(
-    app: &App<B>,
+pub(crate) async fn check_root_again<T>(
+    app: &App,
     request: &Request<T>,
     connection: &ConnectionState,
 ) -> Result<(), Refusal> {
@@ -19,8 +19,8 @@ pub(crate) async fn check_root_again<B: Backend, T>(
 }
 
 /// Checks with the newest users and roles whether the caller is root.
-pub(crate) async fn check_root<B: Backend>(app: &App<B>, caller: &Caller) -> Result<Permit, Refusal> {
-    let auth = Arc::clone(&app.backend.read(Consistency::Linearizable).await?.summary.auth);
+pub(crate) async fn check_root(app: &App, caller: &Caller) -> Result<Permit, Refusal> {
+    let auth = Arc::clone(&app.member.read(Consistency::Linearizable).await?.summary.auth);
     if !auth.enabled {
         return Ok(Permit { auth, user: None });
     }
@@ -30,22 +30,22 @@ pub(crate) async fn check_root<B: Backend>(app: &App<B>, caller: &Caller) -> Res
 /// Changes the users and roles. If somebody else changes them meanwhile, the change is made again.
 ///
 /// The users and roles that are changed decide whether the caller is root.
-pub(crate) async fn change_users<B: Backend, T, E: From<AuthError> + From<Refusal>>(
-    app: &App<B>,
+pub(crate) async fn change_users<T, E: From<AuthError> + From<Refusal>>(
+    app: &App,
     caller: &Caller,
     change: impl Fn(&mut Auth) -> Result<T, E>,
 ) -> Result<T, E> {
     loop {
         let (next, result) = check_root(app, caller).await?.auth.changed(&change)?;
-        if app.backend.change_auth(next).await.map_err(Refusal::from)? {
+        if app.member.change_auth(next).await.map_err(Refusal::from)? {
             return Ok(result);
         }
     }
 }
 
 /// Returns the hash of a new password.
-pub(crate) async fn hash_password<B, E: From<AuthError> + From<Refusal>>(
-    app: &App<B>,
+pub(crate) async fn hash_password<E: From<AuthError> + From<Refusal>>(
+    app: &App,
     password: String,
 ) -> Result<String, E> {
     const SAFE_BYTES: usize = 12;

@@ -1,7 +1,7 @@
 //! Issues, recognizes and renews the tokens of the v3 API.
 
 use crate::auth::{Auth, TokenChange, TokenHash};
-use crate::member::{Backend, BackendError};
+use crate::member::{BackendError, Handle};
 use ring::digest::{SHA256, digest};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -47,7 +47,7 @@ impl Logins {
     /// Returns `None` if they have changed since then.
     pub(crate) async fn issue(
         &self,
-        backend: &impl Backend,
+        member: &Handle,
         user: &str,
         auth_revision: u64,
     ) -> Result<Option<String>, BackendError> {
@@ -55,16 +55,16 @@ impl Logins {
         let hashes = vec![Token::new(token.as_bytes()).hash];
         let change =
             TokenChange { hashes, ttl_ms: self.granted_ms(), login: Some((user.to_owned(), auth_revision)) };
-        Ok(backend.change_tokens(change).await?.then_some(token))
+        Ok(member.change_tokens(change).await?.then_some(token))
     }
 
     /// Returns the user of a token that this member knows, if `auth` has the same password for it.
-    pub(super) fn user(&self, backend: &impl Backend, token: &Token, auth: &Auth) -> Option<Arc<str>> {
+    pub(super) fn user(&self, member: &Handle, token: &Token, auth: &Auth) -> Option<Arc<str>> {
         if token.accepted.get().is_none() {
-            let (summary, now) = (backend.summary(), backend.clock().cluster.0);
+            let (summary, now) = (member.summary(), member.clock().cluster.0);
             let (user, deadline) = summary.tokens.as_ref()?.get(&token.hash, now)?;
             if deadline - now < self.ttl_ms {
-                self.renew(backend, token.hash);
+                self.renew(member, token.hash);
             }
             _ = token.accepted.set((Arc::clone(user), summary.auth.password(user)?.to_owned()));
         }
@@ -72,17 +72,17 @@ impl Logins {
         (auth.password(user) == Some(password)).then(|| Arc::clone(user))
     }
 
-    fn renew(&self, backend: &impl Backend, hash: TokenHash) {
+    fn renew(&self, member: &Handle, hash: TokenHash) {
         let mut used = self.used.lock().unwrap_or_else(PoisonError::into_inner);
         if !used.insert(hash) || used.len() > 1 {
             return;
         }
-        let (backend, used, ttl_ms) = (backend.clone(), Arc::clone(&self.used), self.granted_ms());
+        let (member, used, ttl_ms) = (member.clone(), Arc::clone(&self.used), self.granted_ms());
         tokio::spawn(async move {
             let mut hashes = vec![hash];
             while !hashes.is_empty() {
                 // After a failure, the next use of a token tries again.
-                _ = backend.change_tokens(TokenChange { hashes: hashes.clone(), ttl_ms, login: None }).await;
+                _ = member.change_tokens(TokenChange { hashes: hashes.clone(), ttl_ms, login: None }).await;
                 let mut used = used.lock().unwrap_or_else(PoisonError::into_inner);
                 used.retain(|hash| hashes.binary_search(hash).is_err());
                 hashes = used.iter().take(BATCH_MAX).copied().collect();

@@ -4,7 +4,7 @@ use crate::auth::{Access, Auth, KeyRange};
 use crate::frontend::shared::access::{Caller, Permit, Refusal, WatchGuard, path};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::registry;
-use crate::member::{Backend, BackendError, Consistency, View, WatchRequest, Written};
+use crate::member::{BackendError, Consistency, View, WatchRequest, Written};
 use crate::store::{Command, Compare, ErrorCode, Key, Node, Store, StoreError};
 use std::sync::Arc;
 
@@ -26,21 +26,21 @@ pub(crate) enum Depth {
 
 /// Whether an etcd must answer a request, because the keys are an unfinished copy of it. The
 /// discovery URLs of this cluster are unknown to the etcd.
-pub(crate) fn is_forwarded<B: Backend>(app: &App<B>, is_discovery_url: bool) -> bool {
+pub(crate) fn is_forwarded(app: &App, is_discovery_url: bool) -> bool {
     !is_discovery_url
-        && app.backend.summary().migration.as_ref().is_some_and(|migration| !migration.is_finished())
+        && app.member.summary().migration.as_ref().is_some_and(|migration| !migration.is_finished())
 }
 
 /// Returns a state from which the client may read this key.
-pub(crate) async fn read_path<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn read_path(
+    app: &App,
     caller: &Caller,
     consistency: Consistency,
     key: &Key,
     depth: Depth,
 ) -> Result<(Arc<View>, Granted), Refusal> {
     registry::check_read(key, depth != Depth::Children)?;
-    let view = app.backend.read_for_client(consistency, key).await?;
+    let view = app.member.read_for_client(consistency, key).await?;
     let (auth, recursive) = (&view.summary.auth, depth == Depth::All);
     if !auth.enabled {
         return Ok((view, None));
@@ -53,14 +53,14 @@ pub(crate) async fn read_path<B: Backend>(
 }
 
 /// Admits a watch. The guard must allow each of its events.
-pub(crate) async fn watch_path<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn watch_path(
+    app: &App,
     caller: &Caller,
     request: &WatchRequest,
 ) -> Result<WatchGuard, Refusal> {
     registry::check_read(&request.key, request.recursive)?;
     let right = (Access::Read, &request.key, request.recursive);
-    let permit = match app.backend.auth_if_changed(0) {
+    let permit = match app.member.auth_if_changed(0) {
         Some(auth) => check_key(app, caller, &auth, right).await?,
         None => None,
     };
@@ -68,8 +68,8 @@ pub(crate) async fn watch_path<B: Backend>(
 }
 
 /// Checks the right to a key with these users and roles.
-pub(crate) async fn check_key<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn check_key(
+    app: &App,
     caller: &Caller,
     auth: &Arc<Auth>,
     (access, key, recursive): (Access, &Key, bool),
@@ -141,8 +141,8 @@ fn can_change_directory(command: &Command) -> bool {
 }
 
 /// Checks the right to a command with these users and roles.
-pub(crate) async fn check_command<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn check_command(
+    app: &App,
     caller: &Caller,
     auth: Arc<Auth>,
     command: &Command,
@@ -160,14 +160,14 @@ pub(crate) async fn check_command<B: Backend>(
     let permit = caller.check(app, auth, is_allowed).await?;
     if slash && !permit.allows(Access::Write, key.as_bytes(), recursive) {
         // The user has the right to the directory `/a/`, but not to a file `/a`.
-        let view = app.backend.read(Consistency::Linearizable).await?;
+        let view = app.member.read(Consistency::Linearizable).await?;
         if view.store.get(key).is_ok_and(|node| !node.dir) {
             return Err(Refusal::Denied);
         }
     }
     // An update without a value sets or removes the TTL of a directory, and so of all keys below it.
     if matches!(command, Command::Update { value, .. } if value.is_empty()) && !permit.writes_all_below(key) {
-        let view = app.backend.read(Consistency::Linearizable).await?;
+        let view = app.member.read(Consistency::Linearizable).await?;
         if view.store.node(key).is_some_and(|node| node.dir)
             && (!permit.writes_as_in_v2(&requested) || has_v3_keys(&view.store, key).await)
         {
@@ -208,12 +208,8 @@ fn without_directories(permit: &Permit, command: Command, slash: bool) -> Comman
 
 /// Checks a write below `/_etcd`, and returns the command to execute instead. The rights come first,
 /// because the rules of the registry may already write something.
-async fn check_registration<B: Backend>(
-    app: &App<B>,
-    caller: &Caller,
-    command: Command,
-) -> Result<Command, Refusal> {
-    let auth = Arc::clone(&app.backend.read(Consistency::Linearizable).await?.summary.auth);
+async fn check_registration(app: &App, caller: &Caller, command: Command) -> Result<Command, Refusal> {
+    let auth = Arc::clone(&app.member.read(Consistency::Linearizable).await?.summary.auth);
     if auth.enabled {
         check_command(app, caller, auth, &command).await?;
     }
@@ -249,15 +245,11 @@ impl Previous {
 }
 
 /// Replicates a command if the client has the right to it.
-pub(crate) async fn write<B: Backend>(
-    app: &App<B>,
-    caller: &Caller,
-    mut command: Command,
-) -> Result<Write, Refusal> {
+pub(crate) async fn write(app: &App, caller: &Caller, mut command: Command) -> Result<Write, Refusal> {
     if registry::contains(command.key()) {
         command = Box::pin(check_registration(app, caller, command)).await?;
     }
-    let mut auth = app.backend.auth_if_changed(0).filter(|auth| auth.enabled);
+    let mut auth = app.member.auth_if_changed(0).filter(|auth| auth.enabled);
     loop {
         let (allowed, revision, previous) = match auth {
             None => (command.clone(), 0, Previous::All),
@@ -267,10 +259,10 @@ pub(crate) async fn write<B: Backend>(
                 (allowed, permit.auth.revision, Previous::of(&permit, command.key(), caller.slash))
             }
         };
-        match app.backend.write_for_client(allowed, revision).await {
+        match app.member.write_for_client(allowed, revision).await {
             Ok(written) => return Ok(Write { written, previous }),
             Err(BackendError::Store(error)) if error.code == ErrorCode::Unauthorized => {
-                let view = app.backend.read(Consistency::Linearizable).await?;
+                let view = app.member.read(Consistency::Linearizable).await?;
                 auth = Some(Arc::clone(&view.summary.auth)).filter(|auth| auth.enabled);
             }
             // The cause contains the value of the key.

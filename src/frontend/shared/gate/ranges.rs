@@ -2,17 +2,17 @@
 
 use crate::frontend::shared::access::{Caller, Permit, Refusal};
 use crate::frontend::shared::app::App;
-use crate::member::{Backend, BackendError, Consistency, Summary, View};
+use crate::member::{BackendError, Consistency, Summary, View};
 use std::sync::Arc;
 
 /// Returns a state to read, if its users and roles allow the call.
-pub(crate) async fn read<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn read(
+    app: &App,
     caller: &Caller,
     consistency: Consistency,
     is_allowed: impl Fn(&Permit) -> bool + Send,
 ) -> Result<(Arc<View>, Permit), Refusal> {
-    let view = app.backend.read(consistency).await?;
+    let view = app.member.read(consistency).await?;
     refuse_copy(&view.summary)?;
     let permit = caller.check(app, Arc::clone(&view.summary.auth), is_allowed).await?;
     Ok((view, permit))
@@ -20,28 +20,28 @@ pub(crate) async fn read<B: Backend>(
 
 /// Admits a write or a watch. The rights that this member knows may be old, so a write must carry
 /// [`Permit::auth_revision`], and a watch must ask [`Permit::still`] before each event.
-pub(crate) async fn admit<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn admit(
+    app: &App,
     caller: &Caller,
     is_allowed: impl Fn(&Permit) -> bool + Send,
 ) -> Result<Permit, Refusal> {
-    if let Some(refusal) = app.backend.refusal() {
+    if let Some(refusal) = app.member.refusal() {
         return Err(refusal.into());
     }
-    refuse_copy(&app.backend.summary())?;
+    refuse_copy(&app.member.summary())?;
     permit(app, caller, is_allowed).await
 }
 
 /// Admits a call that is not about keys, and only shows what this member knows.
-pub(crate) async fn permit<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn permit(
+    app: &App,
     caller: &Caller,
     is_allowed: impl Fn(&Permit) -> bool + Send,
 ) -> Result<Permit, Refusal> {
-    if !app.backend.knows_users() {
+    if !app.member.knows_users() {
         return Err(BackendError::NoLeader.into());
     }
-    let auth = Arc::clone(&app.backend.summary().auth);
+    let auth = Arc::clone(&app.member.summary().auth);
     caller.check(app, auth, is_allowed).await
 }
 

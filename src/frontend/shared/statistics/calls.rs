@@ -27,7 +27,7 @@ pub(crate) struct ObservedCall {
 
 impl ObservedCall {
     /// `path` is that of gRPC, also for a call through the gateway.
-    pub(crate) fn begin<B>(app: &App<B>, path: &'static str, kind: CallType, client: IpAddr) -> Self {
+    pub(crate) fn begin(app: &App, path: &'static str, kind: CallType, client: IpAddr) -> Self {
         let (counters, started) = (app.counters.calls.of(path, kind), Instant::now());
         counters.started.fetch_add(1, Ordering::Relaxed);
         let request = RunningRequest::new(counters.names().1, b"", started);

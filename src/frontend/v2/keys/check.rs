@@ -5,17 +5,17 @@ use crate::auth::Access;
 use crate::frontend::shared::access::{Caller, Permit, Refusal};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate::{check_command, check_key};
-use crate::member::{Backend, Consistency};
+use crate::member::Consistency;
 use std::sync::Arc;
 
 /// Checks the right to a request with the newest users and roles, but does not execute it. The
 /// right to a watch is checked when it begins.
-pub(super) async fn check_request<B: Backend>(
-    app: &App<B>,
+pub(super) async fn check_request(
+    app: &App,
     caller: &Caller,
     request: &KeysRequest,
 ) -> Result<Option<Permit>, Refusal> {
-    let view = app.backend.read(Consistency::Linearizable).await?;
+    let view = app.member.read(Consistency::Linearizable).await?;
     let auth = &view.summary.auth;
     match request {
         KeysRequest::Read(ReadRequest { key, recursive, .. }) => {

@@ -19,7 +19,7 @@ use crate::frontend::http::route::{Route, route};
 use crate::frontend::shared::access::{Caller, Permit, Refusal};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
-use crate::member::{Backend, BackendError, Consistency, WatchRequest};
+use crate::member::{BackendError, Consistency, WatchRequest};
 use crate::replica::{Migration, MigrationPhase};
 use crate::store::{ErrorCode, Key, StoreError};
 use crate::transfer::migration::{EtcdError, EtcdRequest, index_of, read_body};
@@ -39,8 +39,8 @@ const HOLD_INTERVAL: Duration = Duration::from_millis(10);
 const FILTERED_BYTES_MAX: usize = 32 << 20;
 
 /// Responds with the answer of the etcd, or serves the request here if the migration has ended.
-pub(super) async fn handle<B: Backend>(
-    app: &App<B>,
+pub(super) async fn handle(
+    app: &App,
     key: Key,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
@@ -104,12 +104,12 @@ fn path_and_query(key: &Key, uri: &Uri) -> String {
 
 /// Returns the answer of the etcd, or `None` if it does not count because the cluster has taken
 /// over. If `is_delegated`, sends the request as the user of `--from`.
-async fn forward<B: Backend>(
-    app: &App<B>,
+async fn forward(
+    app: &App,
     mut request: EtcdRequest,
     is_delegated: bool,
 ) -> Result<Option<Result<reqwest::Response, EtcdError>>, BackendError> {
-    let mut migration = app.backend.summary().migration.clone();
+    let mut migration = app.member.summary().migration.clone();
     if migration.as_ref().is_some_and(|migration| migration.phase() == MigrationPhase::CuttingOver) {
         migration = after_cut_over(app).await?;
     }
@@ -148,10 +148,10 @@ async fn forward<B: Backend>(
 
 /// Waits while a cut-over is in progress, and returns the migration. The read is linearizable, so
 /// it sees a cut-over that ended before the call.
-async fn after_cut_over<B: Backend>(app: &App<B>) -> Result<Option<Arc<Migration>>, BackendError> {
+async fn after_cut_over(app: &App) -> Result<Option<Arc<Migration>>, BackendError> {
     let deadline = Instant::now() + HOLD_TIMEOUT;
     loop {
-        let migration = app.backend.read(Consistency::Linearizable).await?.summary.migration.clone();
+        let migration = app.member.read(Consistency::Linearizable).await?.summary.migration.clone();
         if migration.as_ref().is_none_or(|migration| migration.phase() != MigrationPhase::CuttingOver) {
             return Ok(migration);
         }
@@ -206,14 +206,14 @@ fn unavailable(error: &EtcdError) -> Response {
 
 /// Watches the copy. It may be a moment behind what the client has read from the etcd, so the
 /// indexes of the response are those of the etcd.
-async fn watch_copy<B: Backend>(
-    app: &App<B>,
+async fn watch_copy(
+    app: &App,
     caller: &Caller,
     mut request: WatchRequest,
     timeout: Option<Duration>,
     headers: WatchHeaders,
 ) -> Response {
-    let migration = app.backend.summary().migration.clone().filter(|migration| !migration.is_finished());
+    let migration = app.member.summary().migration.clone().filter(|migration| !migration.is_finished());
     let index = async {
         let migration = migration?;
         app.forwarder.etcd(&migration.from, &migration.authorization).ok()?.index(false).await.ok()
@@ -225,7 +225,7 @@ async fn watch_copy<B: Backend>(
         request.since = index + 1;
     }
     let mut response = watch::handle(app, caller, request, timeout, headers).await;
-    if response.status().is_success() && index > app.backend.summary().index {
+    if response.status().is_success() && index > app.member.summary().index {
         response.headers_mut().insert(ETCD_INDEX, index.into());
     }
     response

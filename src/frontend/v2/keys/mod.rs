@@ -31,13 +31,13 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate;
 use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
-use crate::member::{Backend, Consistency};
+use crate::member::Consistency;
 use crate::store::{Key, StoreError};
 use hyper::Request;
 
 /// Responds to a request for a key, with a method that the route allows.
-pub(crate) async fn handle<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn handle(
+    app: &App,
     key: Key,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
@@ -62,7 +62,7 @@ pub(crate) async fn handle<B: Backend>(
         // With old registrations, a new member would form another cluster.
         read.consistency = Consistency::Linearizable;
     }
-    let mut response = match (app.backend.refusal(), parsed) {
+    let mut response = match (app.member.refusal(), parsed) {
         (Some(refusal), _) => reply::backend_error(&refusal),
         (None, Ok(parsed)) => {
             if !needs_head(&parsed) {
@@ -83,8 +83,8 @@ pub(crate) async fn handle<B: Backend>(
 }
 
 /// Parses a request. If it is invalid, returns the error response.
-async fn parse<B: Backend>(
-    app: &App<B>,
+async fn parse(
+    app: &App,
     key: Key,
     request: &mut Request<Incoming>,
     affinity: &Affinity,

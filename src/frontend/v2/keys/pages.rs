@@ -3,7 +3,7 @@
 use super::extensions::PageRequest;
 use super::params::ReadRequest;
 use crate::frontend::shared::views::{Snapshot, Snapshots, is_unchanged};
-use crate::member::{Backend, BackendError, View};
+use crate::member::{BackendError, Handle, View};
 use crate::store::{ErrorCode, StoreError};
 use std::sync::Arc;
 
@@ -13,14 +13,14 @@ use std::sync::Arc;
 pub(super) async fn open(
     snapshots: &Snapshots,
     view: Arc<View>,
-    backend: &impl Backend,
+    member: &Handle,
     request: &ReadRequest,
     page: &PageRequest,
 ) -> Result<Snapshot, BackendError> {
     if let Some(snapshot) = page.at.and_then(|index| snapshots.find(index, &request.key)) {
         return Ok(snapshot);
     }
-    let current = Snapshot { index: view.store.index(), only_dir: None, view, clock: backend.clock() };
+    let current = Snapshot { index: view.store.index(), only_dir: None, view, clock: member.clock() };
     match page.at {
         Some(index) if !is_unchanged(&current.view, &request.key, index).await => {
             let cause =

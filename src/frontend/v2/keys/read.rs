@@ -15,7 +15,7 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate::{self, Depth};
 use crate::frontend::shared::statistics::counters::Operation;
 use crate::frontend::shared::views::ReadView;
-use crate::member::{Backend, BackendError, Consistency, View};
+use crate::member::{BackendError, Consistency, View};
 use crate::store::{Key, Node};
 use hyper::header::{HeaderValue, LINK};
 use hyper::{StatusCode, Uri};
@@ -26,8 +26,8 @@ use std::sync::Arc;
 ///
 /// # Errors
 /// This member cannot read the state.
-pub(super) async fn handle<B: Backend>(
-    app: &App<B>,
+pub(super) async fn handle(
+    app: &App,
     caller: &Caller,
     request: &ReadRequest,
     uri: &Uri,
@@ -73,15 +73,15 @@ fn depth(request: &ReadRequest) -> Depth {
 
 /// Returns the response with a key or a whole directory. A directory that exceeds one chunk is
 /// rendered while it is sent.
-fn respond<B: Backend>(
-    app: &App<B>,
+fn respond(
+    app: &App,
     view: Arc<View>,
     node: &Node,
     request: &ReadRequest,
     permit: Option<Permit>,
 ) -> Response {
     let indexes = Indexes::of(&view.summary, view.summary.index);
-    let renderer = NodeRenderer::at(app.backend.clock());
+    let renderer = NodeRenderer::at(app.member.clock());
     if !node.dir {
         if request.contents == Contents::Raw {
             return reply::raw_value(indexes, node.value.clone().unwrap_or_default());
@@ -100,7 +100,7 @@ fn respond<B: Backend>(
     let content = match listing.fill() {
         Ok(()) if listing.is_complete() => listing.into_document().into_content(),
         _ => {
-            app.snapshots.add_listing(&view, &app.backend);
+            app.snapshots.add_listing(&view, &app.member);
             Content::Chunks(Box::new(listing))
         }
     };
@@ -108,8 +108,8 @@ fn respond<B: Backend>(
 }
 
 /// Responds with a page of a directory. If the key is not a directory, responds with the key.
-async fn read_page<B: Backend>(
-    app: &App<B>,
+async fn read_page(
+    app: &App,
     caller: &Caller,
     request: &ReadRequest,
     page: &PageRequest,
@@ -122,7 +122,7 @@ async fn read_page<B: Backend>(
             Err(Refusal::Backend(error)) => return Err(error),
             Err(refusal) => return Ok(refusal.respond_for_key()),
         };
-    let snapshot = pages::open(&app.snapshots, view, &app.backend, request, page).await?;
+    let snapshot = pages::open(&app.snapshots, view, &app.member, request, page).await?;
     let found = snapshot.view.store.get(&request.key);
     app.counters.count(Operation::Get, found.is_ok());
     let node = found?;
@@ -146,7 +146,7 @@ async fn read_page<B: Backend>(
     let mut response = reply::keys(StatusCode::OK, indexes, listing.into_document().into_content());
     if let Some(link) = link {
         response.headers_mut().insert(LINK, link);
-        app.snapshots.keep(snapshot, &app.backend);
+        app.snapshots.keep(snapshot, &app.member);
     }
     Ok(response)
 }

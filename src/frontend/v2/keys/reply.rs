@@ -107,3 +107,21 @@ impl Refusal {
         error_with(status, &StoreError::new(ErrorCode::Unauthorized, cause, 0))
     }
 }
+
+#[cfg(test)]
+#[test]
+fn each_failure_of_the_member_has_its_status() {
+    for (failure, status, cause) in [
+        (BackendError::Timeout, 500, "etcdserver: request timed out"),
+        (BackendError::NoLeader, 500, "etcdserver: no leader"),
+        (BackendError::Stopped, 500, "etcdserver: server stopped"),
+        (BackendError::Overloaded, 503, "etcdserver: too many requests"),
+        (BackendError::Quota, 507, "etcdserver: mvcc: database space exceeded"),
+    ] {
+        let response = backend_error(&failure);
+        let Content::Full(body) = response.body() else { panic!("the body of an error is complete") };
+        let expected =
+            format!(r#"{{"errorCode":300,"message":"Raft Internal Error","cause":"{cause}","index":0}}"#);
+        assert_eq!((response.status().as_u16(), body), (status, &Bytes::from(expected + "\n")));
+    }
+}

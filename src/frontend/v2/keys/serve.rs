@@ -13,7 +13,7 @@ use crate::frontend::shared::affinity::{Affinity, LARGE_BYTES};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::counters::{Operation, RequestKind};
-use crate::member::{Backend, BackendError, Consistency};
+use crate::member::{BackendError, Consistency};
 use crate::store::{Command, ErrorCode};
 use bytes::Bytes;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
@@ -21,8 +21,8 @@ use hyper::{HeaderMap, Method, Request, Uri};
 use std::time::Instant;
 
 /// Reads the body of a `PUT` or `POST`. Returns an empty form if the body is not a form.
-pub(super) async fn read_form<B: Backend>(
-    app: &App<B>,
+pub(super) async fn read_form(
+    app: &App,
     request: &mut Request<Incoming>,
     affinity: &Affinity,
 ) -> Result<Bytes, Box<Response>> {
@@ -51,8 +51,8 @@ pub(super) fn release_head(request: &mut Request<Incoming>) {
 }
 
 /// Serves a valid request, and counts it. The head is empty unless the handler needs it.
-pub(super) async fn serve<B: Backend>(
-    app: &App<B>,
+pub(super) async fn serve(
+    app: &App,
     parsed: KeysRequest,
     request: &mut Request<Incoming>,
     caller: &Caller,

@@ -9,14 +9,14 @@ use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::affinity::Affinity;
 use crate::frontend::shared::app::App;
-use crate::member::{Backend, Consistency};
+use crate::member::Consistency;
 use hyper::Uri;
 use hyper::header::HeaderValue;
 use std::time::Duration;
 
 /// Responds to a read for which there was no leader.
-pub(super) async fn handle<B: Backend>(
-    app: &App<B>,
+pub(super) async fn handle(
+    app: &App,
     caller: &Caller,
     request: ReadRequest,
     uri: &Uri,
@@ -27,7 +27,7 @@ pub(super) async fn handle<B: Backend>(
     let mut response = result.unwrap_or_else(|error| reply::backend_error(&error));
     app.counters.count_stale_read();
     // Read the age after the state, which may be newer, but not older.
-    let age = HeaderValue::from_str(&describe(app.backend.status().leader_contact));
+    let age = HeaderValue::from_str(&describe(app.member.status().leader_contact));
     if let Ok(age) = age {
         response.headers_mut().insert(STALE, age);
     }

@@ -11,7 +11,7 @@ use crate::frontend::shared::access::{Caller, Refusal, WatchGuard};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate;
 use crate::frontend::shared::statistics::counters::WatcherCount;
-use crate::member::{Backend, Watch as _, WatchItem, WatchRequest};
+use crate::member::{Watch, WatchItem, WatchRequest};
 use crate::store::{ErrorCode, StoreError};
 use hyper::header::{HeaderValue, TE, TRAILER};
 use hyper::{HeaderMap, StatusCode};
@@ -46,8 +46,8 @@ impl WatchHeaders {
 }
 
 /// Responds to `wait=true`.
-pub(crate) async fn handle<B: Backend>(
-    app: &App<B>,
+pub(crate) async fn handle(
+    app: &App,
     caller: &Caller,
     mut request: WatchRequest,
     timeout: Option<Duration>,
@@ -73,12 +73,12 @@ pub(crate) async fn handle<B: Backend>(
     };
     let deadline = timeout.map(|timeout| Instant::now() + timeout);
     let since = request.since;
-    let watch = match app.backend.watch(request) {
+    let watch = match app.member.watch(request) {
         Ok(watch) => watch,
         Err(error) if is_event_stream => {
             // A web page can read an error only if it is an event.
             let body = Content::Full(event_stream::error(&error));
-            return reply::event_stream(Indexes::of(&app.backend.summary(), error.index), body);
+            return reply::event_stream(Indexes::of(&app.member.summary(), error.index), body);
         }
         Err(error) => return reply::error(&error),
     };
@@ -92,13 +92,7 @@ pub(crate) async fn handle<B: Backend>(
 
 /// Waits for an event or the deadline before it responds, so that the headers contain the index at
 /// the end of the watch.
-async fn wait_for_event<B: Backend>(
-    app: &App<B>,
-    watch: B::Watch,
-    mut guard: WatchGuard,
-    deadline: Instant,
-) -> Response {
-    let registered = watch.registered_index();
+async fn wait_for_event(app: &App, watch: Watch, mut guard: WatchGuard, deadline: Instant) -> Response {
     let mut next = watch_body::next_step(watch, Some(deadline));
     let step = std::future::poll_fn(|context| match next.as_mut().poll(context) {
         // The connection polls this future when the server shuts down.
@@ -106,7 +100,7 @@ async fn wait_for_event<B: Backend>(
         poll => poll.map(|(_, step)| step),
     });
     let step = step.await;
-    let summary = app.backend.summary();
+    let summary = app.member.summary();
     let event = match &step {
         Step::Item(Some(WatchItem::Event(event))) => Some(&*event.event),
         _ => None,
@@ -117,7 +111,9 @@ async fn wait_for_event<B: Backend>(
     let (index, body) = match step {
         Step::Item(Some(WatchItem::Event(event))) => (summary.index, watch_body::line(&event)),
         Step::Idle(seen) => (seen, render::timeout(seen)),
-        Step::Item(Some(end)) => return reply::error(&watch_body::end_error(&end, registered)),
+        Step::Item(Some(WatchItem::Lagged { delivered })) => {
+            return reply::error(&watch_body::lagged_error(delivered));
+        }
         Step::Item(None) => {
             let error = StoreError::new(ErrorCode::RaftInternal, "etcdserver: server stopped", 0);
             return reply::error(&error);
@@ -135,20 +131,20 @@ struct StreamOptions {
 }
 
 /// Responds immediately. The body sends events when they happen.
-fn stream_events<B: Backend>(
-    app: &App<B>,
-    watch: B::Watch,
+fn stream_events(
+    app: &App,
+    watch: Watch,
     (guard, count): (WatchGuard, WatcherCount),
     format: Format,
     StreamOptions { since, deadline, trailer }: StreamOptions,
 ) -> Response {
     let registered = watch.registered_index();
-    let indexes = Indexes::of(&app.backend.summary(), registered);
+    let indexes = Indexes::of(&app.member.summary(), registered);
     let is_event_stream = format == Format::EventStream;
     let extras = (is_event_stream || trailer || deadline.is_some()).then(|| {
         let seen = if since == 0 { registered } else { since - 1 };
-        let backend = app.backend.clone();
-        let current_index = move || backend.summary().index;
+        let member = app.member.clone();
+        let current_index = move || member.summary().index;
         Box::new(Extras {
             first_message: is_event_stream.then(|| event_stream::first_message(seen)),
             first_index: seen,

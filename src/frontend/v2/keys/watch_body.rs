@@ -47,9 +47,9 @@ pub(crate) enum Format {
 }
 
 /// The body of a response to `wait=true`.
-pub(crate) struct WatchBody<W> {
+pub(crate) struct WatchBody {
     /// The next step of the watch; `None` at the end of the body.
-    next: Option<NextStep<W>>,
+    next: Option<NextStep>,
     guard: WatchGuard,
     format: Format,
     /// The rest of a large event.
@@ -100,10 +100,10 @@ pub(super) enum Step {
 }
 
 /// Waits for the next step, and returns it with the watch.
-type NextStep<W> = Pin<Box<dyn Future<Output = (W, Step)> + Send>>;
+type NextStep = Pin<Box<dyn Future<Output = (Watch, Step)> + Send>>;
 
 /// Waits for the next item of a watch, at most until `wake_at`.
-pub(super) fn next_step<W: Watch>(mut watch: W, wake_at: Option<Instant>) -> NextStep<W> {
+pub(super) fn next_step(mut watch: Watch, wake_at: Option<Instant>) -> NextStep {
     // There may be tens of thousands of these futures, and they are smaller without a timer.
     let Some(wake_at) = wake_at else {
         return Box::pin(async move {
@@ -120,10 +120,10 @@ pub(super) fn next_step<W: Watch>(mut watch: W, wake_at: Option<Instant>) -> Nex
     })
 }
 
-impl<W: Watch> WatchBody<W> {
+impl WatchBody {
     /// Creates the body for a registered watch.
     pub(crate) fn new(
-        watch: W,
+        watch: Watch,
         guard: WatchGuard,
         format: Format,
         extras: Option<Box<Extras>>,
@@ -160,10 +160,10 @@ impl<W: Watch> WatchBody<W> {
                 let line = line(&event);
                 Some(Ok(if is_event_stream { event_stream::event(self.delivered, &line) } else { line }))
             }
-            Step::Item(end) => {
-                let error = end.map(|end| end_error(&end, self.delivered));
-                self.render_end(error.as_ref())
+            Step::Item(Some(WatchItem::Lagged { delivered })) => {
+                self.render_end(Some(&lagged_error(delivered)))
             }
+            Step::Item(None) => self.render_end(None),
             Step::Idle(seen) if is_event_stream => {
                 let seen = seen.max(self.extras.as_ref().map_or(0, |extras| extras.first_index));
                 let is_over = self.next.is_none();
@@ -202,7 +202,7 @@ impl<W: Watch> WatchBody<W> {
     }
 }
 
-impl<W: Watch> Events for WatchBody<W> {
+impl Events for WatchBody {
     fn has_trailer(&self) -> bool {
         self.extras.as_ref().is_some_and(|extras| extras.trailer.is_some())
     }
@@ -244,22 +244,10 @@ impl<W: Watch> Events for WatchBody<W> {
     }
 }
 
-/// Returns the error for a watcher that missed events. `delivered` is the index of the last event
-/// that was sent.
-pub(super) fn end_error(item: &WatchItem, delivered: u64) -> StoreError {
-    match *item {
-        WatchItem::Lagged { delivered } => {
-            let cause =
-                format!("the watcher did not keep up; the last event delivered has index {delivered}");
-            StoreError::new(ErrorCode::EventIndexCleared, cause, delivered)
-        }
-        // An event does not end a watch with an error.
-        WatchItem::Cleared | WatchItem::Event(_) => {
-            let cause =
-                format!("events were skipped by a snapshot; nothing after index {delivered} was delivered");
-            StoreError::new(ErrorCode::WatcherCleared, cause, delivered)
-        }
-    }
+/// Returns the error for a watcher that missed the events after this index.
+pub(super) fn lagged_error(delivered: u64) -> StoreError {
+    let cause = format!("the watcher did not keep up; the last event delivered has index {delivered}");
+    StoreError::new(ErrorCode::EventIndexCleared, cause, delivered)
 }
 
 /// Returns the JSON of an event, which all its watchers share.
@@ -267,7 +255,7 @@ pub(super) fn line(event: &WatchEvent) -> Bytes {
     event.rendered.get_or_init(|| render::event(&event.event, &event.clock, false).into_bytes()).clone()
 }
 
-impl<W> fmt::Debug for WatchBody<W> {
+impl fmt::Debug for WatchBody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("WatchBody")
             .field("format", &self.format)

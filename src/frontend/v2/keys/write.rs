@@ -10,15 +10,15 @@ use crate::frontend::shared::gate::{self, Previous, Write};
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::counters::Operation;
 use crate::frontend::shared::write_turns::SMALL_WRITE_BYTES;
-use crate::member::{Backend, BackendError, Written};
+use crate::member::{BackendError, Written};
 use crate::store::{Action, Command, Event};
 use bytes::Bytes;
 use hyper::StatusCode;
 use std::sync::Arc;
 
 /// Replicates a command, and responds with the event.
-pub(super) async fn handle<B: Backend>(
-    app: &App<B>,
+pub(super) async fn handle(
+    app: &App,
     caller: &Caller,
     command: Command,
     no_value_on_success: bool,
@@ -56,7 +56,7 @@ pub(super) async fn handle<B: Backend>(
             let status = if creates { StatusCode::CREATED } else { StatusCode::OK };
             let event = if previous == Previous::All { event } else { without_previous(&event, previous) };
             let without_nodes = no_value_on_success && !event.action.removes();
-            let body = render::event(&event, &app.backend.clock(), without_nodes);
+            let body = render::event(&event, &app.member.clock(), without_nodes);
             let indexes = Indexes { etcd_index: event.index, raft_index, raft_term };
             reply::keys(status, indexes, body.into_content())
         }

@@ -15,7 +15,6 @@ use crate::frontend::http::route::Rejection;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::shares::ClientId;
 use crate::frontend::shared::state::ConnectionState;
-use crate::member::Backend;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::body::Frame;
@@ -31,8 +30,8 @@ use tonic::{Code, Status};
 const SMALL_BODY_BYTES: usize = 32 * 1024;
 
 /// Responds to a request below `/v3/`, `/v3beta/` or `/v3alpha/`.
-pub(crate) async fn respond<B: Backend>(
-    app: &Arc<App<B>>,
+pub(crate) async fn respond(
+    app: &Arc<App>,
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
 ) -> Response {
@@ -63,12 +62,7 @@ pub(crate) async fn respond<B: Backend>(
     }
 }
 
-async fn parse<B: Backend>(
-    app: &App<B>,
-    client: ClientId,
-    method: MethodDescriptor,
-    body: Bytes,
-) -> Result<Vec<Bytes>> {
+async fn parse(app: &App, client: ClientId, method: MethodDescriptor, body: Bytes) -> Result<Vec<Bytes>> {
     let is_small = body.len() <= SMALL_BODY_BYTES;
     let _memory = if is_small {
         None
@@ -85,9 +79,9 @@ async fn parse<B: Backend>(
 }
 
 /// Runs a call until its first response, which decides the HTTP status.
-async fn call<B: Backend>(
-    app: &Arc<App<B>>,
-    method: &Method<B>,
+async fn call(
+    app: &Arc<App>,
+    method: &Method,
     descriptor: &MethodDescriptor,
     headers: &HeaderMap,
     connection: &ConnectionState,

@@ -13,7 +13,6 @@ use super::methods;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::calls::CallType;
-use crate::member::Backend;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::StreamBody;
@@ -27,8 +26,8 @@ use tonic::body::Body;
 use tonic::metadata::GRPC_CONTENT_TYPE;
 
 /// Responds to a call. Each data frame of the body consists of whole messages.
-pub(crate) async fn respond<B: Backend>(
-    app: &Arc<App<B>>,
+pub(crate) async fn respond(
+    app: &Arc<App>,
     request: Request<Body>,
     connection: &ConnectionState,
 ) -> Response<Body> {
@@ -41,8 +40,8 @@ pub(crate) async fn respond<B: Backend>(
     })
 }
 
-async fn call<B: Backend>(
-    app: &Arc<App<B>>,
+async fn call(
+    app: &Arc<App>,
     request: Request<Body>,
     connection: &ConnectionState,
 ) -> Result<Response<Body>> {

@@ -8,7 +8,7 @@ use crate::frontend::shared::access::{self, Permit, Refusal};
 use crate::frontend::shared::gate;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
-use crate::member::{Backend, Consistency};
+use crate::member::Consistency;
 use crate::proto::v3::authpb::Permission;
 use crate::proto::v3::authpb::permission::Type;
 use crate::proto::v3::etcdserverpb as pb;
@@ -41,19 +41,16 @@ fn invalid_management() -> Status {
 }
 
 /// Changes the users and roles, if the client is root.
-async fn change<B: Backend>(call: &Call<B>, change: &(dyn Fn(&mut Auth) -> Result<()> + Sync)) -> Result<()> {
+async fn change(call: &Call, change: &(dyn Fn(&mut Auth) -> Result<()> + Sync)) -> Result<()> {
     access::change_users(&call.app, &call.caller, change).await
 }
 
-async fn newest<B: Backend>(call: &Call<B>) -> Result<Arc<Auth>> {
-    Ok(Arc::clone(&call.app.backend.read(Consistency::Linearizable).await?.summary.auth))
+async fn newest(call: &Call) -> Result<Arc<Auth>> {
+    Ok(Arc::clone(&call.app.member.read(Consistency::Linearizable).await?.summary.auth))
 }
 
 /// Returns the newest users and roles, if the client is root or asks about its own rights.
-async fn read_own<B: Backend>(
-    call: &Call<B>,
-    is_own: &(dyn Fn(&Permit) -> bool + Sync),
-) -> Result<Arc<Auth>> {
+async fn read_own(call: &Call, is_own: &(dyn Fn(&Permit) -> bool + Sync)) -> Result<Arc<Auth>> {
     let is_allowed = |permit: &Permit| permit.is_root() || (permit.is_user() && is_own(permit));
     Ok(call.caller.check(&call.app, newest(call).await?, is_allowed).await?.auth)
 }
@@ -67,7 +64,7 @@ fn role<'a>(auth: &'a mut Auth, name: &str) -> Result<&'a mut Role> {
 }
 
 /// Returns the hash to store. `hashed` is empty, or a bcrypt hash in base64.
-async fn password_hash<B: Backend>(call: &Call<B>, password: String, hashed: &str) -> Result<String> {
+async fn password_hash(call: &Call, password: String, hashed: &str) -> Result<String> {
     // Others must not occupy the thread that verifies passwords.
     gate::root(&call.app, &call.caller).await?;
     if hashed.is_empty() {
@@ -80,10 +77,7 @@ async fn password_hash<B: Backend>(call: &Call<B>, password: String, hashed: &st
         })
 }
 
-pub(crate) async fn enable<B: Backend>(
-    call: Call<B>,
-    _: pb::AuthEnableRequest,
-) -> Result<pb::AuthEnableResponse> {
+pub(crate) async fn enable(call: Call, _: pb::AuthEnableRequest) -> Result<pb::AuthEnableResponse> {
     // Unlike v2, this creates no role `guest`. Without it, guests have no rights.
     change(&call, &|auth| {
         auth.users.get(ROOT).ok_or(AuthError::NoRootUser)?;
@@ -97,10 +91,7 @@ pub(crate) async fn enable<B: Backend>(
     Ok(pb::AuthEnableResponse { header: call.current_header() })
 }
 
-pub(crate) async fn disable<B: Backend>(
-    call: Call<B>,
-    _: pb::AuthDisableRequest,
-) -> Result<pb::AuthDisableResponse> {
+pub(crate) async fn disable(call: Call, _: pb::AuthDisableRequest) -> Result<pb::AuthDisableResponse> {
     change(&call, &|auth| {
         auth.enabled = false;
         Ok(())
@@ -110,10 +101,7 @@ pub(crate) async fn disable<B: Backend>(
     Ok(pb::AuthDisableResponse { header: call.current_header() })
 }
 
-pub(crate) async fn status<B: Backend>(
-    call: Call<B>,
-    _: pb::AuthStatusRequest,
-) -> Result<pb::AuthStatusResponse> {
+pub(crate) async fn status(call: Call, _: pb::AuthStatusRequest) -> Result<pb::AuthStatusResponse> {
     let auth = newest(&call).await?;
     // etcd begins with revision 1.
     Ok(pb::AuthStatusResponse {
@@ -123,8 +111,8 @@ pub(crate) async fn status<B: Backend>(
     })
 }
 
-pub(crate) async fn authenticate<B: Backend>(
-    call: Call<B>,
+pub(crate) async fn authenticate(
+    call: Call,
     request: pb::AuthenticateRequest,
 ) -> Result<pb::AuthenticateResponse> {
     let app = &call.app;
@@ -139,16 +127,13 @@ pub(crate) async fn authenticate<B: Backend>(
         if !is_correct {
             return Err(error::invalid("authentication failed, invalid user ID or password"));
         }
-        if let Some(token) = app.logins.issue(&app.backend, login.user, auth.revision).await? {
+        if let Some(token) = app.logins.issue(&app.member, login.user, auth.revision).await? {
             return Ok(pb::AuthenticateResponse { header: call.current_header(), token });
         }
     }
 }
 
-pub(crate) async fn user_add<B: Backend>(
-    call: Call<B>,
-    request: pb::AuthUserAddRequest,
-) -> Result<pb::AuthUserAddResponse> {
+pub(crate) async fn user_add(call: Call, request: pb::AuthUserAddRequest) -> Result<pb::AuthUserAddResponse> {
     if request.name.is_empty() {
         return Err(error::invalid("user name is empty"));
     }
@@ -160,34 +145,28 @@ pub(crate) async fn user_add<B: Backend>(
     Ok(pb::AuthUserAddResponse { header: call.current_header() })
 }
 
-pub(crate) async fn user_get<B: Backend>(
-    call: Call<B>,
-    request: pb::AuthUserGetRequest,
-) -> Result<pb::AuthUserGetResponse> {
+pub(crate) async fn user_get(call: Call, request: pb::AuthUserGetRequest) -> Result<pb::AuthUserGetResponse> {
     let auth = read_own(&call, &|permit| permit.user.as_deref() == Some(&request.name)).await?;
     let mut roles = auth.user(&request.name)?.roles.unwrap_or_default();
     roles.sort_unstable();
     Ok(pb::AuthUserGetResponse { header: call.current_header(), roles })
 }
 
-pub(crate) async fn user_list<B: Backend>(
-    call: Call<B>,
-    _: pb::AuthUserListRequest,
-) -> Result<pb::AuthUserListResponse> {
+pub(crate) async fn user_list(call: Call, _: pb::AuthUserListRequest) -> Result<pb::AuthUserListResponse> {
     let users = gate::root(&call.app, &call.caller).await?.auth.users.keys().cloned().collect();
     Ok(pb::AuthUserListResponse { header: call.current_header(), users })
 }
 
-pub(crate) async fn user_delete<B: Backend>(
-    call: Call<B>,
+pub(crate) async fn user_delete(
+    call: Call,
     request: pb::AuthUserDeleteRequest,
 ) -> Result<pb::AuthUserDeleteResponse> {
     change(&call, &|auth| Ok(auth.delete_user(&request.name)?)).await?;
     Ok(pb::AuthUserDeleteResponse { header: call.current_header() })
 }
 
-pub(crate) async fn user_change_password<B: Backend>(
-    call: Call<B>,
+pub(crate) async fn user_change_password(
+    call: Call,
     request: pb::AuthUserChangePasswordRequest,
 ) -> Result<pb::AuthUserChangePasswordResponse> {
     // As in etcd, nobody can log in with the empty password afterwards.
@@ -201,8 +180,8 @@ pub(crate) async fn user_change_password<B: Backend>(
     Ok(pb::AuthUserChangePasswordResponse { header: call.current_header() })
 }
 
-pub(crate) async fn user_grant_role<B: Backend>(
-    call: Call<B>,
+pub(crate) async fn user_grant_role(
+    call: Call,
     request: pb::AuthUserGrantRoleRequest,
 ) -> Result<pb::AuthUserGrantRoleResponse> {
     change(&call, &|auth| {
@@ -217,8 +196,8 @@ pub(crate) async fn user_grant_role<B: Backend>(
     Ok(pb::AuthUserGrantRoleResponse { header: call.current_header() })
 }
 
-pub(crate) async fn user_revoke_role<B: Backend>(
-    call: Call<B>,
+pub(crate) async fn user_revoke_role(
+    call: Call,
     request: pb::AuthUserRevokeRoleRequest,
 ) -> Result<pb::AuthUserRevokeRoleResponse> {
     change(&call, &|auth| {
@@ -232,10 +211,7 @@ pub(crate) async fn user_revoke_role<B: Backend>(
     Ok(pb::AuthUserRevokeRoleResponse { header: call.current_header() })
 }
 
-pub(crate) async fn role_add<B: Backend>(
-    call: Call<B>,
-    request: pb::AuthRoleAddRequest,
-) -> Result<pb::AuthRoleAddResponse> {
+pub(crate) async fn role_add(call: Call, request: pb::AuthRoleAddRequest) -> Result<pb::AuthRoleAddResponse> {
     change(&call, &|auth| match request.name.as_str() {
         "" => Err(error::invalid("role name is empty")),
         ROOT => Ok(()),
@@ -250,10 +226,7 @@ pub(crate) async fn role_add<B: Backend>(
     Ok(pb::AuthRoleAddResponse { header: call.current_header() })
 }
 
-pub(crate) async fn role_get<B: Backend>(
-    call: Call<B>,
-    request: pb::AuthRoleGetRequest,
-) -> Result<pb::AuthRoleGetResponse> {
+pub(crate) async fn role_get(call: Call, request: pb::AuthRoleGetRequest) -> Result<pb::AuthRoleGetResponse> {
     let auth = read_own(&call, &|permit| {
         permit.auth.role_names(permit.user.as_deref()).any(|own| own == request.role)
     })
@@ -283,18 +256,15 @@ fn permission(Grant { keys, read, write }: Grant) -> Permission {
     }
 }
 
-pub(crate) async fn role_list<B: Backend>(
-    call: Call<B>,
-    _: pb::AuthRoleListRequest,
-) -> Result<pb::AuthRoleListResponse> {
+pub(crate) async fn role_list(call: Call, _: pb::AuthRoleListRequest) -> Result<pb::AuthRoleListResponse> {
     let auth = gate::root(&call.app, &call.caller).await?.auth;
     let mut roles: Vec<String> = auth.roles.keys().cloned().chain([ROOT.to_owned()]).collect();
     roles.sort_unstable();
     Ok(pb::AuthRoleListResponse { header: call.current_header(), roles })
 }
 
-pub(crate) async fn role_delete<B: Backend>(
-    call: Call<B>,
+pub(crate) async fn role_delete(
+    call: Call,
     request: pb::AuthRoleDeleteRequest,
 ) -> Result<pb::AuthRoleDeleteResponse> {
     change(&call, &|auth| {
@@ -308,8 +278,8 @@ pub(crate) async fn role_delete<B: Backend>(
     Ok(pb::AuthRoleDeleteResponse { header: call.current_header() })
 }
 
-pub(crate) async fn role_grant_permission<B: Backend>(
-    call: Call<B>,
+pub(crate) async fn role_grant_permission(
+    call: Call,
     request: pb::AuthRoleGrantPermissionRequest,
 ) -> Result<pb::AuthRoleGrantPermissionResponse> {
     let given = request.perm.ok_or_else(|| error::invalid("permission not given"))?;
@@ -330,8 +300,8 @@ pub(crate) async fn role_grant_permission<B: Backend>(
     Ok(pb::AuthRoleGrantPermissionResponse { header: call.current_header() })
 }
 
-pub(crate) async fn role_revoke_permission<B: Backend>(
-    call: Call<B>,
+pub(crate) async fn role_revoke_permission(
+    call: Call,
     request: pb::AuthRoleRevokePermissionRequest,
 ) -> Result<pb::AuthRoleRevokePermissionResponse> {
     let keys = KeyRange::new(&request.key, &request.range_end);

@@ -4,7 +4,7 @@ use crate::frontend::shared::gate;
 use crate::frontend::shared::peer_urls;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
-use crate::member::{Backend, Consistency, Member, MembersError};
+use crate::member::{Consistency, Handle, Member, MembersError};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::replica::{ChangeError, MemberChange};
 use std::time::Duration;
@@ -33,23 +33,23 @@ fn render(Member { id, name, peer_urls, client_urls, learner }: Member) -> pb::M
     pb::Member { id, name, peer_ur_ls: peer_urls, client_ur_ls: client_urls, is_learner: learner }
 }
 
-fn members<B: Backend>(call: &Call<B>) -> Vec<pb::Member> {
-    call.app.backend.summary().members.values().cloned().map(render).collect()
+fn members(call: &Call) -> Vec<pb::Member> {
+    call.app.member.summary().members.values().cloned().map(render).collect()
 }
 
 fn check_urls(urls: &[String]) -> Result<Vec<String>> {
     peer_urls::check(urls.to_vec()).map_err(|_| error::invalid("given member URLs are invalid"))
 }
 
-async fn change<B: Backend>(call: &Call<B>, change: MemberChange) -> Result<Member> {
+async fn change(call: &Call, change: MemberChange) -> Result<Member> {
     gate::root(&call.app, &call.caller).await?;
-    Ok(call.app.backend.change_members(change).await?)
+    Ok(call.app.member.change_members(change).await?)
 }
 
 /// Waits for something that the leader does by itself. Returns `false` after the timeout of requests.
-pub(super) async fn wait_until<B: Backend>(call: &Call<B>, is_done: impl Fn(&B) -> bool) -> bool {
+pub(super) async fn wait_until(call: &Call, is_done: impl Fn(&Handle) -> bool) -> bool {
     let done = async {
-        while !is_done(&call.app.backend) {
+        while !is_done(&call.app.member) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -57,30 +57,27 @@ pub(super) async fn wait_until<B: Backend>(call: &Call<B>, is_done: impl Fn(&B) 
 }
 
 /// Needs no user, because clients ask for the members before they log in.
-pub(crate) async fn member_list<B: Backend>(
-    call: Call<B>,
+pub(crate) async fn member_list(
+    call: Call,
     request: pb::MemberListRequest,
 ) -> Result<pb::MemberListResponse> {
     if request.linearizable {
-        call.app.backend.read(Consistency::Linearizable).await?;
+        call.app.member.read(Consistency::Linearizable).await?;
     }
     Ok(pb::MemberListResponse { header: call.header(0), members: members(&call) })
 }
 
-pub(crate) async fn member_add<B: Backend>(
-    call: Call<B>,
-    request: pb::MemberAddRequest,
-) -> Result<pb::MemberAddResponse> {
+pub(crate) async fn member_add(call: Call, request: pb::MemberAddRequest) -> Result<pb::MemberAddResponse> {
     let peer_urls = check_urls(&request.peer_ur_ls)?;
-    let id = call.app.backend.new_member_id(&peer_urls);
+    let id = call.app.member.new_member_id(&peer_urls);
     let added = change(&call, MemberChange::Add { id, peer_urls, standby: request.is_learner }).await?;
     // The answer says whether the client must promote the member.
     let member = Some(pb::Member { is_learner: request.is_learner, ..render(added) });
     Ok(pb::MemberAddResponse { header: call.header(0), member, members: members(&call) })
 }
 
-pub(crate) async fn member_remove<B: Backend>(
-    call: Call<B>,
+pub(crate) async fn member_remove(
+    call: Call,
     request: pb::MemberRemoveRequest,
 ) -> Result<pb::MemberRemoveResponse> {
     change(&call, MemberChange::Remove { id: request.id }).await?;
@@ -89,8 +86,8 @@ pub(crate) async fn member_remove<B: Backend>(
     Ok(pb::MemberRemoveResponse { header: call.header(0), members })
 }
 
-pub(crate) async fn member_update<B: Backend>(
-    call: Call<B>,
+pub(crate) async fn member_update(
+    call: Call,
     request: pb::MemberUpdateRequest,
 ) -> Result<pb::MemberUpdateResponse> {
     change(&call, MemberChange::Update { id: request.id, peer_urls: check_urls(&request.peer_ur_ls)? })
@@ -99,22 +96,22 @@ pub(crate) async fn member_update<B: Backend>(
 }
 
 /// Answers when the member has its vote.
-pub(crate) async fn member_promote<B: Backend>(
-    call: Call<B>,
+pub(crate) async fn member_promote(
+    call: Call,
     request: pb::MemberPromoteRequest,
 ) -> Result<pb::MemberPromoteResponse> {
     let id = request.id;
     let not_ready = || error::precondition("can only promote a learner member which is in sync with leader");
     gate::root(&call.app, &call.caller).await?;
-    match call.app.backend.summary().members.get(&id) {
+    match call.app.member.summary().members.get(&id) {
         Some(member) if !member.learner => {
             return Err(error::precondition("can only promote a learner member"));
         }
         Some(member) if member.name.is_empty() => return Err(not_ready()),
         _ => {}
     }
-    call.app.backend.change_members(MemberChange::Promote { id }).await?;
-    if !wait_until(&call, |backend| backend.summary().members.get(&id).is_some_and(|member| !member.learner))
+    call.app.member.change_members(MemberChange::Promote { id }).await?;
+    if !wait_until(&call, |member| member.summary().members.get(&id).is_some_and(|member| !member.learner))
         .await
     {
         return Err(not_ready());

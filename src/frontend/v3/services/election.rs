@@ -8,7 +8,7 @@ use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::frontend::v3::messages::Messages;
 use crate::frontend::v3::validate;
-use crate::member::{Backend, BackendError, Consistency, WatchStream};
+use crate::member::{BackendError, Consistency, WatchStream};
 use crate::proto::v3::v3electionpb as pb;
 use crate::store::Node;
 use crate::store::v3::{Applied, Command, Error, KeyRange, Op, Put, WatchItem};
@@ -16,10 +16,7 @@ use futures_util::{StreamExt as _, stream};
 use std::collections::VecDeque;
 use tonic::Status;
 
-pub(crate) async fn campaign<B: Backend>(
-    call: Call<B>,
-    request: pb::CampaignRequest,
-) -> Result<pb::CampaignResponse> {
+pub(crate) async fn campaign(call: Call, request: pb::CampaignRequest) -> Result<pb::CampaignResponse> {
     validate::write_size(&request, &call.app.config)?;
     let pb::CampaignRequest { name, lease, value } = request;
     let (place, revision) = Queue::named(&call, &name).acquire(&call, lease, Some(value)).await?;
@@ -27,10 +24,7 @@ pub(crate) async fn campaign<B: Backend>(
     Ok(pb::CampaignResponse { header: call.header(revision), leader: Some(leader) })
 }
 
-pub(crate) async fn proclaim<B: Backend>(
-    call: Call<B>,
-    request: pb::ProclaimRequest,
-) -> Result<pb::ProclaimResponse> {
+pub(crate) async fn proclaim(call: Call, request: pb::ProclaimRequest) -> Result<pb::ProclaimResponse> {
     validate::write_size(&request, &call.app.config)?;
     let place = place(request.leader)?;
     let (key, lease) = (place.key.clone(), place.lease);
@@ -42,10 +36,7 @@ pub(crate) async fn proclaim<B: Backend>(
     Ok(pb::ProclaimResponse { header: call.header(applied.revision) })
 }
 
-pub(crate) async fn resign<B: Backend>(
-    call: Call<B>,
-    request: pb::ResignRequest,
-) -> Result<pb::ResignResponse> {
+pub(crate) async fn resign(call: Call, request: pb::ResignRequest) -> Result<pb::ResignResponse> {
     validate::write_size(&request, &call.app.config)?;
     let place = place(request.leader)?;
     let applied = change(&call, &place, Op::Delete(KeyRange::single(place.key.clone()))).await?;
@@ -60,7 +51,7 @@ fn place(leader: Option<pb::LeaderKey>) -> Result<Place> {
     Ok(Place { key: leader.key, create_revision: leader.rev, lease: leader.lease })
 }
 
-async fn change<B: Backend>(call: &Call<B>, place: &Place, op: Op) -> Result<Applied> {
+async fn change(call: &Call, place: &Place, op: Op) -> Result<Applied> {
     call.observed.key(&place.key);
     let is_allowed = |permit: &Permit| {
         permit.allows_range(Access::Read, &place.key, b"")
@@ -69,24 +60,18 @@ async fn change<B: Backend>(call: &Call<B>, place: &Place, op: Op) -> Result<App
     call.write(Command::Txn(place.if_present(op)), &is_allowed).await
 }
 
-pub(crate) async fn leader<B: Backend>(
-    call: Call<B>,
-    request: pb::LeaderRequest,
-) -> Result<pb::LeaderResponse> {
+pub(crate) async fn leader(call: Call, request: pb::LeaderRequest) -> Result<pb::LeaderResponse> {
     let queue = Queue::named(&call, &request.name);
     let (view, _) = call.read(Consistency::Linearizable, &|permit| queue.allows_read(permit)).await?;
     let leader = queue.owner(&view).await?.ok_or_else(|| Status::unknown("election: no leader"))?;
     Ok(response(&call, view.store.revision(), &leader))
 }
 
-fn response<B: Backend>(call: &Call<B>, revision: i64, leader: &Node) -> pb::LeaderResponse {
+fn response(call: &Call, revision: i64, leader: &Node) -> pb::LeaderResponse {
     pb::LeaderResponse { header: call.header(revision), kv: Some(render::pair(leader)) }
 }
 
-pub(crate) async fn observe<B: Backend>(
-    call: Call<B>,
-    request: pb::LeaderRequest,
-) -> Result<Messages<pb::LeaderResponse>> {
+pub(crate) async fn observe(call: Call, request: pb::LeaderRequest) -> Result<Messages<pb::LeaderResponse>> {
     let queue = Queue::named(&call, &request.name);
     let (_, permit) = call.read(Consistency::Linearizable, &|permit| queue.allows_read(permit)).await?;
     let observer = Observer { call, queue, permit, changes: None, leader: None, unsent: VecDeque::new() };
@@ -94,8 +79,8 @@ pub(crate) async fn observe<B: Backend>(
 }
 
 /// Follows the values of a leader until its key is deleted, and then looks for the next leader.
-struct Observer<B> {
-    call: Call<B>,
+struct Observer {
+    call: Call,
     queue: Queue,
     permit: Permit,
     /// The changes of the queue. `None` if the leader must be read.
@@ -104,7 +89,7 @@ struct Observer<B> {
     unsent: VecDeque<pb::LeaderResponse>,
 }
 
-impl<B: Backend> Observer<B> {
+impl Observer {
     async fn next(&mut self) -> Result<pb::LeaderResponse> {
         loop {
             if let Some(response) = self.unsent.pop_front() {
@@ -121,7 +106,7 @@ impl<B: Backend> Observer<B> {
     }
 
     async fn read_leader(&mut self) -> Result<()> {
-        let mut changes = self.call.app.backend.watch_v3();
+        let mut changes = self.call.app.member.watch_v3();
         let view = self.queue.read_again(&self.call, &mut self.permit, Consistency::Local).await?;
         changes.add(&view.store, 0, self.queue.keys.clone(), 0);
         let leader = self.queue.owner(&view).await?;

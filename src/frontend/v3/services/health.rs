@@ -3,7 +3,6 @@
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::frontend::v3::messages::Messages;
-use crate::member::Backend;
 use futures_util::{StreamExt as _, stream};
 use std::future::{Ready, ready};
 use std::time::Duration;
@@ -15,20 +14,14 @@ use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 #[expect(clippy::needless_pass_by_value, reason = "the signature of all methods")]
-pub(crate) fn check<B: Backend>(
-    call: Call<B>,
-    request: HealthCheckRequest,
-) -> Ready<Result<HealthCheckResponse>> {
+pub(crate) fn check(call: Call, request: HealthCheckRequest) -> Ready<Result<HealthCheckResponse>> {
     ready(match status(&call, &request) {
         ServingStatus::ServiceUnknown => Err(Status::not_found("unknown service")),
         status => Ok(HealthCheckResponse { status: status.into() }),
     })
 }
 
-pub(crate) fn watch<B: Backend>(
-    call: Call<B>,
-    request: HealthCheckRequest,
-) -> Ready<Result<Messages<HealthCheckResponse>>> {
+pub(crate) fn watch(call: Call, request: HealthCheckRequest) -> Ready<Result<Messages<HealthCheckResponse>>> {
     let changes = stream::unfold((call, request, None), |(call, request, sent)| async move {
         while sent == Some(status(&call, &request)) {
             tokio::time::sleep(INTERVAL).await;
@@ -40,11 +33,11 @@ pub(crate) fn watch<B: Backend>(
 }
 
 /// As in etcd, a member without a leader counts as serving: it answers serializable reads.
-fn status<B: Backend>(call: &Call<B>, request: &HealthCheckRequest) -> ServingStatus {
-    let backend = &call.app.backend;
+fn status(call: &Call, request: &HealthCheckRequest) -> ServingStatus {
+    let member = &call.app.member;
     if !request.service.is_empty() {
         ServingStatus::ServiceUnknown
-    } else if backend.refusal().is_none() && backend.summary().revision != 0 {
+    } else if member.refusal().is_none() && member.summary().revision != 0 {
         ServingStatus::Serving
     } else {
         ServingStatus::NotServing

@@ -10,7 +10,7 @@ use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::frontend::v3::responder::{Responder, respond};
 use crate::frontend::v3::{blocking, validate};
-use crate::member::{Backend, Consistency, View};
+use crate::member::{Consistency, View};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::mvccpb::KeyValue;
 use crate::store::Node;
@@ -29,7 +29,7 @@ const SMALL_TXN_OPS: usize = 16;
 static LARGE_TXNS: LazyLock<Arc<Budget>> =
     LazyLock::new(|| Budget::new(Limits { connection: 8, address: 12, all: 16 }));
 
-pub(crate) async fn range<B: Backend>(call: Call<B>, request: pb::RangeRequest) -> Result<Encoded> {
+pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Encoded> {
     let (mut responder, keys_only) = (Responder::new(&call), request.keys_only);
     call.observed.key(&request.key);
     loop {
@@ -46,10 +46,7 @@ pub(crate) async fn range<B: Backend>(call: Call<B>, request: pb::RangeRequest) 
     }
 }
 
-pub(crate) async fn range_stream<B: Backend>(
-    call: Call<B>,
-    request: pb::RangeRequest,
-) -> Result<Messages<Encoded>> {
+pub(crate) async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<Messages<Encoded>> {
     call.observed.key(&request.key);
     let (view, range) = begin_range(&call, &request).await?;
     let (replaced, read) =
@@ -59,7 +56,7 @@ pub(crate) async fn range_stream<B: Backend>(
     let memory = call.reserve(pairs.capacity() * size_of::<Arc<()>>())?;
     let rest = Arc::new(UnsentPairs(Mutex::new(Some(pairs.into_iter()))));
     let response: Weak<UnsentPairs> = Arc::downgrade(&rest);
-    call.app.snapshots.add_keys(replaced, response, &call.app.backend);
+    call.app.snapshots.add_keys(replaced, response, &call.app.member);
     // Only the last part has more than keys.
     let last = pb::RangeResponse { header: call.header(revision), kvs: Vec::new(), more, count };
     let keys_only = request.keys_only;
@@ -75,7 +72,7 @@ pub(crate) async fn range_stream<B: Backend>(
 }
 
 /// Checks a request, and returns the state to read.
-async fn begin_range<B: Backend>(call: &Call<B>, request: &pb::RangeRequest) -> Result<(Arc<View>, Range)> {
+async fn begin_range(call: &Call, request: &pb::RangeRequest) -> Result<(Arc<View>, Range)> {
     let range = validate::range(request)?;
     let (view, _) =
         call.read(consistency(request.serializable), &|permit| may_range(permit, request)).await?;
@@ -109,7 +106,7 @@ impl Abort for UnsentPairs {
     }
 }
 
-pub(crate) async fn put<B: Backend>(call: Call<B>, request: pb::PutRequest) -> Result<Encoded> {
+pub(crate) async fn put(call: Call, request: pb::PutRequest) -> Result<Encoded> {
     let command = Command::Txn(Txn::of(Op::Put(validate::put(&request)?)));
     validate::write_size(&request, &call.app.config)?;
     call.observed.key(&request.key);
@@ -123,10 +120,7 @@ pub(crate) async fn put<B: Backend>(call: Call<B>, request: pb::PutRequest) -> R
     Box::pin(respond(&call, true, move |_| Ok(response.clone()))).await
 }
 
-pub(crate) async fn delete_range<B: Backend>(
-    call: Call<B>,
-    request: pb::DeleteRangeRequest,
-) -> Result<Encoded> {
+pub(crate) async fn delete_range(call: Call, request: pb::DeleteRangeRequest) -> Result<Encoded> {
     let command = Command::Txn(Txn::of(Op::Delete(validate::keys(&request.key, &request.range_end)?)));
     validate::write_size(&request, &call.app.config)?;
     call.observed.key(&request.key);
@@ -146,7 +140,7 @@ pub(crate) async fn delete_range<B: Backend>(
     .await
 }
 
-pub(crate) async fn txn<B: Backend>(call: Call<B>, request: pb::TxnRequest) -> Result<Encoded> {
+pub(crate) async fn txn(call: Call, request: pb::TxnRequest) -> Result<Encoded> {
     let txn = validate::txn(&request, call.app.config.max_txn_ops)?;
     let ops = validate::total_ops(&request);
     let _memory = (ops > SMALL_TXN_OPS).then(|| call.reserve(ops * OP_BYTES)).transpose()?;
@@ -154,7 +148,7 @@ pub(crate) async fn txn<B: Backend>(call: Call<B>, request: pb::TxnRequest) -> R
     if txn.is_read_only() { read_txn(call, request, txn).await } else { write_txn(call, request, txn).await }
 }
 
-async fn read_txn<B: Backend>(call: Call<B>, request: pb::TxnRequest, txn: Txn) -> Result<Encoded> {
+async fn read_txn(call: Call, request: pb::TxnRequest, txn: Txn) -> Result<Encoded> {
     // Comparisons without operations are linearizable: nothing in them asks for less.
     let is_serializable = operations(&request).next().is_some()
         && operations(&request).all(|op| matches!(op, Request::RequestRange(range) if range.serializable));
@@ -177,7 +171,7 @@ async fn read_txn<B: Backend>(call: Call<B>, request: pb::TxnRequest, txn: Txn) 
     }
 }
 
-async fn write_txn<B: Backend>(call: Call<B>, request: pb::TxnRequest, txn: Txn) -> Result<Encoded> {
+async fn write_txn(call: Call, request: pb::TxnRequest, txn: Txn) -> Result<Encoded> {
     let _turn =
         if txn.is_cheap() { None } else { Some(Box::pin(LARGE_TXNS.take(call.connection.id(), 1)).await) };
     validate::write_size(&request, &call.app.config)?;
@@ -190,10 +184,7 @@ async fn write_txn<B: Backend>(call: Call<B>, request: pb::TxnRequest, txn: Txn)
     .await
 }
 
-pub(crate) async fn compact<B: Backend>(
-    call: Call<B>,
-    request: pb::CompactionRequest,
-) -> Result<pb::CompactionResponse> {
+pub(crate) async fn compact(call: Call, request: pb::CompactionRequest) -> Result<pb::CompactionResponse> {
     let applied = call.write(Command::Compact(request.revision), &Permit::is_root).await?;
     Ok(pb::CompactionResponse { header: call.header(applied.revision) })
 }

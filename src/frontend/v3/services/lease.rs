@@ -6,7 +6,7 @@ use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::frontend::v3::responder::respond;
-use crate::member::{Backend, Consistency};
+use crate::member::Consistency;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::store::v3::{Command, Error, Lease};
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -22,10 +22,7 @@ const RENEWALS_MAX: usize = 64;
 /// If a renewal takes longer, the client learns how much time its lease has left.
 const SLOW_RENEWAL: Duration = Duration::from_millis(500);
 
-pub(crate) async fn grant<B: Backend>(
-    call: Call<B>,
-    request: pb::LeaseGrantRequest,
-) -> Result<pb::LeaseGrantResponse> {
+pub(crate) async fn grant(call: Call, request: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse> {
     if request.ttl > TTL_MAX {
         return Err(error::etcd(Code::OutOfRange, "too large lease TTL"));
     }
@@ -40,22 +37,19 @@ fn ttl_min(election_timeout: Duration) -> i64 {
     (election_timeout.as_secs_f64() * 1.5).ceil() as i64
 }
 
-pub(crate) async fn revoke<B: Backend>(
-    call: Call<B>,
-    request: pb::LeaseRevokeRequest,
-) -> Result<pb::LeaseRevokeResponse> {
+pub(crate) async fn revoke(call: Call, request: pb::LeaseRevokeRequest) -> Result<pb::LeaseRevokeResponse> {
     let applied = call.write(Command::Revoke(request.id), &may_use_leases).await?;
     Ok(pb::LeaseRevokeResponse { header: call.header(applied.revision) })
 }
 
-pub(crate) fn keep_alive<B: Backend>(
-    call: Call<B>,
+pub(crate) fn keep_alive(
+    call: Call,
     requests: Messages<pb::LeaseKeepAliveRequest>,
 ) -> Messages<pb::LeaseKeepAliveResponse> {
     requests.map_ok(move |request| renew(call.clone(), request.id)).try_buffered(RENEWALS_MAX).boxed()
 }
 
-async fn renew<B: Backend>(call: Call<B>, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
+async fn renew(call: Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
     let written = tokio::select! {
         biased;
         written = call.write(Command::KeepAlive(id), &may_use_leases) => written,
@@ -74,7 +68,7 @@ async fn renew<B: Backend>(call: Call<B>, id: i64) -> Result<pb::LeaseKeepAliveR
 ///
 /// Clients give a lease up if they get no answer within its TTL. But cluster time stops while the disks
 /// hang, so the lease is still there, and this answer is true however long they hang.
-async fn report_time_left<B: Backend>(call: &Call<B>, id: i64) -> Option<pb::LeaseKeepAliveResponse> {
+async fn report_time_left(call: &Call, id: i64) -> Option<pb::LeaseKeepAliveResponse> {
     tokio::time::sleep(SLOW_RENEWAL).await;
     let (view, _) = Box::pin(call.read(Consistency::Linearizable, &may_use_leases)).await.ok()?;
     let ttl = seconds_left(call, &view.store.lease(id)?);
@@ -82,15 +76,12 @@ async fn report_time_left<B: Backend>(call: &Call<B>, id: i64) -> Option<pb::Lea
 }
 
 /// Rounds down.
-fn seconds_left<B: Backend>(call: &Call<B>, lease: &Lease) -> i64 {
-    let millis = lease.deadline.0.saturating_sub(call.app.backend.clock().cluster.0);
+fn seconds_left(call: &Call, lease: &Lease) -> i64 {
+    let millis = lease.deadline.0.saturating_sub(call.app.member.clock().cluster.0);
     (millis / 1000).cast_signed().min(lease.ttl)
 }
 
-pub(crate) async fn time_to_live<B: Backend>(
-    call: Call<B>,
-    request: pb::LeaseTimeToLiveRequest,
-) -> Result<Encoded> {
+pub(crate) async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest) -> Result<Encoded> {
     let (view, permit) = call.read(Consistency::Linearizable, &may_use_leases).await?;
     respond(&call, !request.keys, move |call| {
         let (store, id) = (&view.store, request.id);
@@ -113,7 +104,7 @@ pub(crate) async fn time_to_live<B: Backend>(
 }
 
 /// Lists the leases whose keys the client may read.
-pub(crate) async fn leases<B: Backend>(call: Call<B>, _: pb::LeaseLeasesRequest) -> Result<Encoded> {
+pub(crate) async fn leases(call: Call, _: pb::LeaseLeasesRequest) -> Result<Encoded> {
     let (view, permit) = call.read(Consistency::Linearizable, &may_use_leases).await?;
     respond(&call, false, move |call| {
         let visible = view.store.leases().filter(|lease| permit.may_read_lease(&view.store, lease.id));

@@ -5,21 +5,17 @@ use crate::auth::Access;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::frontend::v3::validate;
-use crate::member::Backend;
 use crate::proto::v3::v3lockpb as pb;
 use crate::store::v3::{Command, Op, Txn};
 use bytes::Bytes;
 
-pub(crate) async fn lock<B: Backend>(call: Call<B>, request: pb::LockRequest) -> Result<pb::LockResponse> {
+pub(crate) async fn lock(call: Call, request: pb::LockRequest) -> Result<pb::LockResponse> {
     validate::write_size(&request, &call.app.config)?;
     let (place, revision) = Queue::named(&call, &request.name).acquire(&call, request.lease, None).await?;
     Ok(pb::LockResponse { header: call.header(revision), key: place.key })
 }
 
-pub(crate) async fn unlock<B: Backend>(
-    call: Call<B>,
-    request: pb::UnlockRequest,
-) -> Result<pb::UnlockResponse> {
+pub(crate) async fn unlock(call: Call, request: pb::UnlockRequest) -> Result<pb::UnlockResponse> {
     let command = Command::Txn(Txn::of(Op::Delete(validate::keys(&request.key, &Bytes::new())?)));
     validate::write_size(&request, &call.app.config)?;
     call.observed.key(&request.key);

@@ -7,7 +7,7 @@ use crate::frontend::shared::gate;
 use crate::frontend::v3::blocking;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
-use crate::member::{self, Alarm, Backend, BackendError, Consistency};
+use crate::member::{self, Alarm, BackendError, Consistency};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::alarm_request::AlarmAction;
 use crate::store::v3::{KeyRange, Range};
@@ -26,8 +26,8 @@ fn alarms(status: &member::Status) -> impl Iterator<Item = pb::AlarmType> {
 }
 
 /// Lists the alarms for everybody, as `/health` does. They begin and end with their cause.
-pub(crate) async fn alarm<B: Backend>(call: Call<B>, request: pb::AlarmRequest) -> Result<pb::AlarmResponse> {
-    let status = call.app.backend.status();
+pub(crate) async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<pb::AlarmResponse> {
+    let status = call.app.member.status();
     let alarms = match request.action() {
         AlarmAction::Get => alarms(&status)
             .filter(|alarm| [pb::AlarmType::None, *alarm].contains(&request.alarm()))
@@ -41,11 +41,11 @@ pub(crate) async fn alarm<B: Backend>(call: Call<B>, request: pb::AlarmRequest) 
     Ok(pb::AlarmResponse { header: call.current_header(), alarms })
 }
 
-pub(crate) async fn status<B: Backend>(call: Call<B>, _: pb::StatusRequest) -> Result<pb::StatusResponse> {
+pub(crate) async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::StatusResponse> {
     call.permit(Permit::is_user).await?;
-    let (status, summary) = (call.app.backend.status(), call.app.backend.summary());
+    let (status, summary) = (call.app.member.status(), call.app.member.summary());
     let problems =
-        (status.leader == 0).then_some(BackendError::NoLeader).into_iter().chain(call.app.backend.refusal());
+        (status.leader == 0).then_some(BackendError::NoLeader).into_iter().chain(call.app.member.refusal());
     let alarms =
         alarms(&status).map(|alarm| format!("memberID:{} alarm:{} ", status.id, alarm.as_str_name()));
     // etcdctl divides by the size.
@@ -66,25 +66,19 @@ pub(crate) async fn status<B: Backend>(call: Call<B>, _: pb::StatusRequest) -> R
 }
 
 /// Has nothing to do, because each checkpoint is a new file.
-pub(crate) async fn defragment<B: Backend>(
-    call: Call<B>,
-    _: pb::DefragmentRequest,
-) -> Result<pb::DefragmentResponse> {
+pub(crate) async fn defragment(call: Call, _: pb::DefragmentRequest) -> Result<pb::DefragmentResponse> {
     call.permit(Permit::is_root).await?;
     Ok(pb::DefragmentResponse { header: call.current_header() })
 }
 
 /// Returns a part of the digest that the members compare.
-pub(crate) async fn hash<B: Backend>(call: Call<B>, _: pb::HashRequest) -> Result<pb::HashResponse> {
+pub(crate) async fn hash(call: Call, _: pb::HashRequest) -> Result<pb::HashResponse> {
     let (view, _) = call.read(Consistency::Local, &Permit::is_root).await?;
     Ok(pb::HashResponse { header: call.header(view.store.revision()), hash: view.store.digest() as u32 })
 }
 
 /// Hashes the keys at a revision, without their history, because members keep different amounts of it.
-pub(crate) async fn hash_kv<B: Backend>(
-    call: Call<B>,
-    request: pb::HashKvRequest,
-) -> Result<pb::HashKvResponse> {
+pub(crate) async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<pb::HashKvResponse> {
     let (view, _) = call.read(Consistency::Local, &Permit::is_root).await?;
     let header = call.header(view.store.revision());
     let revision = if request.revision > 0 { request.revision } else { view.store.revision() };
@@ -113,21 +107,21 @@ pub(crate) async fn hash_kv<B: Backend>(
     .await
 }
 
-pub(crate) async fn move_leader<B: Backend>(
-    call: Call<B>,
+pub(crate) async fn move_leader(
+    call: Call,
     request: pb::MoveLeaderRequest,
 ) -> Result<pb::MoveLeaderResponse> {
     gate::root(&call.app, &call.caller).await?;
-    let (backend, target) = (&call.app.backend, request.target_id);
-    let status = backend.status();
+    let (member, target) = (&call.app.member, request.target_id);
+    let status = member.status();
     if status.leader != status.id {
         return Err(error::precondition("not leader"));
     }
-    if backend.summary().members.get(&target).is_none_or(|member| member.learner) {
+    if member.summary().members.get(&target).is_none_or(|member| member.learner) {
         return Err(error::precondition("bad leader transferee"));
     }
-    backend.move_leader(target)?;
-    if !wait_until(&call, |backend| backend.status().leader == target).await {
+    member.move_leader(target)?;
+    if !wait_until(&call, |member| member.status().leader == target).await {
         return Err(BackendError::Timeout.into());
     }
     Ok(pb::MoveLeaderResponse { header: call.current_header() })

@@ -21,7 +21,7 @@ use crate::frontend::shared::shares::ClientId;
 use crate::frontend::v3::blocking;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
-use crate::member::{Backend, BackendError, Consistency, View};
+use crate::member::{BackendError, Consistency, View};
 use crate::proto::v3::etcdserverpb::LeaseGrantRequest;
 use crate::store::Node;
 use crate::store::v3::{
@@ -52,7 +52,7 @@ pub(super) struct Place {
 }
 
 impl Queue {
-    pub(super) fn named<B>(call: &Call<B>, name: &[u8]) -> Self {
+    pub(super) fn named(call: &Call, name: &[u8]) -> Self {
         Self { keys: KeyRange::prefix([name, b"/"].concat().into()), client: call.connection.id() }
     }
 
@@ -77,9 +77,9 @@ impl Queue {
 
     /// Waits until the client is the owner, and returns a revision at which it was. With a `value`,
     /// that of an existing key is replaced.
-    pub(super) async fn acquire<B: Backend>(
+    pub(super) async fn acquire(
         self,
-        call: &Call<B>,
+        call: &Call,
         mut lease: i64,
         value: Option<Bytes>,
     ) -> Result<(Place, i64)> {
@@ -113,7 +113,7 @@ impl Queue {
     }
 
     /// Enters the queue. If this future is dropped, the key is withdrawn after its write.
-    async fn join<B: Backend>(&self, call: &Call<B>, lease: i64, value: Option<Bytes>) -> Result<Waiter<B>> {
+    async fn join(&self, call: &Call, lease: i64, value: Option<Bytes>) -> Result<Waiter> {
         // During an outage, the call waits here, where it can end without any effect.
         call.read(Consistency::Linearizable, &|permit| self.allows_read(permit)).await?;
         let (queue, call) = (self.clone(), call.clone());
@@ -124,12 +124,7 @@ impl Queue {
         entering.await.map_err(|_| BackendError::Stopped)?
     }
 
-    async fn enter<B: Backend>(
-        &self,
-        call: &Call<B>,
-        lease: i64,
-        value: Option<Bytes>,
-    ) -> Result<(Place, Origin)> {
+    async fn enter(&self, call: &Call, lease: i64, value: Option<Bytes>) -> Result<(Place, Origin)> {
         let id = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
         let key = Bytes::from([self.keys.start(), id.as_bytes()].concat());
         let keys = KeyRange::single(key.clone());
@@ -159,7 +154,7 @@ impl Queue {
 
     /// Protects a key from the withdrawal of its creator. Returns a revision at which the client was the
     /// owner, or `None` if the key is gone.
-    async fn confirm<B: Backend>(&self, call: &Call<B>, place: &Place, revision: i64) -> Result<Option<i64>> {
+    async fn confirm(&self, call: &Call, place: &Place, revision: i64) -> Result<Option<i64>> {
         if call.app.granted.contains(place.create_revision) {
             return Ok(Some(revision));
         }
@@ -169,12 +164,12 @@ impl Queue {
     }
 
     /// Returns a revision at which the client was the owner, or `None` if its key is gone.
-    async fn wait<B: Backend>(&self, call: &Call<B>, place: &Place) -> Result<Option<i64>> {
+    async fn wait(&self, call: &Call, place: &Place) -> Result<Option<i64>> {
         // This member has just applied the client's write, so the first read needs no leader.
         let mut consistency = Consistency::Local;
         let (_, mut permit) = call.read(consistency, &|permit| self.allows_read(permit)).await?;
         loop {
-            let mut changes = call.app.backend.watch_v3();
+            let mut changes = call.app.member.watch_v3();
             let view = self.read_again(call, &mut permit, consistency).await?;
             if view.store.pair(&place.key).is_none_or(|node| node.create_revision() != place.create_revision)
             {
@@ -192,19 +187,19 @@ impl Queue {
     }
 
     /// Reads for a client that has waited. It needs its right, but its token may have expired meanwhile.
-    pub(super) async fn read_again<B: Backend>(
+    pub(super) async fn read_again(
         &self,
-        call: &Call<B>,
+        call: &Call,
         permit: &mut Permit,
         consistency: Consistency,
     ) -> Result<Arc<View>> {
-        let view = call.app.backend.read_v3(consistency).await?;
+        let view = call.app.member.read_v3(consistency).await?;
         self.check_right(call, permit)?;
         Ok(view)
     }
 
-    pub(super) fn check_right<B: Backend>(&self, call: &Call<B>, permit: &mut Permit) -> Result<()> {
-        let is_allowed = permit.still(&call.app.backend, |permit| self.allows_read(permit));
+    pub(super) fn check_right(&self, call: &Call, permit: &mut Permit) -> Result<()> {
+        let is_allowed = permit.still(&call.app.member, |permit| self.allows_read(permit));
         if is_allowed { Ok(()) } else { Err(Error::PermissionDenied.into()) }
     }
 
@@ -237,7 +232,7 @@ impl Place {
         Txn { compare, success: vec![op], failure: Vec::new() }
     }
 
-    async fn write<B: Backend>(&self, call: &Call<B>, txn: Txn) -> Result<Applied> {
+    async fn write(&self, call: &Call, txn: Txn) -> Result<Applied> {
         call.write(Command::Txn(txn), &|permit| permit.allows_range(Access::Write, &self.key, b"")).await
     }
 }
@@ -253,15 +248,15 @@ enum Origin {
 }
 
 /// Takes a client out of the queue if its call ends early.
-struct Waiter<B: Backend> {
-    call: Call<B>,
+struct Waiter {
+    call: Call,
     queue: Queue,
     place: Place,
     origin: Origin,
     withdraws: bool,
 }
 
-impl<B: Backend> Drop for Waiter<B> {
+impl Drop for Waiter {
     fn drop(&mut self) {
         // After a shutdown, the client continues on another member and keeps its place.
         if !self.withdraws || self.call.app.shutdown.is_cancelled() {

@@ -6,28 +6,25 @@ use crate::frontend::shared::download::{self, Sender, TooSlow};
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::frontend::v3::messages::Messages;
-use crate::member::{Backend, BackendError, Consistency};
+use crate::member::{BackendError, Consistency};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::transfer::snapshot::{Snapshot, SnapshotPart};
 use futures_util::StreamExt as _;
 use tonic::Status;
 
-pub(crate) async fn snapshot<B: Backend>(
-    call: Call<B>,
-    _: pb::SnapshotRequest,
-) -> Result<Messages<pb::SnapshotResponse>> {
-    let backend = &call.app.backend;
-    if let Some(refusal) = backend.refusal() {
+pub(crate) async fn snapshot(call: Call, _: pb::SnapshotRequest) -> Result<Messages<pb::SnapshotResponse>> {
+    let member = &call.app.member;
+    if let Some(refusal) = member.refusal() {
         return Err(refusal.into());
     }
     // After this read, the state of this member has every acknowledged write.
-    let has_quorum = match backend.read(Consistency::FailFast).await {
+    let has_quorum = match member.read(Consistency::FailFast).await {
         Ok(_) => true,
         Err(BackendError::NoLeader | BackendError::Timeout) => false,
         Err(error) => return Err(error.into()),
     };
     let (view, _) = call.read(Consistency::Local, &Permit::is_root).await?;
-    let snapshot = Snapshot::new(&view, &backend.status(), backend.clock().cluster);
+    let snapshot = Snapshot::new(&view, &member.status(), member.clock().cluster);
     let encode = move |send: Sender<'_, SnapshotPart>| {
         snapshot.write(&mut |part| send(Some(part).filter(|part| !part.bytes.is_empty())))
     };

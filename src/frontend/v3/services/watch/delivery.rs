@@ -4,7 +4,6 @@ use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::frontend::v3::messages::Encoded;
 use crate::frontend::v3::services::render::{self, SMALL_RESPONSE_BYTES};
-use crate::member::Backend;
 use crate::proto::v3::etcdserverpb::{self as pb, WatchResponse};
 use crate::proto::v3::mvccpb;
 use crate::store::v3::Batch;
@@ -16,7 +15,7 @@ pub(super) const BUFFER_BYTES: usize = 16 << 10;
 /// The size of a larger batch is not measured, in bytes. That would delay other clients.
 const MEASURED_BYTES_MAX: usize = 4 << 20;
 
-pub(super) fn response<B: Backend>(call: &Call<B>, watch_id: i64, revision: i64) -> WatchResponse {
+pub(super) fn response(call: &Call, watch_id: i64, revision: i64) -> WatchResponse {
     WatchResponse { header: call.header(revision), watch_id, ..WatchResponse::default() }
 }
 
@@ -94,12 +93,7 @@ impl Delivery {
     }
 
     /// Adds the next response for the present watch to `buffer`.
-    pub(super) fn render<B: Backend>(
-        &mut self,
-        call: &Call<B>,
-        options: Options,
-        buffer: &mut Encoded,
-    ) -> Result<Rendered> {
+    pub(super) fn render(&mut self, call: &Call, options: Options, buffer: &mut Encoded) -> Result<Rendered> {
         if let Some((_, response)) = self.reusable.as_deref_mut().filter(|(known, _)| *known == options) {
             response.watch_id = self.id;
             return buffer.push(response, &call.format).map(|()| Rendered::Complete);

@@ -1,6 +1,6 @@
 //! The service Watch: many watches on one stream.
 //!
-//! The backend orders events and progress. This module takes items only when the client reads, and
+//! The member orders events and progress. This module takes items only when the client reads, and
 //! answers them in their order, so progress cannot overtake an event.
 
 mod delivery;
@@ -14,7 +14,7 @@ use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::frontend::v3::responder::memory_bytes;
-use crate::member::{Backend, BackendError, Consistency, WatchStream};
+use crate::member::{BackendError, Consistency, Handle, WatchStream};
 use crate::proto::v3::etcdserverpb::{self as pb, WatchResponse};
 use crate::store::v3::{Error, KeyRange, WatchItem};
 use bytes::Bytes;
@@ -34,17 +34,17 @@ const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Keeps the timer from overflowing.
 const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 
-/// Estimated memory of a watch without its keys, here and in the backend, in bytes.
+/// Estimated memory of a watch without its keys, here and in the member, in bytes.
 const WATCH_BYTES: usize = 1024;
 
-pub(crate) fn watch<B: Backend>(call: Call<B>, requests: Messages<pb::WatchRequest>) -> Messages<Encoded> {
+pub(crate) fn watch(call: Call, requests: Messages<pb::WatchRequest>) -> Messages<Encoded> {
     let interval =
         call.app.config.watch_progress_interval.clamp(PROGRESS_INTERVAL_MIN, PROGRESS_INTERVAL_MAX);
     let mut progress_timer = tokio::time::interval(interval);
     progress_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     progress_timer.reset();
     let session = Box::new(Session {
-        items: call.app.backend.watch_v3(),
+        items: call.app.member.watch_v3(),
         call,
         // The watches continue after the last request.
         requests: requests.chain(stream::pending()).boxed(),
@@ -56,8 +56,8 @@ pub(crate) fn watch<B: Backend>(call: Call<B>, requests: Messages<pb::WatchReque
     stream::unfold(session, |mut session| async { Some((session.next().await, session)) }).boxed()
 }
 
-struct Session<B> {
-    call: Call<B>,
+struct Session {
+    call: Call,
     requests: Messages<pb::WatchRequest>,
     items: WatchStream,
     watches: HashMap<i64, Watch>,
@@ -79,21 +79,21 @@ struct Watch {
 
 impl Watch {
     /// Whether its user still has the right to its keys.
-    fn may_read(&mut self, backend: &impl Backend, keys: &KeyRange) -> bool {
+    fn may_read(&mut self, member: &Handle, keys: &KeyRange) -> bool {
         let end = if self.is_single { b"" } else { keys.end().map_or(&b"\0"[..], |end| end) };
-        self.permit.still(backend, |permit| permit.allows_range(Access::Read, keys.start(), end))
+        self.permit.still(member, |permit| permit.allows_range(Access::Read, keys.start(), end))
     }
 
     /// After [`Self::may_read`] has failed: whether a new login may give the right back.
-    fn needs_login(&self, backend: &impl Backend) -> bool {
-        let (before, now) = (&self.permit.auth, &backend.summary().auth);
+    fn needs_login(&self, member: &Handle) -> bool {
+        let (before, now) = (&self.permit.auth, &member.summary().auth);
         let has_new_password =
             |user| now.users.contains_key(user) && now.password(user) != before.password(user);
         !before.enabled || self.permit.user().is_some_and(has_new_password)
     }
 }
 
-impl<B: Backend> Session<B> {
+impl Session {
     /// Waits for a response. The further ones of a small delivery share its buffer.
     async fn next(&mut self) -> Result<Encoded> {
         let mut buffer = Encoded::default();
@@ -117,7 +117,7 @@ impl<B: Backend> Session<B> {
         Ok(tokio::select! {
             Some(request) = self.requests.next() => Box::pin(self.on_request(request?)).await?,
             item = self.items.next() => {
-                let stopped = || self.call.app.backend.refusal().unwrap_or(BackendError::Stopped);
+                let stopped = || self.call.app.member.refusal().unwrap_or(BackendError::Stopped);
                 let item = item.ok_or_else(stopped)?;
                 self.on_item(item)
             }
@@ -143,7 +143,7 @@ impl<B: Backend> Session<B> {
             }),
             Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id, String::new()),
             Some(RequestUnion::ProgressRequest(_)) => {
-                self.items.request_progress(None, self.call.app.backend.summary().revision);
+                self.items.request_progress(None, self.call.app.member.summary().revision);
                 None
             }
             None => None,
@@ -206,7 +206,7 @@ impl<B: Backend> Session<B> {
     }
 
     fn notify_idle_watches(&mut self) {
-        let revision = self.call.app.backend.summary().revision;
+        let revision = self.call.app.member.summary().revision;
         for (id, watch) in &mut self.watches {
             if std::mem::replace(&mut watch.is_idle, true) && watch.options.progress_notify {
                 self.items.request_progress(Some(*id), revision);
@@ -235,11 +235,11 @@ impl<B: Backend> Session<B> {
     ) -> Result<Option<WatchResponse>> {
         let (id, revision) = (delivery.id, delivery.batch.revision);
         let watch = self.watches.get_mut(&id).and_then(|watch| {
-            (delivery.has_begun() || watch.may_read(&self.call.app.backend, delivery.batch.keys()))
+            (delivery.has_begun() || watch.may_read(&self.call.app.member, delivery.batch.keys()))
                 .then_some(watch)
         });
         let Some(watch) = watch else {
-            if self.watches.get(&id).is_some_and(|watch| watch.needs_login(&self.call.app.backend)) {
+            if self.watches.get(&id).is_some_and(|watch| watch.needs_login(&self.call.app.member)) {
                 return Err(error::login_ended());
             }
             self.unsent = delivery.for_next_watch();

@@ -1,0 +1,182 @@
+//! Reads, writes and watches keys.
+
+use super::Handle;
+use crate::member::core::request_queue::Request;
+use crate::member::error::{BackendError, V3Error};
+use crate::member::view::{Consistency, View, WatchRequest, Written};
+use crate::member::watch::{Watch, WatchStream};
+use crate::replica::V3_VERSION;
+use crate::store::{Command, ErrorCode, Event, Key, Node, StoreError, v3};
+use bytes::Bytes;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
+
+/// How long a request waits for the v3 API if that is about to start, and how often it checks.
+const V3_START_WAIT: Duration = Duration::from_secs(2);
+const V3_START_POLL: Duration = Duration::from_millis(20);
+
+impl Handle {
+    /// Replicates a command. Returns when this member has applied it. Needs no rights.
+    pub async fn write(&self, command: Command) -> Result<Written, BackendError> {
+        self.submit_write(command, None).await
+    }
+
+    /// Replicates a command of a client that has the right to it by this revision of the users and
+    /// roles; 0 if authentication is disabled. Fails with [`ErrorCode::Unauthorized`] if they have
+    /// changed in the meantime.
+    pub async fn write_for_client(
+        &self,
+        command: Command,
+        auth_revision: u64,
+    ) -> Result<Written, BackendError> {
+        self.submit_write(command, Some(auth_revision)).await
+    }
+
+    async fn submit_write(
+        &self,
+        command: Command,
+        auth_revision: Option<u64>,
+    ) -> Result<Written, BackendError> {
+        let requests = &self.running()?.requests;
+        command.check_size()?;
+        let (reply, answer) = oneshot::channel();
+        requests.submit(Request::Write { command, auth_revision, submitted: Instant::now(), reply })?;
+        answer.await.unwrap_or(Err(BackendError::Stopped))
+    }
+
+    /// Returns a snapshot of the keyspace to read from.
+    pub async fn read(&self, consistency: Consistency) -> Result<Arc<View>, BackendError> {
+        if let Some(refusal) = self.refusal() {
+            return Err(refusal);
+        }
+        if consistency == Consistency::Local {
+            return self.running()?.published.view().await;
+        }
+        self.submit_read(consistency).await.map(|(view, _)| view)
+    }
+
+    /// Like [`Self::read`], for a client that reads `key`. The member may log the key if this is slow.
+    pub async fn read_for_client(
+        &self,
+        consistency: Consistency,
+        key: &Key,
+    ) -> Result<Arc<View>, BackendError> {
+        if consistency == Consistency::Local || self.refusal().is_some() {
+            return self.read(consistency).await;
+        }
+        let submitted = Instant::now();
+        let answer = self.submit_read(consistency).await;
+        self.running()?.slow_reads.end(key, submitted, answer.as_ref().ok().map(|(_, taken)| *taken));
+        answer.map(|(view, _)| view)
+    }
+
+    /// Also returns when the core thread took the read from the queue.
+    async fn submit_read(&self, consistency: Consistency) -> Result<(Arc<View>, Instant), BackendError> {
+        let (reply, answer) = oneshot::channel();
+        let fail_fast = consistency == Consistency::FailFast;
+        self.running()?.requests.submit(Request::Read { reply, fail_fast })?;
+        answer.await.unwrap_or(Err(BackendError::Stopped))
+    }
+
+    /// Registers a watcher. It gets past events from the history, and then new events, without gaps
+    /// or duplicates.
+    pub fn watch(&self, request: WatchRequest) -> Result<Watch, StoreError> {
+        let running =
+            self.running().map_err(|error| StoreError::new(ErrorCode::RaftInternal, error.to_string(), 0))?;
+        Watch::begin(&running.watches, request, running.clock.read())
+    }
+
+    /// Makes the live v2 watchers continue from the history, as the installation of a snapshot does.
+    #[cfg(feature = "internals")]
+    pub fn interrupt_watches(&self) {
+        if let Ok(running) = self.running() {
+            running.watches.unregister_all();
+        }
+    }
+
+    /// Sets a key, optionally with a time to live. Returns when a quorum has the write on disk.
+    pub async fn set(
+        &self,
+        key: &str,
+        value: impl Into<Bytes>,
+        ttl: Option<Duration>,
+    ) -> Result<Arc<Event>, BackendError> {
+        let ttl = ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+        let key = Key::parse(key.as_bytes());
+        let command = Command::Set { key, value: value.into(), dir: false, ttl, refresh: false };
+        Ok(self.write(command).await?.event)
+    }
+
+    /// Reads a key. The read is linearizable: it sees every write that was acknowledged before.
+    pub async fn get(&self, key: &str) -> Result<Node, BackendError> {
+        let view = self.read(Consistency::Linearizable).await?;
+        Ok(Node::clone(&*view.store.get(&Key::parse(key.as_bytes()))?))
+    }
+
+    /// Like [`Self::read`], but fails while the v3 API is off.
+    pub async fn read_v3(&self, consistency: Consistency) -> Result<Arc<View>, V3Error> {
+        let view = self.read(consistency).await?;
+        if view.summary.revision > 0 { Ok(view) } else { Box::pin(self.await_v3(consistency)).await }
+    }
+
+    /// Waits for the entry that starts v3. It follows the end of an upgrade or a migration, or the start of
+    /// a majority of a new cluster.
+    async fn await_v3(&self, consistency: Consistency) -> Result<Arc<View>, V3Error> {
+        let deadline = Instant::now() + V3_START_WAIT;
+        loop {
+            let view = self.read(consistency).await?;
+            let summary = &view.summary;
+            if summary.revision > 0 {
+                return Ok(view);
+            }
+            let is_founding = summary.members.values().any(|member| member.client_urls.is_empty());
+            let is_migrating = summary.migration.as_ref().is_some_and(|migration| !migration.is_finished());
+            let may_start = (is_founding || summary.enabled_version >= V3_VERSION) && !is_migrating;
+            if !may_start || Instant::now() >= deadline {
+                return Err(v3::Error::NotStarted.into());
+            }
+            tokio::time::sleep(V3_START_POLL).await;
+        }
+    }
+
+    /// Replicates a v3 command. Returns its complete result when this member has applied it.
+    pub async fn write_v3(&self, mut write: v3::Write) -> Result<v3::Applied, V3Error> {
+        let requests = &self.running()?.requests;
+        write.check_size()?;
+        let mut history = None;
+        if write.reads_history() || self.summary().revision == 0 {
+            let view = self.read_v3(Consistency::Linearizable).await?;
+            write.readable = (view.store.oldest_revision(), view.store.revision());
+            if let v3::Command::Txn(txn) = write.command.clone() {
+                let view = Arc::clone(&view);
+                long_read(move |stop| view.store.check_old_ranges(&txn, stop)).await?;
+            }
+            history = Some(view);
+        }
+        let (reply, answer) = oneshot::channel();
+        requests.submit(Request::WriteV3 { write, submitted: Instant::now(), reply })?;
+        let mut applied = answer.await.map_err(|_| BackendError::Stopped)??;
+        if applied.is_complete() {
+            return Ok(applied);
+        }
+        long_read(move |stop| {
+            applied.complete_until(history.as_ref().map(|view| &view.store), stop).map(|()| applied)
+        })
+        .await
+    }
+
+    /// Opens a stream for v3 watches.
+    pub fn watch_v3(&self) -> WatchStream {
+        self.running().map(|running| running.watches.ranges.open()).unwrap_or_default()
+    }
+}
+
+/// Runs the reads of a writing transaction on a blocking thread. Dropping the future cancels them. The
+/// front end limits the number of such transactions.
+async fn long_read<T: Send + 'static>(
+    read: impl FnOnce(&v3::Cancellation) -> Result<T, v3::Error> + Send + 'static,
+) -> Result<T, V3Error> {
+    let (read, _cancels) = v3::Cancellation::guard(read);
+    Ok(tokio::task::spawn_blocking(read).await.map_err(|_| BackendError::Stopped)??)
+}

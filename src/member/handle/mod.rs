@@ -1,0 +1,76 @@
+//! The [`Handle`] through which the front end, a migration and an embedding program use the member.
+//!
+//! The client port opens before the member runs, because it can take minutes to find the other
+//! members. So a handle begins in the state "starting": it reports its status, and requests fail
+//! with [`BackendError::NoLeader`]. The front end lets clients wait for [`Handle::announced`].
+
+mod changes;
+mod keys;
+mod reports;
+
+use super::alarms::Alarms;
+use super::core::clock::ClusterClock;
+use super::core::context::KnownStatus;
+use super::core::input::DriverInput;
+use super::core::published::Published;
+use super::core::request_queue::RequestQueue;
+use super::core::slow_requests::SlowReads;
+use super::disk::monitor::FreeSpace;
+use super::error::BackendError;
+use super::peers::connections::Peers;
+use super::stats::ServerStats;
+use super::watch::WatchDispatcher;
+use arc_swap::ArcSwap;
+use std::sync::Arc;
+use tokio::sync::{SetOnce, mpsc, watch};
+
+/// Sends requests to a member. Clones are cheap and refer to the same member.
+#[derive(Clone)]
+pub struct Handle(Arc<Shared>);
+
+struct Shared {
+    /// Not set while the member starts.
+    running: SetOnce<Running>,
+    /// What the member does or waits for while it starts.
+    phase: watch::Receiver<String>,
+    /// Whether this member creates the cluster, which has no users yet.
+    is_founding: bool,
+}
+
+/// The parts of a member whose threads are running.
+pub(crate) struct Running {
+    pub driver: mpsc::Sender<DriverInput>,
+    pub requests: Arc<RequestQueue>,
+    pub published: Arc<Published>,
+    pub status: Arc<ArcSwap<KnownStatus>>,
+    pub client_urls_known: watch::Receiver<bool>,
+    pub watches: Arc<WatchDispatcher>,
+    pub clock: Arc<ClusterClock>,
+    pub stats: Arc<ServerStats>,
+    pub space: Arc<FreeSpace>,
+    pub alarms: Arc<Alarms>,
+    pub peers: Peers,
+    pub slow_reads: SlowReads,
+}
+
+impl Handle {
+    /// Creates the handle of a member that starts. `phase` describes what it does or waits for.
+    pub fn starting(phase: watch::Receiver<String>, is_founding: bool) -> Self {
+        Self(Arc::new(Shared { running: SetOnce::new(), phase, is_founding }))
+    }
+
+    pub(crate) fn set_running(&self, running: Running) {
+        assert!(self.0.running.set(running).is_ok(), "a member starts only once");
+    }
+
+    fn running(&self) -> Result<&Running, BackendError> {
+        self.0.running.get().ok_or(BackendError::NoLeader)
+    }
+
+    /// Waits until the cluster knows the client URLs of this member. Clients are not served before.
+    pub async fn announced(&self) {
+        let mut known = self.0.running.wait().await.client_urls_known.clone();
+        // An error means that the member has stopped. Every request will say so.
+        let _ = known.wait_for(|known| *known).await;
+    }
+}

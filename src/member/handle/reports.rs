@@ -1,0 +1,109 @@
+//! What the member knows about itself. These functions do not wait.
+
+use super::Handle;
+use crate::auth::Auth;
+use crate::member::error::BackendError;
+use crate::member::metrics::Metrics;
+use crate::member::stats::{write_alarms, write_disk_state, write_v3_metrics};
+use crate::member::status::{Alarm, Status, Traffic};
+use crate::member::view::{ClockReading, Summary};
+use crate::store::ClusterTime;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::SystemTime;
+
+impl Handle {
+    /// Returns statistics of the state that this member has applied.
+    pub fn summary(&self) -> Arc<Summary> {
+        self.running().map(|running| running.published.summary()).unwrap_or_default()
+    }
+
+    /// Returns the users and roles if this revision is not the current one.
+    pub fn auth_if_changed(&self, revision: u64) -> Option<Arc<Auth>> {
+        self.running().ok()?.published.auth_if_changed(revision)
+    }
+
+    /// Whether [`Self::auth_if_changed`] is valid. It is not while this member starts or joins a cluster, because
+    /// it has no state yet.
+    pub fn knows_users(&self) -> bool {
+        // The index is 0 until a joining member has received the state.
+        self.running().map_or(self.0.is_founding, |running| running.published.summary().raft_index > 0)
+    }
+
+    /// Reads the cluster time and the wall clock.
+    pub fn clock(&self) -> ClockReading {
+        match self.running() {
+            Ok(running) => running.clock.read(),
+            Err(_) => ClockReading { cluster: ClusterTime::default(), wall: SystemTime::now() },
+        }
+    }
+
+    /// Returns the member's view of the cluster.
+    pub fn status(&self) -> Status {
+        let Ok(running) = self.running() else {
+            return Status { start_phase: self.0.phase.borrow().clone(), ..Status::default() };
+        };
+        let known = running.status.load();
+        let mut status = Status {
+            leader_uptime: known.leader_since.elapsed(),
+            healthy: known.status.healthy && *running.client_urls_known.borrow(),
+            free_disk_bytes: Some(running.space.free_bytes()),
+            leader_contact: running.clock.since_leader_contact(),
+            core_delay: running.clock.driver_delay(),
+            ..known.status.clone()
+        };
+        status.alarms.extend(running.alarms.all().filter_map(|(alarm, active)| active.then_some(alarm)));
+        status
+    }
+
+    /// Returns why this member refuses all requests for keys, including reads of its own state.
+    /// Returns `None` if it serves keys.
+    pub fn refusal(&self) -> Option<BackendError> {
+        let active = |alarm: &AtomicBool| alarm.load(Ordering::Relaxed);
+        let alarms = &self.running().ok()?.alarms;
+        match () {
+            () if active(&alarms.diverged) => Some(BackendError::Corrupt),
+            () if active(&alarms.removed) => Some(BackendError::Removed),
+            () if active(&alarms.suspended) => Some(BackendError::Suspended),
+            () => None,
+        }
+    }
+
+    /// Returns statistics of the messages exchanged with the other members.
+    pub fn traffic(&self) -> Traffic {
+        self.running().map(|running| running.peers.traffic()).unwrap_or_default()
+    }
+
+    /// The number of v2 watches that exist.
+    #[cfg(feature = "internals")]
+    pub fn watchers(&self) -> usize {
+        self.running().map_or(0, |running| running.watches.open_watches.load(Ordering::Relaxed))
+    }
+
+    /// Adds the member's own metrics.
+    pub fn metrics(&self, metrics: &mut Metrics) {
+        let Ok(running) = self.running() else { return };
+        let (peers, space) = (running.peers.connected() as f64, &running.space);
+        running.stats.write_metrics(metrics);
+        write_v3_metrics(metrics, &self.summary(), &running.watches.ranges);
+        for (name, help, value) in [
+            ("quorate_peers_connected", "Number of members that this one has a connection to.", peers),
+            (
+                "quorate_disk_free_bytes",
+                "Free space of the data directory's file system.",
+                space.free_bytes() as f64,
+            ),
+            (
+                "quorate_disk_reserve_bytes",
+                "Writes are refused if less space than this is free.",
+                space.reserve_bytes() as f64,
+            ),
+        ] {
+            metrics.gauge(name, help, value);
+        }
+        let known = running.status.load();
+        write_disk_state(metrics, known.status.disk);
+        let refused = known.status.alarms.contains(&Alarm::WritesRefused);
+        write_alarms(metrics, running.alarms.all().chain([(Alarm::WritesRefused, refused)]));
+    }
+}
