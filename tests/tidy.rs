@@ -286,6 +286,16 @@ fn requests_for_keys_pass_the_gate() {
 }
 
 #[test]
+fn handlers_choose_no_thread() {
+    for path in ["v2", "v3", "admin"].iter().flat_map(|name| source_files(&format!("frontend/{name}"))) {
+        let code = read_without_tests(&path);
+        for call in ["spawn_blocking", "pin_to_workers", "prefer_core", "Semaphore"] {
+            assert!(!code.contains(call), "{} has {call}: describe the `Work` instead", path.display());
+        }
+    }
+}
+
+#[test]
 fn the_reference_has_all_routes_parameters_and_error_codes() {
     let read = |path: &str| fs::read_to_string(root().join("src").join(path)).unwrap();
     let pages = read("frontend/v2/README.md") + &read("frontend/admin/README.md");

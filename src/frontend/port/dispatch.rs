@@ -22,6 +22,7 @@ use crate::frontend::v2::{auth, discovery, legacy, members, stats};
 use crate::frontend::v3;
 use crate::limits::browser::is_browser;
 use crate::member::BackendError;
+use crate::member::long_work::Work;
 use crate::store::Key;
 use hyper::body::Body as _;
 use hyper::header::CONNECTION;
@@ -85,8 +86,10 @@ async fn respond_to(
     if let Some(refusal) = cross_site::refuse(app, request, changes) {
         return refusal;
     }
-    if !matches!(route, Ok(Route::Keys(_))) {
-        connection.affinity().pin_to_workers().await; // some of these handlers make slow system calls
+    if matches!(route, Ok(Route::Keys(_))) {
+        connection.affinity().prefer_core().await;
+    } else {
+        connection.affinity().prepare(Work::Long).await; // some of these handlers make slow system calls
     }
     if let Ok(route) = &route
         && !app.is_announced()
@@ -126,8 +129,14 @@ async fn respond_to(
         Ok(Route::DebugVars) => status::debug_vars(app),
         Ok(Route::DebugRequests) => requests::handle(app),
         Ok(Route::DebugV3(list)) => {
-            Box::pin(v3_lists::handle(app, list, request.uri().query(), Caller::of(request, connection)))
-                .await
+            Box::pin(v3_lists::handle(
+                app,
+                list,
+                request.uri().query(),
+                Caller::of(request, connection),
+                connection.id(),
+            ))
+            .await
         }
         Ok(Route::Backup) => Box::pin(backup::handle(app, request.uri().query())).await,
         Ok(Route::Auth(route)) => Box::pin(auth::handle(app, route, request, connection)).await,

@@ -11,6 +11,7 @@
 //! - Some requests pin their connection to the workers: long ones (a watch, a listing, a large
 //!   value), requests that do not need Raft (a read of the member's own state, a health check), and
 //!   invalid ones. So the core thread is never busy for longer than a short response takes.
+//!   Handlers describe their [`Work`], and do not choose the thread.
 //! - `port::http2::placement` has the rules for gRPC.
 //! - Pinned connections do not count as active, so thousands of watchers do not affect the other
 //!   connections.
@@ -18,6 +19,7 @@
 //! After a task has moved to the other runtime,
 //! `port::stream` registers its socket and timers there.
 
+use crate::member::long_work::Work;
 use crate::tls::{self, Socket};
 use std::io;
 use std::pin::Pin;
@@ -30,9 +32,6 @@ use tokio_util::either::Either;
 /// Maximum number of active connections that the core thread serves. One request from each of them
 /// takes less than a millisecond in total.
 const CORE_CONNECTIONS_MAX: usize = 32;
-
-/// Requests and responses above this size, in bytes, pin their connection to the workers.
-pub(crate) const LARGE_BYTES: usize = 64 * 1024;
 
 /// The thread that serves a connection. Shared by its task and the handlers of its requests.
 #[derive(Debug, Default)]
@@ -95,14 +94,22 @@ impl Affinity {
         self.choose(is_repeated && active.count.load(Ordering::Relaxed) <= CORE_CONNECTIONS_MAX);
     }
 
-    /// Moves the task to the workers permanently. Await this before work that takes long or does
-    /// not need Raft.
-    pub(crate) async fn pin_to_workers(&self) {
-        self.pin_to_workers_later();
-        self.moved().await;
+    /// Moves the task to the workers permanently, unless the core thread can do this work.
+    pub(crate) async fn prepare(&self, work: Work) {
+        if !work.fits_core() {
+            self.pin_to_workers_later();
+            self.moved().await;
+        }
     }
 
-    /// Like [`Self::pin_to_workers`], but the task moves when it waits the next time.
+    /// Like [`Self::prepare`], but the task moves when it waits the next time.
+    pub(crate) fn note(&self, work: Work) {
+        if !work.fits_core() {
+            self.pin_to_workers_later();
+        }
+    }
+
+    /// Moves the task to the workers permanently, when it waits the next time.
     pub(crate) fn pin_to_workers_later(&self) {
         // Other tasks call this only for a pinned connection. They must not interfere with its move.
         if let Some(active) = self.active.as_ref().filter(|active| !active.is_pinned()) {
@@ -241,7 +248,7 @@ mod tests {
         loop {
             match stream.read_u8().await.unwrap() {
                 0 => return,
-                2 => state.affinity().pin_to_workers().await,
+                2 => state.affinity().prepare(Work::Long).await,
                 _ => state.affinity().prefer_core().await,
             }
             let _ = seen.send(thread::current().id());
@@ -284,7 +291,7 @@ mod tests {
             let (requests, mut received) = mpsc::unbounded_channel::<oneshot::Sender<ThreadId>>();
             core.spawn(move |affinity| async move {
                 if pinned {
-                    affinity.pin_to_workers().await;
+                    affinity.prepare(Work::Long).await;
                 }
                 while let Some(response) = received.recv().await {
                     affinity.prefer_core().await;

@@ -6,12 +6,15 @@ use super::client_memory::ClientMemory;
 use super::config::ServeConfig;
 use super::granted::Granted;
 use super::new_tokens::NewTokens;
+use super::state::ConnectionState;
 use super::statistics::activity::Activity;
 use super::statistics::counters::Counters;
 use super::views::Snapshots;
 use super::write_turns::WriteTurns;
 use crate::auth::Auth;
+use crate::member::long_work::Work;
 use crate::member::{BackendError, Handle};
+use crate::store::v3::Cancellation;
 use crate::transfer::migration::Forwarder;
 use hyper::header::HeaderValue;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -111,6 +114,17 @@ impl App {
         }
         self.is_announced.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Computes something for a client, on a thread that suits the work. Dropping the future cancels it.
+    pub(crate) fn compute<T: Send + 'static, E: From<BackendError> + Send + 'static>(
+        &self,
+        connection: &ConnectionState,
+        work: Work,
+        compute: impl FnOnce(&Cancellation) -> Result<T, E> + Send + 'static,
+    ) -> impl Future<Output = Result<T, E>> {
+        connection.affinity().note(work);
+        self.member.long_work().run(connection.id(), work, compute)
     }
 
     /// Returns the ids of the cluster and of this member.

@@ -5,11 +5,11 @@
 //! made no progress for the longest time is closed. So slow clients cannot prevent others from
 //! sending requests.
 //!
-//! Clients also need memory although they are not slow. They get [shares](super::shares) of it: large
+//! Clients also need memory although they are not slow. They get [shares](crate::member::shares) of it: large
 //! requests and responses wait for theirs, and new streams and watches are refused without one.
 
-use super::shares::{Budget, ClientId, Limits, Share};
 use crate::limits::LogLimit;
+use crate::member::shares::{Budget, ClientId, Limits, Share};
 use std::collections::{BTreeMap, HashMap};
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -13,7 +13,6 @@ pub(super) mod new_tokens;
 pub(super) mod peer_urls;
 pub(super) mod readiness;
 pub(super) mod registry;
-pub(super) mod shares;
 pub(super) mod state;
 pub(super) mod statistics;
 pub(super) mod views;

@@ -3,7 +3,7 @@
 use super::access::credentials::Credentials;
 use super::affinity::Affinity;
 use super::client_memory::{ClientMemory, Waits};
-use super::shares::ClientId;
+use crate::member::shares::ClientId;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

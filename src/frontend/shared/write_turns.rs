@@ -3,8 +3,8 @@
 //! The core replicates and applies writes in their order, so each one waits for all earlier ones. If
 //! these are few, a small write is fast, and the leader sends its heartbeats in time.
 
-use super::shares::{Budget, ClientId, Limits, Share};
 use crate::member::BackendError;
+use crate::member::shares::{Budget, ClientId, Limits, Share};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

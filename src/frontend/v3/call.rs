@@ -9,9 +9,10 @@ use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::gate;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::calls::ObservedCall;
+use crate::member::long_work::Work;
 use crate::member::{Consistency, V3Error, View};
 use crate::proto::v3::etcdserverpb::ResponseHeader;
-use crate::store::v3::{Applied, Command, Error, Write};
+use crate::store::v3::{Applied, Cancellation, Command, Error, Write};
 use std::sync::Arc;
 
 /// How often a write is proposed if the users and roles change each time.
@@ -58,6 +59,15 @@ impl Call {
         self.app.client_memory.reserve(self.connection.id(), bytes).ok_or_else(error::too_many_requests)
     }
 
+    /// See [`App::compute`].
+    pub(super) fn compute<T: Send + 'static>(
+        &self,
+        work: Work,
+        compute: impl FnOnce(&Cancellation) -> Result<T> + Send + 'static,
+    ) -> impl Future<Output = Result<T>> {
+        self.app.compute(&self.connection, work, compute)
+    }
+
     /// Checks the right to a request that is not about keys.
     pub(super) async fn permit(&self, is_allowed: impl Fn(&Permit) -> bool + Send + Sync) -> Result<Permit> {
         Ok(gate::permit(&self.app, &self.caller, is_allowed).await?)
@@ -70,7 +80,7 @@ impl Call {
         is_allowed: IsAllowed<'_>,
     ) -> Result<(Arc<View>, Permit)> {
         if consistency == Consistency::Local {
-            self.connection.affinity().pin_to_workers_later();
+            self.connection.affinity().note(Work::Local);
         }
         loop {
             let (view, permit) = gate::read(&self.app, &self.caller, consistency, is_allowed).await?;
@@ -88,7 +98,7 @@ impl Call {
         let leases = lease_rights::leases(&command);
         for _ in 0..WRITE_ATTEMPTS {
             let permit = gate::admit(&self.app, &self.caller, is_allowed).await?;
-            let _turn = super::admission::turn(&self.app, self.connection.id(), &command).await?;
+            let _turn = super::admission::turn(&self.app, &self.connection, &command).await?;
             let mut rights = if leases.is_empty() { None } else { permit.write_ranges() };
             let long = rights.take_if(|rights| !lease_rights::is_short(rights));
             if let Some(all) = &long {

@@ -2,7 +2,7 @@
 
 use super::error::Result;
 use super::json;
-use crate::frontend::shared::shares::Share;
+use crate::member::shares::Share;
 use bytes::{Buf as _, BufMut as _, Bytes};
 use futures_util::stream::BoxStream;
 use prost::Message;

@@ -5,7 +5,6 @@
 //! knows which protocol its client uses.
 
 mod admission;
-mod blocking;
 mod call;
 mod error;
 pub(crate) mod gateway;

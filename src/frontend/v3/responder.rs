@@ -1,18 +1,15 @@
 //! Creates responses that may be large. They wait for memory before they are encoded.
 
-use super::blocking;
 use super::call::Call;
 use super::error::Result;
 use super::messages::{Encoded, Format};
 use crate::frontend::shared::client_memory::SMALL_MESSAGE_BYTES;
-use crate::frontend::shared::shares::Share;
+use crate::member::long_work::Work;
+use crate::member::shares::Share;
 use crate::store::v3::Cancellation;
 use prost::Message;
 use std::sync::Arc;
 use tonic::Status;
-
-/// A larger response is encoded on another thread, in bytes.
-pub(super) const SMALL_RESPONSE_BYTES: usize = 256 * 1024;
 
 /// JSON needs up to about this many times the memory of protobuf.
 const JSON_FACTOR: usize = 3;
@@ -44,7 +41,6 @@ impl<'a> Responder<'a> {
         render: impl FnOnce(&Call, &Cancellation) -> Result<R> + Send + 'static,
     ) -> Result<Option<Encoded>> {
         let (call, memory) = (self.call, self.memory.take());
-        let client = call.connection.id();
         let attempt = if is_cheap {
             // Rendering shares the values, but encoding copies them.
             let response = render(call, &Cancellation::default())?;
@@ -52,15 +48,13 @@ impl<'a> Responder<'a> {
             if bytes <= SMALL_MESSAGE_BYTES {
                 return call.encode(response).map(Some);
             }
-            call.connection.affinity().pin_to_workers_later();
             let call = call.clone();
-            let encode = move || encode(&call, response, memory);
-            Box::pin(blocking::unless(client, bytes <= SMALL_RESPONSE_BYTES, encode)).await?
+            let encode = move |_: &_| encode(&call, response, memory);
+            Box::pin(self.call.compute(Work::Copy(bytes), encode)).await?
         } else {
-            call.connection.affinity().pin_to_workers_later();
             let call = call.clone();
             let work = move |stop: &Cancellation| encode(&call, render(&call, stop)?, memory);
-            Box::pin(blocking::cancellable(client, work)).await?
+            Box::pin(self.call.compute(Work::Long, work)).await?
         };
         if let Err(bytes) = attempt {
             self.memory = Some(Box::pin(self.wait_for(bytes)).await?);

@@ -3,6 +3,7 @@
 use super::Handle;
 use crate::member::core::request_queue::Request;
 use crate::member::error::{BackendError, V3Error};
+use crate::member::long_work::on_blocking_thread;
 use crate::member::view::{Consistency, View, WatchRequest, Written};
 use crate::member::watch::{Watch, WatchStream};
 use crate::replica::V3_VERSION;
@@ -140,7 +141,8 @@ impl Handle {
         }
     }
 
-    /// Replicates a v3 command. Returns its complete result when this member has applied it.
+    /// Replicates a v3 command. Returns its complete result when this member has applied it. A client
+    /// needs a turn for a transaction with large ranges, because they are read on another thread.
     pub async fn write_v3(&self, mut write: v3::Write) -> Result<v3::Applied, V3Error> {
         let requests = &self.running()?.requests;
         write.check_size()?;
@@ -150,7 +152,7 @@ impl Handle {
             write.readable = (view.store.oldest_revision(), view.store.revision());
             if let v3::Command::Txn(txn) = write.command.clone() {
                 let view = Arc::clone(&view);
-                long_read(move |stop| view.store.check_old_ranges(&txn, stop)).await?;
+                on_blocking_thread(move |stop| view.store.check_old_ranges(&txn, stop)).await??;
             }
             history = Some(view);
         }
@@ -160,23 +162,14 @@ impl Handle {
         if applied.is_complete() {
             return Ok(applied);
         }
-        long_read(move |stop| {
+        let complete = move |stop: &_| {
             applied.complete_until(history.as_ref().map(|view| &view.store), stop).map(|()| applied)
-        })
-        .await
+        };
+        Ok(on_blocking_thread(complete).await??)
     }
 
     /// Opens a stream for v3 watches.
     pub fn watch_v3(&self) -> WatchStream {
         self.running().map(|running| running.watches.ranges.open()).unwrap_or_default()
     }
-}
-
-/// Runs the reads of a writing transaction on a blocking thread. Dropping the future cancels them. The
-/// front end limits the number of such transactions.
-async fn long_read<T: Send + 'static>(
-    read: impl FnOnce(&v3::Cancellation) -> Result<T, v3::Error> + Send + 'static,
-) -> Result<T, V3Error> {
-    let (read, _cancels) = v3::Cancellation::guard(read);
-    Ok(tokio::task::spawn_blocking(read).await.map_err(|_| BackendError::Stopped)??)
 }

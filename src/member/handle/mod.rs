@@ -17,6 +17,7 @@ use super::core::request_queue::RequestQueue;
 use super::core::slow_requests::SlowReads;
 use super::disk::monitor::FreeSpace;
 use super::error::BackendError;
+use super::long_work::LongWork;
 use super::peers::connections::Peers;
 use super::stats::ServerStats;
 use super::watch::WatchDispatcher;
@@ -35,6 +36,7 @@ struct Shared {
     phase: watch::Receiver<String>,
     /// Whether this member creates the cluster, which has no users yet.
     is_founding: bool,
+    long_work: LongWork,
 }
 
 /// The parts of a member whose threads are running.
@@ -56,11 +58,15 @@ pub(crate) struct Running {
 impl Handle {
     /// Creates the handle of a member that starts. `phase` describes what it does or waits for.
     pub fn starting(phase: watch::Receiver<String>, is_founding: bool) -> Self {
-        Self(Arc::new(Shared { running: SetOnce::new(), phase, is_founding }))
+        Self(Arc::new(Shared { running: SetOnce::new(), phase, is_founding, long_work: LongWork::new() }))
     }
 
     pub(crate) fn set_running(&self, running: Running) {
         assert!(self.0.running.set(running).is_ok(), "a member starts only once");
+    }
+
+    pub(crate) fn long_work(&self) -> &LongWork {
+        &self.0.long_work
     }
 
     fn running(&self) -> Result<&Running, BackendError> {

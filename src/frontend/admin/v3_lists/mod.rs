@@ -13,15 +13,12 @@ use crate::frontend::http::route::V3List;
 use crate::frontend::shared::access::{Caller, Permit};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate;
+use crate::member::shares::ClientId;
 use crate::member::{Consistency, Summary};
 use crate::store::v3::Error;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
 use serde::Serialize;
-use tokio::sync::Semaphore;
-
-/// Limits the threads for pages. A page may have to pass many hidden keys or leases of other users.
-static THREADS: Semaphore = Semaphore::const_new(2);
 
 /// Whether this member serves v3, or why not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -48,7 +45,13 @@ impl Availability {
 }
 
 /// Responds with one page, from the state of this member.
-pub(crate) async fn handle(app: &App, list: V3List, query: Option<&str>, caller: Caller) -> Response {
+pub(crate) async fn handle(
+    app: &App,
+    list: V3List,
+    query: Option<&str>,
+    caller: Caller,
+    client: ClientId,
+) -> Response {
     let query = match Query::parse(list, query.unwrap_or_default()) {
         Ok(query) => query,
         Err(reason) => return response::message(StatusCode::BAD_REQUEST, &reason),
@@ -56,8 +59,9 @@ pub(crate) async fn handle(app: &App, list: V3List, query: Option<&str>, caller:
     if let Some(refusal) = app.member.refusal() {
         return response::message(StatusCode::SERVICE_UNAVAILABLE, &refusal.to_string());
     }
-    // Before the read, so that a waiting request keeps no old state in memory.
-    let thread = THREADS.acquire().await;
+    // A page may have to pass many hidden keys or leases of other users.
+    // The thread comes before the read, so that a waiting request keeps no old state in memory.
+    let thread = app.member.long_work().thread(client).await;
     let (view, permit) = match gate::read(app, &caller, Consistency::Local, Permit::is_user).await {
         Ok(allowed) => allowed,
         Err(refusal) => {
@@ -75,8 +79,7 @@ pub(crate) async fn handle(app: &App, list: V3List, query: Option<&str>, caller:
         }
     }
     let now = app.member.clock().cluster;
-    let page = tokio::task::spawn_blocking(move || {
-        let _thread = thread;
+    let page = thread.run(move |_| {
         match list {
             V3List::Keys => keys::page(&view.store, &permit, &query),
             V3List::Leases => leases::page(&view.store, &permit, &query, now),

@@ -4,7 +4,7 @@
 //! Therefore, each message counts until the library has written and dropped it.
 
 use crate::frontend::shared::client_memory::{Charge, ClientMemory};
-use crate::frontend::shared::shares::ClientId;
+use crate::member::shares::ClientId;
 use arc_swap::ArcSwap;
 use bytes::{Buf, Bytes};
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 use super::request::RequestBody;
 use super::window::{STREAM_BYTES, Window};
 use crate::frontend::shared::client_memory::ClientMemory;
-use crate::frontend::shared::shares::{ClientId, Share};
 use crate::member::BackendError;
+use crate::member::shares::{ClientId, Share};
 use bytes::Buf as _;
 use futures_util::{StreamExt as _, TryFutureExt as _, stream};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};

@@ -6,7 +6,7 @@
 use crate::frontend::http::chunks::{Aborted, Chunks};
 use crate::frontend::http::compat::json;
 use crate::frontend::http::response::Content;
-use crate::frontend::shared::affinity::LARGE_BYTES;
+use crate::member::long_work::LARGE_BYTES;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use std::collections::VecDeque;
 

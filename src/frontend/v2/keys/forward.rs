@@ -19,6 +19,7 @@ use crate::frontend::http::route::{Route, route};
 use crate::frontend::shared::access::{Caller, Permit, Refusal};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
+use crate::member::long_work::Work;
 use crate::member::{BackendError, Consistency, WatchRequest};
 use crate::replica::{Migration, MigrationPhase};
 use crate::store::{ErrorCode, Key, StoreError};
@@ -45,7 +46,7 @@ pub(super) async fn handle(
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
 ) -> Response {
-    connection.affinity().pin_to_workers().await;
+    connection.affinity().prepare(Work::Long).await;
     let caller = Caller::of(request, connection);
     let path_and_query = path_and_query(&key, request.uri());
     let form = match read_form(app, request, connection.affinity()).await {
@@ -78,7 +79,7 @@ pub(super) async fn handle(
     };
     match forward(app, outgoing, certified.is_some()).await {
         Ok(Some(Ok(answer))) => match certified.filter(|permit| !shows_all(permit, &parsed)) {
-            Some(permit) => respond_filtered(answer, &parsed, &permit).await,
+            Some(permit) => respond_filtered(app, connection, answer, &parsed, &permit).await,
             None => respond(answer),
         },
         Ok(Some(Err(error))) => unavailable(&error),
@@ -172,17 +173,24 @@ fn respond(answer: reqwest::Response) -> Response {
     head_of(&answer).map(|()| Content::Stream(answer.into()))
 }
 
-async fn respond_filtered(answer: reqwest::Response, request: &KeysRequest, permit: &Permit) -> Response {
+async fn respond_filtered(
+    app: &App,
+    connection: &ConnectionState,
+    answer: reqwest::Response,
+    request: &KeysRequest,
+    permit: &Permit,
+) -> Response {
     let mut head = head_of(&answer);
     head.headers_mut().remove(CONTENT_LENGTH);
     let body = match read_body(answer, FILTERED_BYTES_MAX).await {
         Ok(body) if body.is_empty() || head.status().is_server_error() => Some(body),
         Ok(body) => {
             let (request, permit) = (request.clone(), permit.clone());
-            let filter = move || {
-                delegate::visible_part(&request, &body, |path| permit.allows(Access::Read, path, false))
+            let filter = move |_: &_| {
+                let is_visible = |path: &_| permit.allows(Access::Read, path, false);
+                Ok::<_, BackendError>(delegate::visible_part(&request, &body, is_visible))
             };
-            tokio::task::spawn_blocking(filter).await.ok().flatten()
+            app.compute(connection, Work::Long, filter).await.ok().flatten()
         }
         Err(error) => return unavailable(&error),
     };

@@ -32,6 +32,7 @@ use crate::frontend::shared::gate;
 use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
 use crate::member::Consistency;
+use crate::member::long_work::Work;
 use crate::store::{Key, StoreError};
 use hyper::Request;
 
@@ -52,7 +53,6 @@ pub(crate) async fn handle(
         return response;
     }
     let affinity = connection.affinity();
-    affinity.prefer_core().await;
     let caller = Caller::of(request, connection);
     let mut parsed = parse(app, key, request, affinity).await;
     if let Ok(KeysRequest::Read(read)) = &mut parsed
@@ -72,7 +72,7 @@ pub(crate) async fn handle(
         }
         (None, Err(error)) => {
             // A client that sends many invalid requests must not occupy the core thread.
-            affinity.pin_to_workers().await;
+            affinity.prepare(Work::Local).await;
             *error
         }
     };

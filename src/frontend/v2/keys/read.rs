@@ -10,11 +10,12 @@ use super::reply::{self, Indexes};
 use crate::frontend::http::compat::url::percent_encode;
 use crate::frontend::http::response::{Content, Response};
 use crate::frontend::shared::access::{Caller, Permit, Refusal};
-use crate::frontend::shared::affinity::{Affinity, LARGE_BYTES};
+use crate::frontend::shared::affinity::Affinity;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate::{self, Depth};
 use crate::frontend::shared::statistics::counters::Operation;
 use crate::frontend::shared::views::ReadView;
+use crate::member::long_work::Work;
 use crate::member::{BackendError, Consistency, View};
 use crate::store::{Key, Node};
 use hyper::header::{HeaderValue, LINK};
@@ -34,11 +35,11 @@ pub(super) async fn handle(
     affinity: &Affinity,
 ) -> Result<Response, BackendError> {
     if let Some(page) = &request.page {
-        affinity.pin_to_workers().await;
+        affinity.prepare(Work::Long).await;
         return Box::pin(read_page(app, caller, request, page, uri)).await;
     }
     if request.consistency == Consistency::Local {
-        affinity.pin_to_workers().await;
+        affinity.prepare(Work::Local).await;
     }
     let (view, permit) =
         match gate::read_path(app, caller, request.consistency, &request.key, depth(request)).await {
@@ -54,9 +55,7 @@ pub(super) async fn handle(
             Refusal::Denied.respond_for_key()
         }
         Ok(node) => {
-            if node.dir || value_len(&node) > LARGE_BYTES {
-                affinity.pin_to_workers().await;
-            }
+            affinity.prepare(if node.dir { Work::Long } else { Work::Copy(value_len(&node)) }).await;
             respond(app, view, &node, request, permit)
         }
         Err(error) => reply::error(&error),

@@ -6,8 +6,8 @@
 
 use super::document::Document;
 use crate::frontend::http::compat::{json, time};
-use crate::frontend::shared::affinity::LARGE_BYTES;
 use crate::member::ClockReading;
+use crate::member::long_work::LARGE_BYTES;
 use crate::store::{ClusterTime, ErrorCode, Event, Node, StoreError};
 use bytes::{BufMut, Bytes, BytesMut};
 use hyper::StatusCode;

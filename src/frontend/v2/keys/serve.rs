@@ -9,10 +9,11 @@ use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::request_body;
 use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::Caller;
-use crate::frontend::shared::affinity::{Affinity, LARGE_BYTES};
+use crate::frontend::shared::affinity::Affinity;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::counters::{Operation, RequestKind};
+use crate::member::long_work::Work;
 use crate::member::{BackendError, Consistency};
 use crate::store::{Command, ErrorCode};
 use bytes::Bytes;
@@ -37,9 +38,7 @@ pub(super) async fn read_form(
         let cause = fields::invalid(ErrorCode::InvalidForm, error.to_string());
         Box::new(error.finish(reply::error_with(error.status(), &cause)))
     })?;
-    if body.len() > LARGE_BYTES {
-        affinity.pin_to_workers().await;
-    }
+    affinity.prepare(Work::Copy(body.len())).await;
     Ok(if is_form { body } else { Bytes::new() })
 }
 
@@ -78,7 +77,7 @@ pub(super) async fn serve(
             }
         },
         KeysRequest::Watch { watch, timeout } => {
-            affinity.pin_to_workers().await;
+            affinity.prepare(Work::Long).await;
             connection.begin_watch();
             let headers = WatchHeaders::of(request.headers());
             release_head(request);

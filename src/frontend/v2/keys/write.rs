@@ -4,12 +4,12 @@ use super::render::{self, value_len};
 use super::reply::{self, Indexes};
 use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::{Caller, Refusal};
-use crate::frontend::shared::affinity::LARGE_BYTES;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate::{self, Previous, Write};
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::counters::Operation;
 use crate::frontend::shared::write_turns::SMALL_WRITE_BYTES;
+use crate::member::long_work::Work;
 use crate::member::{BackendError, Written};
 use crate::store::{Action, Command, Event};
 use bytes::Bytes;
@@ -46,9 +46,7 @@ pub(super) async fn handle(
         Err(Refusal::Backend(BackendError::Store(error))) => error.cause.len(),
         Err(_) => 0,
     };
-    if response_bytes > LARGE_BYTES {
-        connection.affinity().pin_to_workers().await;
-    }
+    connection.affinity().prepare(Work::Copy(response_bytes)).await;
     match result {
         Ok(Write { written: Written { event, raft_index, raft_term }, previous }) => {
             let creates =

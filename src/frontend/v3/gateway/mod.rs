@@ -6,15 +6,15 @@ use super::error::{self, Result};
 use super::invoke::{Responses, invoke};
 use super::messages::Format;
 use super::methods::{self, Method};
-use super::{blocking, json, validate};
+use super::{json, validate};
 use crate::frontend::http::chunks::{Aborted, Events};
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::request_body::{self, BodyError};
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::http::route::Rejection;
 use crate::frontend::shared::app::App;
-use crate::frontend::shared::shares::ClientId;
 use crate::frontend::shared::state::ConnectionState;
+use crate::member::long_work::Work;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::body::Frame;
@@ -25,9 +25,6 @@ use std::fmt;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tonic::{Code, Status};
-
-/// A larger body is parsed on another thread, in bytes.
-const SMALL_BODY_BYTES: usize = 32 * 1024;
 
 /// Responds to a request below `/v3/`, `/v3beta/` or `/v3alpha/`.
 pub(crate) async fn respond(
@@ -46,7 +43,7 @@ pub(crate) async fn respond(
     // Base64 needs four bytes for three.
     let limit = validate::message_bytes_max(&app.config) / 3 * 4;
     let requests = match request_body::read(app, request, limit).await {
-        Ok(body) => parse(app, connection.id(), descriptor.clone(), body).await,
+        Ok(body) => parse(app, connection, descriptor.clone(), body).await,
         Err(error) => return error.finish(failure(&unread_body(error))),
     };
     let requests = match requests {
@@ -62,16 +59,21 @@ pub(crate) async fn respond(
     }
 }
 
-async fn parse(app: &App, client: ClientId, method: MethodDescriptor, body: Bytes) -> Result<Vec<Bytes>> {
-    let is_small = body.len() <= SMALL_BODY_BYTES;
-    let _memory = if is_small {
+async fn parse(
+    app: &App,
+    connection: &ConnectionState,
+    method: MethodDescriptor,
+    body: Bytes,
+) -> Result<Vec<Bytes>> {
+    let work = Work::Parse(body.len());
+    let _memory = if work.is_small() {
         None
     } else {
-        let memory = Box::pin(app.client_memory.for_request(client, body.len())).await;
+        let memory = Box::pin(app.client_memory.for_request(connection.id(), body.len())).await;
         Some(memory.ok_or_else(error::too_many_requests)?)
     };
     let ops_max = app.config.max_txn_ops;
-    blocking::unless(client, is_small, move || {
+    app.compute(connection, work, move |_| {
         validate::json_size(&body, ops_max)?;
         json::read_requests(&method, &body)
     })

@@ -13,6 +13,7 @@ use super::methods;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::calls::CallType;
+use crate::member::long_work::Work;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::StreamBody;
@@ -35,7 +36,7 @@ pub(crate) async fn respond(
         return Box::pin(reflection::respond(service, request)).await;
     }
     call(app, request, connection).await.unwrap_or_else(|status| {
-        connection.affinity().pin_to_workers_later(); // Raft does not slow down such a client
+        connection.affinity().note(Work::Local); // Raft does not slow down such a client
         status.into_http()
     })
 }

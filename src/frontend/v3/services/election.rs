@@ -19,7 +19,7 @@ use tonic::Status;
 pub(crate) async fn campaign(call: Call, request: pb::CampaignRequest) -> Result<pb::CampaignResponse> {
     validate::write_size(&request, &call.app.config)?;
     let pb::CampaignRequest { name, lease, value } = request;
-    let (place, revision) = Queue::named(&call, &name).acquire(&call, lease, Some(value)).await?;
+    let (place, revision) = Queue::named(&name).acquire(&call, lease, Some(value)).await?;
     let leader = pb::LeaderKey { name, key: place.key, rev: place.create_revision, lease: place.lease };
     Ok(pb::CampaignResponse { header: call.header(revision), leader: Some(leader) })
 }
@@ -61,9 +61,9 @@ async fn change(call: &Call, place: &Place, op: Op) -> Result<Applied> {
 }
 
 pub(crate) async fn leader(call: Call, request: pb::LeaderRequest) -> Result<pb::LeaderResponse> {
-    let queue = Queue::named(&call, &request.name);
+    let queue = Queue::named(&request.name);
     let (view, _) = call.read(Consistency::Linearizable, &|permit| queue.allows_read(permit)).await?;
-    let leader = queue.owner(&view).await?.ok_or_else(|| Status::unknown("election: no leader"))?;
+    let leader = queue.owner(&call, &view).await?.ok_or_else(|| Status::unknown("election: no leader"))?;
     Ok(response(&call, view.store.revision(), &leader))
 }
 
@@ -72,7 +72,7 @@ fn response(call: &Call, revision: i64, leader: &Node) -> pb::LeaderResponse {
 }
 
 pub(crate) async fn observe(call: Call, request: pb::LeaderRequest) -> Result<Messages<pb::LeaderResponse>> {
-    let queue = Queue::named(&call, &request.name);
+    let queue = Queue::named(&request.name);
     let (_, permit) = call.read(Consistency::Linearizable, &|permit| queue.allows_read(permit)).await?;
     let observer = Observer { call, queue, permit, changes: None, leader: None, unsent: VecDeque::new() };
     Ok(stream::unfold(observer, |mut observer| async { Some((observer.next().await, observer)) }).boxed())
@@ -109,7 +109,7 @@ impl Observer {
         let mut changes = self.call.app.member.watch_v3();
         let view = self.queue.read_again(&self.call, &mut self.permit, Consistency::Local).await?;
         changes.add(&view.store, 0, self.queue.keys.clone(), 0);
-        let leader = self.queue.owner(&view).await?;
+        let leader = self.queue.owner(&self.call, &view).await?;
         self.unsent.extend(leader.as_ref().map(|leader| response(&self.call, view.store.revision(), leader)));
         (self.changes, self.leader) = (Some(changes), leader.map(|leader| leader.key.to_bytes()));
         Ok(())

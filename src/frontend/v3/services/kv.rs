@@ -3,13 +3,13 @@
 use super::render::{self, Renderer, SMALL_RESPONSE_BYTES};
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
-use crate::frontend::shared::shares::{Budget, Limits};
 use crate::frontend::shared::views::Abort;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::frontend::v3::responder::{Responder, respond};
-use crate::frontend::v3::{blocking, validate};
+use crate::frontend::v3::validate;
+use crate::member::long_work::Work;
 use crate::member::{Consistency, View};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::mvccpb::KeyValue;
@@ -17,17 +17,13 @@ use crate::store::Node;
 use crate::store::v3::{Command, Op, OpResult, Range, RangeResult, Txn};
 use futures_util::{StreamExt as _, stream};
 use pb::request_op::Request;
-use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use tonic::{Code, Status};
 
 /// Memory for an operation of a transaction that is served: in the request, the command and its copy.
 const OP_BYTES: usize = size_of::<pb::RequestOp>() + 2 * size_of::<Op>();
 /// The memory of a transaction with more operations is counted.
 const SMALL_TXN_OPS: usize = 16;
-
-/// Limits the writing transactions with large ranges, whose results are not counted until they are rendered.
-static LARGE_TXNS: LazyLock<Arc<Budget>> =
-    LazyLock::new(|| Budget::new(Limits { connection: 8, address: 12, all: 16 }));
 
 pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Encoded> {
     let (mut responder, keys_only) = (Responder::new(&call), request.keys_only);
@@ -51,8 +47,7 @@ pub(crate) async fn range_stream(call: Call, request: pb::RangeRequest) -> Resul
     let (view, range) = begin_range(&call, &request).await?;
     let (replaced, read) =
         (view.store.replaced_bytes(), move |stop: &_| Ok(view.store.range_until(&range, stop)?));
-    let RangeResult { revision, pairs, more, count } =
-        blocking::cancellable(call.connection.id(), read).await?;
+    let RangeResult { revision, pairs, more, count } = call.compute(Work::Long, read).await?;
     let memory = call.reserve(pairs.capacity() * size_of::<Arc<()>>())?;
     let rest = Arc::new(UnsentPairs(Mutex::new(Some(pairs.into_iter()))));
     let response: Weak<UnsentPairs> = Arc::downgrade(&rest);
@@ -172,8 +167,11 @@ async fn read_txn(call: Call, request: pb::TxnRequest, txn: Txn) -> Result<Encod
 }
 
 async fn write_txn(call: Call, request: pb::TxnRequest, txn: Txn) -> Result<Encoded> {
-    let _turn =
-        if txn.is_cheap() { None } else { Some(Box::pin(LARGE_TXNS.take(call.connection.id(), 1)).await) };
+    let _turn = if txn.is_cheap() {
+        None
+    } else {
+        Some(Box::pin(call.app.member.long_work().large_txn(call.connection.id())).await)
+    };
     validate::write_size(&request, &call.app.config)?;
     let applied = call.write(Command::Txn(txn), &|permit| may_txn(permit, &request)).await?;
     respond(&call, render::is_small(&applied.txn), move |call| {

@@ -4,9 +4,9 @@ use super::cluster::wait_until;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::config::V3_VERSION;
 use crate::frontend::shared::gate;
-use crate::frontend::v3::blocking;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
+use crate::member::long_work::Work;
 use crate::member::{self, Alarm, BackendError, Consistency};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::alarm_request::AlarmAction;
@@ -82,7 +82,7 @@ pub(crate) async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<pb
     let (view, _) = call.read(Consistency::Local, &Permit::is_root).await?;
     let header = call.header(view.store.revision());
     let revision = if request.revision > 0 { request.revision } else { view.store.revision() };
-    blocking::cancellable(call.connection.id(), move |stop| {
+    call.compute(Work::Long, move |stop| {
         let mut hash = Xxh3::new();
         for pair in view
             .store

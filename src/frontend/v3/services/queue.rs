@@ -17,10 +17,9 @@
 use super::{lease, render};
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
-use crate::frontend::shared::shares::ClientId;
-use crate::frontend::v3::blocking;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
+use crate::member::long_work::Work;
 use crate::member::{BackendError, Consistency, View};
 use crate::proto::v3::etcdserverpb::LeaseGrantRequest;
 use crate::store::Node;
@@ -40,7 +39,6 @@ const WITHDRAWAL_ATTEMPTS: usize = 8;
 #[derive(Clone)]
 pub(super) struct Queue {
     pub(super) keys: KeyRange,
-    client: ClientId,
 }
 
 /// The key of a client in a queue.
@@ -52,23 +50,29 @@ pub(super) struct Place {
 }
 
 impl Queue {
-    pub(super) fn named(call: &Call, name: &[u8]) -> Self {
-        Self { keys: KeyRange::prefix([name, b"/"].concat().into()), client: call.connection.id() }
+    pub(super) fn named(name: &[u8]) -> Self {
+        Self { keys: KeyRange::prefix([name, b"/"].concat().into()) }
     }
 
     pub(super) fn allows_read(&self, permit: &Permit) -> bool {
         permit.allows_range(Access::Read, self.keys.start(), self.keys.end().map_or(b"\0", |end| end))
     }
 
-    pub(super) async fn owner(&self, view: &Arc<View>) -> Result<Option<Arc<Node>>> {
+    pub(super) async fn owner(&self, call: &Call, view: &Arc<View>) -> Result<Option<Arc<Node>>> {
         let (keys, view) = (self.keys.clone(), Arc::clone(view));
-        let oldest = move || Ok(view.store.pairs(&keys).min_by_key(|node| node.create_revision()).cloned());
-        blocking::unless(self.client, false, oldest).await
+        let oldest =
+            move |_: &_| Ok(view.store.pairs(&keys).min_by_key(|node| node.create_revision()).cloned());
+        call.compute(Work::Long, oldest).await
     }
 
-    async fn predecessor(&self, view: &Arc<View>, create_revision: i64) -> Result<Option<Arc<Node>>> {
+    async fn predecessor(
+        &self,
+        call: &Call,
+        view: &Arc<View>,
+        create_revision: i64,
+    ) -> Result<Option<Arc<Node>>> {
         let (keys, view) = (self.keys.clone(), Arc::clone(view));
-        blocking::unless(self.client, false, move || {
+        call.compute(Work::Long, move |_| {
             let older = view.store.pairs(&keys).filter(|node| node.create_revision() < create_revision);
             Ok(older.max_by_key(|node| node.create_revision()).cloned())
         })
@@ -175,7 +179,7 @@ impl Queue {
             {
                 return Ok(None);
             }
-            let Some(predecessor) = self.predecessor(&view, place.create_revision).await? else {
+            let Some(predecessor) = self.predecessor(call, &view, place.create_revision).await? else {
                 return Ok(Some(view.store.revision()));
             };
             changes.add(&view.store, 0, KeyRange::single(predecessor.key.to_bytes()), 0);

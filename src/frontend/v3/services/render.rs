@@ -11,7 +11,7 @@ use pb::response_op::Response;
 use std::sync::Arc;
 use tonic::Status;
 
-pub(super) use crate::frontend::v3::responder::SMALL_RESPONSE_BYTES;
+pub(super) use crate::member::long_work::SMALL_RESPONSE_BYTES;
 
 /// Upper bound of the numbers and tags of an encoded pair, in bytes.
 const PAIR_BYTES: usize = 64;

@@ -9,11 +9,11 @@ use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::statistics::counters::WatcherCount;
-use crate::frontend::v3::blocking;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::frontend::v3::responder::memory_bytes;
+use crate::member::long_work::Work;
 use crate::member::{BackendError, Consistency, Handle, WatchStream};
 use crate::proto::v3::etcdserverpb::{self as pb, WatchResponse};
 use crate::store::v3::{Error, KeyRange, WatchItem};
@@ -253,8 +253,8 @@ impl Session {
             let (call, mut moved) = (self.call.clone(), std::mem::take(buffer));
             let (client, bytes) = (call.connection.id(), memory_bytes(&call, delivery.bytes));
             let memory = Box::pin(call.app.client_memory.for_response(client, bytes)).await;
-            let render = move || Ok((delivery.render(&call, options, &mut moved)?, delivery, moved));
-            (rendered, delivery, *buffer) = Box::pin(blocking::unless(client, false, render)).await?;
+            let render = move |_: &_| Ok((delivery.render(&call, options, &mut moved)?, delivery, moved));
+            (rendered, delivery, *buffer) = Box::pin(self.call.compute(Work::Long, render)).await?;
             buffer.memory = (buffer.count > 0).then(|| Box::new(memory));
         }
         watch.is_idle &= rendered == Rendered::Nothing;
