@@ -43,6 +43,7 @@ impl From<Error> for Status {
     fn from(error: Error) -> Self {
         let code = match error {
             Error::NotStarted => Code::Unavailable,
+            Error::Undecodable => Code::Internal,
             Error::Cancelled => Code::Cancelled,
             Error::Compacted | Error::FutureRevision => Code::OutOfRange,
             Error::LeaseNotFound => Code::NotFound,

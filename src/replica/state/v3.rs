@@ -19,7 +19,7 @@ impl State {
     }
 
     pub(super) fn write_v3(&mut self, write: WriteV3, changes: &mut Changes) -> Result<Applied, Error> {
-        let write = codec_v3::decode(write).ok_or(Error::EmptyKey)?;
+        let write = codec_v3::decode(write).ok_or(Error::Undecodable)?;
         if self.auth.enabled && write.auth_revision.is_some_and(|revision| revision != self.auth.revision) {
             return Err(Error::RightsChanged);
         }

@@ -53,6 +53,9 @@ pub enum Error {
     TooManyOps,
     #[error("etcdserver: request is too large")]
     TooLarge,
+    /// The log entry has no valid command. All members skip it.
+    #[error("etcdserver: the command in the log cannot be decoded")]
+    Undecodable,
     /// Nobody waits for the result of a read any longer.
     #[error("context canceled")]
     Cancelled,
