@@ -21,7 +21,8 @@ fn main() -> ExitCode {
         Ok(args) => args,
         Err(arg) => return usage(&format!("{} is not UTF-8", arg.display())),
     };
-    // The parser refuses a setting with a replaced byte. Without `ETCD_DATA_DIR`, a member would start empty.
+    // A value that is not UTF-8 gets a replacement character, which the parser refuses. Skipping the
+    // variable would be dangerous: without its `ETCD_DATA_DIR`, a member starts empty.
     let env = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())));
     match parse(args, env, &read_text) {

@@ -26,7 +26,7 @@ pub(super) fn available() -> u64 {
 /// Like [`available`], but only with `memory.max`. The former default quota was half of this.
 pub(super) fn available_by_max() -> u64 {
     let read = |path: &Path| fs::read_to_string(path).ok();
-    machine().min(lowest_limit(&read, "", "memory.max", ""))
+    machine().min(lowest_limit(&read, &V2_MAX))
 }
 
 fn machine() -> u64 {
@@ -36,21 +36,35 @@ fn machine() -> u64 {
 
 type ReadFile<'a> = &'a dyn Fn(&Path) -> Option<String>;
 
-/// Returns the lowest limit of this process in cgroup v2 and v1.
-fn group_limit(read: ReadFile) -> u64 {
-    lowest_limit(read, "", "memory.max", "")
-        // Above this limit, the kernel slows the process down until it is useless.
-        .min(lowest_limit(read, "", "memory.high", ""))
-        .min(lowest_limit(read, "memory", "memory.limit_in_bytes", ""))
-        // Includes the parents that a container does not see.
-        .min(lowest_limit(read, "memory", "memory.stat", "hierarchical_memory_limit "))
+/// Where a control group has a limit.
+struct LimitFile {
+    /// Empty for cgroup v2.
+    controller: &'static str,
+    file: &'static str,
+    /// The text before the number.
+    label: &'static str,
 }
 
-/// Returns the lowest number after `label` in a `file` of this process's group and its parents. The
-/// `controller` is empty for cgroup v2.
+const V2_MAX: LimitFile = LimitFile { controller: "", file: "memory.max", label: "" };
+/// Above this limit, the kernel slows the process down until it is useless.
+const V2_HIGH: LimitFile = LimitFile { file: "memory.high", ..V2_MAX };
+const V1_OWN: LimitFile = LimitFile { controller: "memory", file: "memory.limit_in_bytes", label: "" };
+/// Includes the parents that a container does not see.
+const V1_INHERITED: LimitFile =
+    LimitFile { file: "memory.stat", label: "hierarchical_memory_limit ", ..V1_OWN };
+
+/// Returns the lowest limit of this process in cgroup v2 and v1.
+fn group_limit(read: ReadFile) -> u64 {
+    [V2_MAX, V2_HIGH, V1_OWN, V1_INHERITED]
+        .iter()
+        .map(|limit| lowest_limit(read, limit))
+        .fold(u64::MAX, u64::min)
+}
+
+/// Returns the lowest value of a limit in this process's group and its parents.
 ///
 /// In a container, the group of the process may be mounted as the root, which is the last parent.
-fn lowest_limit(read: ReadFile, controller: &str, file: &str, label: &str) -> u64 {
+fn lowest_limit(read: ReadFile, &LimitFile { controller, file, label }: &LimitFile) -> u64 {
     let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
     let group = groups.lines().find_map(|line| {
         let (controllers, group) = line.split_once(':')?.1.split_once(":/")?;

@@ -73,7 +73,10 @@ fn describe(name: &str, command: &Command) -> Man {
     let mut usage = vec![name];
     usage.extend(command.get_arguments().any(|arg| !arg.is_positional()).then_some("[options]"));
     for arg in command.get_positionals().filter(|arg| !arg.is_hide_set()) {
-        usage.push(arg.get_value_names().and_then(<[_]>::first).map_or(arg.get_id().as_str(), |name| name));
+        usage.push(match arg.get_value_names() {
+            Some([placeholder, ..]) => placeholder.as_str(),
+            _ => arg.get_id().as_str(),
+        });
     }
     usage.extend(command.has_subcommands().then_some("command ..."));
     let texts = [command.get_long_about().or(command.get_about()), command.get_after_help()];

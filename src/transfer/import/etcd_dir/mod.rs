@@ -25,7 +25,7 @@ use super::v3::Database;
 use crate::auth::Auth;
 use crate::store::{ClusterTime, Key, Node, Store, StoreBuilder};
 use crate::transfer::report;
-use replay::Replay;
+use replay::{InOrderNames, Replay};
 use snapshot::HISTORY;
 use std::fs::{File, TryLockError};
 use std::io;
@@ -66,17 +66,21 @@ pub(super) fn read(
     let log_files = files::list(&wal, ".wal")?;
     let newest = log_files.last().ok_or_else(|| ImportError::NotEtcd(dir.to_owned()))?;
     let v3 = open_database(&snap.join("db"));
-    let base = v3.iter().flatten().find(|v3| v3.is_v3_only).map_or(0, |v3| v3.applied);
+    // If only v3 is used, the database is a snapshot, and the log is needed only after it.
+    let base = match &v3 {
+        Ok(Some(database)) if database.is_v3_only => database.applied,
+        _ => 0,
+    };
     let (saved, log) = recovery::recover(&files::list(&snap, ".snap")?, &log_files, base, warnings)?;
     warnings.extend(recovery::check_end(&log, allow_damaged_end)?);
 
     let damaged = |reason| ImportError::damaged(dir, reason);
-    let mut replay = Replay::run(saved.store.clone(), &log.entries, true).map_err(damaged)?;
+    let mut replay = Replay::run(saved.store.clone(), &log.entries, InOrderNames::Padded).map_err(damaged)?;
     if matches!(v3, Ok(None))
         && (replay.has_version("2.0.") || replay.has_version("2.1."))
         && replay.in_order > 0
     {
-        replay = Replay::run(saved.store, &log.entries, false).map_err(damaged)?;
+        replay = Replay::run(saved.store, &log.entries, InOrderNames::Plain).map_err(damaged)?;
         warnings.push(
             "the cluster ran etcd 2.0 or 2.1, whose in-order keys (POST) have no leading zeros. New ones will sort \
              before them"

@@ -23,15 +23,22 @@ pub(super) struct Replay {
     pub store: Store,
     /// The time in the last `SYNC` request, if the leader has sent one since there are keys with a TTL.
     pub time: Option<ClusterTime>,
-    /// Whether the names of in-order keys have leading zeros, as since etcd 2.2.
-    pads_names: bool,
+    names: InOrderNames,
     /// Number of requests for in-order keys.
     pub in_order: usize,
 }
 
+/// How etcd names the keys that a POST creates.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum InOrderNames {
+    /// With leading zeros, since etcd 2.2.
+    Padded,
+    Plain,
+}
+
 impl Replay {
-    pub(super) fn run(store: Store, entries: &[Entry], pads_names: bool) -> Result<Self, String> {
-        let mut replay = Self { store, time: None, pads_names, in_order: 0 };
+    pub(super) fn run(store: Store, entries: &[Entry], names: InOrderNames) -> Result<Self, String> {
+        let mut replay = Self { store, time: None, names, in_order: 0 };
         for entry in entries {
             replay
                 .apply(entry.clone())
@@ -50,7 +57,7 @@ impl Replay {
     fn with_name(&mut self, command: Command) -> Command {
         self.in_order += usize::from(matches!(command, Command::CreateInOrder { .. }));
         match command {
-            Command::CreateInOrder { key, value, dir, ttl } if !self.pads_names => {
+            Command::CreateInOrder { key, value, dir, ttl } if self.names == InOrderNames::Plain => {
                 let key = key.child((self.store.index() + 1).to_string().as_bytes());
                 Command::Create { key, value, dir, ttl, refresh: false }
             }
