@@ -28,12 +28,20 @@ use std::process::ExitCode;
 
 /// Runs one command line, given without the program's name.
 ///
-/// Reads the process's environment and writes to its stdout and stderr. Needs a tokio runtime with
-/// time and IO enabled.
-pub async fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
+/// Reads the process's environment and writes to its stdout and stderr. This function is neither
+/// generic nor async, because the program would then compile the whole tool again.
+#[inline(never)]
+pub fn run(args: Vec<OsString>) -> ExitCode {
+    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            eprintln!("Error:  cannot start: {error}");
+            return ExitCode::FAILURE;
+        }
+    };
     let env = |name: &str| std::env::var(name).ok();
     let outcome = match args.into_iter().map(OsString::into_string).collect::<Result<Vec<_>, _>>() {
-        Ok(args) => dispatch::run(&args, &env).await,
+        Ok(args) => runtime.block_on(dispatch::run(&args, &env)),
         Err(arg) => {
             let text = format!("an argument is not valid UTF-8: {}", arg.display());
             Err(Failure::error(BAD_ARGS, text))
