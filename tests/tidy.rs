@@ -128,7 +128,7 @@ fn modules_use_only_allowed_modules() {
 
 #[test]
 fn used_modules_are_found() {
-    assert_eq!(used_modules("use crate::member::Handle;"), BTreeSet::from(["server".to_owned()]));
+    assert_eq!(used_modules("use crate::server::Server;"), BTreeSet::from(["server".to_owned()]));
     assert_eq!(
         used_modules("use crate::{frontend, store::Key};"),
         BTreeSet::from(["frontend".to_owned(), "store".to_owned()])

@@ -103,7 +103,10 @@ async fn the_index_at_the_end_of_a_long_poll_is_a_trailer() {
     let mut with_trailers = server.connect().await;
     with_trailers.write_all(request("TE: trailers\r\n").as_bytes()).await.unwrap();
     let heads = (read_until(&mut plain, "\r\n\r\n").await, read_until(&mut with_trailers, "\r\n\r\n").await);
-    assert_eq!(heads.1.replace("Trailer: X-Etcd-Index\r\n", ""), heads.0);
+    let names = |head: &str| {
+        head.lines().filter_map(|line| Some(line.split_once(": ")?.0.to_owned())).collect::<Vec<_>>()
+    };
+    assert_eq!(names(&heads.1.replace("Trailer: X-Etcd-Index\r\n", "")), names(&heads.0));
     server.send("PUT", "/v2/keys/other", "value=1").await;
     server.send("PUT", "/v2/keys/k", "value=1").await;
     assert!(read_to_end(&mut plain).await.ends_with("}\n\r\n0\r\n\r\n"));

@@ -309,16 +309,12 @@ async fn a_shutdown_ends_long_polls_and_idle_connections() {
 #[tokio::test]
 async fn a_large_listing_is_complete() {
     let server = Server::start(ServeConfig::default()).await;
-    let mut writer = server.connect().await;
     let mut expected = Vec::new();
     for dir in 0..20 {
-        for file in 0..200 {
-            let key = format!("/l/d{dir:02}/f{file:03}");
-            let request = format!("PUT /v2/keys{key}?value={} HTTP/1.1\r\nHost: m\r\n\r\n", "v".repeat(20));
-            writer.write_all(request.as_bytes()).await.unwrap();
-            read_until(&mut writer, "}}\n").await;
-            expected.push(key);
-        }
+        let keys: Vec<_> = (0..200).map(|file| format!("/l/d{dir:02}/f{file:03}")).collect();
+        let written = join_all(keys.iter().map(|key| server.member.set(key, "v".repeat(20), None))).await;
+        assert!(written.iter().all(Result::is_ok));
+        expected.extend(keys);
         server.send("PUT", &format!("/v2/keys/l/d{dir:02}/_hidden/x"), "value=1").await;
         server.send("PUT", &format!("/v2/keys/l/e{dir:02}?dir=true"), "").await;
     }
