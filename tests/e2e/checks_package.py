@@ -15,10 +15,10 @@ NOT_RUN = {
     "cargo install": "tests/installation runs this command.",
     "openssl pkcs12": "It asks for a password at the terminal.",
     "rule_files:": "The check `alerts` uses the rules with Prometheus.",
-    "etcdctl announce": "The check `announce` runs this command.",
-    "etcdctl lock": "The checks `lock-*` run this command.",
-    "etcdctl elect": "The checks `elect-*` run this command.",
-    "etcdctl member promote": "The check `members-standby` promotes a member.",
+    "quoratectl announce": "The check `announce` runs this command.",
+    "quoratectl lock": "The checks `lock-*` run this command.",
+    "quoratectl elect": "The checks `elect-*` run this command.",
+    "quoratectl member promote": "The check `members-standby` promotes a member.",
     "quorate import": "The suites `migration` and `import` run these commands with real etcd servers.",
     "kube-apiserver": "The checks `kubernetes-*` start the API server with these flags.",
     "quorate restore FILE FLAGS": "The check `kubernetes-with-cache` restores a snapshot on three members.",
@@ -121,10 +121,13 @@ def run_cluster(ctx, packages):
     [members] = blocks("Members")
     endpoints = members.splitlines()[0].partition("=")[2]
     network.env["ETCDCTL_ENDPOINTS"] = endpoints
-    network.run("etcdctl set /before 1")
+    network.run("quoratectl set /before 1")
     [look, look_at_member] = blocks("Operating Quorate")
     network.run(look)
     n1.run(look_at_member)
+    [both_apis] = blocks("The v3 API beside v2")
+    printed = network.run(both_apis).split()
+    expect_equal([printed.count(f"/greetings/{api}") for api in ("v2", "v3")], [2, 2], "how many tools list the keys")
     for block in blocks("Restart a member") + blocks("Upgrade"):
         network.run(block)
     n3.power_off()
@@ -139,7 +142,7 @@ def run_cluster(ctx, packages):
 def replace(network, new):
     """Replaces n3, which has failed, with n4."""
     [remove, add, settings, start] = blocks("Replace a dead machine")
-    listed = network.run("etcdctl member list")
+    listed = network.run("quoratectl member list")
     dead = re.search(r"(\w+): name=n3 ", listed)[1]
     network.run(re.sub(r"member remove \w+", f"member remove {dead}", remove))
     printed = network.run(add)
@@ -149,16 +152,16 @@ def replace(network, new):
     expect(not missing, f"`member add` does not print {missing}, but {printed!r}")
     new.write("/etc/default/quorate", settings.encode())
     new.run(start)
-    eventually(lambda: "n4" in network.run("etcdctl member list"), 20, "the new member is listed")
+    eventually(lambda: "n4" in network.run("quoratectl member list"), 20, "the new member is listed")
     eventually(lambda: network.try_run("curl --fail --silent http://10.0.0.4:4001/health").returncode == 0, 60, "n4 is healthy")
-    expect_equal(network.run("etcdctl --endpoints http://10.0.0.4:4001 get /before"), "1\n", "an old key on the new member")
+    expect_equal(network.run("quoratectl --endpoints http://10.0.0.4:4001 get /before"), "1\n", "an old key on the new member")
 
 
 def restore_service(machine):
     """Creates a cluster with a single member from its own daily backup."""
     file = pathlib.Path(machine.run("ls /var/lib/quorate-backup/*.gz").splitlines()[-1])
-    commands = blocks("Back up and restore")[-1].replace("FILE.gz", file.name)
-    machine.run(re.sub(r",n2=\S+", "", commands), timeout=60)
+    machine.run(f"cp {file} /var/lib/quorate.restore")
+    machine.run(re.sub(r",n2=\S+", "", blocks("Restore")[-1]), timeout=60)
     eventually(lambda: machine.try_run("curl --fail --silent http://10.0.0.1:4001/health").returncode == 0, 30, "the restored member is healthy")
     expect_equal(machine.run("quoratectl --endpoints http://10.0.0.1:4001 get /before"), "1\n", "a key from the backup")
 
@@ -177,7 +180,8 @@ def use(network, member):
     [example] = blocks("Check a configuration")
     command, _, printed = example.partition("\n")
     expect_equal(member.run(command.removeprefix("$ ")), printed, f"the output of {command!r}")
-    [backup, timer, restore, _] = blocks("Back up and restore")
+    [backup, _, timer] = blocks("Back up")
+    [restore, _] = blocks("Restore")
     printed = network.run(backup)
     expect("/before" in printed.splitlines(), f"the backup does not contain the key: {printed!r}")
     network.run(restore)
@@ -188,7 +192,8 @@ def use(network, member):
 @check("documented-completely")
 def completely(ctx):
     """Each block of commands or settings is run by a check, or listed in `NOT_RUN`."""
-    source = "".join((pathlib.Path(__file__).parent / name).read_text() for name in ("checks_documented.py", "checks_package.py"))
+    names = ("checks_documented.py", "checks_package.py", "checks_runbooks.py")
+    source = "".join((pathlib.Path(__file__).parent / name).read_text() for name in names)
     for section in re.split(r"^(?=#+ )", MANUAL, flags=re.MULTILINE)[1:]:
         heading = section.splitlines()[0].lstrip("# ")
         if f'blocks("{heading}")' in source:
@@ -206,4 +211,4 @@ def firewall(network, machine):
     reach = "curl --silent --max-time 2 --output /dev/null http://10.0.0.1:{}/version"
     expect_equal(network.try_run(reach.format(4001)).returncode, 0, "exit code for the client port")
     expect_equal(network.try_run(reach.format(7001)).returncode, 28, "exit code for the peer port, which must time out")
-    eventually(lambda: network.try_run("etcdctl cluster-health").returncode == 0, 10, "a healthy cluster behind the firewall")
+    eventually(lambda: network.try_run("quoratectl cluster-health").returncode == 0, 10, "a healthy cluster behind the firewall")

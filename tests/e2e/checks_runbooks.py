@@ -1,0 +1,194 @@
+"""Runs the commands of the recovery pages on machines with systemd, and checks the data of both APIs afterwards."""
+
+import json
+import pathlib
+import re
+
+from checking import CheckFailed, check, eventually, expect, expect_equal
+from checks_documented import MANUAL, blocks
+from machines import Machine, Network
+from programs import v3_directory
+
+DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
+# What a recovery adds to indexes and revisions.
+JUMP = 1_000_000_000
+
+
+def for_machine(commands, number):
+    """Changes the commands or settings of n1 to those of another machine. The list of all members stays."""
+    return re.sub(r"(?<!n1=http://)10\.0\.0\.1\b", f"10.0.0.{number}", commands).replace("-name n1", f"-name n{number}")
+
+
+def as_new_member(commands, number):
+    """Changes the commands that add n4 to those that add another machine."""
+    return commands.replace("n4", f"n{number}").replace("10.0.0.4", f"10.0.0.{number}")
+
+
+class Site:
+    """Machines with the program and its service, and the workstation of their operator."""
+
+    def __init__(self, ctx):
+        self.ctx, self.network, self.machines = ctx, Network(ctx), {}
+        self.program = ctx.dir / "quorate"
+        done = ctx.run("strip", "-o", self.program, ctx.programs["quorate"])
+        expect_equal(done.returncode, 0, f"strip: {done.stderr}")
+
+    def boot(self, number):
+        machine = self.machines[number] = Machine(self.ctx, f"n{number}")
+        self.network.connect(machine, number)
+        machine.copy(self.program, "/usr/bin/quorate")
+        machine.copy(DEPLOY / "quorate.service", "/usr/lib/systemd/system/quorate.service")
+        machine.copy(DEPLOY / "quorate.sysusers", "/usr/lib/sysusers.d/quorate.conf")
+        machine.run("chmod 755 /usr/bin/quorate; systemd-sysusers quorate.conf; systemctl daemon-reload")
+        return machine
+
+    def form(self, settings, port=4001):
+        for number in (1, 2, 3):
+            self.boot(number).write("/etc/default/quorate", for_machine(settings, number).encode())
+            self.machines[number].run("systemctl start --no-block quorate")
+        self.wait_healthy(1, 2, 3, port=port)
+
+    def wait_healthy(self, *numbers, port=4001):
+        for number in numbers:
+            wait = f"until curl --fail --silent http://10.0.0.{number}:{port}/health; do sleep 0.2; done"
+            if self.network.try_run(f"timeout 50 bash -c '{wait}'").returncode != 0:
+                log = self.machines[number].run("systemctl status quorate || true")
+                raise CheckFailed(f"n{number} is not healthy: {log}")
+
+    def try_ask(self, number, commands):
+        """Runs commands on the workstation, with one member as the endpoint."""
+        return self.network.try_run(f"export ETCDCTL_ENDPOINTS=http://10.0.0.{number}:4001\n{commands}")
+
+    def ask(self, number, commands):
+        return self.network.run(f"export ETCDCTL_ENDPOINTS=http://10.0.0.{number}:4001\n{commands}")
+
+    def v3(self, number, arguments):
+        return json.loads(self.ask(number, f"etcdctl --write-out json {arguments}"))
+
+    def join(self, number, through_v3):
+        """Adds a machine through n1, with the settings that the command prints and the addresses in the manual."""
+        [_, add, settings, start] = blocks("Replace a dead machine")
+        if through_v3:
+            [add, settings] = blocks("Replace it through v3")
+        printed = re.findall(r"^ETCD_.*\n", self.ask(1, as_new_member(add, number)), re.MULTILINE)
+        addresses = re.findall(r"^\w+(?:ADDR|URLS)=.*\n", as_new_member(settings, number), re.MULTILINE)
+        self.machines[number].write("/etc/default/quorate", "".join(printed + addresses).encode())
+        self.machines[number].run(start)
+        self.wait_healthy(number)
+
+
+class Data:
+    """A key of v2, a hidden one, a path of v3, and a flat key with a lease."""
+
+    def __init__(self, site):
+        self.site = site
+        self.lease = site.v3(1, "lease grant 3600")["ID"]
+        site.ask(1, f"quoratectl set /v2 a; quoratectl set /_hidden b; etcdctl put /v3 c; etcdctl put flat d --lease {self.lease:x}")
+        self.kvs = site.v3(1, "get --prefix ''")["kvs"]
+        expect_equal([kv.get("lease") for kv in self.kvs], [None, None, self.lease], "the leases of the keys that v3 sees")
+
+    def expect_on(self, *numbers):
+        """Checks that these machines are all voters, have the data, and accept writes."""
+        for number in numbers:
+            members = self.site.v3(number, "member list")["members"]
+            voters = sorted(member["name"] for member in members if not member.get("isLearner"))
+            expect_equal((voters, len(members)), ([f"n{n}" for n in numbers], len(numbers)), f"the members that n{number} lists")
+            expect_equal(self.site.v3(number, "get --prefix ''")["kvs"], self.kvs, f"the keys of v3 on n{number}")
+            values = self.site.ask(number, "for key in /v2 /_hidden /v3; do quoratectl --no-sync get $key; done")
+            expect_equal(values, "a\nb\nc\n", f"the keys of v2 on n{number}")
+            expect(self.site.v3(number, f"lease timetolive {self.lease:x}")["ttl"] > 3000, f"the lease has ended on n{number}")
+            self.site.ask(number, "etcdctl put /new 1; quoratectl --no-sync rm /new")
+
+    def expect_jumps(self, count):
+        """Checks that indexes and revisions have grown by `count` recoveries, and that watchers must read again."""
+        revision = self.site.v3(1, "get /v2")["header"]["revision"]
+        written = json.loads(self.site.ask(1, "curl --fail --silent -X PUT $ETCDCTL_ENDPOINTS/v2/keys/_index"))
+        expect_equal((revision // JUMP, written["node"]["modifiedIndex"] // JUMP), (count, count), "the jumps of revision and index")
+        expect_error(self.site.try_ask(1, "etcdctl watch /v2 --rev 2"), "required revision has been compacted")
+        watched = json.loads(self.site.ask(1, 'curl --silent "$ETCDCTL_ENDPOINTS/v2/keys/v2?wait=true&waitIndex=2"'))
+        expect_equal(watched.get("errorCode"), 401, "the error of an old watch of v2")
+
+
+def expect_error(done, text):
+    expect(done.returncode != 0 and text in done.stderr, f"expected the error {text!r}: {done.stdout!r} {done.stderr!r}")
+    expect(f"`{text}`" in MANUAL, f"the manual does not explain {text!r}")
+
+
+def replace_dead_machine(site, data):
+    """Replaces n3 with n4, through v3. The check `packages` does that through v2."""
+    [remove, *_] = blocks("Replace a dead machine")
+    [dead] = [member["ID"] for member in site.v3(1, "member list")["members"] if member["name"] == "n3"]
+    site.machines[3].power_off()
+    eventually(lambda: site.try_ask(1, "etcdctl del /nothing").returncode == 0, 30, "a write without n3")
+    site.ask(1, re.sub(r"quoratectl member remove \w+", f"etcdctl --command-timeout 20s member remove {dead:x}", remove))
+    site.boot(4)
+    site.join(4, through_v3=True)
+    data.expect_on(1, 2, 4)
+
+
+def lose_quorum(site, data):
+    """n1 continues alone, and the machines n2 and n4 join it as new members."""
+    [inspect, force, look, unforce, move] = blocks("Recover after a lost quorum")
+    site.machines[2].run("systemctl stop quorate")
+    site.ask(1, "etcdctl --command-timeout 20s put /late 1; etcdctl del /late")
+    site.machines[4].run("systemctl stop quorate")
+    expect_error(site.try_ask(1, "etcdctl --command-timeout 1s get /v3"), "context deadline exceeded")
+    expect_equal(site.ask(1, "etcdctl get --consistency=s /v3"), "/v3\nc\n", "a serializable read without a quorum")
+
+    def last_entry(number):
+        index, term = re.search(r"last (\d+) \(term (\d+)\)", site.machines[number].run(inspect)).groups()
+        return int(term), int(index)
+
+    expect(last_entry(1) > last_entry(2), "`quorate check` does not show that n2 is behind")
+    site.machines[1].run(force)
+    site.network.run(look)
+    site.machines[1].run(unforce)
+    data.expect_on(1)
+    for number in (2, 4):
+        site.machines[number].run(move)
+        site.join(number, through_v3=number == 4)
+    # If the setting was still there, this would remove the new members.
+    site.machines[1].run("systemctl restart quorate")
+    site.wait_healthy(1, 2, 4)
+    data.expect_on(1, 2, 4)
+    data.expect_jumps(1)
+
+
+def restore(site, data, file, jumps):
+    """Restores the machines n1, n2 and n4. n4 has lost its disk."""
+    [_, commands] = blocks("Restore")
+    numbers = (1, 2, 4)
+    site.ask(1, "etcdctl put /after-the-backup 1")
+    for number in numbers:
+        site.machines[number].run("systemctl stop quorate")
+    site.machines[4].run("rm -r /var/lib/quorate")
+    for number in numbers:
+        site.machines[number].copy(site.ctx.dir / file, "/var/lib/quorate.restore")
+        site.machines[number].run(for_machine(commands, number).replace("n3=http://10.0.0.3", "n4=http://10.0.0.4"))
+    site.wait_healthy(*numbers)
+    data.expect_on(*numbers)
+    data.expect_jumps(jumps)
+
+
+@check("documented-recovery", timeout=400)
+def recovery(ctx):
+    site = Site(ctx)
+    site.form(blocks("Form a cluster")[0])
+    data = Data(site)
+    replace_dead_machine(site, data)
+    lose_quorum(site, data)
+    [backup, snapshot, _] = blocks("Back up")
+    site.network.run(backup)
+    restore(site, data, "keys.gz", jumps=2)
+    site.network.run(snapshot)
+    restore(site, data, "keys.db", jumps=3)
+
+
+@check("documented-ports-of-etcd-3")
+def ports_of_etcd_3(ctx):
+    [settings, look] = blocks("With the ports of etcd 3")
+    site = Site(ctx)
+    site.form(settings, port=2379)
+    site.machines[2].copy(v3_directory() / "etcdctl", "/tmp/etcdctl")
+    printed = site.machines[2].run(f"chmod 755 /tmp/etcdctl; PATH=/tmp; exec 2>&1; {look}")
+    expect_equal(printed.count(":2379 is healthy"), 3, f"healthy members in {printed!r}")
