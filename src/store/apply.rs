@@ -184,7 +184,7 @@ impl Store {
         let index = self.index + 1;
         let key = old.map_or_else(|| key.compact(), |old| old.key.clone());
         if old.is_none() {
-            self.create_parents(&key, index, false);
+            self.nodes.create_parents(&key, index, false);
         }
         let dir = value.is_none();
         // A file replaces the flat key with its name.
@@ -232,19 +232,6 @@ impl Store {
 
     pub(super) fn add_revision(&mut self, time: ClusterTime, changes: ChangeList) -> Arc<Revision> {
         self.revisions.push(time, changes, self.history.limits())
-    }
-
-    /// Creates the missing directories above a key.
-    pub(super) fn create_parents(&mut self, key: &Key, index: u64, by_v3: bool) {
-        let missing: Vec<Key> = key
-            .ancestors()
-            .rev()
-            .take_while(|ancestor| !ancestor.is_root() && self.nodes.get(ancestor).is_none())
-            .collect();
-        for key in missing.into_iter().rev() {
-            let dir = Node { v3: Fields { by_v3, ..Fields::default() }, ..Node::directory(key, index) };
-            self.nodes.insert(Arc::new(dir));
-        }
     }
 
     /// Changes the value and deadline of a file. A refresh changes the deadline only.

@@ -93,22 +93,33 @@ pub(super) struct Cursor<'a> {
     /// The position in the current part, and its end.
     current: Option<(Iter<'a, ByKey>, Vec<u8>)>,
     postponed: Vec<Part>,
+    /// The last node within the directory of the last search, and the node after it.
+    boundary: Option<(&'a Arc<Node>, Option<&'a Arc<Node>>)>,
 }
 
 impl<'a> Cursor<'a> {
     pub(super) fn new(tree: &'a Tree<ByKey>, start: &[u8]) -> Self {
-        Self { tree, current: None, postponed: parts_from(tree, start) }
+        Self { tree, current: None, postponed: parts_from(tree, start), boundary: None }
     }
 
     /// Whether the directory that was returned last has neighbours.
-    fn has_neighbours(&self, dir: &[u8]) -> bool {
-        let next_byte = |node: &Arc<Node>| node.key.as_bytes().strip_prefix(dir)?.first().copied();
+    fn has_neighbours(&mut self, dir: &[u8]) -> bool {
+        let next_byte = |node: &Arc<Node>| {
+            let path = node.key.as_bytes();
+            path.get(dir.len()).copied().filter(|_| key::common_prefix_len(dir, path) == dir.len())
+        };
         let is_outside = |node: &&Arc<Node>| next_byte(node) != Some(b'/');
         let near = self.current.as_ref().map_or(&[][..], |(nodes, _)| nodes.rest_of_leaf());
-        let after_content = if near.last().as_ref().is_some_and(is_outside) {
-            near.iter().find(is_outside)
-        } else {
-            self.tree.range(Bound::Included(&[dir, b"\0"].concat())).next()
+        let after_content = match self.boundary {
+            // Nested directories often end together.
+            Some((last, after)) if !is_outside(&last) && after.is_none_or(|node| is_outside(&node)) => after,
+            _ if near.last().as_ref().is_some_and(is_outside) => near.iter().find(is_outside),
+            _ => {
+                let end = [dir, b"\0"].concat();
+                let after = self.tree.range(Bound::Included(&end)).next();
+                self.boundary = self.tree.before(&end).map(|last| (last, after));
+                after
+            }
         };
         after_content.and_then(next_byte).is_some_and(|byte| byte < b'/')
     }

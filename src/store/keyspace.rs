@@ -6,7 +6,8 @@
 
 use super::btree::{Iter, Order, Run, Span, Totals, Tree};
 use super::byte_order;
-use super::event::{NODE_BYTES, Node};
+use super::emptied::Emptied;
+use super::event::{Fields, NODE_BYTES, Node};
 use super::key::{self, Key};
 use super::key_range::KeyRange;
 use super::orders::{ByBytes, ByDeadline, ByKey, ByLease};
@@ -91,16 +92,40 @@ impl Keyspace {
     }
 
     /// Returns the reason why there is no node at `key`.
-    ///
-    /// The parent of every node exists, so a binary search finds the last ancestor that exists.
     fn missing(&self, key: &Key) -> Missing {
-        let path: Vec<Key> = key.ancestors().skip(1).collect();
-        let existing = path.partition_point(|ancestor| self.get(ancestor).is_some());
-        let last = existing.checked_sub(1).and_then(|last| self.get(&path[last]));
-        match last {
-            Some(file) if !file.dir => Missing::BelowFile(file.key.clone()),
-            _ => Missing::At(path.get(existing).unwrap_or(key).clone()),
+        match self.existing_part(key) {
+            (_, Some(file)) => Missing::BelowFile(file.key.clone()),
+            (length, None) => Missing::At(key.ancestor(length).child_towards(key)),
         }
+    }
+
+    /// The length of the last ancestor of `key` that exists, and its node if it is a file.
+    ///
+    /// The parent of every node exists, so this ancestor contains the node before `key`.
+    fn existing_part(&self, key: &Key) -> (usize, Option<&Arc<Node>>) {
+        let path = key.as_bytes();
+        let Some(before) = self.nodes.before(path) else { return (0, None) };
+        let common = key::common_prefix_len(before.key.as_bytes(), path);
+        if common == before.key.as_bytes().len() && path[common] == b'/' {
+            return (common, Some(before).filter(|node| !node.dir));
+        }
+        (path[..common].iter().rposition(|byte| *byte == b'/').unwrap_or(0), None)
+    }
+
+    /// Creates the missing directories above a key.
+    pub(super) fn create_parents(&mut self, key: &Key, index: u64, by_v3: bool) {
+        /// Inserting a chain of directories takes about as long as inserting this many.
+        const SHORT_CHAIN: usize = 3;
+        let path = key.as_bytes();
+        let ends = (self.existing_part(key).0 + 1..path.len()).filter(|end| path[*end] == b'/');
+        let v3 = Fields { by_v3, ..Fields::default() };
+        let dirs = ends.map(|end| Arc::new(Node { v3, ..Node::directory(key.ancestor(end), index) }));
+        let dirs: Vec<_> = dirs.collect();
+        if dirs.len() <= SHORT_CHAIN {
+            return dirs.into_iter().for_each(|dir| self.insert(dir));
+        }
+        self.bytes += Totals::of_all(&dirs).bytes;
+        self.nodes.splice(dirs);
     }
 
     /// Inserts a node, or replaces the one with its key in the same tree.
@@ -140,17 +165,11 @@ impl Keyspace {
     /// for them. For many keys, this is much faster than removing them one by one.
     pub(super) fn remove_pairs(&mut self, keys: &KeyRange, select: impl Fn(&Node) -> bool) -> Removed {
         let (prefix, tree) = (keys.common_prefix(), self.nodes.clone());
-        // The walk goes backwards, so it reaches a directory right after its descendants.
-        let (mut kept, mut removed): (Option<&Node>, Option<&Node>) = (None, None);
-        let (rest, mut runs) = tree.without((Some(prefix), key::after_prefix(prefix).as_deref()), |node| {
-            let holds = |last: Option<&Node>| last.is_some_and(|last| node.key.contains(&last.key));
-            let selected =
-                if node.dir { node.v3.by_v3 && holds(removed) && !holds(kept) } else { select(node) };
-            *(if selected { &mut removed } else { &mut kept }) = Some(node);
-            selected
-        });
+        let mut emptied = Emptied::new(&select);
+        let (rest, mut runs) =
+            tree.without((Some(prefix), key::after_prefix(prefix).as_deref()), &mut emptied);
         self.nodes = rest;
-        if let Some(first) = removed {
+        if let Some(first) = emptied.removed {
             self.remove_empty_parents(&first.key);
         }
         let span = (Some(&keys.start()[..]), keys.end().map(|end| &end[..]));
@@ -215,10 +234,12 @@ impl Keyspace {
         let totals: Totals = runs.iter().map(|run| run.totals()).sum();
         self.bytes -= totals.bytes;
         self.replaced_bytes += totals.memory_bytes();
-        let nodes = || runs.iter().flat_map(|run| run.nodes());
-        let expiring = nodes().filter(|node| node.deadline.is_some());
+        let nodes = |count: fn(Totals) -> usize| {
+            runs.iter().filter(move |run| count(run.totals()) > 0).flat_map(|run| run.nodes())
+        };
+        let expiring = nodes(|totals| totals.expiring).filter(|node| node.deadline.is_some());
         let mut pages = remove_from_index(&mut self.expiring, totals.expiring, expiring, &is_removed);
-        let leased = nodes().filter(|node| node.lease() != 0);
+        let leased = nodes(|totals| totals.leased).filter(|node| node.lease() != 0);
         pages.extend(remove_from_index(&mut self.leased, totals.leased, leased, &is_removed));
         Removed::new(runs, pages, totals)
     }

@@ -23,6 +23,7 @@ mod builder;
 mod byte_order;
 mod command;
 mod digest;
+mod emptied;
 mod error;
 mod event;
 mod expire;

@@ -46,8 +46,8 @@ impl Removed {
     /// The keys in byte order. The first call may have to sort them.
     pub fn pairs(&self) -> &[Arc<Node>] {
         self.sorted.get_or_init(|| {
-            let nodes = self.runs.iter().flat_map(|run| run.nodes());
-            let mut pairs: Vec<_> = nodes.filter(|node| !node.dir).cloned().collect();
+            let mut pairs = Vec::with_capacity(self.len());
+            self.runs.iter().for_each(|run| run.add_pairs_to(&mut pairs));
             pairs.sort_by(|left, right| left.key.as_bytes().cmp(right.key.as_bytes()));
             pairs
         })

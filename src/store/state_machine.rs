@@ -25,7 +25,8 @@ pub struct Outcome {
     /// [`WatcherHub`](super::WatcherHub) uses it to find out which watched keys were removed. It
     /// keeps the removed nodes in memory, so drop it after the watchers were notified.
     pub before_removal: Option<Box<Store>>,
-    /// The nodes below that directory. Dropped after `before_removal`, so that it frees them.
+    /// The nodes below that directory, or those of a v3 command that ends with this event. Dropped after
+    /// `before_removal` and after the new state is published, so that it frees them.
     pub removed: Option<Arc<Removed>>,
     /// The revision that a v2 command or an expiry has created.
     pub revision: Option<Arc<Revision>>,

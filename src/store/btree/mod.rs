@@ -29,6 +29,7 @@ mod iter;
 mod order;
 mod page;
 mod prune;
+mod splice;
 #[cfg(test)]
 mod tests;
 mod totals;
@@ -36,6 +37,6 @@ mod tree;
 
 pub(super) use iter::Iter;
 pub(super) use order::Order;
-pub(super) use prune::{Run, Span};
+pub(super) use prune::{Run, Select, Span};
 pub(super) use totals::Totals;
 pub(super) use tree::Tree;

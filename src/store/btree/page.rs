@@ -41,8 +41,8 @@ pub(super) struct Branch<O: Order> {
     /// One separator between each pair of neighbouring children.
     pub(super) separators: ArrayVec<O::Separator, SLOTS>,
     pub(super) children: ArrayVec<Page<O>, SLOTS>,
-    counted: usize,
-    totals: Totals,
+    pub(super) counted: usize,
+    pub(super) totals: Totals,
 }
 
 impl<O: Order> Default for Leaf<O> {
@@ -118,7 +118,7 @@ impl<O: Order> Branch<O> {
     }
 
     /// Inserts a page to the right of a child.
-    fn insert(&mut self, child: usize, separator: O::Separator, right: Page<O>) {
+    pub(super) fn insert(&mut self, child: usize, separator: O::Separator, right: Page<O>) {
         self.separators.insert(child, separator);
         self.keys.insert::<O>(child, |slot| O::separator_key(&self.separators[slot]));
         self.counted += right.counted();

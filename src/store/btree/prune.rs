@@ -1,6 +1,6 @@
 //! Removes many nodes in one walk.
 //!
-//! A leaf that loses all its nodes is detached as a whole. Its nodes are only read: changing a
+//! A page that loses all its nodes is detached as a whole. Its nodes are only read: changing a
 //! million reference counts, or freeing the nodes, takes many times longer. If a span loses all its
 //! nodes, the pages within it are not even read.
 
@@ -24,6 +24,8 @@ pub(in crate::store) type Run = Arc<dyn Nodes>;
 pub(in crate::store) trait Nodes: Debug + Send + Sync {
     fn nodes(&self) -> Box<dyn Iterator<Item = &Arc<Node>> + '_>;
     fn totals(&self) -> Totals;
+    /// Appends the nodes that are no directories.
+    fn add_pairs_to(&self, pairs: &mut Vec<Arc<Node>>);
 }
 
 impl<O: Order> Nodes for Page<O> {
@@ -33,6 +35,15 @@ impl<O: Order> Nodes for Page<O> {
 
     fn totals(&self) -> Totals {
         Self::totals(self)
+    }
+
+    fn add_pairs_to(&self, pairs: &mut Vec<Arc<Node>>) {
+        let count = self.totals().files + self.totals().flat;
+        match self {
+            _ if count == 0 => {}
+            Self::Leaf(leaf) => pairs.extend(leaf.nodes.iter().filter(|node| !node.dir).take(count).cloned()),
+            Self::Branch(branch) => branch.children.iter().for_each(|child| child.add_pairs_to(pairs)),
+        }
     }
 }
 
@@ -44,6 +55,26 @@ impl Nodes for Vec<Arc<Node>> {
     fn totals(&self) -> Totals {
         Totals::of_all(self)
     }
+
+    fn add_pairs_to(&self, pairs: &mut Vec<Arc<Node>>) {
+        pairs.extend(self.iter().filter(|node| !node.dir).cloned());
+    }
+}
+
+/// Chooses the nodes to remove. It gets them in descending order.
+pub(in crate::store) trait Select<'a> {
+    fn node(&mut self, node: &'a Node) -> bool;
+
+    /// A shortcut that chooses all nodes of a leaf. After `false`, [`Self::node`] gets each of them.
+    fn leaf(&mut self, _: &'a [Arc<Node>], _: Totals) -> bool {
+        false
+    }
+}
+
+impl<'a, F: FnMut(&'a Node) -> bool> Select<'a> for F {
+    fn node(&mut self, node: &'a Node) -> bool {
+        self(node)
+    }
 }
 
 impl<O: Order> Page<O> {
@@ -52,16 +83,28 @@ impl<O: Order> Page<O> {
     pub(super) fn without<'a>(
         &'a self,
         span: Span<O::Key<'_>>,
-        select: &mut Option<impl FnMut(&'a Node) -> bool>,
+        select: &mut Option<impl Select<'a>>,
         runs: &mut Vec<Run>,
     ) -> Option<Self> {
-        if select.is_none() && matches!(span, (None, None)) {
+        let is_chosen = matches!(span, (None, None))
+            && select.as_mut().is_none_or(
+                |select| matches!(self, Self::Leaf(leaf) if select.leaf(&leaf.nodes, self.totals())),
+            );
+        if is_chosen {
             runs.push(Arc::new(self.clone()));
             return Some(Self::Leaf(Arc::default()));
         }
         match self {
             Self::Leaf(leaf) => Some(Self::Leaf(Arc::new(leaf.without(span, select, runs)?))),
-            Self::Branch(branch) => Some(Self::Branch(Arc::new(branch.without(span, select, runs)?))),
+            Self::Branch(branch) => {
+                let earlier = runs.len();
+                let rest = branch.without(span, select, runs)?;
+                if rest.children.is_empty() {
+                    runs.truncate(earlier);
+                    runs.push(Arc::new(self.clone()));
+                }
+                Some(Self::Branch(Arc::new(rest)))
+            }
         }
     }
 }
@@ -70,13 +113,13 @@ impl<O: Order> Leaf<O> {
     fn without<'a>(
         self: &'a Arc<Self>,
         (start, end): Span<O::Key<'_>>,
-        select: &mut Option<impl FnMut(&'a Node) -> bool>,
+        select: &mut Option<impl Select<'a>>,
         runs: &mut Vec<Run>,
     ) -> Option<Self> {
         let slot = |key| self.find(key).unwrap_or_else(|slot| slot);
         let mut selected = [false; SLOTS];
         for slot in (start.map_or(0, slot)..end.map_or(self.nodes.len(), slot)).rev() {
-            selected[slot] = select.as_mut().is_none_or(|select| select(&self.nodes[slot]));
+            selected[slot] = select.as_mut().is_none_or(|select| select.node(&self.nodes[slot]));
         }
         let selected = &selected[..self.nodes.len()];
         if !selected.contains(&true) {
@@ -102,7 +145,7 @@ impl<O: Order> Branch<O> {
     fn without<'a>(
         &'a self,
         (start, end): Span<O::Key<'_>>,
-        select: &mut Option<impl FnMut(&'a Node) -> bool>,
+        select: &mut Option<impl Select<'a>>,
         runs: &mut Vec<Run>,
     ) -> Option<Self> {
         let first = start.map_or(0, |key| self.child_of(key));

@@ -106,6 +106,14 @@ fn behaves_like_a_btree_map_and_leaves_older_versions_unchanged() {
             if rng.random_range(0..10) < removes {
                 let old = tree.remove(key.as_bytes()).map(|node| node.modified);
                 assert_eq!(old, model.remove(&key), "seed {seed}, step {step}");
+            } else if rng.random_ratio(1, 100) {
+                // Neighbours below `key`, and one node elsewhere.
+                let below = (0..rng.random_range(0..300)).map(|at| key.child(format!("{at}").as_bytes()));
+                let mut new: Model = below.map(|key| (key, step)).collect();
+                new.insert(random_key(&mut rng, shapes[0]), step);
+                new.retain(|key, _| !model.contains_key(key));
+                tree.splice(new.keys().map(|key| node(key, step)).collect());
+                model.extend(new);
             } else {
                 let old = tree.insert(node(&key, step)).map(|node| node.modified);
                 assert_eq!(old, model.insert(key.clone(), step), "seed {seed}, step {step}");
@@ -113,6 +121,12 @@ fn behaves_like_a_btree_map_and_leaves_older_versions_unchanged() {
             let wanted = random_key(&mut rng, shapes[step as usize % 2]);
             let found = tree.get(wanted.as_bytes()).map(|node| node.modified);
             assert_eq!(found, model.get(&wanted).copied(), "seed {seed}, step {step}");
+            let before = tree.before(wanted.as_bytes()).map(|node| &node.key);
+            assert_eq!(
+                before,
+                model.range(..&wanted).next_back().map(|(key, _)| key),
+                "seed {seed}, step {step}"
+            );
             for from in [Bound::Included(wanted.as_bytes()), Bound::Excluded(wanted.as_bytes())] {
                 let bound = if matches!(from, Bound::Included(_)) {
                     Bound::Included(&wanted)

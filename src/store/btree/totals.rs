@@ -11,6 +11,8 @@ pub(in crate::store) struct Totals {
     pub nodes: usize,
     pub files: usize,
     pub flat: usize,
+    /// Directories that a v3 put has created.
+    pub v3_dirs: usize,
     pub expiring: usize,
     pub leased: usize,
     /// Size of the keys and values.
@@ -23,6 +25,7 @@ impl Totals {
             nodes: 1,
             files: usize::from(!node.dir && !node.is_flat()),
             flat: usize::from(node.is_flat()),
+            v3_dirs: usize::from(node.dir && node.v3.by_v3),
             expiring: usize::from(node.deadline.is_some()),
             leased: usize::from(node.lease() != 0),
             bytes: node.size(),
@@ -45,6 +48,7 @@ impl AddAssign for Totals {
         self.nodes = self.nodes.wrapping_add(other.nodes);
         self.files = self.files.wrapping_add(other.files);
         self.flat = self.flat.wrapping_add(other.flat);
+        self.v3_dirs = self.v3_dirs.wrapping_add(other.v3_dirs);
         self.expiring = self.expiring.wrapping_add(other.expiring);
         self.leased = self.leased.wrapping_add(other.leased);
         self.bytes = self.bytes.wrapping_add(other.bytes);
@@ -56,6 +60,7 @@ impl SubAssign for Totals {
         self.nodes = self.nodes.wrapping_sub(other.nodes);
         self.files = self.files.wrapping_sub(other.files);
         self.flat = self.flat.wrapping_sub(other.flat);
+        self.v3_dirs = self.v3_dirs.wrapping_sub(other.v3_dirs);
         self.expiring = self.expiring.wrapping_sub(other.expiring);
         self.leased = self.leased.wrapping_sub(other.leased);
         self.bytes = self.bytes.wrapping_sub(other.bytes);

@@ -2,10 +2,11 @@
 
 use super::iter::Iter;
 use super::order::Order;
-use super::page::{Leaf, Page};
-use super::prune::{Run, Span};
+use super::page::{Branch, Leaf, Page};
+use super::prune::{Run, Select, Span};
 use super::totals::Totals;
 use crate::store::event::Node;
+use arrayvec::ArrayVec;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -47,6 +48,24 @@ impl<O: Order> Tree<O> {
         }
     }
 
+    /// The last node whose key is less than `key`.
+    pub(in crate::store) fn before(&self, key: O::Key<'_>) -> Option<&Arc<Node>> {
+        let (mut page, mut left) = (&self.root, None);
+        loop {
+            match page {
+                Page::Leaf(leaf) => match leaf.find(key).unwrap_or_else(|slot| slot).checked_sub(1) {
+                    Some(slot) => return Some(&leaf.nodes[slot]),
+                    None => page = left.take()?,
+                },
+                Page::Branch(branch) => {
+                    let child = branch.child_of(key);
+                    left = branch.children[..child].last().or(left);
+                    page = &branch.children[child];
+                }
+            }
+        }
+    }
+
     /// Inserts a node. Returns the node with the same key that it replaced.
     pub(in crate::store) fn insert(&mut self, node: Arc<Node>) -> Option<Arc<Node>> {
         let (old, split) = self.root.insert(node);
@@ -54,6 +73,19 @@ impl<O: Order> Tree<O> {
             self.root.grow_root(separator, right);
         }
         old
+    }
+
+    /// Inserts new nodes, which must be in ascending order. Fast if no other node is between them.
+    pub(in crate::store) fn splice(&mut self, nodes: Vec<Arc<Node>>) {
+        let mut nodes = nodes.into_iter();
+        while nodes.len() > 0 {
+            let mut siblings = self.root.splice(&mut nodes, None);
+            while !siblings.is_empty() {
+                let mut root = Branch::new(ArrayVec::new(), std::iter::once(self.root.clone()).collect());
+                siblings = root.adopt(0, siblings);
+                self.root = Page::Branch(Arc::new(root));
+            }
+        }
     }
 
     /// Removes a node and returns it.
@@ -89,16 +121,12 @@ impl<O: Order> Tree<O> {
     pub(in crate::store) fn without<'a>(
         &'a self,
         span: Span<O::Key<'_>>,
-        select: impl FnMut(&'a Node) -> bool,
+        select: impl Select<'a>,
     ) -> (Self, Vec<Run>) {
         self.split(span, Some(select))
     }
 
-    fn split<'a>(
-        &'a self,
-        span: Span<O::Key<'_>>,
-        mut select: Option<impl FnMut(&'a Node) -> bool>,
-    ) -> (Self, Vec<Run>) {
+    fn split<'a>(&'a self, span: Span<O::Key<'_>>, mut select: Option<impl Select<'a>>) -> (Self, Vec<Run>) {
         let mut runs = Vec::new();
         let mut root = self.root.without(span, &mut select, &mut runs).unwrap_or_else(|| self.root.clone());
         root.shrink_root();

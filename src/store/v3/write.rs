@@ -6,6 +6,7 @@ use super::command::{Command, Error, Op, Put, Range, Write, tree_key};
 use super::plan::{Plan, Planner, Step};
 use super::result::{Applied, DeferredRange, Deleted, OpResult, RangeResult, TxnResult};
 use crate::store::apply::Timing;
+use crate::store::btree::Totals;
 use crate::store::digest;
 use crate::store::event::{Action, Fields, Node};
 use crate::store::key::{Key, common_prefix_len};
@@ -229,7 +230,7 @@ impl<'a> Writer<'a> {
             (node.created, node.modified) = (store.index + 1, store.index + 1);
             if file.is_none() {
                 store.nodes.remove_flat(&put.key);
-                store.create_parents(&node.key, node.created, true);
+                store.nodes.create_parents(&node.key, node.created, true);
             }
         }
         let after = Arc::new(node);
@@ -259,11 +260,15 @@ impl<'a> Writer<'a> {
     }
 
     fn delete(&mut self, keys: &KeyRange) -> Deleted {
-        let removed = if keys.is_single() || self.store.nodes.count(keys) <= self.events_left {
-            let pairs = self.store.pairs(keys).cloned().collect();
-            self.remove_each(pairs, Action::Delete, keys, |node| keys.shows(node))
+        let (nodes, select) = (&self.store.nodes, |node: &Node| keys.shows(node));
+        let directories = |totals: Totals| totals.nodes - totals.files - totals.flat;
+        let count = if keys.is_single() { 0 } else { nodes.count(keys) };
+        let removed = if count > self.events_left {
+            self.remove_at_once(keys, select)
+        } else if count > 1 && nodes.is_walk_faster(keys, directories(nodes.totals(keys))) {
+            self.remove_in_walk(Action::Delete, keys, select)
         } else {
-            self.remove_at_once(keys, |node| keys.shows(node))
+            self.remove_each(self.store.pairs(keys).cloned().collect(), Action::Delete)
         };
         self.record_removal(removed)
     }
@@ -271,11 +276,16 @@ impl<'a> Writer<'a> {
     /// Returns the number of removed keys.
     fn end_lease(mut self, id: i64, action: Action) -> usize {
         let count = self.store.nodes.leased_count(id);
-        let removed = if count <= self.events_left {
-            let pairs = self.store.lease_keys(id).cloned().collect();
-            self.remove_each(pairs, action, &KeyRange::all(), |node| node.lease() == id)
+        let (all, select) = (KeyRange::all(), |node: &Node| node.lease() == id);
+        let removed = if count > self.events_left {
+            self.remove_at_once(&all, select)
         } else {
-            self.remove_at_once(&KeyRange::all(), |node| node.lease() == id)
+            let pairs: Vec<_> = self.store.lease_keys(id).cloned().collect();
+            if self.store.nodes.is_walk_faster(&all, directories_above(&pairs)) {
+                self.remove_in_walk(action, &all, select)
+            } else {
+                self.remove_each(pairs, action)
+            }
         };
         self.record_removal(removed);
         self.store.leases.remove(id);
@@ -284,26 +294,27 @@ impl<'a> Writer<'a> {
         count
     }
 
-    /// Removes `pairs`, each file with a v2 event. They are the ones within `keys` that `select` chooses.
-    fn remove_each(
-        &mut self,
-        pairs: Vec<Arc<Node>>,
-        action: Action,
-        keys: &KeyRange,
-        select: impl Fn(&Node) -> bool,
-    ) -> Removed {
+    /// Like [`Self::remove_each`], for the pairs within `keys` that `select` chooses.
+    fn remove_in_walk(&mut self, action: Action, keys: &KeyRange, select: impl Fn(&Node) -> bool) -> Removed {
+        let removed = self.store.nodes.remove_pairs(keys, select);
+        let pairs = removed.pairs().to_vec();
         self.events_left = self.events_left.saturating_sub(pairs.len());
-        if pairs.len() > 1 && self.store.nodes.is_walk_faster(keys, directories_above(&pairs)) {
-            self.store.nodes.remove_pairs(keys, select);
-            for node in &pairs {
-                if node.is_flat() {
-                    self.store.add_to_digest(node.key.as_bytes());
-                } else {
-                    self.for_watchers.push(self.store.record_removed(self.time, node, action));
-                }
+        for node in &pairs {
+            if node.is_flat() {
+                self.store.add_to_digest(node.key.as_bytes());
+            } else {
+                self.for_watchers.push(self.store.record_removed(self.time, node, action));
             }
-            return Removed::from_sorted(pairs);
         }
+        if let Some(last) = self.for_watchers.events.last_mut().filter(|_| removed.totals.files > 0) {
+            last.removed = Some(Arc::new(removed));
+        }
+        Removed::from_sorted(pairs)
+    }
+
+    /// Removes `pairs`, each file with a v2 event.
+    fn remove_each(&mut self, pairs: Vec<Arc<Node>>, action: Action) -> Removed {
+        self.events_left = self.events_left.saturating_sub(pairs.len());
         for (at, node) in pairs.iter().enumerate() {
             if node.is_flat() {
                 self.store.nodes.remove_flat(node.key.as_bytes());

@@ -107,14 +107,16 @@ fn a_cancelled_read_fails() {
 #[test]
 fn a_delete_removes_exactly_the_empty_directories_of_v3() {
     let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(2);
-    for _ in 0..100 {
+    for round in 0..100 {
+        // Long chains of directories fill whole leaves of the tree.
+        let (depth_max, branching) = if round % 4 == 0 { (70, 30) } else { (25, 6) };
         let mut store = started();
         apply(&mut store, Command::Grant { id: 1, ttl: 1 }).unwrap();
         let mut keys = Vec::new();
         for _ in 0..rng.random_range(1..30) {
-            let depth = rng.random_range(1..25);
+            let depth = rng.random_range(1..depth_max);
             let mut segment =
-                || if rng.random_ratio(1, 6) { ["/b", "/a-"][rng.random_range(0..2)] } else { "/a" };
+                || if rng.random_ratio(1, branching) { ["/b", "/a-"][rng.random_range(0..2)] } else { "/a" };
             let key = (0..depth).map(|_| segment()).collect::<String>() + "/k";
             if rng.random_ratio(1, 8) {
                 ok(&mut store, &set(&key, ""));

@@ -1,0 +1,58 @@
+//! Chooses pairs for a removal, together with the directories that only existed for them.
+
+use super::btree::{Select, Totals};
+use super::event::Node;
+use super::key::common_prefix_len;
+use std::sync::Arc;
+
+/// The state of a walk. It goes backwards, so it reaches a directory right after its descendants.
+pub(super) struct Emptied<'a, F> {
+    select_pair: F,
+    /// The last node that stays, and the last one that was chosen.
+    kept: Option<&'a Node>,
+    pub(super) removed: Option<&'a Node>,
+}
+
+impl<F> Emptied<'_, F> {
+    pub(super) fn new(select_pair: F) -> Self {
+        Self { select_pair, kept: None, removed: None }
+    }
+}
+
+fn holds(dir: &Node, node: Option<&Node>) -> bool {
+    node.is_some_and(|node| dir.key.contains(&node.key))
+}
+
+/// Whether each node is the parent of the next one. They must be neighbours in the tree.
+fn is_chain(nodes: &[Arc<Node>]) -> bool {
+    let [first, .., last] = nodes else { return false };
+    let (top, bottom) = (first.key.as_bytes(), last.key.as_bytes());
+    // All ancestors of the last node exist, so no other node is between the two if the numbers match.
+    common_prefix_len(top, bottom) == top.len()
+        && bottom[top.len()] == b'/'
+        && bottom[top.len()..].split(|byte| *byte == b'/').count() == nodes.len()
+}
+
+impl<'a, F: Fn(&Node) -> bool> Select<'a> for &mut Emptied<'a, F> {
+    fn node(&mut self, node: &'a Node) -> bool {
+        let selected = if node.dir {
+            node.v3.by_v3 && holds(node, self.removed) && !holds(node, self.kept)
+        } else {
+            (self.select_pair)(node)
+        };
+        *(if selected { &mut self.removed } else { &mut self.kept }) = Some(node);
+        selected
+    }
+
+    /// Reads only two nodes of a leaf that contains nothing but directories above one key.
+    fn leaf(&mut self, nodes: &'a [Arc<Node>], totals: Totals) -> bool {
+        let selected = totals.v3_dirs == nodes.len()
+            && is_chain(nodes)
+            && holds(&nodes[nodes.len() - 1], self.removed)
+            && !holds(&nodes[0], self.kept);
+        if selected {
+            self.removed = Some(&nodes[0]);
+        }
+        selected
+    }
+}
