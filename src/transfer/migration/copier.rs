@@ -14,7 +14,8 @@
 
 use super::compare::{Found, compare, hidden_keys, imported_event, is_copied};
 use super::etcd::{Etcd, EtcdError, Listing, PROBE_INTERVAL};
-use super::events::{Change, follow};
+use super::events::follow;
+use super::queue::{Change, Receiver, queue};
 use crate::api::{Backend, BackendError, Consistency, Summary};
 use crate::replica::{Import, Migration, MigrationFailure, MigrationFinish, MigrationPhase, MigrationStep};
 use crate::store::Key;
@@ -23,7 +24,6 @@ use futures_util::{StreamExt as _, stream};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -37,9 +37,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// that does not answer.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Changes that wait in memory, at most. If there are more, etcd may forget some before they are
+/// Memory for the changes that wait, in bytes. If it is full, etcd may forget some before they are
 /// read, and all keys are read again.
-const CHANGES_MAX: usize = 200_000;
+const CHANGES_BYTES_MAX: u32 = 64 << 20;
 
 /// Size of the imported data in one log entry, in bytes. A single value may be larger.
 const IMPORT_BYTES: usize = 256 << 10;
@@ -126,7 +126,7 @@ async fn copy_as<B: Backend>(id: u64, backend: &B, tls: &TlsFiles) -> Result<(),
     let etcd = Arc::new(Etcd::new(&migration.from, &migration.authorization, tls)?);
     let (seen, is_complete) = (summary.index, migration.is_complete);
     tracing::info!(from = migration.from.join(","), index = seen, "copying the keys of an etcd");
-    let (sender, changes) = mpsc::channel(CHANGES_MAX);
+    let (sender, changes) = queue(CHANGES_BYTES_MAX);
     let mut follower = JoinSet::new(); // ends the tasks when it is dropped
     let followed = Arc::clone(&etcd);
     follower.spawn(async move { follow(&followed, seen + 1, &sender).await });
@@ -145,7 +145,7 @@ struct Copier<'a, B> {
     etcd: Arc<Etcd>,
     /// See [`MigrationStep::Claim`].
     id: u64,
-    changes: mpsc::Receiver<Change>,
+    changes: Receiver,
     /// A change that must not be applied before a comparison.
     held: Option<Change>,
     /// All changes up to this index are applied.
@@ -235,7 +235,7 @@ impl<B: Backend> Copier<'_, B> {
                     self.is_complete = false;
                 }
             }
-            next = if bytes < IMPORT_BYTES { self.changes.try_recv().ok() } else { None };
+            next = if bytes < IMPORT_BYTES { self.changes.try_recv() } else { None };
         }
         if import.index > 0 {
             self.seen = import.index;

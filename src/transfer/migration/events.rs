@@ -14,11 +14,11 @@
 //! Indexes without an event are refreshed TTLs and internal writes of etcd.
 
 use super::etcd::{Etcd, EtcdError, RESPONSE_TIMEOUT, index_of};
+use super::queue::{Change, Sender};
 use crate::text::root_cause;
 use crate::v2_client::{ApiError, Response};
 use futures_util::StreamExt as _;
 use std::time::Duration;
-use tokio::sync::mpsc::Sender;
 use tokio::time::timeout;
 
 /// Number of simultaneous requests while there are events to catch up with. Each returns one event, and etcd
@@ -43,27 +43,6 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// Error 401 of the v2 API: the history no longer contains the index.
 const EVENT_INDEX_CLEARED: u16 = 401;
 
-/// A change of the etcd, or what is known about changes.
-#[derive(Debug)]
-pub(super) enum Change {
-    Event(Box<Response>),
-    /// There are no more events up to this index.
-    Seen(u64),
-    /// The history begins with this index. Events before it are lost.
-    Restart(u64),
-}
-
-impl Change {
-    /// The index up to which all changes are known after this one.
-    pub(super) fn index(&self) -> u64 {
-        match self {
-            Self::Event(event) => event.node.modified_index,
-            Self::Seen(index) => *index,
-            Self::Restart(first) => first - 1,
-        }
-    }
-}
-
 /// The answer to one watch.
 enum Answer {
     /// The first event from the requested index on. The watch was registered at an index.
@@ -74,7 +53,7 @@ enum Answer {
 }
 
 /// Sends all changes from the index `next` on, until the receiver is dropped.
-pub(super) async fn follow(etcd: &Etcd, mut next: u64, changes: &Sender<Change>) {
+pub(super) async fn follow(etcd: &Etcd, mut next: u64, changes: &Sender) {
     let mut is_interrupted = false;
     while let Err(error) = follow_from(etcd, &mut next, changes).await {
         if !std::mem::replace(&mut is_interrupted, true) {
@@ -85,7 +64,7 @@ pub(super) async fn follow(etcd: &Etcd, mut next: u64, changes: &Sender<Change>)
 }
 
 /// Like [`follow`], but ends if no member answers.
-async fn follow_from(etcd: &Etcd, next: &mut u64, changes: &Sender<Change>) -> Result<(), EtcdError> {
+async fn follow_from(etcd: &Etcd, next: &mut u64, changes: &Sender) -> Result<(), EtcdError> {
     let mut known = *next;
     let mut silent_at: Option<u64> = None;
     let mut is_alone = false;
@@ -131,7 +110,7 @@ async fn follow_from(etcd: &Etcd, next: &mut u64, changes: &Sender<Change>) -> R
             };
             *next = change.index() + 1;
             let is_event = matches!(change, Change::Event(_));
-            if changes.send(change).await.is_err() {
+            if !changes.send(change).await {
                 return Ok(());
             }
             if !is_event {

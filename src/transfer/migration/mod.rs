@@ -39,6 +39,7 @@ mod etcd;
 mod events;
 mod forwarder;
 mod left_behind;
+mod queue;
 #[cfg(test)]
 mod tests;
 

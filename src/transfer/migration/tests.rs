@@ -2,7 +2,8 @@
 //! `tests/programs/migration` has tests with a real etcd.
 
 use super::etcd::Etcd;
-use super::events::{Change, follow};
+use super::events::follow;
+use super::queue::{Change, queue};
 use crate::api::{Backend as _, Consistency};
 use crate::replica::{Migration, MigrationCutOver, MigrationPhase, MigrationSource, MigrationStep};
 use crate::store::Key;
@@ -183,7 +184,7 @@ impl Cluster {
 async fn a_slow_link_hides_no_event() {
     let etcd = FakeEtcd::start(4, 10, Fault::SlowLink).await;
     let etcd = Etcd::new(&[etcd.url], "", &TlsFiles::default()).unwrap();
-    let (sender, mut changes) = tokio::sync::mpsc::channel(10);
+    let (sender, mut changes) = queue(1 << 20);
     let follower = tokio::spawn(async move { follow(&etcd, 1, &sender).await });
     for expected in 1..=4 {
         let change = timeout(TIMEOUT, changes.recv()).await.unwrap().unwrap();
@@ -199,7 +200,7 @@ async fn a_slow_link_hides_no_event() {
 async fn a_busy_etcd_is_caught_up_with() {
     let etcd = FakeEtcd::start(1000, 10, Fault::Forgetful).await;
     let etcd = Etcd::new(&[etcd.url], "", &TlsFiles::default()).unwrap();
-    let (sender, mut changes) = tokio::sync::mpsc::channel(10);
+    let (sender, mut changes) = queue(1 << 20);
     let follower = tokio::spawn(async move { follow(&etcd, 1, &sender).await });
     let mut restarts = 0;
     while let Change::Restart(_) = timeout(TIMEOUT, changes.recv()).await.unwrap().unwrap() {
