@@ -1,12 +1,22 @@
 """Greedy clients of a member with little memory, and transactions that occupy the core."""
 
+import base64
+import concurrent.futures
+import contextlib
+import http.client
+import json
 import os
 import pathlib
 import re
+import select
 import sys
+import threading
+import time
 
-from checking import check, expect, expect_equal
+import grpc
+from checking import check, eventually, expect, expect_equal
 from cluster import request
+from frames import Frames
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "benches"))
 import greedy_clients as greedy  # noqa: E402
@@ -73,6 +83,142 @@ def lists_and_puts_wait(ctx):
         with greedy.running(kind, member.address) as client:
             expect_equal(client.round(), [], kind.__doc__)
     expect_within_memory(ctx, member)
+
+
+@check("shares-many-uploads-wait", timeout=240)
+def many_uploads_wait(ctx):
+    """The bodies together are much larger than the memory for clients."""
+    member, value = small_member(ctx), b"x" * 300_000
+    with contextlib.ExitStack() as stack:
+        stubs = [pb.KVStub(stack.enter_context(greedy.connect(member.address))) for _ in range(20)]
+        put = pb.PutRequest(key=b"k", value=value)
+        expect_equal(greedy.errors(stub.Put.future(put, TIMEOUT) for stub in stubs * 25), [], "the errors of gRPC")
+    value *= 3
+    gateway = json.dumps({"key": "aw==", "value": base64.b64encode(value).decode()}).encode()
+    requests = [("PUT", "/v2/keys/k?noValueOnSuccess=true", b"value=" + value), ("POST", "/v3/kv/put", gateway)] * 50
+    all_have_begun = threading.Barrier(len(requests))
+
+    def send(method, path, body):
+        with contextlib.closing(begin_upload(member, method, path, body, 20_000)) as connection:
+            all_have_begun.wait(TIMEOUT)
+            connection.send(body[20_000:])
+            return connection.getresponse().status
+
+    with concurrent.futures.ThreadPoolExecutor(len(requests)) as threads:
+        expect_equal(set(threads.map(send, *zip(*requests, strict=True))) - {200, 201}, set(), "the errors of HTTP/1.1")
+    expect_within_memory(ctx, member)
+
+
+def begin_upload(member, method, path, body, count):
+    connection = http.client.HTTPConnection(member.address, timeout=TIMEOUT)
+    connection.request(method, path, body[:count], {"Content-Length": str(len(body)), "Content-Type": "application/x-www-form-urlencoded"})
+    return connection
+
+
+@contextlib.contextmanager
+def trickling(step):
+    """Calls `step` five times per second."""
+    stop = threading.Event()
+
+    def run():
+        while not stop.wait(0.2):
+            step()
+
+    with concurrent.futures.ThreadPoolExecutor(1) as threads:
+        running = threads.submit(run)
+        try:
+            yield
+        finally:
+            stop.set()
+        running.result()
+
+
+@check("shares-slow-uploads")
+def slow_uploads(ctx):
+    """Slow uploads take all that their address may have. They lose it when another upload waits."""
+    member, body = small_member(ctx), b"value=" + b"x" * 1_000_000
+    put = pb.PutRequest(key=b"k", value=body)
+    with contextlib.ExitStack() as stack:
+        over_grpc = [stack.enter_context(Frames(member.client_port)) for _ in range(12)]
+        streams = [client.call("Put", put, only=200_000) for client in over_grpc]
+        over_http = [stack.enter_context(contextlib.closing(begin_upload(member, "PUT", "/v2/keys/k", body, 200_000))) for _ in range(12)]
+        kv = pb.KVStub(stack.enter_context(greedy.connect(member.address)))
+        time.sleep(0.5)
+        with trickling(lambda: [client.write(stream, b"x") for client, stream in zip(over_grpc, streams, strict=True)]):
+            kv.Put(put, 20)  # the others have 30 seconds
+        refused = select.select([connection.sock for connection in over_http], [], [], 0)[0]
+        for connection in over_http:
+            if connection.sock in refused:
+                expect_equal(connection.getresponse().status, 503, "the status of a slow upload")
+
+
+@check("shares-unread-puts")
+def unread_puts(ctx):
+    """A put returns its memory although the client does not take the response."""
+    member = small_member(ctx)
+    with Frames(member.client_port) as client:
+        for _ in range(12):
+            stream = client.call("Put", pb.PutRequest(key=b"k", value=bytes(1_000_000)))
+            client.wait_for_head(stream)
+            expect(stream not in client.ended, "a put was refused")
+
+
+@check("shares-slow-readers", timeout=240)
+def slow_readers(ctx):
+    """Two addresses keep all memory for responses, and read a byte at a time."""
+    member = small_member(ctx)
+    with contextlib.ExitStack() as stack:
+        channel = stack.enter_context(greedy.connect(member.address))
+        kv = pb.KVStub(channel)
+        greedy.fill(channel, [b"list/%02d" % number for number in range(33)], bytes(1_000_000), per_txn=1)
+        groups = [[b"delete/%d/%d" % (group, number) for number in range(count)] for group, count in enumerate((7, 5, 5, 5, 5))]
+        greedy.fill(channel, [key for group in groups for key in group], bytes(1_000_000), per_txn=1)
+        readers = []
+        for source, count in ("127.0.0.1", 33), ("127.0.0.2", 8):
+            client = stack.enter_context(Frames(member.client_port, source))
+            readers.append((client, client.call("Range", pb.RangeRequest(**greedy.prefix(b"list/"), limit=count)), count))
+            client.wait_for_head(readers[-1][1])
+        with trickling(lambda: [client.grant(stream, 1) for client, stream, _ in readers]):
+            for _ in range(3):
+                expect_equal(len(kv.Range(pb.RangeRequest(**greedy.prefix(b"list/"), limit=3), 20).kvs), 3, "the keys of another client")
+            # These results are too large for the reserve. The memory for clients cannot hold all of them.
+            deletes, ended = [], threading.Event()
+            for group in range(len(groups)):
+                keys = greedy.prefix(b"delete/%d/" % group)
+                deletes.append(kv.DeleteRange.future(pb.DeleteRangeRequest(**keys, prev_kv=True), TIMEOUT))
+                deletes[-1].add_done_callback(lambda _: ended.set())
+                eventually(lambda keys=keys: not kv.Range(pb.RangeRequest(**keys, count_only=True), TIMEOUT).count, 30, "a delete")
+                time.sleep(2 if group == 0 else 0)  # the readers make progress after the first one has begun to wait
+            expect(ended.wait(30), "any number of results can wait")
+        for client, stream, count in reversed(readers):
+            expect(client.finish(stream) > count * 1_000_000, "a slow reader has lost its response")
+        failed = greedy.errors(deletes)
+        expect_equal(set(failed), {"RESOURCE_EXHAUSTED: too many responses wait for memory; the request was applied"}, "the errors")
+        expect(len(failed) < len(deletes), "no result has waited")
+
+
+@check("shares-slow-range-stream", timeout=240)
+def slow_range_stream(ctx):
+    """A stream ends when more keys have changed than the memory for clients holds."""
+    member, keys = small_member(ctx), [b"k%d" % number for number in range(40)]
+    with greedy.connect(member.address) as channel, grpc.insecure_channel(member.address, [("grpc.http2.bdp_probe", 0)]) as slow:
+
+        def begin():
+            parts = slow.unary_stream("/etcdserverpb.KV/RangeStream")(pb.RangeRequest(**greedy.prefix(b"k")).SerializeToString(), TIMEOUT)
+            next(parts)
+            return parts
+
+        streams = []
+        for _ in range(2):
+            greedy.fill(channel, keys, bytes(1_000_000), per_txn=1)
+            streams.append(begin())
+        greedy.fill(channel, keys, b"", per_txn=1)
+        eventually(lambda: "aborted listings" in member.log.read_text(), 30, "the abort of a stream")
+        older, newer = streams
+        expect_equal(len(list(newer)), len(keys) - 1, "the other parts after 40 MB have changed")
+        with contextlib.suppress(grpc.RpcError):
+            list(older)
+        expect_equal(greedy.errors([older]), ["RESOURCE_EXHAUSTED: etcdserver: the client reads the range too slowly"], "the error after 80 MB")
 
 
 @check("shares-leaked-watches")

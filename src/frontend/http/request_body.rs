@@ -5,6 +5,7 @@ use super::response::{self, Response};
 use crate::api::Backend;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::client_memory::ClientMemory;
+use crate::frontend::shared::shares::{ClientId, Share};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt as _;
 use http_body_util::BodyExt as _;
@@ -13,6 +14,13 @@ use hyper::header::{HeaderValue, RETRY_AFTER};
 use hyper::{Request, StatusCode};
 use std::sync::Arc;
 use std::time::Duration;
+
+/// About this much of a body of HTTP/1.1 is in memory while it waits for its share, in bytes. A smaller
+/// body needs no share.
+const BUFFERED_BYTES: usize = 64 << 10;
+
+/// A body gets its share when this much of it has arrived, in bytes. So a head alone takes nothing.
+const BEGINNING_BYTES: usize = 16 << 10;
 
 /// Why a request body was not read. The client may still send the rest, so the connection must be
 /// closed after the response.
@@ -69,6 +77,61 @@ pub(crate) async fn read<B: Backend>(
     collected.await.unwrap_or(Err(BodyError::TooSlow(timeout)))
 }
 
+/// Like [`read`], for the routes that get large values. With HTTP/1.1, a large body waits for memory while
+/// most of it is still at the client. The request keeps that memory until it is dropped.
+pub(crate) async fn read_in_turn<B: Backend>(
+    app: &App<B>,
+    request: &mut Request<Incoming>,
+    limit: usize,
+    client: ClientId,
+) -> Result<Bytes, BodyError> {
+    let length = request.body().size_hint().exact().map_or(Ok(limit), usize::try_from).unwrap_or(usize::MAX);
+    if !(BUFFERED_BYTES..=limit).contains(&length) || !matches!(request.body(), Incoming::Http1(_)) {
+        return read(app, request, limit).await;
+    }
+    let timeout = app.config.body_timeout;
+    let uploaded =
+        Box::pin(tokio::time::timeout(timeout, upload(&app.client_memory, request, length, client)));
+    uploaded.await.unwrap_or(Err(BodyError::TooSlow(timeout)))
+}
+
+/// Returns the memory of [`read_in_turn`], for a handler that may wait for a long time.
+#[cfg(feature = "v3")]
+pub(crate) fn release(request: &mut Request<Incoming>) {
+    request.extensions_mut().remove::<Arc<Share>>();
+}
+
+/// Reads a body of at most `limit` bytes, and stores its share in the request.
+async fn upload(
+    memory: &Arc<ClientMemory>,
+    request: &mut Request<Incoming>,
+    limit: usize,
+    client: ClientId,
+) -> Result<Bytes, BodyError> {
+    let (buffered, mut whole) = (head_bytes(request) + BUFFERED_BYTES, BytesMut::new());
+    let body = request.body_mut();
+    let mut waits = memory.wait(buffered);
+    while whole.len() < BEGINNING_BYTES {
+        let data = tokio::select! {
+            data = next_frame(body, whole.len(), limit) => data,
+            () = waits.lost() => Err(BodyError::Overloaded),
+        };
+        let Some(data) = data? else { return Ok(whole.freeze()) };
+        whole.extend_from_slice(&data);
+    }
+    drop(waits);
+    let (share, mut pace) = memory.for_upload(client, limit, buffered).await.ok_or(BodyError::Overloaded)?;
+    whole.reserve(body.size_hint().lower() as usize);
+    loop {
+        let data = pace.next(next_frame(body, whole.len(), limit)).await.ok_or(BodyError::Overloaded)?;
+        let Some(data) = data? else { break };
+        pace.advance(data.len());
+        whole.extend_from_slice(&data);
+    }
+    request.extensions_mut().insert::<Arc<Share>>(Arc::new(share));
+    Ok(whole.freeze())
+}
+
 /// The size of the request's head in memory. It is kept until the body has arrived.
 pub(crate) fn head_bytes<T>(request: &Request<T>) -> usize {
     let target = request.uri().path_and_query().map_or(0, |target| target.as_str().len());
@@ -85,7 +148,7 @@ async fn collect(
     // The length of a chunked body is unknown.
     let length = body.size_hint().exact().and_then(|length| usize::try_from(length).ok());
     let length = length.map(|length| length.min(limit));
-    let first = next_frame(body, limit).now_or_never();
+    let first = next_frame(body, 0, limit).now_or_never();
     if let Some(Ok(first)) = &first
         && body.is_end_stream()
     {
@@ -95,14 +158,14 @@ async fn collect(
     let rest = async {
         let first = match first {
             Some(first) => first?,
-            None => next_frame(body, limit).await?,
+            None => next_frame(body, 0, limit).await?,
         };
         let first = first.unwrap_or_default();
-        let Some(second) = next_frame(body, limit - first.len()).await? else { return Ok(first) };
+        let Some(second) = next_frame(body, first.len(), limit).await? else { return Ok(first) };
         let mut whole = BytesMut::with_capacity(length.unwrap_or_default());
         whole.extend_from_slice(&first);
         whole.extend_from_slice(&second);
-        while let Some(data) = next_frame(body, limit - whole.len()).await? {
+        while let Some(data) = next_frame(body, whole.len(), limit).await? {
             whole.extend_from_slice(&data);
         }
         Ok(whole.freeze())
@@ -114,10 +177,10 @@ async fn collect(
 }
 
 /// Returns the next data of a body, or `None` at the end.
-async fn next_frame(body: &mut Incoming, limit: usize) -> Result<Option<Bytes>, BodyError> {
+async fn next_frame(body: &mut Incoming, received: usize, limit: usize) -> Result<Option<Bytes>, BodyError> {
     while let Some(frame) = body.frame().await {
         let Ok(data) = frame.map_err(|_| BodyError::Broken)?.into_data() else { continue };
-        return if data.len() > limit { Err(BodyError::TooLarge(limit)) } else { Ok(Some(data)) };
+        return if received + data.len() > limit { Err(BodyError::TooLarge(limit)) } else { Ok(Some(data)) };
     }
     Ok(None)
 }

@@ -24,6 +24,10 @@ pub(crate) const SMALL_MESSAGE_BYTES: usize = 16 << 10;
 const STALL_MAX: Duration = Duration::from_secs(5);
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// While uploads wait for memory, the others must arrive at this rate, in bytes per second. They may fall
+/// behind by [`STALL_MAX`].
+const UPLOAD_RATE_MIN: f64 = 65_536.0;
+
 /// The memory of all connections.
 #[derive(Debug)]
 pub(crate) struct ClientMemory {
@@ -103,23 +107,54 @@ pub(crate) struct Charge {
     number: u64,
 }
 
+/// Keeps a slow upload from holding memory that others wait for.
+#[derive(Debug)]
+pub(crate) struct Pace {
+    uploads: Arc<Budget>,
+    client: ClientId,
+    /// The upload is too slow from this time on.
+    due: tokio::time::Instant,
+}
+
+impl Pace {
+    /// Waits for the next part of the upload. Returns `None` if the upload must be refused.
+    pub(crate) async fn next<T>(&self, part: impl Future<Output = T>) -> Option<T> {
+        let overdue = async {
+            tokio::time::sleep_until(self.due).await;
+            while !self.uploads.is_contended(self.client) {
+                tokio::time::sleep(STALL_CHECK_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            part = part => Some(part),
+            () = overdue => None,
+        }
+    }
+
+    /// Records that more bytes have arrived.
+    pub(crate) fn advance(&mut self, bytes: usize) {
+        let now = tokio::time::Instant::now();
+        let earned = Duration::from_secs_f64(bytes as f64 / UPLOAD_RATE_MIN);
+        self.due = (self.due.max(now) + earned).min(now + STALL_MAX);
+    }
+}
+
 impl ClientMemory {
     pub(crate) fn new(max: usize) -> Arc<Self> {
-        let eighths = |connection: usize, address: usize, all: usize| {
-            let eighth = max / 8;
-            Budget::new(Limits {
-                connection: connection * eighth,
-                address: address * eighth,
-                all: all * eighth,
-            })
+        let eighth = max / 8;
+        let eighths = |connection: usize, address: usize, all: usize| Limits {
+            connection: connection * eighth,
+            address: address * eighth,
+            all: all * eighth,
         };
         Arc::new(Self {
             max,
             waiting: Mutex::default(),
-            streams: eighths(6, 7, 8),
-            requests: eighths(2, 3, 4),
-            uploads: eighths(1, 2, 3),
-            responses: eighths(2, 4, 6),
+            streams: Budget::new(eighths(6, 7, 8)),
+            requests: Budget::new(eighths(2, 3, 4)),
+            uploads: Budget::with_reserve(eighths(1, 2, 3), 2 * eighth),
+            responses: Budget::with_reserve(eighths(2, 4, 5), 2 * eighth),
             log_limit: LogLimit::new(1),
         })
     }
@@ -170,8 +205,10 @@ impl ClientMemory {
         client: ClientId,
         bytes: usize,
         buffered: usize,
-    ) -> Option<Share> {
-        self.take_or_wait(&self.uploads, client, bytes, buffered).await
+    ) -> Option<(Share, Pace)> {
+        let share = self.take_or_wait(&self.uploads, client, bytes, buffered).await?;
+        let due = tokio::time::Instant::now() + STALL_MAX;
+        Some((share, Pace { uploads: Arc::clone(&self.uploads), client, due }))
     }
 
     async fn take_or_wait(
@@ -213,10 +250,15 @@ impl ClientMemory {
             return;
         }
         waiting.next_stall_check = Some(now + STALL_CHECK_INTERVAL);
-        // Of the entries of a client, the newest one stays in the map.
-        let entries = waiting.by_number.iter().filter_map(|(number, entry)| Some((*number, entry.progress?)));
-        let mut stalled: HashMap<_, _> =
-            entries.map(|(number, (client, at))| (client, (number, at))).collect();
+        // Of the entries of a client, the one with the latest progress stays in the map.
+        let mut stalled = HashMap::new();
+        for (number, entry) in &waiting.by_number {
+            let Some((client, at)) = entry.progress else { continue };
+            let latest = stalled.entry(client).or_insert((*number, at));
+            if at > latest.1 {
+                *latest = (*number, at);
+            }
+        }
         stalled.retain(|client, (_, at)| now >= *at + STALL_MAX && self.responses.is_used_by(*client));
         for (number, _) in stalled.values() {
             waiting.close(*number);
@@ -276,9 +318,18 @@ impl Waits {
 impl Charge {
     /// Records that the client has read a part of the message.
     pub(crate) fn progress(&mut self) {
+        self.move_to_end(|_| Instant::now());
+    }
+
+    /// Lets older entries lose their memory first. The client has made no progress.
+    pub(crate) fn postpone(&mut self) {
+        self.move_to_end(|at| at);
+    }
+
+    fn move_to_end(&mut self, time: impl FnOnce(Instant) -> Instant) {
         let mut waiting = self.memory.waiting();
         if let Some(entry) = waiting.remove(self.number) {
-            let progress = entry.progress.map(|(client, _)| (client, Instant::now()));
+            let progress = entry.progress.map(|(client, at)| (client, time(at)));
             self.number = waiting.insert(Entry { progress, ..entry });
         }
     }

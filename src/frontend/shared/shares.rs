@@ -6,6 +6,9 @@
 //!
 //! A client that gets no [`Share`] can wait for it. Small amounts overtake large ones, but only until
 //! the large ones would have been served with an equal part of the budget. So nobody starves.
+//!
+//! Clients can keep their shares for a long time, for example by reading slowly. A budget with a *reserve*
+//! still serves the others: each connection can take one moderate amount from it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -40,6 +43,7 @@ pub(crate) struct Budget {
     limits: Limits,
     /// Contains only pools that are in use.
     pools: Mutex<Pools>,
+    reserve: Option<Arc<Self>>,
 }
 
 type Pools = HashMap<Owner, Pool>;
@@ -100,11 +104,26 @@ pub(crate) struct Share {
 
 impl Budget {
     pub(crate) fn new(limits: Limits) -> Arc<Self> {
-        Arc::new(Self { limits, pools: Mutex::default() })
+        Arc::new(Self { limits, pools: Mutex::default(), reserve: None })
+    }
+
+    /// Adds a reserve of this size. An address can take half of it, and a connection one amount of up to a
+    /// quarter.
+    pub(crate) fn with_reserve(limits: Limits, size: usize) -> Arc<Self> {
+        let reserve = Self::new(Limits { connection: 1, address: size / 2, all: size });
+        Arc::new(Self { limits, pools: Mutex::default(), reserve: Some(reserve) })
+    }
+
+    fn reserve_for(&self, amount: usize) -> Option<&Arc<Self>> {
+        self.reserve.as_ref().filter(|reserve| amount <= reserve.limits.all / 4)
     }
 
     /// Returns `None` if the client would have to wait.
     pub(crate) fn try_take(self: &Arc<Self>, client: ClientId, amount: usize) -> Option<Share> {
+        self.try_claim(client, amount).or_else(|| self.reserve_for(amount)?.try_claim(client, amount))
+    }
+
+    fn try_claim(self: &Arc<Self>, client: ClientId, amount: usize) -> Option<Share> {
         let claims = self.claims(client, amount);
         let mut pools = self.pools();
         if !claims.iter().all(|claim| pools.get(&claim.owner).is_none_or(|pool| pool.has_room(*claim))) {
@@ -121,6 +140,15 @@ impl Budget {
         if let Some(share) = self.try_take(client, amount) {
             return share;
         }
+        let Some(reserve) = self.reserve_for(amount) else { return self.claim(client, amount).await };
+        tokio::select! {
+            biased;
+            share = self.claim(client, amount) => share,
+            share = reserve.claim(client, amount) => share,
+        }
+    }
+
+    async fn claim(self: &Arc<Self>, client: ClientId, amount: usize) -> Share {
         let mut share = Share { budget: Arc::clone(self), client, amount, claimed: 0, ticket: None };
         while let Some(granted) = share.claim_next() {
             _ = granted.await;
@@ -131,6 +159,14 @@ impl Budget {
     /// Whether a connection has a share, or waits for one.
     pub(crate) fn is_used_by(&self, client: ClientId) -> bool {
         self.pools().contains_key(&Owner::Connection(client.connection))
+            || self.reserve.as_ref().is_some_and(|reserve| reserve.is_used_by(client))
+    }
+
+    /// Whether somebody waits for what this client shares with other connections.
+    pub(crate) fn is_contended(&self, client: ClientId) -> bool {
+        let pools = self.pools();
+        let has_waiters = |owner| pools.get(&owner).is_some_and(|pool| !pool.queue.is_empty());
+        has_waiters(Owner::Network(client.network)) || has_waiters(Owner::All)
     }
 
     fn claims(&self, client: ClientId, amount: usize) -> [Claim; 3] {
@@ -238,6 +274,23 @@ mod tests {
         assert!(overtaken > 1);
         drop(held);
         assert!(large.now_or_never().is_some());
+    }
+
+    #[test]
+    fn each_connection_gets_one_moderate_amount_from_the_reserve() {
+        let budget = Budget::with_reserve(Limits { connection: 40, address: 60, all: 100 }, 40);
+        let _kept =
+            [(1, 60), (2, 40)].map(|(host, amount)| budget.try_take(client(host, host.into()), amount));
+        assert!(budget.try_take(client(3, 3), 11).is_none());
+        let first = budget.try_take(client(1, 4), 10).unwrap();
+        let mut second = Box::pin(budget.take(client(1, 4), 1));
+        assert!((&mut second).now_or_never().is_none());
+        assert!(budget.is_contended(client(1, 1)) && !budget.is_contended(client(2, 2)));
+        let _other = budget.try_take(client(1, 5), 10).unwrap();
+        assert!(budget.try_take(client(1, 6), 1).is_none(), "the address has its half");
+        assert!(budget.try_take(client(3, 3), 10).is_some());
+        drop(first);
+        assert!(second.now_or_never().is_some());
     }
 
     #[test]

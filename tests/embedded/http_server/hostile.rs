@@ -141,7 +141,8 @@ const UNFINISHED: &str = "PUT /v2/keys/k HTTP/1.1\r\nHost: m\r\nContent-Type: ap
 async fn unfinished_bodies_use_a_limited_amount_of_memory() {
     let server = Server::start(ServeConfig { client_memory_bytes: 1 << 20, ..ServeConfig::default() }).await;
     let mut unfinished = Vec::new();
-    for _ in 0..4 {
+    // Each counts as 64 KiB until more has arrived.
+    for _ in 0..17 {
         let mut stream = server.connect().await;
         stream.write_all(UNFINISHED.as_bytes()).await.unwrap();
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -153,8 +154,8 @@ async fn unfinished_bodies_use_a_limited_amount_of_memory() {
     let value = format!("value={}", "x".repeat(500_000));
     assert_eq!(status(&server.send("PUT", "/v2/keys/large", &value).await), "201");
     let rest = "x".repeat(300_000 - "value=x".len());
-    unfinished[3].write_all(rest.as_bytes()).await.unwrap();
-    assert!(read_until(&mut unfinished[3], "}\n").await.starts_with("HTTP/1.1 201"));
+    unfinished[16].write_all(rest.as_bytes()).await.unwrap();
+    assert!(read_until(&mut unfinished[16], "}\n").await.starts_with("HTTP/1.1 201"));
 }
 
 #[tokio::test]

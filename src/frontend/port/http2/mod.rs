@@ -127,7 +127,7 @@ async fn serve_streams<B: Backend>(
         open: AtomicUsize::new(0),
         has_ended: AtomicBool::new(false),
         unsent,
-        window: Arc::default(),
+        window: Arc::new(Window::new(app.config.client_memory_bytes)),
     });
     let mut tasks = Tasks::default();
     let spawner = tasks.spawner();
@@ -182,7 +182,7 @@ async fn accept_calls(
         // A client may cancel any number of calls before the server has seen them. `Turn` limits them.
         .max_pending_accept_reset_streams(usize::MAX)
         .initial_connection_window_size(window::CONNECTION_BYTES)
-        .initial_window_size(window::STREAM_BYTES)
+        .initial_window_size(streams.window.stream_bytes)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
         // `Turn` limits the small frames that wait. This budget would also count discarded ones.

@@ -62,9 +62,11 @@ impl Unsent {
                 let period = self.period.swap(Arc::default());
                 tokio::time::sleep(STALL).await;
                 let is_stalled = || Arc::strong_count(&period) > 1;
-                let _window = is_stalled().then(|| self.charge(window_bytes));
+                let Some(mut window) = is_stalled().then(|| self.charge(window_bytes)) else { continue };
                 while is_stalled() {
-                    tokio::time::sleep(STALL).await;
+                    // The messages decide whether the client reads.
+                    window.postpone();
+                    tokio::time::sleep(STALL / 4).await;
                 }
             }
         };

@@ -1,13 +1,14 @@
 //! Lets large puts and transactions wait for memory while most of their bytes are still at the client.
 
 use super::request::RequestBody;
-use super::window::{STREAM_BYTES, Window};
+use super::window::Window;
 use crate::api::BackendError;
-use crate::frontend::shared::client_memory::ClientMemory;
+use crate::frontend::shared::client_memory::{ClientMemory, Pace};
 use crate::frontend::shared::shares::{ClientId, Share};
-use bytes::Buf as _;
+use bytes::{Buf as _, Bytes};
 use futures_util::{StreamExt as _, TryFutureExt as _, stream};
-use http_body_util::{BodyExt as _, BodyStream, StreamBody};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::Frame;
 use std::sync::{Arc, OnceLock};
 use tonic::Status;
 use tonic::body::Body;
@@ -31,12 +32,29 @@ pub(super) fn wait_for_memory(
         let first = body.frame().await.transpose()?;
         // A message begins with a flag and its length.
         let length = first.as_ref().and_then(|frame| Some(frame.data_ref()?.get(1..5)?.get_u32()));
-        if let Some(length) = length.filter(|length| *length > STREAM_BYTES) {
+        let mut pace = None;
+        if let Some(length) = length.filter(|length| *length > window.stream_bytes) {
             let _window = window.extend_for_stream();
-            let granted = memory.for_upload(client, length as usize, STREAM_BYTES as usize);
-            _ = share.set(granted.await.ok_or(BackendError::Overloaded)?);
+            let granted = memory.for_upload(client, length as usize, window.stream_bytes as usize);
+            let granted = granted.await.ok_or(BackendError::Overloaded)?;
+            _ = share.set(granted.0);
+            pace = Some(granted.1);
         }
-        Ok::<_, Status>(stream::iter(first.map(Ok)).chain(BodyStream::new(body)))
+        Ok::<_, Status>(stream::iter(first.map(Ok)).chain(stream::try_unfold((body, pace), next_frame)))
     };
     (Body::new(StreamBody::new(frames.try_flatten_stream())), kept)
+}
+
+type Rest = (RequestBody, Option<Pace>);
+
+async fn next_frame((mut body, mut pace): Rest) -> Result<Option<(Frame<Bytes>, Rest)>, Status> {
+    let frame = match &pace {
+        Some(pace) => pace.next(body.frame()).await.ok_or(BackendError::Overloaded)?,
+        None => body.frame().await,
+    };
+    let Some(frame) = frame.transpose()? else { return Ok(None) };
+    if let Some(pace) = &mut pace {
+        pace.advance(frame.data_ref().map_or(0, Bytes::len));
+    }
+    Ok(Some((frame, (body, pace))))
 }

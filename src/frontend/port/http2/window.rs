@@ -14,20 +14,32 @@ use std::task::Context;
 /// How much a client may send before the server has read it, in bytes. A stream gets only a part,
 /// so that a slow one does not block the others.
 pub(super) const CONNECTION_BYTES: u32 = 1 << 20;
-pub(super) const STREAM_BYTES: u32 = CONNECTION_BYTES / 4;
+const STREAM_BYTES_MAX: u32 = CONNECTION_BYTES / 4;
+/// The default of HTTP/2. Clients use it until they have the settings.
+const STREAM_BYTES_MIN: u32 = 1 << 16;
+
+/// An upload that waits for memory has filled its window. The memory for clients should hold this many.
+const WAITING_UPLOADS: usize = 1024;
 
 /// The largest window of HTTP/2, in bytes.
 const BYTES_MAX: usize = i32::MAX as usize;
 
 /// The window for the requests of a connection.
-#[derive(Default)]
 pub(super) struct Window {
+    /// The window of each stream.
+    pub(super) stream_bytes: u32,
     /// Sum of all [`Extension`]s.
     extra: AtomicUsize,
     connection: AtomicWaker,
 }
 
 impl Window {
+    pub(super) fn new(client_memory_bytes: usize) -> Self {
+        let bytes = u32::try_from(client_memory_bytes / WAITING_UPLOADS).unwrap_or(u32::MAX);
+        let stream_bytes = bytes.clamp(STREAM_BYTES_MIN, STREAM_BYTES_MAX);
+        Self { stream_bytes, extra: AtomicUsize::new(0), connection: AtomicWaker::new() }
+    }
+
     /// Returns the size that the window must have, in bytes. Wakes the connection when it changes.
     pub(super) fn size(&self, context: &Context<'_>) -> u32 {
         self.connection.register(context.waker());
@@ -36,7 +48,7 @@ impl Window {
 
     /// Extends the window by all that one stream can receive, until the result is dropped.
     pub(super) fn extend_for_stream(&self) -> impl Sized {
-        let bytes = STREAM_BYTES as usize;
+        let bytes = self.stream_bytes as usize;
         self.extra.fetch_add(bytes, Ordering::Release);
         self.connection.wake();
         Extension { window: self, bytes }

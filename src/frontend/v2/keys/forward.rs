@@ -48,7 +48,7 @@ pub(super) async fn handle<B: Backend>(
     connection.affinity().pin_to_workers().await;
     let caller = Caller::of(request, connection);
     let path_and_query = path_and_query(&key, request.uri());
-    let form = match read_form(app, request, connection.affinity()).await {
+    let form = match read_form(app, request, connection).await {
         Ok(form) => form,
         Err(error) => return *error,
     };

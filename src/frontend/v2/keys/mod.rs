@@ -27,7 +27,6 @@ use crate::frontend::http::headers::CLUSTER_ID;
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::Caller;
-use crate::frontend::shared::affinity::Affinity;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate;
 use crate::frontend::shared::registry;
@@ -54,7 +53,7 @@ pub(crate) async fn handle<B: Backend>(
     let affinity = connection.affinity();
     affinity.prefer_core().await;
     let caller = Caller::of(request, connection);
-    let mut parsed = parse(app, key, request, affinity).await;
+    let mut parsed = parse(app, key, request, connection).await;
     if let Ok(KeysRequest::Read(read)) = &mut parsed
         && read.consistency == Consistency::FailFast
         && (is_in_registry || app.config.strict_reads)
@@ -87,11 +86,11 @@ async fn parse<B: Backend>(
     app: &App<B>,
     key: Key,
     request: &mut Request<Incoming>,
-    affinity: &Affinity,
+    connection: &ConnectionState,
 ) -> Result<KeysRequest, Box<Response>> {
     let reject = |error: &StoreError| Box::new(reply::error(error));
     let method = KeysMethod::of(request.method());
-    let form = read_form(app, request, affinity).await?;
+    let form = read_form(app, request, connection).await?;
     params::parse(method, key, request.uri().query().unwrap_or(""), &form).map_err(|error| reject(&error))
 }
 

@@ -10,7 +10,7 @@ use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::request_body;
 use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::Caller;
-use crate::frontend::shared::affinity::{Affinity, LARGE_BYTES};
+use crate::frontend::shared::affinity::LARGE_BYTES;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::counters::{Operation, RequestKind};
 use crate::frontend::shared::state::ConnectionState;
@@ -24,7 +24,7 @@ use std::time::Instant;
 pub(super) async fn read_form<B: Backend>(
     app: &App<B>,
     request: &mut Request<Incoming>,
-    affinity: &Affinity,
+    connection: &ConnectionState,
 ) -> Result<Bytes, Box<Response>> {
     if !matches!(*request.method(), Method::PUT | Method::POST) {
         return Ok(Bytes::new());
@@ -32,13 +32,13 @@ pub(super) async fn read_form<B: Backend>(
     let content_type = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     let is_form =
         form::is_form(content_type).map_err(|error| Box::new(reply::error(&params::invalid_form(&error))))?;
-    let body = request_body::read(app, request, app.config.max_body_bytes).await;
+    let body = request_body::read_in_turn(app, request, app.config.max_body_bytes, connection.id()).await;
     let body = body.map_err(|error| {
         let cause = fields::invalid(ErrorCode::InvalidForm, error.to_string());
         Box::new(error.finish(reply::error_with(error.status(), &cause)))
     })?;
     if body.len() > LARGE_BYTES {
-        affinity.pin_to_workers().await;
+        connection.affinity().pin_to_workers().await;
     }
     Ok(if is_form { body } else { Bytes::new() })
 }

@@ -46,7 +46,7 @@ pub(crate) async fn respond<B: Backend>(
     }
     // Base64 needs four bytes for three.
     let limit = validate::message_bytes_max(&app.config) / 3 * 4;
-    let requests = match request_body::read(app, request, limit).await {
+    let requests = match request_body::read_in_turn(app, request, limit, connection.id()).await {
         Ok(body) => parse(app, connection.id(), descriptor.clone(), body).await,
         Err(error) => return error.finish(failure(&unread_body(error))),
     };
@@ -54,6 +54,9 @@ pub(crate) async fn respond<B: Backend>(
         Ok(requests) => requests,
         Err(status) => return failure(&status),
     };
+    if method.waits {
+        request_body::release(request);
+    }
     match call(app, &method, &descriptor, request.headers(), connection, requests).await {
         Ok(content) => response::json(StatusCode::OK, Bytes::new()).map(|_| content),
         Err(status) if descriptor.is_server_streaming() => {
