@@ -21,6 +21,7 @@ mod btree;
 mod builder;
 mod byte_order;
 mod digest;
+mod emptied;
 mod event;
 mod expire;
 mod import;

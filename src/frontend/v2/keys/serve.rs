@@ -9,7 +9,6 @@ use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::request_body;
 use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::Caller;
-use crate::frontend::shared::affinity::Affinity;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::counters::{Operation, RequestKind};
@@ -25,7 +24,7 @@ use std::time::Instant;
 pub(super) async fn read_form(
     app: &App,
     request: &mut Request<Incoming>,
-    affinity: &Affinity,
+    connection: &ConnectionState,
 ) -> Result<Bytes, Box<Response>> {
     if !matches!(*request.method(), Method::PUT | Method::POST) {
         return Ok(Bytes::new());
@@ -33,12 +32,12 @@ pub(super) async fn read_form(
     let content_type = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes);
     let is_form =
         form::is_form(content_type).map_err(|error| Box::new(reply::error(&params::invalid_form(&error))))?;
-    let body = request_body::read(app, request, app.config.max_body_bytes).await;
+    let body = request_body::read_in_turn(app, request, app.config.max_body_bytes, connection.id()).await;
     let body = body.map_err(|error| {
         let cause = fields::invalid(ErrorCode::InvalidForm, error.to_string());
         Box::new(error.finish(reply::error_with(error.status(), &cause)))
     })?;
-    affinity.prepare(Work::Copy(body.len())).await;
+    connection.affinity().prepare(Work::Copy(body.len())).await;
     Ok(if is_form { body } else { Bytes::new() })
 }
 

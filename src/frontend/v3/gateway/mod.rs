@@ -42,7 +42,7 @@ pub(crate) async fn respond(
     }
     // Base64 needs four bytes for three.
     let limit = validate::message_bytes_max(&app.config) / 3 * 4;
-    let requests = match request_body::read(app, request, limit).await {
+    let requests = match request_body::read_in_turn(app, request, limit, connection.id()).await {
         Ok(body) => parse(app, connection, descriptor.clone(), body).await,
         Err(error) => return error.finish(failure(&unread_body(error))),
     };
@@ -50,6 +50,9 @@ pub(crate) async fn respond(
         Ok(requests) => requests,
         Err(status) => return failure(&status),
     };
+    if method.waits {
+        request_body::release(request);
+    }
     match call(app, &method, &descriptor, request.headers(), connection, requests).await {
         Ok(content) => response::json(StatusCode::OK, Bytes::new()).map(|_| content),
         Err(status) if descriptor.is_server_streaming() => {
