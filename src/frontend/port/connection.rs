@@ -286,6 +286,7 @@ mod tests {
         started.ready().await.unwrap();
         let member = started.handle();
         let app = Arc::new(App::new(member, ServeConfig::default()));
+        let counters = Arc::clone(&app.counters);
         let (running, mut server) = watch::channel(ServerState::Running);
         let (mut client, socket) = tokio::io::duplex(64); // less than a head
         let second = Duration::from_secs(1);
@@ -302,7 +303,7 @@ mod tests {
             (state.is_sent(), detached::finish_response(&mut socket, watch).await)
         });
         client.write_all(b"GET /v2/keys/k?wait=true HTTP/1.1\r\nHost: m\r\n\r\n").await.unwrap();
-        while app.counters.watchers() == 0 {
+        while counters.watchers() == 0 {
             tokio::task::yield_now().await;
         }
         let mut head = Vec::new();
