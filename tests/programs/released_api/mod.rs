@@ -1,6 +1,7 @@
 //! Programs for released versions of the crate. If one no longer builds, change the crate, not the program.
 
 mod examples_2e5577c;
+mod examples_8871b12;
 #[allow(deprecated)]
 mod examples_bbf44a1;
 #[allow(deprecated)]

@@ -2,7 +2,8 @@
 //!
 //! Each archive also contains the responses of its release. See `tests/recorded/README.md`.
 
-use super::{CHECKPOINT, CREDENTIALS, PASSWORD, recorded, tar};
+use super::cluster_v3::Client;
+use super::{CHECKPOINT, CREDENTIALS, PASSWORD, recorded, tar, v3};
 use crate::support::http::{Connection, Request, Response};
 use crate::support::process::{Process, flags};
 use crate::support::single::{Product, Single};
@@ -49,6 +50,12 @@ impl Cluster {
 
     fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join("data").join(name)
+    }
+
+    /// Returns the responses of the release to v3 clients, if it served them.
+    fn v3_responses(&self) -> Option<Value> {
+        let path = self.path("responses-v3.json");
+        path.exists().then(|| serde_json::from_slice(&fs::read(path).unwrap()).unwrap())
     }
 
     fn address(&self, at: usize) -> SocketAddr {
@@ -146,14 +153,17 @@ fn record() {
     let last = write_history(&mut cluster);
     let mut targets = Vec::from([KEYS, "/v2/keys/_hidden/key", "/v2/members"].map(str::to_owned));
     targets.extend((1..=last).map(|index| format!("/v2/keys/?wait=true&recursive=true&waitIndex={index}")));
-    // That release had no users and no backups.
-    if name != "bbf44a1" {
-        let root = json!({"user": "root", "password": PASSWORD});
-        cluster.request(0, &Request::new("PUT", "/v2/auth/users/root").json(&root));
-        cluster.request(0, &Request::new("PUT", "/v2/auth/enable").json(&json!({})));
-        fs::write(cluster.path("backup"), cluster.request(0, &Request::get("/v2/backup")).body).unwrap();
-        targets.extend(["/v2/auth/users", "/v2/auth/enable"].map(str::to_owned));
-    }
+    targets.extend(["/v2/auth/users", "/v2/auth/enable"].map(str::to_owned));
+    let root = json!({"user": "root", "password": PASSWORD});
+    cluster.request(0, &Request::new("PUT", "/v2/auth/users/root").json(&root));
+    cluster.request(0, &Request::new("PUT", "/v2/auth/enable").json(&json!({})));
+    let root = Client::login(cluster.address(0), "root");
+    root.add_user();
+    fs::write(cluster.path("backup"), cluster.request(0, &Request::get("/v2/backup")).body).unwrap();
+    fs::write(cluster.path("snapshot.db"), root.snapshot()).unwrap();
+    let revision = root.revision();
+    let responses = json!({"revision": revision, "state": root.state(0), "history": root.history(revision)});
+    fs::write(cluster.path("responses-v3.json"), responses.to_string()).unwrap();
     let responses: Value = targets.iter().map(|target| (target.clone(), cluster.get(1, target))).collect();
     fs::write(cluster.path("responses.json"), responses.to_string()).unwrap();
     fs::write(cluster.path("network"), network).unwrap();
@@ -176,6 +186,7 @@ fn write_history(cluster: &mut Cluster) -> u64 {
     cluster.put("large", &format!("value={}", "x".repeat(300_000)));
     cluster.put("gone/key", "value=1");
     cluster.request(0, &Request::new("DELETE", "/v2/keys/gone?recursive=true"));
+    v3::write(&mut Connection::new(cluster.address(0)), "/checkpoint", 2);
     for number in 0..50 {
         cluster.put(&format!("many/{}", number % 20), &format!("value={number}"));
         // Leaves time for the checkpoints.
@@ -186,6 +197,7 @@ fn write_history(cluster: &mut Cluster) -> u64 {
     Connection::new(cluster.address(0)).remove_member(added["id"].as_str().unwrap());
     cluster.members[2].kill();
     cluster.restart(&[0, 1]);
+    v3::write(&mut Connection::new(cluster.address(0)), "/log", 3);
     cluster.request(0, &Request::new("POST", "/v2/keys/queue").form("value=job&ttl=3000000"));
     cluster.put("a/deep/key", "value=second&prevValue=first")
 }
@@ -194,7 +206,7 @@ fn write_history(cluster: &mut Cluster) -> u64 {
 fn the_clusters_of_all_releases_continue() {
     let archives: Vec<_> =
         fs::read_dir(recorded().join("clusters")).unwrap().map(|file| file.unwrap().path()).collect();
-    assert!(archives.len() >= 2);
+    assert!(archives.len() >= 3);
     for archive in archives {
         println!("{}", archive.display());
         check_upgrade(&archive);
@@ -219,6 +231,9 @@ fn check_upgrade(archive: &Path) {
                 assert_eq!(cluster.get(at, target), *expected, "{target} of member {at}");
             }
         }
+        if let Some(expected) = cluster.v3_responses() {
+            check_v3(&cluster, &expected);
+        }
         assert_eq!(cluster.etcdctl(0, "set --ttl 60 /_new value"), "value\n");
         assert_eq!(cluster.etcdctl(1, "get /_new"), "value\n");
         assert_eq!(cluster.etcdctl(2, "watch --after-index 1 /a/deep/key"), "second\n");
@@ -226,6 +241,16 @@ fn check_upgrade(archive: &Path) {
             cluster.put("_filler", "value=1");
         }
         cluster.etcdctl(0, "upgrade finish");
+    }
+}
+
+fn check_v3(cluster: &Cluster, expected: &Value) {
+    let revision = expected["revision"].as_u64().unwrap();
+    assert_eq!(expected["state"]["reads of ann"], json!([200, 200, 403]));
+    for at in 0..3 {
+        let root = Client::login(cluster.address(at), "root");
+        assert_eq!(root.state(revision), expected["state"], "member {at}");
+        assert_eq!(root.history(revision), expected["history"], "member {at}");
     }
 }
 
@@ -247,7 +272,7 @@ fn check_wiped_member(archive: &Path) {
         .wait("the refusal", |cluster| cluster.members[2].log_text().contains("with another data directory"));
 }
 
-/// Restores a new backup of an old directory, and the backup that the release has made.
+/// Restores a new backup of an old directory, and the backup and the snapshot that the release has made.
 fn check_backups(archive: &Path) {
     let (cluster, responses) = Cluster::extract(archive);
     run(Command::new(QUORATE).arg("check").arg(cluster.path("m0")));
@@ -257,7 +282,9 @@ fn check_backups(archive: &Path) {
         .arg("--out")
         .arg(cluster.path("new")));
     let has_users = responses.get("/v2/auth/users").is_some();
-    for name in std::iter::once("new").chain(has_users.then_some("backup")) {
+    let v3_responses = cluster.v3_responses();
+    let names = [Some("new"), has_users.then_some("backup"), v3_responses.is_some().then_some("snapshot.db")];
+    for name in names.into_iter().flatten() {
         let member = Single::start_with(Product::Quorate, &[], |dir| {
             run(Command::new(QUORATE)
                 .arg("restore")
@@ -265,7 +292,11 @@ fn check_backups(archive: &Path) {
                 .arg("--data-dir")
                 .arg(dir.join("data")));
         });
-        assert_eq!(comparable(send(member.address, &Request::get(KEYS)).unwrap().json()), responses[KEYS]);
+        let keys = comparable(send(member.address, &Request::get(KEYS)).unwrap().json());
+        assert_eq!(keys, responses[KEYS], "{name}");
         assert_eq!(member.connect().get(KEYS).unwrap().status, if has_users { 401 } else { 200 });
+        if let Some(expected) = &v3_responses {
+            assert_eq!(Client::login(member.address, "root").state(0), expected["state"], "{name}");
+        }
     }
 }

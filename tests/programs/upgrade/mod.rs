@@ -3,6 +3,7 @@
 //! Each release adds one; see `tests/recorded/README.md`.
 
 mod cluster;
+mod cluster_v3;
 mod v3;
 
 use crate::support::http::{Connection, Request, Response};

@@ -13,7 +13,7 @@ use std::time::Duration;
 /// The first half of the writes is in a checkpoint, and the second one only in the log.
 const CHECKPOINT: &str = "--snapshot-count=20";
 
-fn encoded(text: &str) -> String {
+pub(super) fn encoded(text: &str) -> String {
     BASE64_STANDARD.encode(text)
 }
 
@@ -22,7 +22,7 @@ fn call(connection: &mut Connection, method: &str, body: &Value) -> Value {
 }
 
 /// Writes each kind of command, with keys below `dir`.
-fn write(connection: &mut Connection, dir: &str, lease: i64) {
+pub(super) fn write(connection: &mut Connection, dir: &str, lease: i64) {
     for name in ["v2", "_hidden"] {
         assert!(
             connection
