@@ -11,18 +11,14 @@ import argparse
 import csv
 import os
 import pathlib
-import shutil
 import signal
 import socket
 import statistics
-import subprocess
 import sys
-import tempfile
 import threading
 import time
-import urllib.request
 
-from members import send
+from members import cluster, send
 
 MIB = 1 << 20
 FACTOR, CONSTANT = 4, 256 * MIB
@@ -32,41 +28,17 @@ CONNECTIONS = 4
 COLOURS = ("#1b6ca8", "#c8553d", "#588b4a")
 
 
-class Member:
-    def __init__(self, number, client, peer, directory, argv):
-        self.name, self.client, self.peer = f"m{number}", client, peer
-        self.data = directory / f"{self.name}.data"
-        with open(directory / f"{self.name}.log", "ab") as log:
-            self.process = subprocess.Popen(argv + ["--data-dir", str(self.data)], stdin=subprocess.DEVNULL, stdout=log, stderr=log)
-
-    def metric(self, name):
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(f"http://127.0.0.1:{self.client}/metrics", timeout=5) as answer:
-            for line in answer.read().decode().splitlines():
-                if line.startswith(name + " "):
-                    return float(line.split()[1])
-        return 0.0
-
-    def disk(self):
-        """Returns the allocated bytes of the log and of the checkpoints."""
-        found = {"log": 0, "state": 0}
-        for part in found:
-            for directory, _, names in os.walk(self.data / "member" / part):
-                for name in names:
-                    try:
-                        found[part] += os.stat(os.path.join(directory, name)).st_blocks * 512
-                    except FileNotFoundError:
-                        pass  # deleted in the meantime
-        return found["log"], found["state"]
-
-    def memory(self):
-        with open(f"/proc/{self.process.pid}/status") as status:
-            return next(int(line.split()[1]) * 1024 for line in status if line.startswith("VmRSS:"))
-
-    def processor_seconds(self):
-        with open(f"/proc/{self.process.pid}/stat") as stat:
-            fields = stat.read().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+def disk(member):
+    """Returns the allocated bytes of the log and of the checkpoints."""
+    found = {"log": 0, "state": 0}
+    for part in found:
+        for directory, _, names in os.walk(member.data / "member" / part):
+            for name in names:
+                try:
+                    found[part] += os.stat(os.path.join(directory, name)).st_blocks * 512
+                except FileNotFoundError:
+                    pass  # deleted in the meantime
+    return found["log"], found["state"]
 
 
 class Load(threading.Thread):
@@ -123,47 +95,6 @@ def received(connection):
     return data
 
 
-def free_ports(count, first):
-    found = []
-    for port in range(first, first + 2000):
-        with socket.socket() as probe:
-            try:
-                probe.bind(("127.0.0.1", port))
-            except OSError:
-                continue
-        found.append(port)
-        if len(found) == count:
-            return found
-    sys.exit(f"disk_use: no {count} free ports from {first} on")
-
-
-def start(options, directory):
-    ports = free_ports(2 * options.members, options.port)
-    pairs = list(zip(ports[::2], ports[1::2]))
-    initial = ",".join(f"m{number}=http://127.0.0.1:{peer}" for number, (_, peer) in enumerate(pairs, 1))
-    members = []
-    for number, (client, peer) in enumerate(pairs, 1):
-        argv = [
-            os.path.abspath(options.quorate), "--name", f"m{number}", "--initial-cluster", initial,
-            "--listen-client-urls", f"http://127.0.0.1:{client}", "--advertise-client-urls", f"http://127.0.0.1:{client}",
-            "--listen-peer-urls", f"http://127.0.0.1:{peer}", "--initial-advertise-peer-urls", f"http://127.0.0.1:{peer}",
-            *options.argument,
-        ]  # fmt: skip
-        members.append(Member(number, client, peer, directory, argv))
-    deadline = time.monotonic() + 30
-    for member in members:
-        while True:
-            try:
-                if member.metric("etcd_server_has_leader"):
-                    break
-            except OSError:
-                pass
-            if time.monotonic() > deadline or member.process.poll() is not None:
-                sys.exit(f"disk_use: {member.name} does not start; see {directory}/{member.name}.log")
-            time.sleep(0.2)
-    return members
-
-
 def measure(options, members, loads):
     """Returns a row for each member and each ten seconds, with the highest values in this time."""
     rows, began = [], time.monotonic()
@@ -172,9 +103,9 @@ def measure(options, members, loads):
     while time.monotonic() < end:
         time.sleep(1)
         for member in members:
-            if member.process.poll() is not None:
+            if not member.is_running():
                 sys.exit(f"disk_use: {member.name} ended by itself")
-            log, state = member.disk()
+            log, state = disk(member)
             before = worst.get(member.name, (0, 0, 0, 0))
             new = (log + state, log, state, member.memory())
             worst[member.name] = tuple(map(max, before, new))
@@ -253,7 +184,7 @@ def parse():
     parser.add_argument("--keys", type=int, default=2000)
     parser.add_argument("--value-size", type=int, default=4096)
     parser.add_argument("--members", type=int, default=3, choices=(1, 3))
-    parser.add_argument("--port", type=int, default=23000, help="first port to try")
+    parser.add_argument("--port", type=int, default=23000, help="the first of six ports")
     parser.add_argument("--data", help="directory for the members' data, on a real disk")
     parser.add_argument("--out", default=str(pathlib.Path(__file__).parent / "results"))
     parser.add_argument("--argument", action="append", default=[], help="additional flag for the members, for example --argument=--snapshot-count=500")
@@ -263,25 +194,17 @@ def parse():
 def main():
     options = parse()
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    directory = pathlib.Path(tempfile.mkdtemp(prefix="disk-use-", dir=options.data or "."))
-    members, loads, stop = [], [], threading.Event()
-    try:
-        members = start(options, directory)
+    stop = threading.Event()
+    with cluster(options.quorate, options.members, options.port, flags=options.argument, parent=options.data or ".") as members:
         # The v3 history has its full size only after a v3 client has written.
-        send(members[0].client, "POST", "/v3/kv/put", '{"key": "djM="}')
-        loads = [Load(number, members[number % len(members)].client, options, stop) for number in range(CONNECTIONS)]
+        send(members[0].port, "POST", "/v3/kv/put", '{"key": "djM="}')
+        loads = [Load(number, members[number % len(members)].port, options, stop) for number in range(CONNECTIONS)]
         for load in loads:
             load.start()
         began = time.monotonic()
         rows = measure(options, members, loads)
         text, held = report(options, rows, members, loads, time.monotonic() - began)
-    finally:
         stop.set()
-        for member in members:
-            member.process.terminate()
-        for member in members:
-            member.process.wait()
-        shutil.rmtree(directory, ignore_errors=True)
     out = pathlib.Path(options.out)
     out.mkdir(parents=True, exist_ok=True)
     name = "disk-use"

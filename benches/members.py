@@ -1,57 +1,120 @@
-"""Starts a cluster on this machine, for the benchmarks in Python."""
+"""Starts members on this machine, for the benchmarks in Python."""
 
 import contextlib
 import http.client
 import json
+import os
+import re
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
 from typing import Any
 
 FORM = "application/x-www-form-urlencoded"
+WAIT_SECONDS_MAX = 300
+
+
+def request(port: int, method: str, path: str, body: str = "", content_type: str = FORM) -> tuple[int, str]:
+    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+        connection.request(method, path, body.encode(), {"Content-Type": content_type})
+        response = connection.getresponse()
+        return response.status, response.read().decode()
 
 
 def send(port: int, method: str, path: str, body: str = "") -> Any:
-    with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
-        connection.request(method, path, body.encode(), {"Content-Type": FORM})
-        response = connection.getresponse()
-        text = response.read().decode()
-    if response.status >= 300:
+    """Returns the JSON of the response. Raises `OSError` if the request fails."""
+    status, text = request(port, method, path, body)
+    if status >= 300:
         raise OSError(f"{method} {path}: {text}")
     return json.loads(text)
 
 
-def await_health(port: int) -> None:
-    for _ in range(300):
-        with contextlib.suppress(OSError):
-            send(port, "GET", "/health")
-            return
-        time.sleep(0.1)
-    sys.exit(f"the member at port {port} is not healthy")
+class Member:
+    """A member that can be started again and again. The end of a `with` block kills it.
+
+    `command` is the program with additional flags, and `peers` has the peer URLs of the initial cluster.
+    """
+
+    def __init__(self, command: Sequence[str], number: int, port: int, peers: Sequence[str], directory: Path,
+                 https_port: int | None = None) -> None:
+        self.name, self.port, self.https_port, self.peer_url = f"m{number}", port, https_port, peers[number]
+        self.data, self.log = directory / self.name, directory / f"{self.name}.log"
+        urls = f"http://127.0.0.1:{port}" + (f",https://127.0.0.1:{https_port}" if https_port else "")
+        self.command = [
+            *command, "-name", self.name, "-data-dir", str(self.data), *(["-auto-tls"] if https_port else []),
+            "-initial-cluster", ",".join(f"m{at}={peer}" for at, peer in enumerate(peers)),
+            "-listen-client-urls", urls, "-advertise-client-urls", urls,
+            "-listen-peer-urls", self.peer_url, "-initial-advertise-peer-urls", self.peer_url,
+        ]
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def __enter__(self) -> "Member":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
+
+    @property
+    def pid(self) -> int:
+        assert self.process, f"{self.name} was never started"
+        return self.process.pid
+
+    def start(self) -> None:
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
+
+    def kill(self) -> None:
+        if self.process:
+            self.process.kill()
+            self.process.wait()
+
+    def is_running(self) -> bool:
+        return self.process is not None and self.process.poll() is None
+
+    def wait(self, is_done: Callable[[], object], interval: float = 0.1) -> None:
+        """Exits with the log of the member if the member ends, or if the condition stays false."""
+        deadline = time.monotonic() + WAIT_SECONDS_MAX
+        while time.monotonic() < deadline and self.is_running():
+            time.sleep(interval)
+            with contextlib.suppress(OSError):
+                if is_done():
+                    return
+        sys.exit(f"{self.name} {'is not ready' if self.is_running() else 'has ended'}:\n{self.log.read_text()}")
+
+    def await_health(self) -> None:
+        self.wait(lambda: send(self.port, "GET", "/health"))
+
+    def metric(self, name: str) -> float:
+        return float(re.findall(rf"^{name} (\S+)", request(self.port, "GET", "/metrics")[1], re.MULTILINE)[0])
+
+    def memory(self, field: str = "VmRSS") -> int:
+        """Returns the resident memory in bytes, or with `VmHWM` its peak."""
+        return int(re.findall(rf"{field}:\s*(\d+)", Path(f"/proc/{self.pid}/status").read_text())[0]) * 1024
+
+    def processor_seconds(self) -> float:
+        fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
+        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 @contextlib.contextmanager
-def cluster(program: str, size: int, port: int, tls: bool = False) -> Iterator[list[subprocess.Popen[bytes]]]:
-    """Starts members whose client ports begin at `port`.
+def cluster(program: str, size: int, port: int, tls: bool = False, flags: Sequence[str] = (),
+            parent: str | None = None) -> Iterator[list[Member]]:
+    """Starts members whose client ports begin at `port`, with their data in a new directory below `parent`.
 
     With `tls`, the members use TLS with each other, and their client ports serve both http and https.
     """
     peers = [f"{'https' if tls else 'http'}://127.0.0.1:{port + size + at}" for at in range(size)]
-    initial = ",".join(f"m{at}={peer}" for at, peer in enumerate(peers))
-    with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as running:
-        members = []
-        for at, peer in enumerate(peers):
-            url = f"http://127.0.0.1:{port + at}"
-            flags = ["-name", f"m{at}", "-data-dir", f"{directory}/{at}", "-initial-cluster", initial]
-            if tls:
-                flags += ["-auto-tls", "-peer-auto-tls"]
-                url += f",https://127.0.0.1:{port + at}"
-            flags += ["-listen-client-urls", url, "-advertise-client-urls", url, "-log-level", "error"]
-            flags += ["-listen-peer-urls", peer, "-initial-advertise-peer-urls", peer]
-            members.append(running.enter_context(subprocess.Popen([program, *flags])))
-            running.callback(members[-1].kill)
-        for at in range(size):
-            await_health(port + at)
-        yield members
+    command = [program, "-log-level", "error", *(["-peer-auto-tls"] if tls else []), *flags]
+    with tempfile.TemporaryDirectory(dir=parent) as directory, contextlib.ExitStack() as running:
+        members = [Member(command, at, port + at, peers, Path(directory), port + at if tls else None) for at in range(size)]
+        for member in members:
+            running.enter_context(member).start()
+        for member in members:
+            member.await_health()
+        try:
+            yield members
+        finally:
+            sys.stderr.writelines(member.log.read_text() for member in members)

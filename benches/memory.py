@@ -10,74 +10,46 @@ or if a start, a restore or a new member needs more than 1.2 times the peak of t
 
 import argparse
 import contextlib
-import http.client
 import itertools
 import json
 import os
-import re
 import socket
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from pathlib import Path
 
+from members import Member, request, send
+
 MIB = 1 << 20
+CHECKPOINTS = "quorate_checkpoint_duration_seconds_count"
 IMITATE_LIMIT = 'mount -t tmpfs none /sys/fs/cgroup && echo "$0" > /sys/fs/cgroup/memory.max && exec "$@"'
 
 
-class Member:
-    """A member that joins those with lower numbers."""
+def create(number: int, directory: Path, args: argparse.Namespace) -> Member:
+    """Returns a member that joins those with lower numbers."""
+    command = ["unshare", "--mount", "sh", "-c", IMITATE_LIMIT, str(args.limit_mib * MIB), args.quorate]
+    command += ["-election-timeout=5000", f"-initial-cluster-state={'existing' if number else 'new'}"]
+    peers = [f"http://127.0.0.1:{args.port + 2 * at + 1}" for at in range(number + 1)]
+    return Member(command, number, args.port + 2 * number, peers, directory)
 
-    def __init__(self, number: int, directory: Path, args: argparse.Namespace) -> None:
-        self.port = args.port + 2 * number
-        self.peer_url = f"http://127.0.0.1:{self.port + 1}"
-        self.data = directory / f"m{number}"
-        self.log = directory / f"m{number}.log"
-        cluster = ",".join(f"m{n}=http://127.0.0.1:{args.port + 2 * n + 1}" for n in range(number + 1))
-        self.command = [
-            *("unshare", "--mount", "sh", "-c", IMITATE_LIMIT, str(args.limit_mib * MIB), args.quorate),
-            *(f"-name=m{number}", f"-data-dir={self.data}", f"-initial-cluster={cluster}"),
-            *(f"-addr=127.0.0.1:{self.port}", f"-peer-addr=127.0.0.1:{self.port + 1}", "-election-timeout=5000"),
-            f"-initial-cluster-state={'existing' if number else 'new'}",
-        ]
-        self.process: subprocess.Popen[bytes] | None = None
 
-    def start(self) -> None:
-        with self.log.open("ab") as log:
-            self.process = subprocess.Popen(self.command, stdout=log, stderr=log)
-        self.wait(lambda: b"action" in self.request("GET", "/v2/keys/?quorum=true"))
+def start(member: Member) -> None:
+    member.start()
+    member.wait(lambda: send(member.port, "GET", "/v2/keys/?quorum=true"), interval=1)
 
-    def kill(self) -> None:
-        if self.process:
-            self.process.kill()
-            self.process.wait()
 
-    def wait(self, is_done: Callable[[], bool]) -> None:
-        deadline = time.monotonic() + 300
-        while time.monotonic() < deadline and self.process and self.process.poll() is None:
-            time.sleep(1)
-            with contextlib.suppress(OSError):
-                if is_done():
-                    return
-        sys.exit(self.log.read_text())
+def join(member: Member, leader: Member) -> None:
+    body = json.dumps({"peerURLs": [member.peer_url]})
+    leader.wait(lambda: request(leader.port, "POST", "/v2/members", body, "application/json")[0] == 201, interval=1)
+    start(member)
 
-    def request(self, method: str, target: str, body: str | None = None) -> bytes:
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=60)) as connection:
-            connection.request(method, target, body, {"Content-Type": "application/json"})
-            return connection.getresponse().read()
 
-    def memory(self, field: str = "VmHWM") -> int:
-        """Returns the peak of the resident memory or another field in MiB, after the current checkpoint."""
-        self.wait(lambda: not any(self.data.glob("member/state/*.tmp")))
-        assert self.process
-        return int(re.findall(rf"{field}:\s*(\d+)", Path(f"/proc/{self.process.pid}/status").read_text())[0]) >> 10
-
-    def add(self, member: "Member") -> None:
-        body = json.dumps({"peerURLs": [member.peer_url]})
-        self.wait(lambda: b"peerURLs" in self.request("POST", "/v2/members", body))
-        member.start()
+def memory(member: Member, field: str = "VmHWM") -> int:
+    """Returns the peak of the resident memory or another field in MiB, after the current checkpoint."""
+    member.wait(lambda: not any(member.data.glob("member/state/*.tmp")), interval=1)
+    return member.memory(field) // MIB
 
 
 def write(member: Member, keys: Iterable[int], value_bytes: int) -> int:
@@ -118,28 +90,30 @@ def restore(member: Member, quorate: str, directory: Path) -> int:
 
 def measure(members: list[Member], directory: Path, args: argparse.Namespace) -> dict[str, int]:
     first, second, third = members
-    first.start()
+    start(first)
     keys = write(first, itertools.count(), args.value_bytes)
-    refusal = first.request("PUT", "/v2/keys/more?value=1")
-    assert b"space exceeded" in refusal, refusal
+    _, refusal = request(first.port, "PUT", "/v2/keys/more?value=1")
+    assert "space exceeded" in refusal, refusal
     assert write(first, range(keys), args.value_bytes) == keys
-    found = {"keys": keys, "at rest": first.memory("VmRSS"), "running": first.memory()}
+    found = {"keys": keys, "at rest": memory(first, "VmRSS"), "running": memory(first)}
     first.kill()
-    first.start()
-    found["start"] = first.memory()
+    start(first)
+    found["start"] = memory(first)
     found["restore"] = restore(first, args.quorate, directory)
     found["checkpoint file"] = next(directory.glob("restored/member/state/*/db")).stat().st_size // MIB
-    first.add(second)
-    found["new member"] = second.memory()
-    first.add(third)
+    join(second, first)
+    found["new member"] = memory(second)
+    join(third, first)
     third.kill()
-    # All keys change, so the snapshot shares nothing with the old state. The leader keeps at most 64 MiB of log.
-    for _ in range(1 + 64 * MIB // (keys * (args.value_bytes + 20))):
+    # All keys change, so the snapshot shares nothing with the old state. The leader keeps the log of two
+    # checkpoints, and a third one may be under way.
+    goal = first.metric(CHECKPOINTS) + 3
+    while first.metric(CHECKPOINTS) < goal:
         assert write(first, range(keys), args.value_bytes) == keys
     sent = first.log.read_text().count("the whole state")
-    third.start()
+    start(third)
     assert first.log.read_text().count("the whole state") > sent, "the member has caught up without a snapshot"
-    return found | {"lagging member": third.memory(), "leader": first.memory()}
+    return found | {"lagging member": memory(third), "leader": memory(first)}
 
 
 def main() -> None:
@@ -150,9 +124,7 @@ def main() -> None:
     parser.add_argument("--port", type=int, default=12100, help="the first of six ports")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory, contextlib.ExitStack() as stack:
-        members = [Member(number, Path(directory), args) for number in range(3)]
-        for member in members:
-            stack.callback(member.kill)
+        members = [stack.enter_context(create(number, Path(directory), args)) for number in range(3)]
         found = measure(members, Path(directory), args)
     print(json.dumps(found))
     if max(found["start"], found["restore"], found["new member"]) > 1.2 * found["running"]:

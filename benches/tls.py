@@ -2,15 +2,14 @@
 """Compares a member with and without TLS: instructions, requests per second, processor time, and memory per watcher.
 
 One member listens on a plain port and on one with TLS, and both are measured in turn, so that other programs on the
-machine disturb both alike. Needs openssl, valgrind and wrk.
+machine disturb both alike. Needs valgrind and wrk.
 
     cargo build --release
     python3 benches/tls.py --quorate target/release/quorate
 """
 
 import argparse
-import atexit
-import os
+import contextlib
 import pathlib
 import re
 import socket
@@ -20,7 +19,8 @@ import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
+
+from members import Member, send
 
 # The member and the load generator have a processor core each. Otherwise, the cost of TLS for the load generator would count
 # as well.
@@ -34,97 +34,76 @@ REQUESTS = {
            b"Content-Length: 16\r\n\r\nvalue=0123456789",
 }  # fmt: skip
 
+# The member has signed its own certificate.
+CONTEXT = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+CONTEXT.check_hostname, CONTEXT.verify_mode = False, ssl.CERT_NONE
+
 
 def run(*command):
     return subprocess.run(command, check=True, capture_output=True, text=True).stdout
 
 
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
+@contextlib.contextmanager
+def start(args, directory, prefix=()):
+    command, peers = [*prefix, args.quorate, "-log-level", "error"], [f"http://127.0.0.1:{args.port + 2}"]
+    with Member(command, 0, args.port, peers, pathlib.Path(directory), https_port=args.port + 1) as member:
+        member.start()
+        member.await_health()
+        send(member.port, "PUT", "/v2/keys/k", "value=0123456789")
+        yield member
 
 
-class Member:
-    def __init__(self, program, directory, prefix=()):
-        cert, key = f"{directory}/cert.pem", f"{directory}/key.pem"
-        run("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes", "-days", "30",
-            "-subj", "/CN=m", "-addext", "subjectAltName=IP:127.0.0.1", "-keyout", key, "-out", cert)
-        os.chmod(key, 0o600)
-        self.plain, self.secure = free_port(), free_port()
-        peer = f"http://127.0.0.1:{free_port()}"
-        self.process = subprocess.Popen(
-            [*prefix, program, "-data-dir", f"{directory}/data", "-cert-file", cert, "-key-file", key, "-log-level", "error",
-             "-listen-client-urls", f"http://127.0.0.1:{self.plain},https://127.0.0.1:{self.secure}",
-             "-listen-peer-urls", peer, "-initial-advertise-peer-urls", peer])
-        atexit.register(self.process.kill)  # also if the measurement fails
-        self.context = ssl.create_default_context(cafile=cert)
-        while True:
-            try:
-                urllib.request.urlopen(f"http://127.0.0.1:{self.plain}/health")
-                break
-            except OSError:
-                time.sleep(0.1)
-        form = {"Content-Type": "application/x-www-form-urlencoded"}
-        key = urllib.request.Request(f"http://127.0.0.1:{self.plain}/v2/keys/k", b"value=0123456789", form, method="PUT")
-        urllib.request.urlopen(key)
+def port(member, scheme):
+    return member.https_port if scheme == "https" else member.port
 
-    def connect(self, scheme):
-        stream = socket.create_connection(("127.0.0.1", self.secure if scheme == "https" else self.plain))
-        stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        return self.context.wrap_socket(stream, server_hostname="127.0.0.1") if scheme == "https" else stream
 
-    def instructions(self, scheme, request, directory, count=3_000):
-        """Returns the number of instructions for one request on a kept connection, without those of the kernel."""
-        stream = self.connect(scheme)
+def connect(member, scheme, own_host="127.0.0.1"):
+    stream = socket.create_connection(("127.0.0.1", port(member, scheme)), source_address=(own_host, 0))
+    stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    return CONTEXT.wrap_socket(stream) if scheme == "https" else stream
 
-        def send(count):
-            for _ in range(count):
-                stream.sendall(request)
-                if not stream.recv(65536).endswith(b"}\n"):
-                    sys.exit("tls: unexpected response")
 
-        send(50)
-        control = lambda *options: run("callgrind_control", *options, str(self.process.pid))
-        control("-i", "on")
-        send(count)
-        control("-i", "off")
-        control("--dump")
-        newest = max(pathlib.Path(directory).glob("calls.*"), key=lambda path: int(path.suffix[1:]))
-        return int(re.search(r"^totals: (\d+)", newest.read_text(), re.M)[1]) / count
+def instructions(member, scheme, request, directory, count=3_000):
+    """Returns the number of instructions for one request on a kept connection, without those of the kernel."""
+    stream = connect(member, scheme)
 
-    def cpu_seconds(self):
-        with open(f"/proc/{self.process.pid}/stat") as stat:
-            fields = stat.read().rsplit(") ", 1)[1].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-    def memory(self):
-        with open(f"/proc/{self.process.pid}/status") as status:
-            return int(re.search(r"VmRSS:\s+(\d+)", status.read())[1]) * 1024
-
-    def load(self, scheme, connections, seconds, script):
-        """Returns requests per second, and the processor time of the member for one request in microseconds."""
-        port = self.secure if scheme == "https" else self.plain
-        before = self.cpu_seconds()
-        more = ("-s", script) if script else ()
-        output = run(*LOAD_CORE, "wrk", "-t1", f"-c{connections}", f"-d{seconds}s", *more, f"{scheme}://127.0.0.1:{port}/v2/keys/k")
-        requests = int(re.search(r"(\d+) requests in", output)[1])
-        return float(re.search(r"Requests/sec:\s+([\d.]+)", output)[1]), (self.cpu_seconds() - before) * 1e6 / requests
-
-    def watchers(self, scheme, count):
-        """Opens watchers, and returns the memory of the member for each of them, in bytes."""
-        request = b"GET /v2/keys/watched?wait=true HTTP/1.1\r\nHost: m\r\n\r\n"
-        before, streams = self.memory(), []
-        port = self.secure if scheme == "https" else self.plain
-        for number in range(count):
-            own_address = (f"127.0.0.{number % 4 + 1}", 0)
-            stream = socket.create_connection(("127.0.0.1", port), source_address=own_address)
-            if scheme == "https":
-                stream = self.context.wrap_socket(stream, server_hostname="127.0.0.1")
+    def repeat(count):
+        for _ in range(count):
             stream.sendall(request)
-            stream.recv(1024)  # the head of the response
-            streams.append(stream)
-        time.sleep(1)
-        return (self.memory() - before) / count
+            if not stream.recv(65536).endswith(b"}\n"):
+                sys.exit("tls: unexpected response")
+
+    repeat(50)
+    control = lambda *options: run("callgrind_control", *options, str(member.pid))
+    control("-i", "on")
+    repeat(count)
+    control("-i", "off")
+    control("--dump")
+    newest = max(pathlib.Path(directory).glob("calls.*"), key=lambda path: int(path.suffix[1:]))
+    return int(re.search(r"^totals: (\d+)", newest.read_text(), re.M)[1]) / count
+
+
+def load(member, scheme, connections, seconds, script):
+    """Returns requests per second, and the processor time of the member for one request in microseconds."""
+    before = member.processor_seconds()
+    more = ("-s", script) if script else ()
+    url = f"{scheme}://127.0.0.1:{port(member, scheme)}/v2/keys/k"
+    output = run(*LOAD_CORE, "wrk", "-t1", f"-c{connections}", f"-d{seconds}s", *more, url)
+    requests = int(re.search(r"(\d+) requests in", output)[1])
+    return float(re.search(r"Requests/sec:\s+([\d.]+)", output)[1]), (member.processor_seconds() - before) * 1e6 / requests
+
+
+def watchers(member, scheme, count):
+    """Opens watchers, and returns the memory of the member for each of them, in bytes."""
+    request = b"GET /v2/keys/watched?wait=true HTTP/1.1\r\nHost: m\r\n\r\n"
+    before, streams = member.memory(), []
+    for number in range(count):
+        stream = connect(member, scheme, f"127.0.0.{number % 4 + 1}")
+        stream.sendall(request)
+        stream.recv(1024)  # the head of the response
+        streams.append(stream)
+    time.sleep(1)
+    return (member.memory() - before) / count
 
 
 def main():
@@ -134,40 +113,33 @@ def main():
     parser.add_argument("--seconds", type=int, default=2)
     parser.add_argument("--connections", type=int, default=64)
     parser.add_argument("--watchers", type=int, default=10_000)
+    parser.add_argument("--port", type=int, default=23200, help="the first of three ports")
     args = parser.parse_args()
     with tempfile.TemporaryDirectory() as directory:
         callgrind = ("valgrind", "-q", "--tool=callgrind", "--instr-atstart=no", f"--callgrind-out-file={directory}/calls")
-        member = Member(args.quorate, directory, callgrind)
-        for operation, request in REQUESTS.items():
-            plain, secure = (member.instructions(scheme, request, directory) for scheme in ("http", "https"))
-            print(f"{operation}: {plain:,.0f} instructions, with TLS {secure:,.0f} ({secure / plain - 1:+.0%})", flush=True)
-        member.process.kill()
-        member.process.wait()
+        with start(args, directory, callgrind) as member:
+            for operation, request in REQUESTS.items():
+                plain, secure = (instructions(member, scheme, request, directory) for scheme in ("http", "https"))
+                print(f"{operation}: {plain:,.0f} instructions, with TLS {secure:,.0f} ({secure / plain - 1:+.0%})", flush=True)
     for operation in ("GET", "PUT"):
-        with tempfile.TemporaryDirectory() as directory:
-            member = Member(args.quorate, directory, MEMBER_CORE)
+        with tempfile.TemporaryDirectory() as directory, start(args, directory, MEMBER_CORE) as member:
             script = f"{directory}/put.lua" if operation == "PUT" else None
             if script:
                 with open(script, "w") as file:
                     file.write(LUA)
             rates, times = [], []
             for _ in range(args.rounds):
-                plain = member.load("http", args.connections, args.seconds, script)
-                secure = member.load("https", args.connections, args.seconds, script)
+                plain = load(member, "http", args.connections, args.seconds, script)
+                secure = load(member, "https", args.connections, args.seconds, script)
                 rates.append(secure[0] / plain[0])
                 times.append((plain[1], secure[1]))
             print(f"{operation}: {statistics.median(rates):.2f} of the requests per second with TLS "
                   f"({min(rates):.2f} to {max(rates):.2f}); processor time of the member for one request: "
                   f"{statistics.median(t[0] for t in times):.1f} µs, with TLS {statistics.median(t[1] for t in times):.1f} µs")
-            member.process.kill()
-            member.process.wait()
     for scheme in ("http", "https"):
-        with tempfile.TemporaryDirectory() as directory:
-            member = Member(args.quorate, directory)
-            member.watchers(scheme, 100)  # the first ones also pay for what all share
-            print(f"{scheme}: {member.watchers(scheme, args.watchers):,.0f} bytes for each of {args.watchers} watchers")
-            member.process.kill()
-            member.process.wait()
+        with tempfile.TemporaryDirectory() as directory, start(args, directory) as member:
+            watchers(member, scheme, 100)  # the first ones also pay for what all share
+            print(f"{scheme}: {watchers(member, scheme, args.watchers):,.0f} bytes for each of {args.watchers} watchers")
 
 
 if __name__ == "__main__":

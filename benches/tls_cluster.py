@@ -10,15 +10,13 @@ Each member gets 21 connections with one request at a time, all for the same key
 
 import argparse
 import dataclasses
-import os
-import pathlib
 import re
 import statistics
 import subprocess
 import sys
 import tempfile
 
-from members import FORM, cluster, send
+from members import FORM, Member, cluster, send
 
 MEMBERS = 3
 CONNECTIONS = 21
@@ -48,9 +46,8 @@ WORK = {
 }
 
 
-def processor_seconds(members: list[subprocess.Popen[bytes]]) -> float:
-    stats = [pathlib.Path(f"/proc/{member.pid}/stat").read_text().rpartition(")")[2].split() for member in members]
-    return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
+def processor_seconds(members: list[Member]) -> float:
+    return sum(member.processor_seconds() for member in members)
 
 
 def succeeded(output: str) -> int:
