@@ -175,12 +175,15 @@ fn use_paths(tree: &str) -> Vec<String> {
 /// Finds the file of the module to which a path in `file` refers.
 fn resolve(src: &Path, file: &Path, path: &str) -> Option<PathBuf> {
     // `dir` contains the submodules of the current module, and `target` is its file.
-    let is_root = |file: &Path| file.file_name().is_some_and(|name| name == "mod.rs" || name == "lib.rs");
+    let is_root = |file: &Path| ["mod.rs", "lib.rs", "main.rs"].iter().any(|name| file.ends_with(name));
     let mut dir = if is_root(file) { file.parent()?.to_owned() } else { file.with_extension("") };
     let mut target = None;
     for segment in path.split("::").map(str::trim) {
         match segment {
-            "crate" => src.clone_into(&mut dir),
+            "crate" => {
+                src.clone_into(&mut dir);
+                target = Some(src.join("main.rs")).filter(|main| main.is_file());
+            }
             "self" => {}
             "super" => {
                 dir = dir.parent()?.to_owned();
@@ -249,6 +252,30 @@ fn imports_form_no_cycle() {
     let src = root().join("src");
     let imports = source_files("").into_iter().map(|path| (path.clone(), imports(&src, &path)));
     assert_eq!(find_cycle(imports.collect()), None);
+}
+
+/// The scripts beside a Python script that it imports.
+fn python_imports(file: &Path) -> BTreeSet<PathBuf> {
+    let text = fs::read_to_string(file).unwrap();
+    let statements =
+        text.lines().filter_map(|line| line.strip_prefix("from ").or(line.strip_prefix("import ")));
+    let modules = statements.filter_map(|rest| rest.split(' ').next());
+    modules.map(|module| file.with_file_name(format!("{module}.py"))).filter(|used| used.is_file()).collect()
+}
+
+#[test]
+fn imports_of_the_benchmarks_form_no_cycle() {
+    let benches = root().join("benches");
+    let mut all = Imports::new();
+    for program in ["cluster", "micro"].map(|name| benches.join(name)) {
+        all.extend(
+            find_files(&program, "rs").into_iter().map(|path| (path.clone(), imports(&program, &path))),
+        );
+    }
+    all.extend(find_files(&benches, "py").into_iter().map(|path| (path.clone(), python_imports(&path))));
+    assert!(all[&benches.join("cluster/report.rs")].contains(&benches.join("cluster/figures.rs")));
+    assert!(all[&benches.join("memory.py")].contains(&benches.join("members.py")));
+    assert_eq!(find_cycle(all), None);
 }
 
 #[test]

@@ -1,11 +1,11 @@
 //! Backups: how long they take, and how much they slow down writers.
 
-use crate::Failure;
+use crate::failure::Failure;
 use crate::figures::{Figures, Unit, median};
 use crate::load::{self, Kind, Outcome, Shape, Workload};
 use crate::open_loop::{self, Load};
 use crate::process::{Cluster, Product};
-use crate::scenarios::Sizes;
+use crate::sizes::Sizes;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;

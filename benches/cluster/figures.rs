@@ -1,7 +1,6 @@
 //! Measured numbers other than requests per second.
 
 use crate::process::Product;
-use crate::report::format_duration;
 use std::fmt::Write;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,5 +97,16 @@ fn show(unit: Unit, value: f64) -> String {
         Unit::Cores => format!("{:.1} %", value * 100.0),
         Unit::Ratio => format!("{value:.2}"),
         Unit::Count => format!("{value:.0}"),
+    }
+}
+
+/// Formats nanoseconds.
+pub(crate) fn format_duration(nanos: u64) -> String {
+    let millis = nanos as f64 / 1e6;
+    match millis {
+        _ if millis < 1.0 => format!("{millis:.3} ms"),
+        _ if millis < 10.0 => format!("{millis:.2} ms"),
+        _ if millis < 1000.0 => format!("{millis:.1} ms"),
+        _ => format!("{:.2} s", millis / 1000.0),
     }
 }

@@ -5,7 +5,7 @@
 //! after the first acknowledgement. All of them are threads with blocking sockets, which need the
 //! fewest wakeups.
 
-use crate::Failure;
+use crate::failure::Failure;
 use crate::histogram::Histogram;
 use std::fs::{self, File};
 use std::io::{Read, Seek, SeekFrom, Write};

@@ -3,7 +3,7 @@
 //! It parses only the status and the length of a response. The client of the tests
 //! (`tests/support/http.rs`) or a library would use more processor time than the servers.
 
-use crate::Failure;
+use crate::failure::Failure;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -1,12 +1,13 @@
 //! Scenarios with up to a million keys.
 
+use crate::failure::Failure;
 use crate::figures::{Figures, Unit};
 use crate::http::{self, Connection};
 use crate::load::{self, Kind, Row, Shape, Workload};
+use crate::machine;
 use crate::open_loop::{self, Load};
 use crate::process::{Cluster, Member, Product};
-use crate::scenarios::Sizes;
-use crate::{Failure, machine};
+use crate::sizes::Sizes;
 
 const PUT64: Row = Row { name: "put64", title: "", kind: Kind::Put, connections: 64 };
 const GET64: Row = Row { name: "get64", title: "", kind: Kind::Get, connections: 64 };

@@ -1,6 +1,6 @@
 //! The closed loop: each connection sends its next request after the response to the previous one.
 
-use crate::Failure;
+use crate::failure::Failure;
 use crate::histogram::Histogram;
 use crate::http::{self, Connection};
 use crate::machine;

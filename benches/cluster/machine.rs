@@ -1,6 +1,6 @@
 //! Information about this machine and its processes.
 
-use crate::Failure;
+use crate::failure::Failure;
 use crate::histogram::Histogram;
 use std::fs::{self, File};
 use std::io::Write;

@@ -4,7 +4,7 @@
 //! requests that were due during the stall, as it would for independent users. A closed loop would
 //! count only one slow request for each connection ("coordinated omission").
 
-use crate::Failure;
+use crate::failure::Failure;
 use crate::http::Connection;
 use crate::load::{self, Kind, Outcome, Workload};
 use crate::process::{Member, Product};

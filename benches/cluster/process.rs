@@ -1,8 +1,14 @@
 //! Starts and stops the compared clusters.
 
+#[allow(dead_code, unreachable_pub, reason = "shared with the tests")]
+#[path = "../../tests/support/process.rs"]
+mod members;
+
+use crate::failure::Failure;
 use crate::http::{self, Connection};
-use crate::members::{Process, flags, free_port};
-use crate::{Failure, machine};
+use crate::machine;
+pub(crate) use members::ETCD_FLAGS;
+use members::{Process, flags, free_port};
 use rustix::process::Signal;
 use std::ffi::OsString;
 use std::fmt::Write;

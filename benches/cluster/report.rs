@@ -1,6 +1,6 @@
 //! The report, as a Markdown document.
 
-use crate::figures::{Figures, median};
+use crate::figures::{Figures, format_duration, median};
 use crate::histogram::Histogram;
 use crate::load::{Outcome, Row};
 use crate::process::Product;
@@ -88,12 +88,12 @@ impl Report {
         })
     }
 
-    pub(crate) fn render(&self, setting: &Setting) -> String {
+    pub(crate) fn render(&self, subject: &str, setting: &Setting) -> String {
         let mut text = String::new();
         let Setting { rounds, seconds, members, keys, value_size, machine } = setting;
-        line(&mut text, &format!("# {members} member{}", if *members == 1 { "" } else { "s" }));
+        line(&mut text, &format!("# {subject}"));
         line(&mut text, "");
-        line(&mut text, &format!("Machine: {machine}."));
+        line(&mut text, &format!("Machine: {machine}. Members: {members}."));
         for (product, version) in &self.versions {
             line(&mut text, &format!("{}: {version}.", product.name()));
         }
@@ -181,15 +181,4 @@ impl Report {
 fn line(text: &mut String, line: &str) {
     // Writing to a String cannot fail.
     let _ = writeln!(text, "{line}");
-}
-
-/// Formats nanoseconds.
-pub(crate) fn format_duration(nanos: u64) -> String {
-    let millis = nanos as f64 / 1e6;
-    match millis {
-        _ if millis < 1.0 => format!("{millis:.3} ms"),
-        _ if millis < 10.0 => format!("{millis:.2} ms"),
-        _ if millis < 1000.0 => format!("{millis:.1} ms"),
-        _ => format!("{:.2} s", millis / 1000.0),
-    }
 }

@@ -1,12 +1,14 @@
 //! Scenarios: measurements that need a new cluster each, and run once for each product.
 
+use crate::failure::Failure;
 use crate::figures::{Figures, Unit};
 use crate::http::{self, Connection};
 use crate::load::{self, Kind, Row, Shape, Workload};
 use crate::open_loop::{self, Load};
 use crate::plot::Point;
 use crate::process::{Cluster, Member, Product};
-use crate::{Failure, backup, large, machine, watchers};
+use crate::sizes::Sizes;
+use crate::{backup, large, machine, watchers};
 use clap::ValueEnum;
 use std::time::{Duration, Instant};
 
@@ -29,6 +31,19 @@ pub(crate) enum Scenario {
 }
 
 impl Scenario {
+    /// The name of the scenario in the title of a report.
+    pub(crate) fn subject(self) -> &'static str {
+        match self {
+            Scenario::Load => "latency against load",
+            Scenario::Heartbeats => "many keys with a TTL",
+            Scenario::Fanout => "idle watchers",
+            Scenario::Cold => "first requests",
+            Scenario::Growth => "throughput as the number of keys grows",
+            Scenario::Million => "a million keys",
+            Scenario::Backup => "backups",
+        }
+    }
+
     /// Additional flags of the members.
     pub(crate) fn flags(self) -> &'static [&'static str] {
         match self {
@@ -38,50 +53,6 @@ impl Scenario {
         }
     }
 }
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Sizes {
-    pub(crate) ttl_keys: u32,
-    pub(crate) burst_keys: u32,
-    pub(crate) watchers: u32,
-    pub(crate) many_keys: u32,
-    pub(crate) growth: &'static [u32],
-    pub(crate) rates: &'static [f64],
-    /// Writes per second during backups.
-    pub(crate) backup_rate: f64,
-    pub(crate) value_size: usize,
-    /// Largest number of turns to measure writes with and without a checkpoint.
-    pub(crate) turns: u32,
-    /// Duration of a measurement.
-    pub(crate) length: Duration,
-}
-
-pub(crate) const FULL: Sizes = Sizes {
-    ttl_keys: 100_000,
-    burst_keys: 50_000,
-    watchers: 10_000,
-    many_keys: 1_000_000,
-    growth: &[10_000, 100_000, 1_000_000],
-    rates: &[500.0, 1_000.0, 2_000.0, 4_000.0, 8_000.0, 12_000.0, 16_000.0],
-    backup_rate: 5_000.0,
-    value_size: 256,
-    turns: 12,
-    length: Duration::from_secs(8),
-};
-
-/// Tests the scenarios. The results are meaningless.
-pub(crate) const QUICK: Sizes = Sizes {
-    ttl_keys: 500,
-    burst_keys: 200,
-    watchers: 100,
-    many_keys: 2_000,
-    growth: &[500, 1_000],
-    rates: &[200.0, 400.0],
-    backup_rate: 500.0,
-    value_size: 256,
-    turns: 1,
-    length: Duration::from_millis(500),
-};
 
 /// The results of the scenarios.
 #[derive(Debug, Default)]

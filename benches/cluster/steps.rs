@@ -1,10 +1,11 @@
 //! Steps: measurements in every round after the rows, on the same cluster.
 
+use crate::failure::Failure;
 use crate::figures::{Figures, Unit};
 use crate::http::{self, Connection};
 use crate::load::{self, Kind, Row, Shape, Workload};
 use crate::process::{Cluster, Member, Product};
-use crate::{Failure, machine, watchers};
+use crate::{machine, watchers};
 use std::cell::Cell;
 use std::time::Duration;
 

@@ -7,13 +7,15 @@
 //!
 //! For watchers, a turn is one event, and each delivery counts as a request.
 
+use crate::failure::Failure;
+use crate::figures::format_duration;
 use crate::figures::median;
 use crate::histogram::Histogram;
 use crate::load::{self, Row, Workload};
+use crate::options::Options;
 use crate::process::{Cluster, Product, cpu_time};
-use crate::report::format_duration;
 use crate::v3::watchers::{self, Watchers};
-use crate::{Failure, Options, machine, v3};
+use crate::{machine, v3};
 use clap::ValueEnum as _;
 use rand::seq::SliceRandom as _;
 use std::fmt::Write as _;

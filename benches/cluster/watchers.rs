@@ -4,10 +4,11 @@
 //! [`measure_floor`] measures the lower bound for that time: two threads write the same bytes to
 //! the same number of sockets, and do nothing else.
 
+use crate::failure::Failure;
 use crate::figures::{Figures, Unit};
 use crate::http::{self, Connection};
+use crate::machine;
 use crate::process::{Member, Product};
-use crate::{Failure, machine};
 use std::io::Write as _;
 use std::net::{TcpListener, TcpStream};
 use std::sync::Arc;

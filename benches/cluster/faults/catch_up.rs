@@ -1,7 +1,7 @@
 //! How long a member that was down needs to catch up while clients write.
 
-use super::{Measured, client};
-use crate::Failure;
+use super::measurement::{Measured, client};
+use crate::failure::Failure;
 use crate::figures::Unit;
 use crate::process::Cluster;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};

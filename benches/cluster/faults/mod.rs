@@ -1,49 +1,21 @@
 //! Measures what clients notice when one of three members fails. Each fault gets a new cluster.
 
 mod catch_up;
+pub(crate) mod fault;
+mod measurement;
 mod puts;
 mod removal;
 
-use crate::figures::Unit;
-use crate::process::{Member, Product};
+use crate::failure::Failure;
+use crate::machine;
+use crate::options::Options;
+use crate::process::Product;
 use crate::report::Report;
-use crate::{Failure, Options, machine};
 use clap::ValueEnum as _;
+use fault::Fault;
+use measurement::Measured;
 use std::path::Path;
 use std::time::Duration;
-
-/// A request fails after this time. It is longer than the members' own timeout.
-const TIMEOUT: Duration = Duration::from_secs(10);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Fault {
-    /// Each fsync of the leader takes 3 s; needs strace
-    StalledDisk,
-    /// Each fsync of the leader takes 300 ms; needs strace
-    SlowDisk,
-    /// The leader gets SIGKILL
-    Kill,
-    /// The leader gets SIGSTOP
-    Freeze,
-    /// A member returns after 1 GiB of writes, while clients write 8 MiB/s
-    CatchUp,
-    /// A member is removed while a Go client lists it; needs etcdctl and go-client beside --etcd
-    Removal,
-}
-
-/// The result of one measurement.
-struct Measured {
-    title: String,
-    unit: Unit,
-    /// `None` if the awaited event did not come within the measurement.
-    value: Option<f64>,
-}
-
-impl Measured {
-    fn time(title: String, time: Option<Duration>) -> Self {
-        Self { title, unit: Unit::Time, value: time.map(|time| time.as_nanos() as f64) }
-    }
-}
 
 /// Measures each fault with both products, and writes the report.
 pub(crate) async fn compare(
@@ -68,7 +40,7 @@ pub(crate) async fn compare(
             }
         }
     }
-    let text = report.render(&options.setting()) + &missed.concat();
+    let text = report.render("One member fails", &options.setting()) + &missed.concat();
     println!("\n{text}");
     options.write("faults.md", &text)
 }
@@ -92,10 +64,4 @@ async fn measure(
         measured.map_err(|error| format!("{fault:?}, {}: {error}\n{}", product.name(), cluster.logs()));
     cluster.kill();
     Ok(measured?)
-}
-
-/// A client that uses only this member.
-fn client(member: &Member) -> Result<quorate::v3::Client, Failure> {
-    let builder = quorate::Client::builder().follow_members(false).timeout(TIMEOUT).total_timeout(TIMEOUT);
-    Ok(builder.build([member.url()])?.v3())
 }

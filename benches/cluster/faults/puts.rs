@@ -3,8 +3,8 @@
 //! A put begins every 10 ms, whether or not the earlier ones were answered. So one that hangs does not
 //! hide the moment at which the cluster works again.
 
-use super::{Measured, client};
-use crate::Failure;
+use super::measurement::{Measured, client};
+use crate::failure::Failure;
 use crate::process::Cluster;
 use rustix::process::Signal;
 use std::process::Stdio;

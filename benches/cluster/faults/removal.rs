@@ -1,7 +1,7 @@
 //! The puts of etcd's Go client after one of its members was removed.
 
-use super::Measured;
-use crate::Failure;
+use super::measurement::Measured;
+use crate::failure::Failure;
 use crate::figures::Unit;
 use crate::process::{Cluster, Member};
 use std::path::Path;

@@ -3,7 +3,7 @@
 //! It does not decode the headers of responses: a call has succeeded if it got a message. It also does
 //! not wait for the server's windows, so callers must keep less than 48 KiB unanswered on a connection.
 
-use crate::Failure;
+use crate::failure::Failure;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use prost::Message;
 use std::collections::HashMap;

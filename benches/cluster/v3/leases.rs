@@ -1,10 +1,12 @@
 //! Keeps many leases alive for longer than their TTL. Each is renewed after a third of it, as by etcd's Go client.
 
+use super::calls::{connect, join};
 use super::grpc::Connection;
-use super::{CONNECTIONS_MAX, Results, connect, cpu_time, join};
-use crate::Failure;
+use super::results::Results;
+use super::work::CONNECTIONS_MAX;
+use crate::failure::Failure;
 use crate::figures::Unit;
-use crate::process::Member;
+use crate::process::{Member, cpu_time};
 use quorate::internals::proto::v3::etcdserverpb as pb;
 use std::ops::Range;
 use std::time::{Duration, Instant};

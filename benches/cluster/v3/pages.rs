@@ -1,10 +1,11 @@
 //! Lists many keys in pages at one revision, as Kubernetes does, while another client overwrites them.
 
+use super::calls::{PUT, RANGE, VALUE, fill, key, put, range_end};
 use super::grpc::Connection;
-use super::{PUT, RANGE, Results, VALUE, cpu_time, fill, key, put, range_end};
-use crate::Failure;
+use super::results::Results;
+use crate::failure::Failure;
 use crate::figures::Unit;
-use crate::process::Member;
+use crate::process::{Member, cpu_time};
 use quorate::internals::proto::v3::etcdserverpb as pb;
 use std::time::{Duration, Instant};
 

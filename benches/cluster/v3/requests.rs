@@ -1,14 +1,15 @@
 //! The closed loop: each client sends its next request after the response to the previous one.
 
+use super::calls::{PUT, RANGE, TXN, VALUE, connect, fill, join, key, put, put_op};
 use super::grpc::Connection;
-use super::{
-    CONNECTIONS_MAX, PUT, RANGE, Results, TXN, VALUE, Work, connect, cpu_time, fill, join, key, put, put_op,
-};
+use super::results::Results;
+use super::work::{CONNECTIONS_MAX, Kind, Work};
+use crate::failure::Failure;
 use crate::figures::Unit;
 use crate::histogram::Histogram;
 use crate::load::WARM_UP;
-use crate::process::Member;
-use crate::{Failure, machine};
+use crate::machine;
+use crate::process::{Member, cpu_time};
 use bytes::Bytes;
 use pb::compare::{CompareTarget, TargetUnion};
 use prost::Message as _;
@@ -21,15 +22,6 @@ const KEYS: usize = 10_000;
 
 /// The size of a small object of Kubernetes.
 const OBJECT: Bytes = Bytes::from_static(&[b'o'; 2048]);
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    Put,
-    /// Puts a key if its revision is the known one, and otherwise reads it.
-    Swap,
-    /// Linearizable reads of one key.
-    Range,
-}
 
 /// A client, which uses its own keys in turn.
 struct Client {

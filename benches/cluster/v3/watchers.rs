@@ -1,11 +1,13 @@
 //! Many watchers of one prefix on one member: their memory, and the time until the last one has an event.
 
+use super::calls::{PUT, VALUE, connect, join, key, put, range_end};
 use super::grpc::Connection;
-use super::{PUT, Results, VALUE, connect, join, key, put, range_end};
+use super::results::Results;
+use crate::failure::Failure;
 use crate::figures::Unit;
 use crate::histogram::Histogram;
+use crate::machine;
 use crate::process::Member;
-use crate::{Failure, machine};
 use pb::watch_request::RequestUnion;
 use prost::Message as _;
 use quorate::internals::proto::v3::etcdserverpb as pb;
