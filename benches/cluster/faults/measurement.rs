@@ -6,7 +6,7 @@ use crate::process::Member;
 use std::time::Duration;
 
 /// A request fails after this time. It is longer than the members' own timeout.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The result of one measurement.
 pub(super) struct Measured {

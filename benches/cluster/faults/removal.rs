@@ -1,6 +1,6 @@
 //! The puts of etcd's Go client after one of its members was removed.
 
-use super::measurement::Measured;
+use super::measurement::{Measured, TIMEOUT};
 use crate::failure::Failure;
 use crate::figures::Unit;
 use crate::process::{Cluster, Member};
@@ -29,7 +29,7 @@ pub(super) async fn measure(cluster: &Cluster, etcd: &Path) -> Result<Vec<Measur
         .map_err(|error| format!("cannot run {}: {error}; tests/install builds it", program.display()))?;
     let mut lines = BufReader::new(client.stdout.take().ok_or("the client has no output")?).lines();
     let mut has_failed = async || -> Result<bool, Failure> {
-        let line = timeout(2 * super::TIMEOUT, lines.next_line()).await??;
+        let line = timeout(2 * TIMEOUT, lines.next_line()).await??;
         Ok(line.ok_or("the Go client has ended")? != "put 1")
     };
     // Meanwhile, the client connects to all members.

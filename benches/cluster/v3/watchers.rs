@@ -1,6 +1,6 @@
 //! Many watchers of one prefix on one member: their memory, and the time until the last one has an event.
 
-use super::calls::{PUT, VALUE, connect, join, key, put, range_end};
+use super::calls::{PUT, RANGE, VALUE, connect, join, key, put, range_end};
 use super::grpc::Connection;
 use super::results::Results;
 use crate::failure::Failure;
@@ -41,7 +41,7 @@ impl Watchers {
         writer.call::<pb::PutResponse>(PUT, &put(key(PREFIX, 0), VALUE)).await?;
         // A read makes sure that the member has applied the put, so no watcher gets it.
         let read = pb::RangeRequest { key: key(PREFIX, 0), ..pb::RangeRequest::default() };
-        Connection::open(&member[0].client).await?.call::<pb::RangeResponse>(super::RANGE, &read).await?;
+        Connection::open(&member[0].client).await?.call::<pb::RangeResponse>(RANGE, &read).await?;
         let before = machine::memory(member[0].pid(), "VmRSS");
         let create =
             pb::WatchCreateRequest { key: PREFIX.into(), range_end: range_end(PREFIX), ..Default::default() };
