@@ -16,7 +16,7 @@ import time
 import grpc
 from checking import check, eventually, expect, expect_equal
 from cluster import request
-from frames import Frames
+from frames import END_STREAM, Frames, message
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "benches"))
 import greedy_clients as greedy  # noqa: E402
@@ -89,10 +89,11 @@ def lists_and_puts_wait(ctx):
 def many_uploads_wait(ctx):
     """The bodies together are much larger than the memory for clients."""
     member, value = small_member(ctx), b"x" * 300_000
-    with contextlib.ExitStack() as stack:
-        stubs = [pb.KVStub(stack.enter_context(greedy.connect(member.address))) for _ in range(20)]
+    with Frames(member.client_port) as client:
         put = pb.PutRequest(key=b"k", value=value)
-        expect_equal(greedy.errors(stub.Put.future(put, TIMEOUT) for stub in stubs * 25), [], "the errors of gRPC")
+        streams = [client.call("Put", put, only=1000) for _ in range(300)]
+        client.write(streams, message(put)[1000:], END_STREAM)
+        expect_equal(sum(not client.finish(stream) for stream in streams), 0, "the number of refused gRPC puts")
     value *= 3
     gateway = json.dumps({"key": "aw==", "value": base64.b64encode(value).decode()}).encode()
     requests = [("PUT", "/v2/keys/k?noValueOnSuccess=true", b"value=" + value), ("POST", "/v3/kv/put", gateway)] * 50
@@ -138,18 +139,19 @@ def slow_uploads(ctx):
     """Slow uploads take all that their address may have. They lose it when another upload waits."""
     member, body = small_member(ctx), b"value=" + b"x" * 1_000_000
     put = pb.PutRequest(key=b"k", value=body)
-    with contextlib.ExitStack() as stack:
-        over_grpc = [stack.enter_context(Frames(member.client_port)) for _ in range(12)]
-        streams = [client.call("Put", put, only=200_000) for client in over_grpc]
-        over_http = [stack.enter_context(contextlib.closing(begin_upload(member, "PUT", "/v2/keys/k", body, 200_000))) for _ in range(12)]
-        kv = pb.KVStub(stack.enter_context(greedy.connect(member.address)))
-        time.sleep(0.5)
-        with trickling(lambda: [client.write(stream, b"x") for client, stream in zip(over_grpc, streams, strict=True)]):
-            kv.Put(put, 20)  # the others have 30 seconds
-        refused = select.select([connection.sock for connection in over_http], [], [], 0)[0]
-        for connection in over_http:
-            if connection.sock in refused:
-                expect_equal(connection.getresponse().status, 503, "the status of a slow upload")
+    with greedy.connect(member.address) as channel:
+        kv = pb.KVStub(channel)
+        with contextlib.ExitStack() as stack:
+            clients = [stack.enter_context(Frames(member.client_port)) for _ in range(24)]
+            streams = [client.call("Put", put, only=50_000) for client in clients]
+            time.sleep(0.5)
+            with trickling(lambda: [client.write([stream], b"x") for client, stream in zip(clients, streams, strict=True)]):
+                kv.Put(put, 20)  # the others have 30 seconds
+        with contextlib.ExitStack() as stack:
+            uploads = [stack.enter_context(contextlib.closing(begin_upload(member, "PUT", "/v2/keys/k", body, 50_000))) for _ in range(25)]
+            refused = select.select([upload.sock for upload in uploads], [], [], 20)[0]
+            expect_equal({upload.getresponse().status for upload in uploads if upload.sock in refused}, {503}, "the status of slow uploads")
+            kv.Put(put, 20)
 
 
 @check("shares-unread-puts")

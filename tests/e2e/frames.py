@@ -8,6 +8,10 @@ END_STREAM, ACK, END_HEADERS = 1, 1, 4
 FRAME_BYTES = 16 << 10
 
 
+def message(request):
+    return struct.pack(">BI", 0, request.ByteSize()) + request.SerializeToString()
+
+
 class Frames:
     """One connection. The streams begin without a window for their responses."""
 
@@ -41,21 +45,25 @@ class Frames:
         self.sent[stream], self.granted[stream], self.received[stream] = 0, 0, 0
         head = {":method": "POST", ":scheme": "http", ":path": f"/etcdserverpb.KV/{method}", "content-type": "application/grpc"}
         self.send(HEADERS, END_HEADERS, stream, "".join(f"\0{len(name):c}{name}{len(text):c}{text}" for name, text in head.items()).encode())
-        self.write(stream, (struct.pack(">BI", 0, request.ByteSize()) + request.SerializeToString())[:only])
-        if only is None:
-            self.send(DATA, END_STREAM, stream)
+        self.write([stream], message(request)[:only], END_STREAM if only is None else 0)
         return stream
 
-    def write(self, stream, data):
-        while data and stream not in self.ended:
-            room = min(FRAME_BYTES, 65535 + self.granted[0] - self.sent[0], self.initial + self.granted[stream] - self.sent[stream])
-            if room <= 0:
+    def write(self, streams, data, flags=0):
+        """Sends the same data on each stream, in the order that the windows allow. `flags` are for the last frames."""
+        rest = dict.fromkeys(streams, memoryview(data))
+        while rest := {stream: unsent for stream, unsent in rest.items() if unsent and stream not in self.ended}:
+            stream = next(filter(self.room, rest), None)
+            if stream is None:
                 self.read()
                 continue
-            part, data = data[:room], data[room:]
-            self.send(DATA, 0, stream, part)
+            room = self.room(stream)
+            part, rest[stream] = rest[stream][:room], rest[stream][room:]
+            self.send(DATA, 0 if rest[stream] else flags, stream, part)
             self.sent[0] += len(part)
             self.sent[stream] += len(part)
+
+    def room(self, stream):
+        return max(0, min(FRAME_BYTES, 65535 + self.granted[0] - self.sent[0], self.initial + self.granted[stream] - self.sent[stream]))
 
     def read(self):
         """Waits for one frame."""
