@@ -73,11 +73,11 @@ impl StartedMember {
         (runtime, core): (CoreRuntime, RuntimeHandle),
         handle: &Handle,
     ) -> Result<Self, StartError> {
-        let RecoveredMember { identity, mut storage, recovered } = member;
+        let RecoveredMember { identity, mut storage, recovered, new_log_bytes } = member;
         let clock = Arc::new(ClusterClock::new());
         let quota_bytes = quota_bytes(config, data_dir, recovered.state.store.memory_bytes())?;
         let replica_config = replica_config(config, &identity, quota_bytes);
-        let plan = checkpoint_plan(config, &identity, &storage);
+        let plan = checkpoint_plan(config, &identity, &storage, new_log_bytes);
         tracing::info!(
             name = identity.name,
             member = format_args!("{:x}", identity.member_id),
@@ -152,7 +152,7 @@ impl StartedMember {
             space: Arc::clone(&space),
             alarms: Arc::clone(&alarms),
             slow_sync_log: LogLimit::new(1),
-            stopped: stopped.clone(),
+            stopped,
         };
         let context = DriverContext {
             inputs,
@@ -174,8 +174,8 @@ impl StartedMember {
             refusal_log: LogLimit::new(REFUSAL_LINES_PER_MINUTE),
             disk_log: LogLimit::new(DISK_LINES_PER_MINUTE),
             data_dir: Arc::downgrade(data_dir),
+            space: Arc::clone(&space),
             _running: running,
-            stopped,
             saved_times: time_sender,
         };
         let driver =
@@ -221,14 +221,19 @@ impl StartedMember {
     }
 }
 
-fn checkpoint_plan(config: &Config, identity: &Identity, storage: &Storage) -> CheckpointPlan {
+fn checkpoint_plan(
+    config: &Config,
+    identity: &Identity,
+    storage: &Storage,
+    new_log_bytes: u64,
+) -> CheckpointPlan {
     let policy = CheckpointPolicy {
         entries: config.snapshot_count,
         log_bytes_min: config.log_bytes_min,
         log_bytes_max: config.log_bytes_max,
     };
     let newest = storage.checkpoints.newest().unwrap_or_default();
-    CheckpointPlan::new(policy, identity.member_id, newest.index, storage.log.initial_bytes())
+    CheckpointPlan::new(policy, identity.member_id, newest.index, new_log_bytes)
 }
 
 fn replica_config(config: &Config, identity: &Identity, quota_bytes: u64) -> ReplicaConfig {

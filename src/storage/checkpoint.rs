@@ -118,6 +118,14 @@ impl Checkpoints {
         Ok(())
     }
 
+    /// Does the first step of [`Self::save`]. Returns [`Self::oldest_kept`] if that has changed.
+    pub(crate) fn keep_only_newest(&self) -> Result<Option<LogPosition>, StorageError> {
+        let mut kept = self.lock();
+        let before = kept.first().copied();
+        self.remove_older(&mut kept)?;
+        Ok(kept.first().copied().filter(|oldest| Some(*oldest) != before))
+    }
+
     /// Verifies the newest checkpoint and removes all others. If the newest is damaged, renames it
     /// and keeps the next one instead.
     fn remove_older(&self, kept: &mut Vec<LogPosition>) -> Result<(), StorageError> {

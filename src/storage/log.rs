@@ -45,7 +45,6 @@ pub struct Log {
     engine: Engine<LogFileSystem>,
     health: Arc<Health>,
     state: Mutex<State>,
-    initial_bytes: u64,
 }
 
 /// The state after the newest batch.
@@ -104,10 +103,9 @@ impl Log {
         }
         let batch = meta.batch;
         let state = Mutex::new(State { meta, synced, unsynced: false });
-        let mut log = Log { dir: dir.to_path_buf(), engine, health, state, initial_bytes: 0 };
-        // This also verifies all entries, before the log is changed.
-        let sizes = log.entries().map(|entry| entry.map(|entry| entry.data.len() as u64));
-        log.initial_bytes = sizes.sum::<Result<u64, _>>()?;
+        let log = Log { dir: dir.to_path_buf(), engine, health, state };
+        // Verifies all entries, before the log is changed.
+        log.entries().try_for_each(|entry| entry.map(drop))?;
         sync_and_evict(dir)?;
         for cut in files_with_suffix(dir, CUT_SUFFIX) {
             files::remove(&cut)?;
@@ -122,11 +120,6 @@ impl Log {
     pub fn summary(&self) -> LogSummary {
         let LogMeta { base, last, hard_state, .. } = self.lock().meta.clone();
         LogSummary { base, last, hard_state }
-    }
-
-    /// Size of the data in all entries when the log was opened, in bytes.
-    pub(crate) fn initial_bytes(&self) -> u64 {
-        self.initial_bytes
     }
 
     /// Reads the entries after the base, a few at a time. Ends after the first error.

@@ -9,13 +9,14 @@ use crate::member::Status;
 use crate::member::alarms::Alarms;
 use crate::member::disk::checkpoint_plan::CheckpointPlan;
 use crate::member::disk::log_thread::DiskJob;
+use crate::member::disk::monitor::FreeSpace;
 use crate::member::peers::connections::Peers;
 use crate::member::stats::ServerStats;
 use crate::member::watch::{AppliedBatch, WatchDispatcher};
 use crate::replica::{LogRead, Roster};
 use crate::storage::{Checkpoints, DataDir};
 use arc_swap::ArcSwap;
-use crossbeam_channel::{Receiver, Sender};
+use crossbeam_channel::Sender;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
@@ -52,10 +53,9 @@ pub(crate) struct DriverContext {
     /// For lines that say whether the disk is slow.
     pub disk_log: LogLimit,
     pub data_dir: Weak<DataDir>,
-    /// Closes `stopped` when the driver is dropped. Nothing is ever sent.
+    pub space: Arc<FreeSpace>,
+    /// Closes a channel when the driver is dropped. Background threads wait on it instead of sleeping.
     pub _running: Sender<()>,
-    /// Closed when the member stops. Background threads wait on it instead of sleeping.
-    pub stopped: Receiver<()>,
     /// Terms and cluster times in milliseconds, for the thread that saves them.
     pub saved_times: Sender<(u64, u64)>,
 }

@@ -39,6 +39,8 @@ pub(crate) struct Driver {
     waiters: Waiters,
     checkpoint_plan: CheckpointPlan,
     checkpoint_thread: BackgroundThread,
+    /// Dropping this ends the pauses of the running checkpoint.
+    checkpoint_may_pause: Option<crossbeam_channel::Sender<()>>,
     publisher: Publisher,
     diagnosis: Diagnosis,
     short_history: ShortHistory,
@@ -64,6 +66,7 @@ impl Driver {
             tick,
             checkpoint_plan,
             checkpoint_thread: BackgroundThread::default(),
+            checkpoint_may_pause: None,
             publisher: Publisher::default(),
             diagnosis: Diagnosis::default(),
             saved_time: (0, 0),
@@ -218,7 +221,7 @@ impl Driver {
                 self.replica.step(now, change.into_input(token));
             }
             DriverInput::CheckpointDone { upto } => {
-                self.checkpoint_plan.on_done();
+                self.checkpoint_plan.on_done(now);
                 self.replica.step(now, Input::Compactable { upto });
             }
             DriverInput::CheckpointFailed => self.checkpoint_plan.on_failed(now),
@@ -337,15 +340,18 @@ impl Driver {
 
     fn checkpoint_if_due(&mut self) {
         let state = self.replica.state();
-        if !self.checkpoint_plan.begin_if_due(state, self.context.clock.now()) {
-            return;
-        }
+        self.checkpoint_may_pause.take_if(|_| self.checkpoint_plan.is_late());
+        let (free_bytes, now) = (self.context.space.free_bytes(), self.context.clock.now());
+        let Some(pace) = self.checkpoint_plan.begin_if_due(state, free_bytes, now) else { return };
+        let (sender, may_pause) = crossbeam_channel::bounded(0);
+        self.checkpoint_may_pause = Some(sender);
         self.checkpoint_thread = checkpoint::write_in_background(
             Arc::clone(&self.context.checkpoints),
             state.clone(),
             self.context.driver_sender.clone(),
             Arc::clone(&self.context.stats),
-            self.context.stopped.clone(),
+            pace,
+            may_pause,
         );
         if !self.checkpoint_thread.has_started() {
             self.checkpoint_plan.on_failed(self.context.clock.now());

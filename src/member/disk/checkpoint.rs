@@ -1,9 +1,10 @@
 //! Writes checkpoints in the background.
 
 use super::background::BackgroundThread;
+use super::checkpoint_plan::Pace;
 use crate::member::core::input::DriverInput;
 use crate::member::stats::ServerStats;
-use crate::replica::State;
+use crate::replica::{Input, State};
 use crate::storage::Checkpoints;
 use crossbeam_channel::Receiver;
 use rustix::process::setpriority_process;
@@ -16,13 +17,14 @@ const NICENESS: i32 = 10;
 
 /// An iterator over the records of a checkpoint that pauses regularly, for twice the time since the
 /// last pause. Without pauses, a checkpoint of some hundred MiB would slow down the log and all
-/// requests for a second. There are no pauses while the member stops, because it waits for the
-/// checkpoint.
+/// requests for a second. The pauses end when the checkpoint is late, or when the member stops and
+/// waits for it.
 struct Throttled<I> {
     records: I,
     /// When the last pause ended.
     resumed: Instant,
-    stopped: Receiver<()>,
+    /// Closed when the pauses must end.
+    may_pause: Receiver<()>,
 }
 
 impl<I: Iterator> Iterator for Throttled<I> {
@@ -34,7 +36,7 @@ impl<I: Iterator> Iterator for Throttled<I> {
         const WORK: Duration = Duration::from_millis(2);
         let worked = self.resumed.elapsed();
         if worked >= WORK {
-            let _ = self.stopped.recv_timeout(2 * worked.min(10 * WORK));
+            let _ = self.may_pause.recv_timeout(2 * worked.min(10 * WORK));
             self.resumed = Instant::now();
         }
         self.records.next()
@@ -47,16 +49,25 @@ pub(crate) fn write_in_background(
     state: State,
     driver: mpsc::Sender<DriverInput>,
     stats: Arc<ServerStats>,
-    stopped: Receiver<()>,
+    pace: Pace,
+    may_pause: Receiver<()>,
 ) -> BackgroundThread {
     let work = move || {
         let at = state.applied;
         let started = Instant::now();
-        // Threads that sled starts inherit the niceness. A failure does no harm.
-        let _ = setpriority_process(None, NICENESS);
-        let records = Throttled { records: state.into_records(), resumed: started, stopped };
+        if pace == Pace::Gentle {
+            // Threads that sled starts inherit the niceness. A failure does no harm.
+            let _ = setpriority_process(None, NICENESS);
+        }
+        let records = Throttled { records: state.into_records(), resumed: started, may_pause };
         // sled panics on some errors of the disk. The incomplete checkpoint is never used.
-        let save = std::panic::AssertUnwindSafe(|| checkpoints.save(at, records));
+        let save = std::panic::AssertUnwindSafe(|| {
+            // The log before the remaining checkpoint must not take disk space while the next one is written.
+            if let Some(upto) = checkpoints.keep_only_newest()? {
+                let _ = driver.blocking_send(DriverInput::Replica(Input::Compactable { upto }));
+            }
+            checkpoints.save(at, records)
+        });
         let result = match std::panic::catch_unwind(save) {
             Ok(Ok(())) => {
                 stats.checkpoints.record(started.elapsed());
@@ -86,10 +97,10 @@ mod tests {
 
     #[test]
     fn a_checkpoint_is_not_throttled_while_the_member_stops() {
-        let (running, stopped) = crossbeam_channel::bounded::<()>(0);
+        let (running, may_pause) = crossbeam_channel::bounded::<()>(0);
         drop(running);
         let started = Instant::now();
-        let mut records = Throttled { records: 0..50, resumed: started, stopped };
+        let mut records = Throttled { records: 0..50, resumed: started, may_pause };
         for number in 0..50 {
             // Simulates that the last pause was a second ago.
             records.resumed = started.checked_sub(Duration::from_secs(1)).unwrap();

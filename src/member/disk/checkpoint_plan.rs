@@ -1,9 +1,13 @@
-//! Decides when to write a checkpoint, so that the log stays about as large as the state.
+//! Decides when to write a checkpoint, so that its cost follows the writes and not the state.
 //!
-//! A checkpoint is due when the log since the last one is as large as the state. Checkpoints then
-//! write about as much data as the log itself, and the disk usage is proportional to the state.
-//! The log is kept from the older of two checkpoints on, which is one to two times the size of the
-//! state. A member that missed less than this catches up from the log.
+//! A checkpoint is due when the log since the last one has 60 % of the size of the state. The log
+//! writes each byte twice, because its files are first filled with zeros. So a member writes less
+//! than 4 bytes for each byte of a client, at any size. A start applies at most this much log, plus
+//! what was written during one checkpoint.
+//!
+//! The disk holds two checkpoints, and the log since the older one. While the next checkpoint is
+//! written, the log grows further. A checkpoint normally yields to the clients. It stops doing so
+//! if the log would otherwise outgrow the state.
 //!
 //! All members apply the same log, so they would write their checkpoints at the same time, and slow
 //! down every write. Therefore, each voter writes its first checkpoint after a start at a different
@@ -15,15 +19,55 @@ use std::time::Duration;
 /// Pause after a failed checkpoint, and between two checkpoints while space is low.
 const PAUSE: Duration = Duration::from_secs(10);
 
+/// The log between two checkpoints, in percent of the state.
+const LOG_PERCENT: u64 = 60;
+
+/// A large state gets at least one log entry between two checkpoints for this many of its bytes.
+/// Applying a small entry at a start takes no longer than loading these bytes.
+const STATE_BYTES_PER_ENTRY: u64 = 1024;
+
 /// Limits of the log between two checkpoints. A checkpoint is due when one of them is reached.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CheckpointPolicy {
-    /// Maximum number of applied entries.
+    /// Maximum number of applied entries, unless the state is much larger than `log_bytes_min`.
     pub entries: u64,
-    /// The maximum size of the log is the size of the state, but at least this, in bytes.
+    /// The maximum size of the log follows the size of the state, but is at least this, in bytes.
     pub log_bytes_min: u64,
     /// Upper bound of the maximum size of the log, in bytes. `log_bytes_min` has priority.
     pub log_bytes_max: u64,
+}
+
+impl CheckpointPolicy {
+    /// The number of entries after which a checkpoint is due. Without its growth, a cluster that only
+    /// renews leases would write a large state again and again.
+    fn entries_limit(&self, state_bytes: u64) -> u64 {
+        self.entries.max(state_bytes.saturating_sub(self.log_bytes_min) / STATE_BYTES_PER_ENTRY)
+    }
+
+    /// The size of the log at which a checkpoint is due, in bytes. The log may have a small disk of
+    /// its own, so the limit also follows the free space.
+    fn bytes_limit(&self, state_bytes: u64, free_bytes: u64) -> u64 {
+        (state_bytes / 100 * LOG_PERCENT).min(free_bytes / 2).min(self.log_bytes_max).max(self.log_bytes_min)
+    }
+}
+
+/// How much of the processor a checkpoint takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Pace {
+    /// It has a low priority, and pauses until it [is late](CheckpointPlan::is_late).
+    Gentle,
+    /// The log grows too fast for that.
+    Urgent,
+}
+
+/// A checkpoint that is being written.
+#[derive(Clone, Copy, Debug)]
+struct Running {
+    pace: Pace,
+    state_bytes: u64,
+    bytes_limit: u64,
+    /// `last_index` and `bytes_since` before it started.
+    before: (u64, u64),
 }
 
 /// Counts the writes to the log since the last checkpoint.
@@ -32,13 +76,13 @@ pub(crate) struct CheckpointPlan {
     policy: CheckpointPolicy,
     /// The id of this member.
     own_id: u64,
-    /// The next checkpoint is the first one since the start.
-    first: bool,
-    running: bool,
+    /// When the last checkpoint began. `None` before the first one since the start.
+    last_begin: Option<Duration>,
+    running: Option<Running>,
     last_index: u64,
     bytes_since: u64,
-    /// `last_index` and `bytes_since` before the running checkpoint started.
-    before: (u64, u64),
+    /// The duration of the last gentle checkpoint, in seconds for each byte of its state.
+    gentle_seconds_per_byte: f64,
     /// Disk space is low. Each checkpoint frees log files, and often a larger old checkpoint, so
     /// the next one does not wait for the limits.
     low_space: bool,
@@ -46,16 +90,16 @@ pub(crate) struct CheckpointPlan {
 }
 
 impl CheckpointPlan {
-    /// `applied` is the index of the newest checkpoint, and `log_bytes` the size of the log.
+    /// `applied` is the index of the newest checkpoint, and `log_bytes` the size of the log after it.
     pub(crate) fn new(policy: CheckpointPolicy, own_id: u64, applied: u64, log_bytes: u64) -> Self {
         Self {
             policy,
             own_id,
-            first: true,
-            running: false,
+            last_begin: None,
+            running: None,
             last_index: applied,
             bytes_since: log_bytes,
-            before: (applied, log_bytes),
+            gentle_seconds_per_byte: 0.0,
             low_space: false,
             not_before: Duration::ZERO,
         }
@@ -66,33 +110,52 @@ impl CheckpointPlan {
         self.bytes_since += bytes;
     }
 
-    /// Returns whether a checkpoint of this state is due. The caller must then write it and report
-    /// the result.
-    pub(crate) fn begin_if_due(&mut self, state: &State, now: Duration) -> bool {
-        let entries = state.applied.index.saturating_sub(self.last_index);
-        let CheckpointPolicy { entries: entries_max, log_bytes_min, log_bytes_max } = self.policy;
+    /// Returns a pace if a checkpoint of this state is due. The caller must then write it and report
+    /// the result. `free_bytes` is the free space of the disk.
+    pub(crate) fn begin_if_due(&mut self, state: &State, free_bytes: u64, now: Duration) -> Option<Pace> {
         let state_bytes = state.store.byte_count() + state.store.revisions().memory_bytes();
-        let bytes_max = state_bytes.min(log_bytes_max).max(log_bytes_min);
-        let due = entries >= self.staggered(state, entries_max)
-            || self.bytes_since >= self.staggered(state, bytes_max)
+        self.begin_for_size(state, state_bytes, free_bytes, now)
+    }
+
+    fn begin_for_size(
+        &mut self,
+        state: &State,
+        state_bytes: u64,
+        free_bytes: u64,
+        now: Duration,
+    ) -> Option<Pace> {
+        let entries = state.applied.index.saturating_sub(self.last_index);
+        let bytes_limit = self.policy.bytes_limit(state_bytes, free_bytes);
+        let due = entries >= self.staggered(state, self.policy.entries_limit(state_bytes))
+            || self.bytes_since >= self.staggered(state, bytes_limit)
             || self.low_space;
-        if !due || entries == 0 || self.running || now < self.not_before {
-            return false;
+        if !due || entries == 0 || self.running.is_some() || now < self.not_before {
+            return None;
         }
-        self.before = (self.last_index, self.bytes_since);
-        (self.running, self.first) = (true, false);
-        (self.last_index, self.bytes_since) = (state.applied.index, 0);
+        let log_seconds = now.saturating_sub(self.last_begin.unwrap_or_default()).as_secs_f64();
+        let gentle_seconds = self.gentle_seconds_per_byte * state_bytes as f64;
+        let would_be_overtaken = self.bytes_since as f64 * gentle_seconds > bytes_limit as f64 * log_seconds;
+        let pace = if would_be_overtaken { Pace::Urgent } else { Pace::Gentle };
+        self.running =
+            Some(Running { pace, state_bytes, bytes_limit, before: (self.last_index, self.bytes_since) });
+        (self.last_begin, self.last_index, self.bytes_since) = (Some(now), state.applied.index, 0);
         if self.low_space {
             self.not_before = now + PAUSE;
         }
-        true
+        Some(pace)
+    }
+
+    /// Whether the running checkpoint must not pause, because half of the log until the next one is written.
+    pub(crate) fn is_late(&self) -> bool {
+        self.running
+            .is_some_and(|running| running.pace == Pace::Urgent || self.bytes_since > running.bytes_limit / 2)
     }
 
     /// Reduces the limit for the first checkpoint: with n voters, by 1/n for each voter with a
     /// smaller id.
     fn staggered(&self, state: &State, limit: u64) -> u64 {
         let voters = &state.membership.voters;
-        if !self.first || voters.is_empty() {
+        if self.last_begin.is_some() || voters.is_empty() {
             return limit;
         }
         let rank = voters.iter().filter(|voter| **voter < self.own_id).count().min(voters.len() - 1);
@@ -104,14 +167,20 @@ impl CheckpointPlan {
     }
 
     /// The running checkpoint is on disk.
-    pub(crate) fn on_done(&mut self) {
-        self.running = false;
+    pub(crate) fn on_done(&mut self, now: Duration) {
+        if let Some(Running { pace: Pace::Gentle, state_bytes, .. }) = self.running.take() {
+            let took = now.saturating_sub(self.last_begin.unwrap_or_default());
+            // A small checkpoint mostly waits for its fsyncs, which says nothing about a large one.
+            self.gentle_seconds_per_byte =
+                took.as_secs_f64() / state_bytes.max(self.policy.log_bytes_min).max(1) as f64;
+        }
     }
 
     /// The running checkpoint could not be written. The next one is due after a pause.
     pub(crate) fn on_failed(&mut self, now: Duration) {
-        let (last_index, bytes) = self.before;
-        (self.running, self.last_index, self.bytes_since) = (false, last_index, bytes + self.bytes_since);
+        if let Some(Running { before: (last_index, bytes), .. }) = self.running.take() {
+            (self.last_index, self.bytes_since) = (last_index, bytes + self.bytes_since);
+        }
         self.not_before = now + PAUSE;
     }
 }
@@ -135,22 +204,107 @@ mod tests {
         state
     }
 
+    impl CheckpointPlan {
+        fn is_due(&mut self, state: &State, now: Duration) -> bool {
+            self.begin_if_due(state, u64::MAX, now).is_some()
+        }
+    }
+
+    const MIB: u64 = 1 << 20;
+    const DEFAULT: CheckpointPolicy =
+        CheckpointPolicy { entries: 100_000, log_bytes_min: 64 * MIB, log_bytes_max: u64::MAX };
+
+    /// Writes this many entries and bytes in each second, while checkpoints end at once. Returns the
+    /// bytes of all checkpoints.
+    fn checkpoint_bytes(
+        policy: CheckpointPolicy,
+        state_bytes: u64,
+        seconds: u64,
+        (entries, bytes): (u64, u64),
+    ) -> u64 {
+        let (mut plan, mut state) = (CheckpointPlan::new(policy, 1, 0, 0), state(0));
+        let is_due = |second: &u64| {
+            let now = Duration::from_secs(*second);
+            state.applied.index += entries;
+            plan.on_write(bytes);
+            let pace = plan.begin_for_size(&state, state_bytes, u64::MAX, now);
+            plan.on_done(now);
+            pace.is_some()
+        };
+        (1..=seconds).filter(is_due).count() as u64 * state_bytes
+    }
+
+    #[test]
+    fn checkpoints_write_less_than_twice_as_much_as_the_log_at_any_size() {
+        for state_mib in [1, 100, 1 << 10, 8 << 10, 64 << 10] {
+            let (seconds, per_second) = (50_000, 8 * MIB);
+            let written = checkpoint_bytes(DEFAULT, state_mib * MIB, seconds, (128, per_second));
+            assert!(written > 0 && written < 2 * seconds * per_second, "{state_mib} MiB: {written}");
+        }
+    }
+
+    #[test]
+    fn renewals_alone_do_not_rewrite_a_large_state() {
+        // kubeadm sets this count.
+        let policy = CheckpointPolicy { entries: 10_000, ..DEFAULT };
+        let per_hours =
+            |state_bytes, hours: u64| checkpoint_bytes(policy, state_bytes, hours * 3600, (100, 15_000));
+        assert_eq!(per_hours(8192 * MIB, 20), 0);
+        assert_eq!(per_hours(8192 * MIB, 24), 8192 * MIB, "the log that a start applies is bounded");
+        assert_eq!(per_hours(MIB, 1), 36 * MIB, "a small state follows the count");
+    }
+
+    #[test]
+    fn the_log_follows_the_state_and_the_free_space() {
+        for (state, free, max, expected) in [
+            (10, 9999, 9999, 64),
+            (1000, 9999, 9999, 600),
+            (1000, 9999, 128, 128),
+            (1000, 256, 9999, 128),
+            (1000, 0, 9999, 64),
+        ] {
+            let policy = CheckpointPolicy { log_bytes_max: max * MIB, ..DEFAULT };
+            assert_eq!(policy.bytes_limit(state * MIB, free * MIB), expected * MIB, "{state}, {free}, {max}");
+        }
+    }
+
+    #[test]
+    fn a_checkpoint_yields_to_clients_only_while_the_log_leaves_it_time() {
+        let mut plan = CheckpointPlan::new(DEFAULT, 1, 0, 0);
+        // Each takes 40 s, and the next one is due after 600 MiB.
+        for (begin, expected) in
+            [(100, Pace::Gentle), (200, Pace::Gentle), (241, Pace::Urgent), (400, Pace::Gentle)]
+        {
+            plan.on_write(if expected == Pace::Urgent { 700 } else { 600 } * MIB);
+            let pace = plan.begin_for_size(&state(begin), 1000 * MIB, u64::MAX, Duration::from_secs(begin));
+            assert_eq!((pace, plan.is_late()), (Some(expected), expected == Pace::Urgent), "at {begin} s");
+            plan.on_done(Duration::from_secs(begin + 40));
+        }
+        plan.on_write(600 * MIB);
+        assert_eq!(
+            plan.begin_for_size(&state(900), 1000 * MIB, u64::MAX, Duration::from_secs(900)),
+            Some(Pace::Gentle)
+        );
+        plan.on_write(301 * MIB);
+        assert!(plan.is_late());
+    }
+
     #[test]
     fn a_checkpoint_is_due_by_entries_or_bytes_and_never_while_one_is_running() {
         let mut plan = CheckpointPlan::new(POLICY, 1, 1, 0);
-        assert!(!plan.begin_if_due(&state(100), MS));
+        assert!(!plan.is_due(&state(100), MS));
         plan.on_write(999);
-        assert!(!plan.begin_if_due(&state(100), MS));
+        assert!(!plan.is_due(&state(100), MS));
         plan.on_write(1);
-        assert!(plan.begin_if_due(&state(100), MS), "by bytes");
+        assert!(plan.is_due(&state(100), MS), "by bytes");
         plan.on_write(10_000);
-        assert!(!plan.begin_if_due(&state(300), MS), "one at a time");
-        plan.on_done();
-        assert!(!plan.begin_if_due(&state(100), MS), "no new entries");
-        assert!(plan.begin_if_due(&state(101), MS));
-        plan.on_done();
-        assert!(!plan.begin_if_due(&state(200), MS));
-        assert!(plan.begin_if_due(&state(201), MS), "by entries");
+        assert!(!plan.is_due(&state(300), MS), "one at a time");
+        plan.on_done(MS);
+        assert!(!plan.is_due(&state(100), MS), "no new entries");
+        assert!(plan.is_due(&state(101), MS));
+        plan.on_done(MS);
+        assert!(!plan.is_due(&state(200), MS));
+        assert!(plan.is_due(&state(201), MS), "by entries");
     }
 
     #[test]
@@ -163,8 +317,8 @@ mod tests {
         let taken = |own| -> Vec<u64> {
             let mut plan = CheckpointPlan::new(POLICY, own, 0, 0);
             let due = |applied: &u64| {
-                let due = plan.begin_if_due(&members(*applied), MS);
-                plan.on_done();
+                let due = plan.is_due(&members(*applied), MS);
+                plan.on_done(MS);
                 due
             };
             (1..=300).filter(due).collect()
@@ -176,28 +330,28 @@ mod tests {
         // The limit in bytes is staggered too.
         let mut plan = CheckpointPlan::new(POLICY, 30, 0, 0);
         plan.on_write(333);
-        assert!(!plan.begin_if_due(&members(1), MS));
+        assert!(!plan.is_due(&members(1), MS));
         plan.on_write(1);
-        assert!(plan.begin_if_due(&members(1), MS));
-        plan.on_done();
+        assert!(plan.is_due(&members(1), MS));
+        plan.on_done(MS);
         plan.on_write(999);
-        assert!(!plan.begin_if_due(&members(2), MS));
+        assert!(!plan.is_due(&members(2), MS));
     }
 
     #[test]
     fn a_failed_checkpoint_is_retried_and_low_space_makes_one_due() {
         let mut plan = CheckpointPlan::new(POLICY, 1, 1, 0);
         plan.on_write(1000);
-        assert!(plan.begin_if_due(&state(5), MS));
+        assert!(plan.is_due(&state(5), MS));
         plan.on_failed(MS);
-        assert!(!plan.begin_if_due(&state(5), PAUSE), "before the pause has ended");
-        assert!(plan.begin_if_due(&state(5), PAUSE + MS), "for the same state");
-        plan.on_done();
+        assert!(!plan.is_due(&state(5), PAUSE), "before the pause has ended");
+        assert!(plan.is_due(&state(5), PAUSE + MS), "for the same state");
+        plan.on_done(MS);
         plan.set_low_space(true);
-        assert!(!plan.begin_if_due(&state(5), PAUSE + MS), "no new entries");
-        assert!(plan.begin_if_due(&state(6), PAUSE + MS));
-        plan.on_done();
-        assert!(!plan.begin_if_due(&state(7), PAUSE + 2 * MS), "before the pause has ended");
-        assert!(plan.begin_if_due(&state(7), PAUSE + MS + PAUSE));
+        assert!(!plan.is_due(&state(5), PAUSE + MS), "no new entries");
+        assert!(plan.is_due(&state(6), PAUSE + MS));
+        plan.on_done(MS);
+        assert!(!plan.is_due(&state(7), PAUSE + 2 * MS), "before the pause has ended");
+        assert!(plan.is_due(&state(7), PAUSE + MS + PAUSE));
     }
 }

@@ -119,9 +119,10 @@ pub struct Config {
     /// Time without a leader after which a member starts an election. At least five heartbeats, and
     /// at most 50 s.
     pub election_timeout: Duration,
-    /// Maximum number of applied log entries between two checkpoints.
+    /// Maximum number of applied log entries between two checkpoints. A large state allows more: one
+    /// for each KiB beyond `log_bytes_min`.
     pub snapshot_count: u64,
-    /// The log between two checkpoints is as large as the keyspace, but at least this, in bytes.
+    /// The log between two checkpoints has 60 % of the size of the state, but at least this, in bytes.
     /// The log on disk is up to twice as large.
     pub log_bytes_min: u64,
     /// Upper bound of the log between two checkpoints, in bytes. `log_bytes_min` has priority.
@@ -234,7 +235,7 @@ impl Default for Config {
             election_timeout: Duration::from_secs(1),
             snapshot_count: 100_000,
             log_bytes_min: 64 << 20,
-            log_bytes_max: 128 << 20,
+            log_bytes_max: u64::MAX,
             history_events: 100_000,
             history_bytes: 32 << 20,
             v3_history_bytes: 0,

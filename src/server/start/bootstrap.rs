@@ -255,5 +255,5 @@ pub(super) fn initialize(
     let base = state.applied;
     let recovered =
         Recovered { base, state, entries: Vec::new(), hard_state, clock: None, lost_entries: false };
-    Ok(RecoveredMember { identity, storage, recovered })
+    Ok(RecoveredMember { identity, storage, recovered, new_log_bytes: 0 })
 }

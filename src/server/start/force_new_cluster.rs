@@ -25,7 +25,7 @@ pub(super) const INDEX_MARGIN: u64 = 1_000_000_000;
 
 /// Removes all other members from the cluster.
 pub(crate) fn force_new_cluster(member: RecoveredMember) -> Result<RecoveredMember, StartError> {
-    let RecoveredMember { identity, storage, recovered } = member;
+    let RecoveredMember { identity, storage, recovered, new_log_bytes } = member;
     let own = identity.member_id;
     let Recovered { mut state, entries, hard_state, clock, base, lost_entries } = recovered;
     let others = |state: &State| state.members.keys().any(|id| *id != own);
@@ -36,7 +36,7 @@ pub(crate) fn force_new_cluster(member: RecoveredMember) -> Result<RecoveredMemb
             "-force-new-cluster: this member is already the only member of its cluster; remove the flag"
         );
         let recovered = Recovered { state, base, entries, hard_state, clock, lost_entries };
-        return Ok(RecoveredMember { identity, storage, recovered });
+        return Ok(RecoveredMember { identity, storage, recovered, new_log_bytes });
     }
     let removed: Vec<u64> = state.members.keys().copied().filter(|id| *id != own).collect();
     // The last log entries may have removed this member. It stays a member anyway.
@@ -60,7 +60,7 @@ pub(crate) fn force_new_cluster(member: RecoveredMember) -> Result<RecoveredMemb
     );
     let base = state.applied;
     let recovered = Recovered { base, state, entries: Vec::new(), hard_state, clock, lost_entries };
-    Ok(RecoveredMember { identity, storage, recovered })
+    Ok(RecoveredMember { identity, storage, recovered, new_log_bytes: 0 })
 }
 
 /// Continues after all indexes that clients may have seen at the lost members, so that fencing tokens

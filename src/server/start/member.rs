@@ -8,4 +8,6 @@ pub(crate) struct RecoveredMember {
     pub identity: Identity,
     pub storage: Storage,
     pub recovered: Recovered,
+    /// The size of the entries after the newest checkpoint, in bytes.
+    pub new_log_bytes: u64,
 }

@@ -32,8 +32,12 @@ pub(super) fn resume(
     }
     let base = storage.log.summary().base;
     let mut replay = Replay::new(identity.member_id, state, base, found.hard_state, LOG_HELD_BYTES);
+    let mut new_log_bytes = 0;
     for entry in storage.log.entries() {
         let mut entry = entry?;
+        if entry.index > found.checkpoint.at.index {
+            new_log_bytes += entry.data.len() as u64;
+        }
         CommandVersions::default().check(&entry).map_err(|error| {
             StartError::Newer(format!(
                 "this program cannot read entry {} of the log: {}",
@@ -55,7 +59,7 @@ pub(super) fn resume(
         keyless::forget_first_entry(&mut recovered);
         keyless::convert_identity(dir, &mut identity)?;
     }
-    Ok(RecoveredMember { identity, storage, recovered })
+    Ok(RecoveredMember { identity, storage, recovered, new_log_bytes })
 }
 
 fn build_state(records: Records, limits: HistoryLimits) -> Result<State, StartError> {

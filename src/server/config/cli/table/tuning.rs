@@ -36,7 +36,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
             "N",
             |c| c.snapshot_count.to_string(),
             "0.1",
-            "Maximum number of applied log entries between two checkpoints",
+            "Applied log entries between two checkpoints; a large state allows one for each KiB",
             |d, v| {
                 // As in etcd, 0 means the default.
                 if let count @ 1.. = number::<u64>(v)? {
@@ -53,7 +53,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "BYTES",
         |c| c.log_bytes_min.to_string(),
         "quorate",
-        "Size of the log between two checkpoints if the keyspace is smaller than this",
+        "Lower bound of the log between two checkpoints, which is 60 % of the state",
         |d, v| {
             d.config.log_bytes_min = number(v)?;
             Ok(())
@@ -63,11 +63,11 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         Tuning,
         "log-bytes-max",
         "BYTES",
-        |c| c.log_bytes_max.to_string(),
+        |c| if c.log_bytes_max == u64::MAX { "none".to_owned() } else { c.log_bytes_max.to_string() },
         "quorate",
-        "Size of the log between two checkpoints if the keyspace is larger than this",
+        "Upper bound of the log between two checkpoints",
         |d, v| {
-            d.config.log_bytes_max = number(v)?;
+            d.config.log_bytes_max = if v == "none" { u64::MAX } else { number(v)? };
             Ok(())
         },
     ),
