@@ -12,7 +12,7 @@ from machines import Machine, Network
 # Blocks of the manual that no check runs, by their beginning.
 NOT_RUN = {
     "docker load": "There is no container engine; `run_image` runs the image without one.",
-    "cargo install": "tests/installation runs this command.",
+    "cargo install": ".ci/run runs this command.",
     "openssl pkcs12": "It asks for a password at the terminal.",
     "rule_files:": "The check `alerts` uses the rules with Prometheus.",
     "quoratectl announce": "The check `announce` runs this command.",
