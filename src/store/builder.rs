@@ -188,13 +188,16 @@ impl StoreBuilder {
     /// that creates them all. Otherwise, a deep path would need much more memory after a restart.
     fn insert_chain(&mut self) {
         let mut deepest: Option<Key> = None;
-        for node in self.chain.drain(..).rev() {
+        while let Some(node) = self.chain.pop() {
             let older = self.older.as_ref().and_then(|older| older.nodes.get(&node.key));
             let node = match older.filter(|older| ***older == node) {
                 Some(older) => Arc::clone(older),
                 None => Arc::new(node.compact(deepest.as_ref())),
             };
-            deepest.get_or_insert_with(|| node.key.clone());
+            // Sharing a key costs memory, so a lone node does not do it.
+            if !self.chain.is_empty() {
+                deepest.get_or_insert_with(|| node.key.clone());
+            }
             self.nodes.insert(node);
         }
     }

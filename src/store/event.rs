@@ -192,7 +192,7 @@ impl Node {
         let value = self.value.as_ref().map(|value| Bytes::copy_from_slice(value));
         let key =
             descendant.map_or_else(|| self.key.compact(), |key| key.ancestor(self.key.as_bytes().len()));
-        Self { key, value, ..self.clone() }
+        Self { key, value, ..*self }
     }
 }
 

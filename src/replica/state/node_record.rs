@@ -8,10 +8,19 @@ use bytes::Bytes;
 /// Size at which a record is complete, in bytes. A single value may be larger.
 pub(super) const PAGE_BYTES: usize = 4096;
 
+/// A value of at most this size is copied into a record, in bytes.
+const COPIED_BYTES_MAX: usize = 1024;
+
+/// The first clone of a `Bytes` allocates a counter of 32 bytes, which stays as long as the node. So
+/// records have copies of keys and of small values.
+fn for_record(bytes: &Bytes) -> Bytes {
+    if bytes.len() <= COPIED_BYTES_MAX { Bytes::copy_from_slice(bytes) } else { bytes.clone() }
+}
+
 pub(super) fn node_record(node: &Node, with_value: bool) -> state::Node {
     state::Node {
-        key: node.key.to_bytes(),
-        value: node.value.as_ref().filter(|_| with_value).cloned().unwrap_or_default(),
+        key: Bytes::copy_from_slice(node.key.as_bytes()),
+        value: node.value.as_ref().filter(|_| with_value).map(for_record).unwrap_or_default(),
         directory: node.dir,
         deadline_plus_one: node.deadline.map_or(0, |d| d.0.saturating_add(1)),
         created_index: node.created,

@@ -82,7 +82,7 @@ fn change_record(
     let has_value = |event: &Arc<Event>| event.node.key == node.key && event.node.value == node.value;
     let value_omitted = !created && store.history().get(node.modified).is_some_and(has_value);
     let before = if created {
-        state::Node { key: node.key.to_bytes(), ..state::Node::default() }
+        state::Node { key: Bytes::copy_from_slice(node.key.as_bytes()), ..state::Node::default() }
     } else {
         node_record(node, !value_omitted)
     };
