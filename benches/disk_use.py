@@ -53,7 +53,7 @@ class Load(threading.Thread):
     def run(self):
         period = CONNECTIONS / self.options.rate
         keys = range(self.number, self.options.keys, CONNECTIONS)
-        value = ("%032x" % int.from_bytes(os.urandom(16), "big")) * (self.options.value_size // 32 + 1)
+        value = os.urandom(self.options.value_size // 2 + 1).hex()  # the log cannot compress it
         connection, count, next_at = None, 0, time.monotonic()
         while not self.stop.is_set():
             next_at = max(next_at + period, time.monotonic() - 1)
@@ -115,7 +115,7 @@ def measure(options, members, loads):
             writes = sum(load.done for load in loads)
             for member in members:
                 total, log, state, memory = worst[member.name]
-                rows.append((round(time.monotonic() - began), member.name, total, log, state, memory, live, writes))
+                rows.append((round(time.monotonic() - began), member.name, total, log, state, memory, live, writes, member.written_bytes()))
             worst = {}
     return rows
 
@@ -159,6 +159,9 @@ def report(options, rows, members, loads, seconds):
     late = [row for row in rows if row[0] > rows[-1][0] / 2]
     early = [row for row in rows if row[0] <= rows[-1][0] / 2]
     processor = sum(member.processor_seconds() for member in members) / len(members) / seconds
+    # The first writes create the keys, so the state still grows.
+    steady = [row for row in rows if row[1] == members[0].name and row[7] >= min(options.keys, rows[-1][7] // 2)]
+    per_byte = (steady[-1][8] - steady[0][8]) / max(1, (steady[-1][7] - steady[0][7]) * options.value_size)
     lines = [
         f"# Disk use while overwriting keys: {options.minutes:g} minutes, {options.members} members",
         "",
@@ -169,6 +172,7 @@ def report(options, rows, members, loads, seconds):
         f"- keys and v3 history {rows[-1][6] / MIB:.1f} MiB; limit {(FACTOR * rows[-1][6] + CONSTANT) / MIB:.0f} MiB",
         f"- disk of one member: at most {highest / MIB:.0f} MiB (log {max(row[3] for row in rows) / MIB:.0f}, checkpoints {max(row[4] for row in rows) / MIB:.0f}),"
         f" median {statistics.median(row[2] for row in rows) / MIB:.0f} MiB; at most {max(row[2] for row in early) / MIB:.0f} in the first half, {max(row[2] for row in late) / MIB:.0f} in the second",
+        f"- written to the disk by one member while keys are overwritten: {per_byte:.1f} bytes for each byte of a value",
         f"- resident memory of one member: at most {max(row[5] for row in early) / MIB:.0f} MiB in the first half, {max(row[5] for row in late) / MIB:.0f} in the second",
         f"- processor: {100 * processor:.0f} % of one core for each member",
         f"- the limit was {'never exceeded' if not exceeded else f'exceeded in {len(exceeded)} of {len(rows)} rows'}; measured once a second, each row of the CSV contains the highest values of {ROW_SECONDS} s",
@@ -210,7 +214,7 @@ def main():
     name = "disk-use"
     with open(out / f"{name}.csv", "w", newline="") as file:
         table = csv.writer(file)
-        table.writerow(("seconds", "member", "disk_bytes", "log_bytes", "checkpoint_bytes", "resident_bytes", "live_bytes", "writes"))
+        table.writerow(("seconds", "member", "disk_bytes", "log_bytes", "checkpoint_bytes", "resident_bytes", "live_bytes", "writes", "written_bytes"))
         table.writerows(rows)
     plot(rows, out / f"{name}.svg", f"{options.rate} PUT/s of {options.value_size} bytes over {options.keys} keys, {options.members} members")
     (out / f"{name}.md").write_text(text)

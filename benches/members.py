@@ -94,6 +94,10 @@ class Member:
         """Returns the resident memory in bytes, or with `VmHWM` its peak."""
         return int(re.findall(rf"{field}:\s*(\d+)", Path(f"/proc/{self.pid}/status").read_text())[0]) * 1024
 
+    def written_bytes(self) -> int:
+        """Returns how much the process has written to disks."""
+        return int(re.findall(r"^write_bytes: (\d+)", Path(f"/proc/{self.pid}/io").read_text(), re.MULTILINE)[0])
+
     def processor_seconds(self) -> float:
         fields = Path(f"/proc/{self.pid}/stat").read_text().rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")

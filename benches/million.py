@@ -3,6 +3,7 @@
 
 Each removal runs on three new members, while one client writes other keys. It fails if the term changes.
 `memory` writes the keys to one member with v2, so it also works with a release without v3.
+`small` writes scattered keys of 40 bytes with values of 100 to one member with v3, and restarts it.
 
     cargo build --release
     python3 benches/million.py --quorate target/release/quorate
@@ -12,6 +13,7 @@ import argparse
 import base64
 import concurrent.futures
 import contextlib
+import hashlib
 import json
 import pathlib
 import socket
@@ -117,8 +119,28 @@ def measure_memory(program: str, port: int, keys: int) -> None:
         print(f"memory: {int(status.split('RssAnon:')[1].split()[0]) / 1024:.0f} MiB", flush=True)
 
 
+def measure_small_keys(program: str, port: int, keys: int) -> None:
+    def put(first: int) -> None:
+        names = (f"/small/{hashlib.sha1(str(at).encode()).hexdigest()[:33]}" for at in range(first, min(first + PUTS_PER_TXN, keys)))
+        puts = [{"request_put": {"key": encoded(name), "value": encoded(VALUE[:100])}} for name in names]
+        send(port, "POST", "/v3/kv/txn", json.dumps({"success": puts}))
+
+    with cluster(program, 1, port) as (member,):
+        for first in range(0, keys, PUTS_PER_TXN):
+            put(first)
+        time.sleep(20)  # for the last checkpoint
+        loaded = member.memory()
+        member.kill()
+        started = time.monotonic()
+        member.start()
+        member.await_health()
+        took, processor = time.monotonic() - started, member.processor_seconds()
+        print(f"small: {loaded >> 20} MiB; restart in {took:.1f} s with {processor:.1f} s of processor time,"
+              f" then {member.memory() >> 20} MiB", flush=True)
+
+
 def main() -> None:
-    names = [*REMOVALS, "memory"]
+    names = [*REMOVALS, "memory", "small"]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", required=True, metavar="PATH")
     parser.add_argument("--keys", type=int, default=1_000_000)
@@ -128,6 +150,8 @@ def main() -> None:
     for name in arguments.only or names:
         if name == "memory":
             measure_memory(arguments.quorate, arguments.port, arguments.keys)
+        elif name == "small":
+            measure_small_keys(arguments.quorate, arguments.port, arguments.keys)
         else:
             measure_removal(arguments.quorate, arguments.port, arguments.keys, name)
 
