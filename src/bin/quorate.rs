@@ -50,6 +50,9 @@ fn main() -> ExitCode {
         Ok(Invocation::Demo(args)) => quorate::internals::tools::demo::run(&args),
         Ok(Invocation::Backup(args)) => quorate::internals::transfer::backup::run(&args),
         Ok(Invocation::Cert(args)) => quorate::internals::tools::cert::run(&args),
+        Ok(Invocation::Utl(args)) => {
+            quorate::internals::tools::utl::run(args.into_iter().map(OsString::from).collect())
+        }
         Ok(Invocation::Import(args)) => quorate::internals::transfer::run_import(&args),
         Ok(Invocation::Restore(file, config)) => restore(&file, &config),
         Ok(Invocation::Check { path, json })
@@ -67,6 +70,7 @@ fn command() -> clap::Command {
         ("backup", quorate::internals::transfer::backup::command()),
         ("import", quorate::internals::transfer::import_command()),
         ("cert", quorate::internals::tools::cert::command()),
+        ("utl", quorate::internals::tools::utl::command().no_binary_name(false)),
         ("demo", quorate::internals::tools::demo::command()),
     ];
     let commands = commands.into_iter().map(|(name, command)| command.name(name));

@@ -20,6 +20,10 @@ pub use error::{ServerError, StartError};
 #[cfg(feature = "server")]
 pub use preflight::dry_run;
 #[cfg(feature = "server")]
+pub(crate) use preflight::use_listed_urls;
+#[cfg(feature = "server")]
 pub use process::serve;
 pub use running::Server;
 pub use start::restore::{RestoreError, Restored, restore};
+#[cfg(feature = "server")]
+pub(crate) use start::restore::{RestoreOptions, restore_with};

@@ -14,12 +14,14 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(), StartError> {
     config.validate()?;
     warnings.extend(tls::inspect(config)?);
-    let is_new = !storage::has_member(&config.data_dir());
+    let takes_over = saved_data::etcd_log_to_take_over(config).is_some();
+    let is_new = !takes_over && !storage::has_member(&config.data_dir());
     if is_new {
         use_listed_urls(config);
         saved_data::check(config, bootstrap::joins(config))?;
     }
-    warnings.extend(storage::inspect(&config.data_dir(), config.wal_dir.as_deref())?);
+    let inspect = if takes_over { storage::inspect_beside_etcd } else { storage::inspect };
+    warnings.extend(inspect(&config.data_dir(), config.wal_dir.as_deref())?);
     if is_new && saved_data::backup_to_restore(config).is_none() {
         config.bootstrap().inspect_err(|error| warnings.retain(|warning| *warning != error.0))?;
         if config.force_new_cluster {
@@ -103,7 +105,7 @@ fn try_to_bind(address: &str) -> std::io::Result<SocketAddr> {
 
 /// As in etcd, `-initial-cluster` may name the addresses of this member differently, for example
 /// with a host name. The member then uses these names, because all members derive its ID from them.
-fn use_listed_urls(config: &mut Config) {
+pub(crate) fn use_listed_urls(config: &mut Config) {
     let Some(own) = config.initial_cluster.iter().find(|member| member.name == config.name) else { return };
     let (listed, advertised) = (&own.peer_urls, &config.initial_advertise_peer_urls);
     let covers = |all: &[HttpUrl], urls: &[HttpUrl]| {

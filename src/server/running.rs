@@ -8,6 +8,8 @@ use super::peer_routes;
 use super::start::bootstrap;
 use super::start::listen::listen;
 use super::start::restore::restore_in_place;
+#[cfg(feature = "server")]
+use super::start::takeover;
 use super::tls::TlsPorts;
 use super::wiring::StartedMember;
 use crate::frontend;
@@ -24,6 +26,7 @@ use crate::storage::DataDir;
 use crate::tls::Listener;
 use crate::transfer::migration;
 use crate::transport::{MemberKey, PeerIdentity, Transport, TransportConfig};
+use axum::Router;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -180,7 +183,6 @@ impl Server {
         client_listeners.extend(metrics_listeners);
         let client_urls = config.advertise_client_urls.clone();
         phase.send_replace("reading the data directory".to_owned());
-        let data_dir = Arc::new(DataDir::open_with_wal(&config.data_dir(), config.wal_dir.as_deref())?);
         let core = CoreRuntime::new().map_err(StartError::Thread)?;
 
         let (stop_http, stopped) = watch::channel(false);
@@ -218,18 +220,24 @@ impl Server {
         let shutdown = async move {
             let _ = stop.wait_for(|stop| *stop).await;
         };
-        let handle = Handle::starting(phase.subscribe(), bootstrap::is_founding(&config, &data_dir)?);
+        let handle = Handle::starting(phase.subscribe(), bootstrap::is_founding(&config));
         #[cfg(feature = "v3")]
         let v3 = frontend::InProcess::new(handle.clone(), &serve_config);
         http.spawn(frontend::serve(client_listeners, handle.clone(), serve_config, shutdown));
         http.spawn(until_stopped(tls.clone().follow_files(), stopped.clone()));
 
+        #[cfg(feature = "server")]
+        Box::pin(takeover::run(&config, &peer_listeners, &tls, &phase)).await?;
+        let data_dir = Arc::new(DataDir::open_with_wal(&config.data_dir(), config.wal_dir.as_deref())?);
         let member = match restore_in_place(&config, &data_dir)? {
             Some(restored) => restored,
             None => bootstrap::open(&config, &data_dir, &tls, &phase).await?,
         };
         let own_urls = texts(&[&client_urls[..], &config.listen_client_urls[..]].concat());
         crate::storage::Owner::save_client_urls(&data_dir, &own_urls);
+        let routes = Router::new();
+        #[cfg(feature = "server")]
+        let routes = routes.merge(takeover::routes(&data_dir, handle.clone())?);
         let started = StartedMember::start(&config, member, &data_dir, core, &handle)?;
         let identity = PeerIdentity {
             cluster_id: started.cluster_id,
@@ -247,7 +255,7 @@ impl Server {
             clocks: ClockComparison::default(),
             replaced_log: LogLimit::new(1),
         };
-        let routes = peer_routes::routes(handle.clone());
+        let routes = routes.merge(peer_routes::routes(handle.clone()));
         let transport = {
             let _core = started.core.enter();
             let listeners = register_listeners(peer_listeners).map_err(StartError::Thread)?;

@@ -9,16 +9,20 @@ use super::error::StorageError;
 use super::identity::Identity;
 use super::log_damage::files_with_suffix;
 use super::log_dir::{self, LogDir};
-use super::{access, files};
+use super::{access, fence, files};
 
 /// The name of the backup in the directory that `etcdctl backup` writes. That can become a data directory.
 pub(crate) const BACKUP_NAME: &str = "quorate-backup.gz";
 
 /// The names in a data directory. `fixtures` contains the certificates of `-auto-tls`.
-const DATA_DIR_NAMES: [&str; 3] = ["member", "fixtures", BACKUP_NAME];
+const DATA_DIR_NAMES: [&str; 4] = ["member", "fixtures", BACKUP_NAME, fence::NAME];
 
-/// The names in `member/`, except temporary files.
-const MEMBER_NAMES: [&str; 6] = ["lock", "identity", "clock", "notes", "log", "state"];
+/// The names in `member/`, except temporary files. The last two are those of an etcd that was taken over.
+const MEMBER_NAMES: [&str; 8] = ["lock", "identity", "clock", "notes", "log", "state", "snap", "wal"];
+
+/// How to drop the data of a member, so that it takes over that of the etcd beside it.
+pub(crate) const ADVICE_CONVERT_AGAIN: &str =
+    "move identity, clock, notes, log and state out of member/, and quorate-log-* out of a -wal-dir";
 
 /// Returns whether a data directory belongs to a member that has created or joined a cluster.
 pub fn has_member(data_dir: &Path) -> bool {
@@ -32,9 +36,17 @@ pub fn has_member(data_dir: &Path) -> bool {
 /// Fails if the member could not write there, or would ignore data, or has lost its log, or if there
 /// are links among its files.
 pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Vec<String>, StorageError> {
+    check_no_hidden_data(data_dir, wal_dir)?;
+    inspect_beside_etcd(data_dir, wal_dir)
+}
+
+/// Like [`inspect`], for a member that will take over the data of an etcd.
+pub(crate) fn inspect_beside_etcd(
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+) -> Result<Vec<String>, StorageError> {
     let member = data_dir.join("member");
     access::check_writable(&member)?;
-    check_no_hidden_data(data_dir, wal_dir)?;
     access::check_no_links(&member)?;
     Identity::read(&member.join("identity"))?;
     let log = LogDir::find(&member, wal_dir)?;
@@ -56,7 +68,14 @@ pub(super) fn check_no_hidden_data(data_dir: &Path, wal_dir: Option<&Path>) -> R
     const IMPORT: &str =
         "use an empty or a new directory, and copy the keys with `quorate import --v3 --from-dir`";
     if let Some((dir, found)) = find_etcd(data_dir, wal_dir) {
-        return Err(etcd_error(&dir, found, IMPORT));
+        if fence::is_fenced(data_dir) {
+            return Ok(());
+        }
+        let choice = format!(
+            "it also has a member of Quorate, but the etcd may have run later. To keep the data of Quorate, move snap and \
+             wal out of member/. To keep that of etcd, {ADVICE_CONVERT_AGAIN}"
+        );
+        return Err(etcd_error(&dir, found, if has_member(data_dir) { &choice } else { IMPORT }));
     }
     if has_member(data_dir) {
         return Ok(());

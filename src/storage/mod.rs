@@ -12,6 +12,8 @@
 //!     log                   with `-wal-dir`: a file with the path of that directory
 //!     state/INDEX/          a checkpoint: an immutable sled database and its MANIFEST
 //!     incoming-ID.tmp       a snapshot that is being received
+//!     snap/, wal/           the files of an etcd that the member has taken over; not used any more
+//! DATA-DIR/proxy            keeps that etcd from starting
 //! ```
 //!
 //! Invariants:
@@ -37,6 +39,7 @@ mod checksum;
 mod data_dir;
 mod database;
 mod error;
+mod fence;
 mod files;
 mod identity;
 mod layout;
@@ -59,10 +62,13 @@ pub(crate) use checksum::Checksum;
 pub use data_dir::DataDir;
 pub use database::Records;
 pub use error::StorageError;
+pub(crate) use fence::ETCD_DATABASE;
+#[cfg(feature = "server")]
+pub(crate) use fence::fence_etcd;
 pub use files::{DiskSpace, disk_space};
 pub(crate) use files::{TMP_SUFFIX, sync_parent, with_suffix};
 pub use identity::{Identity, PrivateKey};
-pub(crate) use layout::{BACKUP_NAME, find_etcd, has_etcd_log};
+pub(crate) use layout::{ADVICE_CONVERT_AGAIN, BACKUP_NAME, find_etcd, has_etcd_log, inspect_beside_etcd};
 pub use layout::{has_member, inspect};
 pub use log::{Log, LogSummary};
 pub(crate) use owner::Owner;

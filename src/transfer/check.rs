@@ -21,7 +21,7 @@ use std::path::Path;
 pub fn check(path: &Path, as_json: bool, out: &mut dyn Write) -> Result<(), BackupError> {
     let written =
         |result: io::Result<()>| result.map_err(|error| BackupError::io(Path::new("output"), error));
-    let (records, _) = open_saved(path)?;
+    let (records, _) = open_saved(path, true)?;
     if !as_json {
         let contents = summarize(path, records)?;
         let v3 = contents.describe_v3().map(|line| format!("\n{line}")).unwrap_or_default();

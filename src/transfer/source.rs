@@ -31,11 +31,12 @@ pub(crate) fn recognize(path: &Path) -> Option<Saved> {
 }
 
 /// Verifies a backup, or a snapshot in etcd's format. Returns its records, and a checksum that
-/// identifies it.
-pub(crate) fn open_saved(path: &Path) -> Result<(Records, u64), BackupError> {
+/// identifies it. Without `checks_hash`, a snapshot needs no valid hash.
+#[cfg_attr(not(feature = "server"), allow(unused_variables))]
+pub(crate) fn open_saved(path: &Path, checks_hash: bool) -> Result<(Records, u64), BackupError> {
     #[cfg(feature = "server")]
     if bolt::has_magic(path) {
-        return super::import::open_snapshot(path, true);
+        return super::import::open_snapshot(path, checks_hash);
     }
     if path.join("member/snap").is_dir() {
         let reason = format!(

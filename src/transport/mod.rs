@@ -162,6 +162,15 @@ struct Inner {
     listeners: Mutex<Option<JoinSet<()>>>,
 }
 
+/// Serves only `routes`, for a member that has no identity yet. Dropping the result closes the listeners
+/// and their connections.
+#[cfg(feature = "server")]
+pub(crate) fn serve_routes(listeners: Vec<Listener>, routes: Router, config: TransportConfig) -> impl Send {
+    let (stop, stopped) = watch::channel(false);
+    let port = Port::new(routes, config, stopped);
+    (listeners.into_iter().map(|listener| port.clone().serve(listener)).collect::<JoinSet<()>>(), stop)
+}
+
 impl Transport {
     /// Serves the peer protocol and the `extra` routes on `listeners` until [`Self::shutdown`].
     ///

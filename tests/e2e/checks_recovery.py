@@ -21,13 +21,13 @@ def member_on(ctx, path, *flags, **options):
     return ctx.member("new", "--name", "new", *ctx.urls(), "--data-dir", path, *flags, data=False, **options)
 
 
-def follow_advice(ctx, member):
+def follow_advice(ctx, member, choice=""):
     """The start fails. Runs the commands in its message, and starts the member as the message says."""
     ctx.expect_refusal(member.start(), "To serve these keys, run")
     message = member.output()
     expect("unrelated" not in message, f"saved keys are no unrelated files: {message}")
     path = f"{os.path.dirname(ctx.programs['quorate'])}:{os.environ['PATH']}"
-    run(ctx, "sh", "-c", re.search("run `(.*)`", message)[1], env={"PATH": path})
+    run(ctx, "sh", "-c", re.search("run `(.*)`", message)[1].replace(" --out ", f" {choice} --out ", 1), env={"PATH": path})
     if other := re.search(r"change (?:it|-data-dir) to (\S+)\. ", message):
         member.argv[member.argv.index("--data-dir") + 1] = other[1]
     return member.start()
@@ -78,14 +78,13 @@ def v2_manual(ctx):
 
 @check("recovery-from-files")
 def from_files(ctx):
-    """`-data-dir` names a backup or a snapshot, a directory with one, or what `etcdutl` has made of it."""
+    """`-data-dir` names a backup or a snapshot, or a directory with one."""
     (old,) = ctx.static_cluster(1)
     ctx.put(old, "/a", "b")
     backup, snapshot = ctx.dir / "keys.gz", ctx.dir / "snapshot.db"
     run(ctx, ctx.programs["quorate"], "backup", "--endpoints", old.url, "--out", backup)
     etcdctl(ctx, [old], "snapshot", "save", snapshot)
-    run(ctx, v3_directory() / "etcdutl", "snapshot", "restore", snapshot, "--data-dir", ctx.dir / "by-etcdutl")
-    started = [follow_advice(ctx, member_on(ctx, ctx.dir / "by-etcdutl"))]
+    started = []
     places = [(backup, "daily.gz"), (backup, "monday/quorate-backup.gz"), (snapshot, "s.db"), (snapshot, "member/snap/db")]
     for number, (file, place) in enumerate(places):
         data = ctx.dir / f"data{number}"
@@ -128,15 +127,16 @@ def from_etcd(ctx):
     (ctx.dir / "copy").mkdir()
     shutil.copy(recent.data / "member/snap/db", ctx.dir / "copy")
     shutil.copytree(restored, ctx.dir / "parent/default")
-    starts = [[restored], [recent.data, "--wal-dir", log], [ctx.dir / "backup", "--force-new-cluster"], [old.data / "member"]]
-    starts += [[ctx.dir / "copy"], [ctx.dir / "parent"]]
-    for member in [follow_advice(ctx, member_on(ctx, *flags)) for flags in starts]:
+    starts = [[recent.data, "--wal-dir", log], [ctx.dir / "backup", "--force-new-cluster"]]
+    started = [member_on(ctx, *flags).start() for flags in starts]
+    started += [follow_advice(ctx, member_on(ctx, path)) for path in (old.data / "member", ctx.dir / "copy", ctx.dir / "parent")]
+    for member in started:
         expect_key(ctx, member, "/a", "b")
 
 
 @check("recovery-of-three-members-of-etcd")
 def three_of_etcd(ctx):
-    """The import names the directory with the acknowledged writes, and the advice restores a whole cluster."""
+    """The import names the directory with the acknowledged writes, and its file restores a whole cluster."""
     ports = [(free_port(), free_port()) for _ in range(3)]
     cluster = ["--initial-cluster", ",".join(f"m{at}=http://127.0.0.1:{peer}" for at, (_, peer) in enumerate(ports))]
     members = [recent_etcd(ctx, f"m{at}", *cluster, ports=pair).start() for at, pair in enumerate(ports)]
@@ -164,11 +164,8 @@ def three_of_etcd(ctx):
     expect(all(ends[member.name][0] > ends[stale.name][0] for member in others), f"{stale.name} is stale: {ends}")
     for member in members:
         member.argv[0] = ctx.programs["quorate"]
-        ctx.expect_refusal(member.start(), "restored from the same file")
-        # Each member gets the file of the best one, in place of the result of its own import.
-        commands = re.search("run `quorate import .*? && (.*)`", member.output())[1]
-        shutil.copy(ctx.dir / f"{max(ends, key=ends.get)}.gz", member.data / "etcd.gz")
-        run(ctx, "sh", "-c", commands.replace("quorate restore", f"{ctx.programs['quorate']} restore"))
+        shutil.rmtree(member.data)
+        run(ctx, ctx.programs["quorate"], "restore", ctx.dir / f"{max(ends, key=ends.get)}.gz", *member.argv[1:])
     ctx.wait_healthy([member.start() for member in members])
     for member in members:
         expect_key(ctx, member, "/config", "acknowledged")

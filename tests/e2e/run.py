@@ -44,6 +44,7 @@ import checks_probes  # noqa: F401
 import checks_sick  # noqa: F401
 import checks_revisions  # noqa: F401
 import checks_recovery  # noqa: F401
+import checks_takeover  # noqa: F401
 import checks_rights  # noqa: F401
 import checks_refusals  # noqa: F401
 import checks_setups  # noqa: F401

@@ -16,7 +16,7 @@ use crate::replica::{LogPosition, MemberInfo, Recovered, State};
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, InitialMember};
 use crate::server::tls::TlsPorts;
-use crate::storage::{DataDir, Identity, PrivateKey};
+use crate::storage::{self, DataDir, Identity, PrivateKey};
 use crate::store::HistoryLimits;
 use crate::transport::MemberKey;
 use raft::eraftpb::HardState;
@@ -45,6 +45,9 @@ pub(crate) async fn open(
             let member = resume(dir, Identity { name: config.name.clone(), ..identity }, limits)?;
             if !config.force_new_cluster {
                 return Ok(member);
+            }
+            if member.recovered.state.applied.index == 0 {
+                saved_data::check_no_etcd_is_hidden(config)?;
             }
             if let Some(backup) = saved_data::backup_in_data_dir(config) {
                 check_backup_is_not_needed(config, &member, &backup)?;
@@ -84,12 +87,11 @@ pub(crate) fn joins(config: &Config) -> bool {
 }
 
 /// Returns whether the start will create an empty cluster.
-///
-/// # Errors
-/// The identity in the data directory is damaged.
-pub(crate) fn is_founding(config: &Config, dir: &DataDir) -> Result<bool, StartError> {
-    let is_empty = dir.identity()?.is_none() && saved_data::backup_to_restore(config).is_none();
-    Ok(is_empty && config.bootstrap().is_ok() && !joins(config))
+pub(crate) fn is_founding(config: &Config) -> bool {
+    let has_data = storage::has_member(&config.data_dir())
+        || saved_data::backup_to_restore(config).is_some()
+        || saved_data::etcd_log_to_take_over(config).is_some();
+    !has_data && config.bootstrap().is_ok() && !joins(config)
 }
 
 pub(crate) fn history_limits(config: &Config) -> HistoryLimits {
@@ -201,7 +203,12 @@ fn create_joining_member(
 }
 
 /// Returns the identity of a new data directory, with a random key.
-fn new_identity(config: &Config, cluster_id: u64, member_id: u64, peer_urls: Vec<String>) -> Identity {
+pub(super) fn new_identity(
+    config: &Config,
+    cluster_id: u64,
+    member_id: u64,
+    peer_urls: Vec<String>,
+) -> Identity {
     let key = PrivateKey(rand::random());
     Identity {
         format: Identity::FORMAT,

@@ -12,6 +12,7 @@ use crate::server::tls::TlsPorts;
 use crate::tls::{self, TlsPort};
 use rustls::ClientConfig;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -172,7 +173,7 @@ async fn request_standby(
 }
 
 /// Returns a client for peer ports.
-fn http_client(port: Option<&TlsPort>) -> Result<reqwest::Client, StartError> {
+pub(super) fn http_client(port: Option<&TlsPort>) -> Result<reqwest::Client, StartError> {
     let builder = reqwest::Client::builder().timeout(REQUEST_TIMEOUT).no_proxy();
     let builder = if let Some(config) = port.map(TlsPort::client_config) {
         builder.tls_backend_preconfigured(ClientConfig::clone(&config))
@@ -188,21 +189,25 @@ fn http_client(port: Option<&TlsPort>) -> Result<reqwest::Client, StartError> {
 async fn fetch_members(client: &reqwest::Client, peer: &str) -> Result<MemberList, String> {
     let failed = |error: reqwest::Error| format!("{peer}: {error}");
     let url = format!("{}/members", peer.trim_end_matches('/'));
-    let mut response =
+    let response =
         client.get(url).send().await.and_then(reqwest::Response::error_for_status).map_err(failed)?;
     let cluster_id = response.headers().get(CLUSTER_ID_HEADER).and_then(|value| value.to_str().ok());
     let cluster_id = cluster_id.and_then(|text| u64::from_str_radix(text, 16).ok());
     let cluster_id = cluster_id
         .ok_or_else(|| format!("{peer} does not send the id of its cluster: is it a Quorate member?"))?;
+    let members = read_json(response).await.map_err(|error| format!("{peer}: {error}"))?;
+    Ok(MemberList { cluster_id, members })
+}
+
+pub(super) async fn read_json<T: DeserializeOwned>(mut response: reqwest::Response) -> Result<T, String> {
     let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(failed)? {
+    while let Some(chunk) = response.chunk().await.map_err(|error| error.to_string())? {
         if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
-            return Err(format!("the response of {peer} is longer than {RESPONSE_BYTES_MAX} bytes"));
+            return Err(format!("the response is longer than {RESPONSE_BYTES_MAX} bytes"));
         }
         body.extend_from_slice(&chunk);
     }
-    let members = serde_json::from_slice(&body).map_err(|error| format!("{peer}: {error}"))?;
-    Ok(MemberList { cluster_id, members })
+    serde_json::from_slice(&body).map_err(|error| error.to_string())
 }
 
 fn same_urls(theirs: &[String], own: &[String]) -> bool {

@@ -1,4 +1,4 @@
-//! Starts a member: recovers its data directory, creates a cluster, or joins one.
+//! Starts a member: recovers its data directory, creates a cluster, joins one, or takes over from an etcd.
 
 pub(crate) mod bootstrap;
 mod dns;
@@ -11,3 +11,5 @@ pub(super) mod quota;
 pub(crate) mod restore;
 mod resume;
 pub(crate) mod saved_data;
+#[cfg(feature = "server")]
+pub(super) mod takeover;

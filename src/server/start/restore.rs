@@ -55,11 +55,32 @@ pub enum RestoreError {
     Start(#[from] StartError),
 }
 
+/// Where `quorate restore` and `etcdutl` differ.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RestoreOptions {
+    /// Whether a snapshot must end with its hash.
+    pub checks_hash: bool,
+    /// How far the revision continues after that of the backup.
+    pub skipped_revisions: u64,
+}
+
 /// Creates the data directory of the configured member from the backup at `file`.
 ///
 /// # Errors
 /// See [`RestoreError`].
 pub fn restore(file: &Path, config: &Config) -> Result<Restored, RestoreError> {
+    restore_with(file, config, RestoreOptions { checks_hash: true, skipped_revisions: INDEX_MARGIN })
+}
+
+/// Like [`restore`].
+pub(crate) fn restore_with(
+    file: &Path,
+    config: &Config,
+    options: RestoreOptions,
+) -> Result<Restored, RestoreError> {
+    if options.skipped_revisions > COUNTER_MAX / 2 {
+        return Err(ConfigError(format!("the revision can be bumped by at most {}", COUNTER_MAX / 2)).into());
+    }
     let (members, token) = match config.bootstrap()? {
         Bootstrap::Single { member, token } => (vec![member], token),
         Bootstrap::Static { members, token, state: ClusterState::New } => (members, token),
@@ -74,8 +95,8 @@ pub fn restore(file: &Path, config: &Config) -> Result<Restored, RestoreError> {
         return Err(not_empty());
     }
     // A damaged backup must not leave a data directory behind.
-    let (records, checksum) = open_saved(file)?;
-    let (saved, nodes) = load(file, records, config)?;
+    let (records, checksum) = open_saved(file, options.checks_hash)?;
+    let (saved, nodes) = load(file, records, config, (INDEX_MARGIN, options.skipped_revisions))?;
     let dir = DataDir::open_with_wal(&path, config.wal_dir.as_deref()).map_err(StartError::from)?;
     if dir.identity().map_err(StartError::from)?.is_some() {
         return Err(not_empty());
@@ -92,9 +113,10 @@ pub(crate) fn restore_in_place(
     dir: &DataDir,
 ) -> Result<Option<RecoveredMember>, StartError> {
     let Some(file) = backup_to_restore(config) else { return Ok(None) };
-    let (records, checksum) = open_saved(&file).map_err(|error| StartError::Backup(error.to_string()))?;
-    let (saved, nodes) =
-        load(&file, records, config).map_err(|error| StartError::Backup(error.to_string()))?;
+    let (records, checksum) =
+        open_saved(&file, true).map_err(|error| StartError::Backup(error.to_string()))?;
+    let (saved, nodes) = load(&file, records, config, (INDEX_MARGIN, INDEX_MARGIN))
+        .map_err(|error| StartError::Backup(error.to_string()))?;
     let alone = vec![(config.name.clone(), own_peer_urls(config))];
     let member = found_cluster(config, dir, alone, &config.initial_cluster_token, (saved, checksum))?;
     tracing::warn!(
@@ -117,7 +139,14 @@ fn found_cluster(
     let FoundingMember { identity, members } =
         FoundingMember::new(config, own_peer_urls(config), with_ids(members, &token), &token);
     let founding = State::founding(identity.cluster_id, members, history_limits(config));
-    let state = State {
+    let mut progress = Progress::new("writing the data directory");
+    let state = with_data(founding, saved);
+    initialize(dir, identity, state, initial_hard_state(), |record| progress.add_record(record))
+}
+
+/// Adds the keys and users of a backup to the state of a new cluster.
+pub(super) fn with_data(founding: State, saved: State) -> State {
+    State {
         store: saved.store,
         time: saved.time,
         auth: saved.auth,
@@ -125,13 +154,19 @@ fn found_cluster(
         // The version of the old cluster. It is 0 after an import from an etcd.
         enabled_version: saved.command_version,
         ..founding
-    };
-    let mut progress = Progress::new("writing the data directory");
-    initialize(dir, identity, state, initial_hard_state(), |record| progress.add_record(record))
+    }
 }
 
-/// Builds the state with the margin for indexes and revisions. Also returns the number of nodes.
-fn load(file: &Path, records: Records, config: &Config) -> Result<(State, usize), BackupError> {
+/// Builds the state, and skips some indexes and revisions. Also returns the number of nodes.
+///
+/// At least one revision is skipped. A watch may begin at the present revision, and would miss the events of
+/// the last one, which the records lack.
+pub(super) fn load(
+    file: &Path,
+    records: Records,
+    config: &Config,
+    (indexes, revisions): (u64, u64),
+) -> Result<(State, usize), BackupError> {
     let (mut nodes, mut unreadable, mut progress) = (0, None, Progress::new("loading the keys"));
     let records = records.map(|record| {
         let mut record = record.map_err(|error| unreadable.insert(error).to_string())?;
@@ -142,7 +177,7 @@ fn load(file: &Path, records: Records, config: &Config) -> Result<(State, usize)
                 if head.store_index.max(revision).max(head.time_ms) > COUNTER_MAX {
                     return Err("its index, revision or time is too high".to_owned());
                 }
-                head.store_index += INDEX_MARGIN;
+                head.store_index += indexes;
             }
             Some(Body::Page(page) | Body::Flat(page)) => nodes += page.nodes.len(),
             _ => {}
@@ -152,7 +187,7 @@ fn load(file: &Path, records: Records, config: &Config) -> Result<(State, usize)
     let saved = State::from_stream(records, history_limits(config), None);
     let damaged = |reason| BackupError::Damaged { path: file.to_owned(), reason };
     let mut saved = saved.map_err(|reason| unreadable.unwrap_or_else(|| damaged(reason)))?;
-    saved.store.skip_revisions(INDEX_MARGIN);
+    saved.store.skip_revisions(revisions.max(1));
     Ok((saved, nodes))
 }
 
@@ -161,6 +196,6 @@ fn load(file: &Path, records: Records, config: &Config) -> Result<(State, usize)
 fn an_index_that_would_overflow_is_damage() {
     use crate::proto::state::{Head, Record};
     let head = Record { body: Some(Body::Head(Head { store_index: u64::MAX - 1, ..Head::default() })) };
-    let loaded = load(Path::new("file"), Box::new(std::iter::once(Ok(head))), &Config::default());
+    let loaded = load(Path::new("file"), Box::new(std::iter::once(Ok(head))), &Config::default(), (1, 1));
     assert!(matches!(loaded, Err(BackupError::Damaged { .. })));
 }

@@ -1,7 +1,8 @@
 //! Keeps a member from starting empty beside saved keys: a backup, a snapshot, or the data of an etcd.
 //!
 //! With `-force-new-cluster`, the member restores the directory of `etcdctl backup`, which is the
-//! recovery in etcd's v2 manual. In all other cases it stops, and names the commands that restore.
+//! recovery in etcd's v2 manual. It takes over a whole data directory of etcd 3 (`takeover`). In all other
+//! cases it stops, and names the commands that restore.
 
 use crate::server::config::{Config, HttpUrl};
 use crate::storage::{self, BACKUP_NAME, StorageError};
@@ -12,6 +13,43 @@ use std::path::{Path, PathBuf};
 pub(crate) fn backup_to_restore(config: &Config) -> Option<PathBuf> {
     backup_in_data_dir(config)
         .filter(|_| config.force_new_cluster && !storage::has_member(&config.data_dir()))
+}
+
+/// The directory of the log of the etcd whose data this start takes over.
+pub(crate) fn etcd_log_to_take_over(config: &Config) -> Option<PathBuf> {
+    let data_dir = config.data_dir();
+    let has_database = data_dir.join(storage::ETCD_DATABASE).is_file();
+    if !cfg!(feature = "server") || !has_database || storage::has_member(&data_dir) {
+        return None;
+    }
+    let places = config.wal_dir.iter().cloned().chain([data_dir.join("member/wal")]);
+    let mut logs = places.filter(|dir| storage::has_etcd_log(dir));
+    // Of two logs, one belongs to another database.
+    logs.next().filter(|log| logs.all(|other| other.canonicalize().ok() == log.canonicalize().ok()))
+}
+
+/// The error for the data of an etcd that only `quorate import` can convert, with a `choice` of the operator.
+#[cfg(feature = "server")]
+pub(super) fn needs_choice(config: &Config, choice: &str) -> StorageError {
+    let member = config.data_dir().join("member");
+    let problem = format!(
+        "the data of this etcd needs your choice: {choice}. Add any flag to the `quorate import` below. Of several members, \
+         import the one with the newest log"
+    );
+    refusal(&member, &problem, &import_etcd(config, &member).unwrap_or_default())
+}
+
+/// Fails if `-force-new-cluster` would make an empty cluster of a member that still waits for the data of an etcd.
+pub(super) fn check_no_etcd_is_hidden(config: &Config) -> Result<(), StorageError> {
+    let Some((dir, _)) = storage::find_etcd(&config.data_dir(), config.wal_dir.as_deref()) else {
+        return Ok(());
+    };
+    let reason = format!(
+        "-force-new-cluster would lose all keys, because this member has not received them from the others yet. To \
+         continue with its own data of etcd, {}",
+        storage::ADVICE_CONVERT_AGAIN
+    );
+    Err(StorageError::unusable(&dir, reason))
 }
 
 pub(super) fn backup_in_data_dir(config: &Config) -> Option<PathBuf> {

@@ -80,6 +80,20 @@ impl Reader {
         Ok(pairs)
     }
 
+    /// The names of all buckets, in order.
+    #[cfg(feature = "server")]
+    pub(in crate::transfer) fn bucket_names(&self) -> io::Result<Vec<String>> {
+        let name = |pair: Pair| {
+            String::from_utf8(pair.key.into()).map_err(|_| invalid("a bucket has no valid name"))
+        };
+        Pairs::new(self, Some(self.meta.root)).map(|pair| name(pair?)).collect()
+    }
+
+    /// The size of all pages, in bytes. The file may be longer.
+    pub(in crate::transfer) fn size(&self) -> u64 {
+        self.meta.pages * self.meta.page_bytes
+    }
+
     pub(in crate::transfer) fn has_bucket(&self, name: &str) -> io::Result<bool> {
         Ok(Pairs::new(self, Some(self.meta.root)).get(name)?.is_some())
     }
@@ -145,7 +159,7 @@ pub(in crate::transfer) struct Pairs<'a> {
 
 impl<'a> Pairs<'a> {
     fn new(reader: &'a Reader, root: Option<u64>) -> Self {
-        let budget = reader.meta.pages * reader.meta.page_bytes;
+        let budget = reader.size();
         Self { reader, pages: root.into_iter().collect(), leaf: Vec::new(), last_key: None, budget }
     }
 

@@ -29,6 +29,10 @@ pub(in crate::transfer) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
+    /// Where the pages for the function begin in the file.
+    #[cfg(feature = "server")]
+    pub(in crate::transfer) const FIRST_OFFSET: u64 = 2 * PAGE_BYTES as u64;
+
     pub(in crate::transfer) fn new(out: &'a mut dyn FnMut(Vec<u8>) -> io::Result<()>) -> Self {
         Self { out, next_page: 2, buckets: Vec::new() }
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 /// Why data cannot be imported. Nothing was written.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::transfer) enum ImportError {
+pub(crate) enum ImportError {
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },
     #[error(

@@ -3,9 +3,11 @@
 
 mod error;
 mod etcd_dir;
+mod stopped;
 mod v3;
 
-pub(super) use error::ImportError;
+pub(crate) use error::ImportError;
+pub(crate) use stopped::{StoppedEtcd, read_stopped_etcd};
 pub(super) use v3::open_snapshot;
 
 use crate::proto::state::record::Body;
@@ -81,7 +83,13 @@ fn read(args: &DirArgs, warnings: &mut Vec<String>) -> Result<(Records, Option<S
     if path.is_file() {
         return Ok((open_snapshot(path, !args.skip_hash_check)?.0, None));
     }
-    let Directory { store, auth, v3, log_end } =
+    if crate::storage::has_member(path) {
+        warnings.push(
+            "Quorate has taken over this directory, and its writes are missing; `quorate backup` saves them"
+                .into(),
+        );
+    }
+    let Directory { store, auth, v3, log_end, .. } =
         etcd_dir::read(path, args.wal_dir.as_deref(), args.allow_damaged_end, warnings)?;
     // Then a backup without the v3 data would restore an empty cluster.
     let lacks_v2_keys = store.node_count() == 0;

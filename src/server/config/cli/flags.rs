@@ -26,6 +26,8 @@ pub enum Invocation {
     },
     /// Create certificates, with these arguments.
     Cert(Vec<String>),
+    /// Work on a snapshot like `etcdutl`, with these arguments.
+    Utl(Vec<String>),
     /// Save a backup, with these arguments.
     Backup(Vec<String>),
     /// Move the keys of an etcd to a new cluster or back, with these arguments.
@@ -73,7 +75,7 @@ fn is_help(args: &[String]) -> bool {
 }
 
 fn command(word: &str, rest: &[String]) -> Result<Invocation, String> {
-    const COMMANDS: [&str; 11] = [
+    const COMMANDS: [&str; 12] = [
         "config",
         "demo",
         "check",
@@ -81,6 +83,7 @@ fn command(word: &str, rest: &[String]) -> Result<Invocation, String> {
         "restore",
         "import",
         "cert",
+        "utl",
         "man",
         "completion",
         "help",
@@ -93,6 +96,7 @@ fn command(word: &str, rest: &[String]) -> Result<Invocation, String> {
         ("demo", _) => Ok(Invocation::Demo(rest.to_vec())),
         ("backup", _) => Ok(Invocation::Backup(rest.to_vec())),
         ("cert", _) => Ok(Invocation::Cert(rest.to_vec())),
+        ("utl", _) => Ok(Invocation::Utl(rest.to_vec())),
         ("import", _) => Ok(Invocation::Import(rest.to_vec())),
         ("check", [path]) if !path.starts_with('-') => {
             Ok(Invocation::Check { path: path.into(), json: false })

@@ -14,6 +14,7 @@ Usage:
   quorate restore FILE [FLAGS]    create a member of a new cluster from a backup
   quorate check DATA-DIR | FILE   check a data directory or a backup for damage
   quorate import                  move the keys of an etcd to a new cluster
+  quorate utl                     inspect or restore a snapshot, like etcdutl
   quorate cert                    create the certificates of a cluster
   quorate completion SHELL        print completions for bash, zsh or fish
   quorate help | man | version

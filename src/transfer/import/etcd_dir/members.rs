@@ -1,14 +1,18 @@
 //! Applies changes of the members of an etcd.
 //!
-//! They matter only because they increase the index of the store, each in its own way, and because
-//! etcd ignores invalid ones.
+//! Each increases the index of the store in its own way, and etcd ignores invalid ones.
 
-use crate::proto::etcd::ConfChange;
+use super::snapshot::HISTORY;
+use crate::proto::etcd::{ConfChange, Entry};
 use crate::store::{ClusterTime, Command, Key, Node, Store};
+use crate::transfer::import::v3::Database;
 use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+/// The type of an entry with a change.
+pub(super) const MEMBER_CHANGE: u64 = 1;
 
 const MEMBERS: &str = "/0/members";
 const REMOVED: &str = "/0/removed_members";
@@ -38,6 +42,55 @@ struct Promotion {
     /// The change makes a learner a voter.
     #[serde(default)]
     is_promote: bool,
+}
+
+/// The members of an etcd.
+#[derive(Debug)]
+pub(crate) struct Membership {
+    /// The peer URLs of each member, and whether it is a learner.
+    pub members: BTreeMap<u64, (Vec<String>, bool)>,
+    pub removed: BTreeSet<u64>,
+}
+
+/// The members after all `entries`, which have been applied to the v2 `store`.
+pub(super) fn at_end(
+    store: &Store,
+    database: Option<&Database>,
+    entries: &[Entry],
+) -> Result<Membership, String> {
+    let changes = || entries.iter().filter(|entry| entry.r#type == MEMBER_CHANGE);
+    let mut store = store.clone();
+    // Since etcd 3.6, the database has the members. Before, its list may be outdated.
+    if let Some(database) = database.filter(|database| database.is_v3_only) {
+        store = Store::new(HISTORY);
+        for (id, json) in database.items("members").map_err(|error| error.to_string())? {
+            write(&mut store, &format!("{MEMBERS}/{id}/{ATTRIBUTES}"), json);
+        }
+        for (id, _) in database.items("members_removed").map_err(|error| error.to_string())? {
+            write(&mut store, &format!("{REMOVED}/{id}"), "");
+        }
+        for entry in changes().filter(|entry| entry.index > database.applied) {
+            apply(&mut store, entry.data.clone())?;
+        }
+    }
+    let parse = |id: &str| u64::from_str_radix(id, 16).map_err(|_| format!("{id:?} is no ID of a member"));
+    let member = |(id, member): (String, Member)| {
+        Ok((parse(&id)?, (member.urls().cloned().collect(), member.is_learner)))
+    };
+    let members: BTreeMap<_, _> = members(&store).into_iter().map(member).collect::<Result<_, String>>()?;
+    let dir = Key::parse(REMOVED.as_bytes());
+    let removed = store.children(&dir).map(|node| parse(&String::from_utf8_lossy(node.key.name())));
+    let removed: BTreeSet<u64> = removed.collect::<Result<_, _>>()?;
+    // With `--max-learners`, etcd accepts learners that `apply` ignores. No voter may be overlooked.
+    for change in changes().filter_map(|entry| ConfChange::decode(entry.data.clone()).ok()) {
+        let id = change.node_id;
+        let is_promotion =
+            serde_json::from_slice(&change.context).is_ok_and(|Promotion { is_promote }| is_promote);
+        if is_promotion && !members.contains_key(&id) && !removed.contains(&id) {
+            return Err(format!("its log promotes the unknown member {id:x}; restore a snapshot instead"));
+        }
+    }
+    Ok(Membership { members, removed })
 }
 
 /// Applies a change, if it is valid.

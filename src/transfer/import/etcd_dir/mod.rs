@@ -30,7 +30,9 @@ use snapshot::HISTORY;
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::Path;
-use wal::Log;
+use wal::{Ids, Log};
+
+pub(super) use members::Membership;
 
 /// The directory of the client's keys in etcd's store.
 const KEYS: &[u8] = b"/1";
@@ -47,6 +49,11 @@ pub(super) struct Directory {
     pub v3: Result<Option<Database>, ImportError>,
     /// Describes the end of the log, by which the directories of members are compared.
     pub log_end: String,
+    /// The term and the index of the last entry.
+    pub last: (u64, u64),
+    pub ids: Ids,
+    /// An error does not concern the keys.
+    pub membership: Result<Membership, String>,
 }
 
 /// Reads `dir`, which is a data directory or a backup by `etcdctl backup`.
@@ -101,7 +108,11 @@ pub(super) fn read(
         Ok(found) if found.is_some() || !replay.has_version("2.") => catch_up(found, &snap, &log).map(Some),
         other => other,
     };
+    let database = v3.as_ref().ok().and_then(Option::as_ref);
     Ok(Directory {
+        membership: members::at_end(&replay.store, database, &log.entries),
+        last: (log.last().term, log.last().index),
+        ids: log.ids,
         store,
         auth: users::read(&replay.store).map_err(damaged)?,
         v3,

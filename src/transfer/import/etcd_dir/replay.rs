@@ -2,15 +2,14 @@
 //!
 //! A request that failed in etcd fails here too, and changes nothing.
 
-use super::members;
+use super::members::{self, MEMBER_CHANGE};
 use crate::proto::etcd::{Entry, InternalRaftRequest, Request};
 use crate::store::{ClusterTime, Command, Compare, Key, Store};
 use bytes::Bytes;
 use prost::Message as _;
 
-/// Entry types.
+/// The type of an entry with a request.
 const REQUEST: u64 = 0;
-const MEMBER_CHANGE: u64 = 1;
 
 /// etcd creates a key without a TTL if it would expire before 2000-01-01, in nanoseconds since 1970.
 const DEADLINE_MIN: i64 = 946_684_800_000_000_000;

@@ -38,9 +38,19 @@ pub(super) struct Position {
     pub index: u64,
 }
 
+/// The content of a record of the type [`METADATA`].
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(in crate::transfer::import) struct Ids {
+    #[prost(uint64, tag = "1")]
+    pub member: u64,
+    #[prost(uint64, tag = "2")]
+    pub cluster: u64,
+}
+
 /// The part of the log after a snapshot.
 #[derive(Debug, Default)]
 pub(super) struct Log {
+    pub ids: Ids,
     pub since: Position,
     /// Their indexes follow `since` without gaps.
     ///
@@ -144,7 +154,8 @@ impl Log {
             SNAPSHOT if decode::<WalSnapshot>(record.data.clone())?.index == self.since.index => {
                 self.drop_superseded();
             }
-            METADATA | CHECKSUM | SNAPSHOT => {}
+            METADATA => self.ids = decode(record.data)?,
+            CHECKSUM | SNAPSHOT => {}
             other => return Err(format!("a record has the unknown type {other}")),
         }
         Ok(())

@@ -119,6 +119,14 @@ impl Database {
         Ok(())
     }
 
+    /// The keys and values of a small bucket.
+    pub(in crate::transfer::import) fn items(&self, bucket: &str) -> io::Result<Vec<(String, Bytes)>> {
+        let pairs = self.file.bucket(bucket)?;
+        pairs
+            .map(|pair| pair.map(|pair| (String::from_utf8_lossy(&pair.key).into_owned(), pair.value)))
+            .collect()
+    }
+
     /// Counts and names the contents. Returns `None` if there are none.
     pub(in crate::transfer::import) fn describe(&self) -> Option<String> {
         let parts = [

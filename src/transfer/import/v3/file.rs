@@ -26,7 +26,7 @@ pub(in crate::transfer) fn open_snapshot(
 ) -> Result<(Records, u64), BackupError> {
     let failed = |error| BackupError::reading(path, error);
     let file = File::open(path).map_err(failed)?;
-    let checksum = if checks_hash { verify_hash(&file).map_err(failed)? } else { 0 };
+    let checksum = hash(&file, checks_hash).map_err(failed)?;
     let database = Database::read(file).map_err(failed)?;
     let has_bucket = |name| database.file.has_bucket(name).map_err(failed);
     if !has_bucket("key")? {
@@ -55,27 +55,27 @@ pub(in crate::transfer::import) fn with_path(records: Converted, path: &Path) ->
     Box::new(records.map(move |record| record.map_err(|error| BackupError::reading(&path, error))))
 }
 
-/// Returns the beginning of the hash.
-fn verify_hash(mut file: &File) -> io::Result<u64> {
+/// Returns the beginning of the hash of the pages. If `verifies`, the file must end with that hash.
+fn hash(mut file: &File, verifies: bool) -> io::Result<u64> {
     let length = file.metadata()?.len();
-    if length % BLOCK_BYTES != SHA256_OUTPUT_LEN as u64 {
+    if verifies && length % BLOCK_BYTES != SHA256_OUTPUT_LEN as u64 {
         return Err(invalid(
             "it does not end with a hash, so it is cut off (unless it is a copy of member/snap/db, which `quorate \
-             import --from-dir FILE --skip-hash-check` converts)",
+             utl snapshot restore` and `quorate import --from-dir` accept with --skip-hash-check)",
         ));
     }
     let (mut hash, mut progress) = (Context::new(&SHA256), Progress::new("verifying the hash"));
-    let (mut content, mut buffer) = (file.take(length - SHA256_OUTPUT_LEN as u64), vec![0; 256 << 10]);
+    let (mut content, mut buffer) = (file.take(length - length % BLOCK_BYTES), vec![0; 256 << 10]);
     while let count @ 1.. = content.read(&mut buffer)? {
         hash.update(&buffer[..count]);
         progress.add(count);
     }
-    let mut expected = [0; SHA256_OUTPUT_LEN];
-    file.read_exact(&mut expected)?;
-    if hash.finish().as_ref() != expected {
+    let (hash, mut expected) = (hash.finish(), Vec::new());
+    file.read_to_end(&mut expected)?;
+    if verifies && hash.as_ref() != expected {
         return Err(invalid("its SHA-256 hash is wrong"));
     }
-    Ok((&expected[..]).get_u64())
+    Ok(hash.as_ref().get_u64())
 }
 
 /// The records that a Quorate cluster has saved, with the values from etcd's bucket.

@@ -64,6 +64,10 @@ impl Database {
         Ok(())
     }
 
+    pub(in crate::transfer::import) fn is_corrupt(&self) -> bool {
+        self.has_alarm(CORRUPT)
+    }
+
     fn has_alarm(&self, kind: u32) -> bool {
         self.alarms.iter().any(|alarm| alarm.0 == kind)
     }

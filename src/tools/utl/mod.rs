@@ -1,0 +1,162 @@
+//! `quorate utl`: works on snapshots and data directories, with the command line of etcd's `etcdutl`.
+
+mod args;
+mod output;
+
+use crate::server::config::{Config, HttpUrl, InitialMember};
+use crate::server::{RestoreOptions, restore_with, use_listed_urls};
+use crate::storage::{self, DataDir, StorageError};
+use crate::text::printable;
+use crate::transfer::database_file;
+use args::{Cli, Command, RestoreArgs, Snapshot};
+use clap::error::ErrorKind;
+use clap::{CommandFactory as _, Parser as _};
+use std::ffi::OsString;
+use std::fmt::Display;
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+/// The exit codes of `etcdutl`.
+const EXIT_FAILED: u8 = 1;
+const EXIT_BAD_FORMAT: u8 = 4;
+const EXIT_BAD_ARGUMENTS: u8 = 128;
+
+/// An exit code and a message.
+struct Failure(u8, String);
+
+fn failed(error: impl Display) -> Failure {
+    Failure(EXIT_FAILED, error.to_string())
+}
+
+/// Describes the command line, for the manual page and completions.
+pub fn command() -> clap::Command {
+    Cli::command()
+}
+
+/// Runs a command line such as `snapshot status FILE`. `args` does not contain the name of the program.
+pub fn run(args: Vec<OsString>) -> ExitCode {
+    let result = match Cli::try_parse_from(args::commands_first(args)) {
+        Ok(cli) => execute(cli),
+        Err(error)
+            if !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand =>
+        {
+            Ok(error.to_string())
+        }
+        Err(error) => {
+            eprint!("Error: {}", error.to_string().trim_start_matches("error: "));
+            return ExitCode::from(EXIT_FAILED);
+        }
+    };
+    let printed = result.and_then(|text| match io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(failed(error)),
+        _ => Ok(()),
+    });
+    let Err(Failure(code, message)) = printed else { return ExitCode::SUCCESS };
+    eprintln!("Error: {}", printable(&message));
+    ExitCode::from(code)
+}
+
+/// Returns the text for stdout.
+fn execute(Cli { command, write_out, timeout }: Cli) -> Result<String, Failure> {
+    let timeout = if timeout.is_zero() { Duration::MAX } else { timeout };
+    match command {
+        Command::Snapshot(Snapshot::Status { file }) => {
+            let file = only_file(&file, "status")?;
+            let status = database_file::status(file, timeout)
+                .map_err(|error| failed(format!("{}: {error}", file.display())))?;
+            output::render(&status, &write_out)
+                .ok_or_else(|| Failure(EXIT_BAD_FORMAT, format!("unsupported output format {write_out:?}")))
+        }
+        Command::Snapshot(Snapshot::Restore(args)) => restore(args).map(|()| String::new()),
+        Command::Defrag { data_dir } => {
+            defragment(&data_dir, timeout).map(|()| String::new()).map_err(|error| {
+                failed(format!("Failed to defragment etcd data[{}] ({error})", data_dir.display()))
+            })
+        }
+        Command::Version => {
+            Ok(format!("etcdutl version: {} (Quorate)\nAPI version: 3.7\n", env!("CARGO_PKG_VERSION")))
+        }
+    }
+}
+
+fn only_file<'a>(files: &'a [PathBuf], command: &str) -> Result<&'a Path, Failure> {
+    match files {
+        [file] => Ok(file),
+        _ => Err(Failure(EXIT_BAD_ARGUMENTS, format!("snapshot {command} requires exactly one argument"))),
+    }
+}
+
+fn restore(args: RestoreArgs) -> Result<(), Failure> {
+    let file = only_file(&args.file, "restore")?;
+    if args.mark_compacted != (args.bump_revision > 0) {
+        let message =
+            "--mark-compacted required if --revision-bump > 0: use it together with --bump-revision";
+        return Err(Failure(EXIT_BAD_ARGUMENTS, message.to_owned()));
+    }
+    let path = |text: OsString| (!text.is_empty()).then(|| PathBuf::from(text));
+    let members = crate::discovery::parse_members(&args.initial_cluster).map_err(failed)?;
+    let member =
+        |(name, urls): (String, Vec<String>)| Ok(InitialMember { name, peer_urls: parse_urls(urls)? });
+    let mut config = Config {
+        name: args.name,
+        data_dir: args.data_dir.and_then(path),
+        wal_dir: args.wal_dir.and_then(path),
+        initial_advertise_peer_urls: parse_urls(args.initial_advertise_peer_urls.split(','))?,
+        initial_cluster: members.into_iter().map(member).collect::<Result<_, Failure>>()?,
+        initial_cluster_token: args.initial_cluster_token,
+        ..Config::default()
+    };
+    use_listed_urls(&mut config);
+    let data_dir = config.data_dir();
+    if data_dir.exists() && !is_empty(&data_dir) {
+        return Err(failed(format!("data-dir \"{}\" not empty or could not be read", data_dir.display())));
+    }
+    if let Some(dir) = config.wal_dir.as_ref().filter(|dir| dir.exists()) {
+        return Err(failed(format!("wal-dir \"{}\" exists", dir.display())));
+    }
+    let options =
+        RestoreOptions { checks_hash: !args.skip_hash_check, skipped_revisions: args.bump_revision };
+    let restored = restore_with(file, &config, options).map_err(failed)?;
+    eprintln!(
+        "restored snapshot: {} has a member of the cluster {:x}. Start it with Quorate; etcd cannot read it",
+        data_dir.display(),
+        restored.cluster_id
+    );
+    Ok(())
+}
+
+fn parse_urls(texts: impl IntoIterator<Item: AsRef<str>>) -> Result<Vec<HttpUrl>, Failure> {
+    texts.into_iter().map(|text| text.as_ref().parse().map_err(failed)).collect()
+}
+
+/// The root of a new file system counts as empty.
+fn is_empty(dir: &Path) -> bool {
+    dir.read_dir()
+        .is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(|e| e.file_name() == "lost+found")))
+}
+
+fn defragment(data_dir: &Path, timeout: Duration) -> Result<(), String> {
+    if !storage::has_member(data_dir) {
+        let file = data_dir.join("member/snap/db");
+        let (before, after) = database_file::defragment(&file, timeout)
+            .map_err(|error| format!("{}: {error}", file.display()))?;
+        eprintln!(
+            "defragmented {}: {} before, {} now",
+            file.display(),
+            output::size(before),
+            output::size(after)
+        );
+        return Ok(());
+    }
+    // Scripts conclude from a success that the member does not run.
+    let started = Instant::now();
+    while let Err(error) = DataDir::open_existing(data_dir) {
+        if !matches!(error, StorageError::Locked { .. }) || started.elapsed() >= timeout {
+            return Err(error.to_string());
+        }
+    }
+    eprintln!("{} needs no defragmentation: Quorate writes each checkpoint to new files", data_dir.display());
+    Ok(())
+}

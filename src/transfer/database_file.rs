@@ -1,0 +1,103 @@
+//! Describes and defragments a bbolt file of etcd: a snapshot, or `member/snap/db`.
+
+use super::bolt::{Reader, Writer, invalid};
+use crate::proto::etcd::KeyValue;
+use crate::storage::sync_parent;
+use bytes::Buf as _;
+use prost::Message as _;
+use std::collections::HashSet;
+use std::fs::{File, TryLockError};
+use std::io::{self, Seek as _, SeekFrom, Write as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, fchown};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+const LOCK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// What `etcdutl snapshot status` prints.
+#[derive(Debug, Default)]
+pub(crate) struct Status {
+    /// CRC-32C of all bucket names, keys and values.
+    pub hash: u32,
+    pub revision: u64,
+    pub keys: usize,
+    pub bytes: u64,
+    /// The storage version; empty before etcd 3.6.
+    pub version: String,
+}
+
+/// Reads the whole file. Waits at most `timeout` for an etcd that uses it.
+pub(crate) fn status(path: &Path, timeout: Duration) -> io::Result<Status> {
+    let file = Reader::new(open_locked(path, File::try_lock_shared, timeout)?)?;
+    let version =
+        String::from_utf8_lossy(&file.get("meta", "storageVersion")?.unwrap_or_default()).into_owned();
+    let (mut status, mut keys) =
+        (Status { bytes: file.size(), version, ..Status::default() }, HashSet::new());
+    for name in file.bucket_names()? {
+        status.hash = crc32c::crc32c_append(status.hash, name.as_bytes());
+        for pair in file.bucket(&name)? {
+            let mut pair = pair?;
+            status.hash = crc32c::crc32c_append(crc32c::crc32c_append(status.hash, &pair.key), &pair.value);
+            if name != "key" {
+                continue;
+            }
+            let damaged = || invalid(format!("the key at byte {} is invalid", pair.offset));
+            status.revision = pair.key.try_get_u64().map_err(|_| damaged())?;
+            let key = KeyValue::decode(pair.value).map_err(|_| damaged())?.key.to_vec();
+            // `_` and the position within the revision follow, and a `t` for a deletion.
+            if pair.key.get(9..) == Some(b"t") {
+                keys.remove(&key);
+            } else {
+                keys.insert(key);
+            }
+        }
+    }
+    Ok(Status { keys: keys.len(), ..status })
+}
+
+/// Replaces the file atomically by one without free pages. Returns the old and the new size, in bytes.
+pub(crate) fn defragment(path: &Path, timeout: Duration) -> io::Result<(u64, u64)> {
+    let path = &path.canonicalize()?;
+    let old = open_locked(path, File::try_lock, timeout)?;
+    let (before, old) = (old.metadata()?, Reader::new(old)?);
+    // etcd removes a file with this prefix if a crash has left it.
+    let new = tempfile::Builder::new().prefix("db.tmp.").tempfile_in(path.parent().unwrap_or(path))?;
+    let mut file = new.as_file();
+    file.seek(SeekFrom::Start(Writer::FIRST_OFFSET))?;
+    let mut out = |page: Vec<u8>| file.write_all(&page);
+    let mut writer = Writer::new(&mut out);
+    for name in old.bucket_names()? {
+        let mut failure = None;
+        let pairs = old.bucket(&name)?.map_while(|pair| pair.map_err(|error| failure = Some(error)).ok());
+        writer.bucket(&name, pairs.map(|pair| (pair.key.to_vec(), pair.value.to_vec())))?;
+        failure.map_or(Ok(()), Err)?;
+    }
+    let (meta, size) = writer.finish()?;
+    file.write_all_at(&meta, 0)?;
+    fchown(file, Some(before.uid()), Some(before.gid()))?;
+    file.set_permissions(before.permissions())?;
+    file.sync_all()?;
+    new.persist(path)?;
+    sync_parent(path).map_err(io::Error::other)?;
+    Ok((before.len(), size))
+}
+
+fn open_locked(
+    path: &Path,
+    lock: fn(&File) -> Result<(), TryLockError>,
+    timeout: Duration,
+) -> io::Result<File> {
+    let started = Instant::now();
+    loop {
+        // A running etcd may replace the file, so each attempt opens it again.
+        let file = File::open(path)?;
+        match lock(&file) {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::WouldBlock) if started.elapsed() < timeout => std::thread::sleep(LOCK_INTERVAL),
+            Err(TryLockError::WouldBlock) => {
+                return Err(io::Error::other("it is in use; stop the member first"));
+            }
+            Err(TryLockError::Error(error)) => return Err(error),
+        }
+    }
+}

@@ -1,0 +1,355 @@
+"""Quorate starts in the data directories of a real etcd, and `quorate utl` does what `etcdutl` does."""
+
+import contextlib
+import itertools
+import json
+import shutil
+import threading
+
+import gateway
+from checking import check, eventually, expect, expect_equal
+from checks_recovery import follow_advice, run
+from cluster import START_TIMEOUT, free_port, scheme
+from gateway import b64, call
+from programs import etcdctl, v3_directory
+
+OWN_FILES = ("identity", "clock", "notes", "log", "state")
+
+
+def peer_url(member):
+    return f"{scheme()}://127.0.0.1:{member.peer_port}"
+
+
+def etcd_cluster(ctx, size, *flags, old=False):
+    """Members of etcd 3.7, or 3.4 if `old`. They are not started."""
+    flags = (*flags, "--heartbeat-interval", "50", "--election-timeout", "500") if size == 1 else flags
+    program = ctx.programs["etcd"] if old else v3_directory() / "etcd"
+    members = [ctx.member(f"m{at}", "--name", f"m{at}", *ctx.urls(), *flags, program=program) for at in range(1, size + 1)]
+    for member in members:
+        member.argv += ["--initial-cluster", ",".join(f"{other.name}={peer_url(other)}" for other in members)]
+        member.etcd = program
+        # etcd cannot read a revocation list in PEM.
+        member.env = {name: value for name, value in member.env.items() if "CRL" not in name}
+    return members
+
+
+def start_etcd(ctx, members):
+    for member in members:
+        member.argv[0] = member.etcd
+        member.start()
+    ctx.wait_healthy(members)
+    return members
+
+
+def swap(ctx, member):
+    member.argv[0] = ctx.programs["quorate"]
+    return member.start()
+
+
+def wait_for_log(member, text):
+    eventually(lambda: text in member.output(), START_TIMEOUT, f"{member.name} logs {text!r}")
+
+
+def leader(members):
+    def leads(member):
+        status = call(member, "maintenance/status", {})
+        return status.get("leader") == status["header"]["member_id"]
+
+    return eventually(lambda: next(filter(leads, members), None), START_TIMEOUT, "a leader")
+
+
+def everything(member):
+    """The header, and all keys with their revisions, versions and leases."""
+    answer = call(member, "kv/range", {"key": b64("\0"), "range_end": b64("\0")})
+    return answer["header"], answer.get("kvs", [])
+
+
+def roster(member):
+    members = call(member, "cluster/member/list", {})["members"]
+    return sorted((listed["ID"], listed["peerURLs"], listed.get("isLearner", False)) for listed in members)
+
+
+def files_of_etcd(member):
+    paths = [path for name in ("snap", "wal") for path in (member.data / "member" / name).iterdir()]
+    return {path: (path.stat().st_size, path.stat().st_ctime_ns) for path in paths}
+
+
+def delete_own_files(member):
+    for path in (member.data / "member" / name for name in OWN_FILES):
+        shutil.rmtree(path) if path.is_dir() else path.unlink(missing_ok=True)
+
+
+def utl(ctx, *arguments):
+    return ctx.run(ctx.programs["quorate"], "utl", *arguments)
+
+
+def write_until_killed(members, acknowledged):
+    """Kills the members while clients write through each of them."""
+
+    def write(member, writer):
+        with contextlib.suppress(OSError):
+            for key in (f"/load/{writer}/{number}" for number in itertools.count()):
+                answer = gateway.attempt(member, "kv/put", {"key": b64(key), "value": b64(key)})
+                if answer.status == 200:
+                    acknowledged[b64(key)] = answer.json["header"]["revision"]
+
+    threads = [threading.Thread(target=write, args=(member, at)) for at, member in enumerate(members * 3)]
+    for thread in threads:
+        thread.start()
+    try:
+        eventually(lambda: len(acknowledged) > 300, START_TIMEOUT, "300 writes")
+    finally:
+        for member in members:
+            member.process.kill()
+        for member in members:
+            member.kill()
+        for thread in threads:
+            thread.join()
+
+
+def crash_while_converting(members):
+    """Restarts each member as soon as it begins to write its files."""
+    waiting = list(members)
+
+    def converting():
+        return next((member for member in waiting if "taking over from etcd" in member.output()), None)
+
+    while waiting:
+        member = eventually(converting, START_TIMEOUT, "a member converts", interval=0.002)
+        member.kill()
+        member.start()
+        waiting.remove(member)
+
+
+def after_kill(ctx, old):
+    """One member is a former leader with entries that were never committed. The others are killed under load."""
+    members = start_etcd(ctx, etcd_cluster(ctx, 3, "--snapshot-count", "100", old=old))
+    stale = leader(members)
+    others = [member for member in members if member is not stale]
+    lease = call(stale, "lease/grant", {"TTL": 600})["ID"]
+    gateway.put(stale, "/leased", "x", lease=lease)
+    ids, (before, _) = roster(stale), everything(stale)
+    for member in others:
+        member.kill()
+    with contextlib.suppress(OSError):
+        gateway.attempt(stale, "kv/put", {"key": b64("/never"), "value": b64("x")}, timeout=0.3)
+    stale.kill()
+    term = int(everything(leader(start_etcd(ctx, others)))[0]["raft_term"])
+    acknowledged = {}
+    write_until_killed(others, acknowledged)
+    files = [files_of_etcd(member) for member in members]
+
+    for member in (stale, others[0]):
+        swap(ctx, member)
+    wait_for_log(stale, peer_url(others[1]))
+    expect(not stale.healthy() and [path.name for path in stale.data.iterdir() if path.name != "fixtures"] == ["member"], "it waits")
+    stale.kill()
+    swap(ctx, others[1])
+    swap(ctx, stale)
+    crash_while_converting(members)
+    ctx.wait_healthy(members)
+
+    header, pairs = everything(stale)
+    found = {pair["key"]: pair["mod_revision"] for pair in pairs}
+    expect_equal({key: found.get(key) for key in acknowledged}, acknowledged, "the revisions of acknowledged writes")
+    expect(b64("/never") not in found, "a write that etcd has overruled")
+    expect_equal((header["cluster_id"], header["member_id"]), (before["cluster_id"], before["member_id"]), "the IDs")
+    expect(int(header["raft_term"]) > term, f"the term continues after {term}: {header}")
+    expect_equal(call(stale, "lease/timetolive", {"ID": lease, "keys": True})["keys"], [b64("/leased")], "the lease")
+    for member in members:
+        expect_equal((everything(member)[1], roster(member)), (pairs, ids), f"the state of {member.name}")
+    gateway.put(stale, "/after", "x")
+    for member in members:
+        member.kill()
+    ctx.wait_healthy([member.start() for member in members])
+    expect_equal(gateway.pairs(others[0], "/after"), {"/after": "x"}, "a write after a restart")
+    expect(files == [files_of_etcd(member) for member in members], "the files of etcd are unchanged")
+
+    # Each member that converts a second time would vote with outdated data.
+    for member in members:
+        member.kill()
+        aside = shutil.copytree(member.data / "member", ctx.dir / f"{member.name}.aside", ignore=shutil.ignore_patterns("snap", "wal"))
+        delete_own_files(member)
+        wait_for_log(member.start(), "has taken over already")
+        member.kill()
+        shutil.copytree(aside, member.data / "member", dirs_exist_ok=True)
+        member.start()
+
+
+@check("takeover-of-three-after-kill", modes=("plain", "tls"))
+def recent_after_kill(ctx):
+    after_kill(ctx, old=False)
+
+
+@check("takeover-of-three-of-etcd-3.4")
+def old_after_kill(ctx):
+    after_kill(ctx, old=True)
+
+
+@check("takeover-with-changed-members")
+def changed_members(ctx):
+    """The flags list a removed member, and lack an added one. The learner starts late, and a voter runs etcd for longer."""
+    members = start_etcd(ctx, etcd_cluster(ctx, 3, "--strict-reconfig-check=false"))
+    first = leader(members)
+    second, removed = (member for member in members if member is not first)
+    learner = ctx.member("m4", "--name", "m4", *ctx.urls(), "--initial-cluster-state", "existing")
+    learner.argv += ["--initial-cluster", ",".join(f"{member.name}={peer_url(member)}" for member in (first, second, learner))]
+    call(first, "cluster/member/remove", {"ID": everything(removed)[0]["member_id"]})
+    call(first, "cluster/member/add", {"peerURLs": [peer_url(learner)], "isLearner": True})
+    gateway.put(first, "/a", "b")
+    learner.argv[0] = first.etcd
+    learner.start()
+    wait_for_log(learner, "ready to serve client requests")
+    ids = roster(first)
+    for member in (learner, first, removed):
+        member.kill()
+    wait_for_log(swap(ctx, first), "still runs etcd")
+    second.kill()
+    ctx.wait_healthy([swap(ctx, second), first])
+    ctx.wait_healthy([swap(ctx, learner)])
+    expect_equal((roster(first), gateway.pairs(learner, "/a", serializable=True)), (ids, {"/a": "b"}), "members and keys")
+
+
+def way_back(ctx, old):
+    """A single member with users and a `--wal-dir`."""
+    log, root = ctx.dir / "wal", ("--user", "root:secret")
+    (member,) = start_etcd(ctx, etcd_cluster(ctx, 1, "--wal-dir", log, old=old))
+    for command in ("user add root:secret", "user grant-role root root", "put /a etcd", "auth enable"):
+        etcdctl(ctx, [member], *command.split())
+
+    def expect_value(expected):
+        ctx.wait_healthy([member])
+        expect_equal(etcdctl(ctx, [member], *root, "get", "/a", "--print-value-only").strip(), expected, "the value")
+
+    beside = ctx.member("beside", *ctx.urls(), "--data-dir", member.data, "--wal-dir", log, data=False)
+    ctx.expect_refusal(beside.start(), "in use by a running etcd")
+    member.kill()
+    swap(ctx, member)
+    expect_value("etcd")
+    expect(gateway.attempt(member, "kv/range", {"key": b64("/a")}).status != 200, "a client needs a user")
+    etcdctl(ctx, [member], *root, "put", "/a", "quorate")
+    expect_equal(utl(ctx, "defrag", "--data-dir", member.data, "--timeout", "1ms").returncode, 1, "defrag beside a member")
+    member.stop()
+    run(ctx, ctx.programs["quorate"], "check", member.data)
+    run(ctx, ctx.programs["quorate"], "utl", "defrag", "--data-dir", member.data)
+    member.argv[0] = member.etcd
+    expect(member.start().wait_for_exit(START_TIMEOUT) != 0 and "and proxy" in member.output(), "etcd refuses the directory")
+
+    fence = (member.data / "proxy").rename(ctx.dir / "fence")
+    member.start()
+    expect_value("etcd")
+    etcdctl(ctx, [member], *root, "put", "/a", "etcd again")
+    member.stop()
+    ctx.expect_refusal(swap(ctx, member), "the etcd may have run later")
+    fence.rename(member.data / "proxy")
+    ctx.expect_refusal(member.start(), "the etcd may have run later")
+    delete_own_files(member)
+    shutil.rmtree(next(log.glob("quorate-log-*")))
+    member.start()
+    expect_value("etcd again")
+    # A conversion must not replace a log with writes.
+    member.kill()
+    (member.data / "member/identity").unlink()
+    ctx.expect_refusal(member.start(), "no file `identity`")
+
+
+@check("takeover-and-the-way-back")
+def recent_way_back(ctx):
+    way_back(ctx, old=False)
+
+
+@check("takeover-and-the-way-back-to-3.4")
+def old_way_back(ctx):
+    way_back(ctx, old=True)
+
+
+@check("takeover-that-needs-the-operator")
+def needs_operator(ctx):
+    """A key exists in both APIs. The other members of a cluster are lost."""
+    (both,) = start_etcd(ctx, etcd_cluster(ctx, 1, "--enable-v2=true", old=True))
+    ctx.put(both, "/a", "v2")
+    gateway.put(both, "/a", "v3")
+    both.stop()
+    ctx.expect_refusal(swap(ctx, both), "--prefer v2 or --prefer v3")
+    expect_equal([path.name for path in both.data.iterdir()], ["member"], "the files after a refusal")
+    ctx.wait_healthy([follow_advice(ctx, both, choice="--prefer v2")])
+    expect_equal(gateway.pairs(both, "/a"), {"/a": "v2"}, "the chosen value")
+
+    survivor, lost = start_etcd(ctx, etcd_cluster(ctx, 2))
+    gateway.put(survivor, "/a", "b")
+    for member in (survivor, lost):
+        member.kill()
+    survivor.argv.append("--force-new-cluster")
+    ctx.wait_healthy([swap(ctx, survivor)])
+    expect_equal((gateway.pairs(survivor, "/a"), len(roster(survivor))), ({"/a": "b"}, 1), "the keys and members of the survivor")
+
+
+def snapshot_of(ctx, member, name):
+    for number in range(200):
+        gateway.put(member, f"/k/{number % 150}", "v" * 500)
+    call(member, "kv/deleterange", {"key": b64("/k/7")})
+    etcdctl(ctx, [member], "snapshot", "save", ctx.dir / name)
+    return ctx.dir / name, *everything(member)
+
+
+@check("takeover-of-restored-snapshots")
+def restored(ctx):
+    """The procedure of Kubernetes' manual, with both tools, for one member and for three."""
+    (source,) = start_etcd(ctx, etcd_cluster(ctx, 1))
+    file, header, pairs = snapshot_of(ctx, source, "snapshot.db")
+    revision = int(header["revision"])
+    source.kill()
+    for tool, size in itertools.product(([v3_directory() / "etcdutl"], [ctx.programs["quorate"], "utl"]), (1, 3)):
+        members = etcd_cluster(ctx, size)
+        for member in members:
+            # The manual passes no identity, so a single member has another one than its flags say.
+            url = peer_url(member) if size > 1 else f"http://127.0.0.1:{free_port()}"
+            flags = ["--name", member.name, "--bump-revision", "1000", "--mark-compacted", *member.argv[-2:]]
+            flags = flags if size > 1 else ["--initial-cluster", f"default={url}"]
+            run(ctx, *tool, "--data-dir", member.data, "snapshot", "restore", file, "--initial-advertise-peer-urls", url, *flags)
+        ctx.wait_healthy([swap(ctx, member) for member in members])
+        for member in members:
+            now, found = everything(member)
+            expect_equal((found, len(roster(member))), (pairs, size), f"the keys and members after {tool}")
+            expect(int(now["revision"]) - revision in ((1000, 1001) if size > 1 else (1,)), f"{now} after revision {revision}")
+        # The deletion of the last revision is not in the history, and a watch must not skip it silently.
+        watch = ctx.run(v3_directory() / "etcdctl", "--endpoints", members[0].url, "watch", "/k/7", "--rev", revision)
+        expect("compacted" in watch.stderr, f"a watch from the last revision: {watch}")
+        for member in members:
+            member.kill()
+
+
+@check("takeover-utl-like-etcdutl")
+def like_etcdutl(ctx):
+    """Both tools print the same, and end with the same codes."""
+    (recent,), (old,) = start_etcd(ctx, etcd_cluster(ctx, 1)), start_etcd(ctx, etcd_cluster(ctx, 1, old=True))
+    (own,) = ctx.static_cluster(1)
+    saved = [snapshot_of(ctx, member, f"{at}.db") for at, member in enumerate((recent, old, own))]
+    file, database, damaged = saved[0][0], recent.data / "member/snap/db", ctx.dir / "damaged.db"
+    damaged.write_bytes(file.read_bytes()[:-1] + bytes([file.read_bytes()[-1] ^ 1]))
+    expect_equal(utl(ctx, "defrag", "--data-dir", recent.data, "--timeout", "1ms").returncode, 1, "defrag beside an etcd")
+    recent.stop()
+
+    formats = ("simple", "table", "json", "fields", "protobuf")
+    lines = [f"snapshot status {path} -w {form}" for path, _, _ in saved for form in formats]
+    lines += ["snapshot status", f"snapshot status {own.log}", f"snapshot status {ctx.dir}/no", f"snapshot status {database}", "no"]
+    lines += ["defrag", f"defrag --data-dir {ctx.dir}/no", f"snapshot restore {file} --data-dir {own.data}"]
+    restores = ["", f"{file} --name other", f"{file} --bump-revision 5", f"{file} --mark-compacted", f"{file} --unknown"]
+    restores += [f"{file} --wal-dir {own.data}", f"{file} --initial-cluster x", f"{file} --wal-dir NEW.wal"]
+    restores += [f"{path} {flag}" for path in (saved[2][0], damaged, database) for flag in ("", "--skip-hash-check=true")]
+    lines += [f"snapshot restore --data-dir NEW {flags}" for flags in restores]
+    for number, line in enumerate(lines):
+        theirs = ctx.run(v3_directory() / "etcdutl", *line.replace("NEW", f"{ctx.dir}/theirs{number}").split())
+        ours = utl(ctx, *line.replace("NEW", f"{ctx.dir}/ours{number}").split())
+        expect_equal((ours.returncode, ours.stdout), (theirs.returncode, theirs.stdout), line)
+        expect(ours.returncode == 0 or not (ctx.dir / f"ours{number}").exists(), f"{line} leaves a directory")
+
+    def status():
+        return json.loads(run(ctx, v3_directory() / "etcdutl", "snapshot", "status", database, "-w", "json").stdout)
+
+    before, size = status(), database.stat().st_size
+    run(ctx, ctx.programs["quorate"], "utl", "defrag", "--data-dir", recent.data)
+    expect(status()["hash"] == before["hash"] and database.stat().st_size < size, f"{status()} after {before}")
+    start_etcd(ctx, [recent])
+    expect_equal(everything(recent)[1], saved[0][2], "the keys of the defragmented etcd")
+    gateway.put(recent, "/a", "b")
