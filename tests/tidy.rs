@@ -27,7 +27,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("legacy", &["member", "v2_client", "replica", "server", "store"]),
     ("embed", &["member", "frontend", "v2_client", "proto", "replica", "server", "store", "tls"]),
     ("v2_client", &["tls"]),
-    ("tools", &["v2_client", "discovery", "embed", "server", "storage", "tls", "transfer"]),
+    ("tools", &["v2_client", "discovery", "embed", "proto", "server", "storage", "tls", "transfer"]),
     ("crash", &[]),
     ("server", &SERVER),
 ];

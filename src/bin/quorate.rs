@@ -16,6 +16,14 @@ const EXIT_USAGE: u8 = 2;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    // Its keys and values need not be UTF-8.
+    #[cfg(feature = "v3")]
+    if std::env::args_os().nth(1).is_some_and(|word| word == "ctl") {
+        return quorate::internals::tools::ctl_v3::run(
+            std::env::args_os().skip(2).collect(),
+            "127.0.0.1:4001",
+        );
+    }
     let args = std::env::args_os().skip(1).map(OsString::into_string).collect::<Result<Vec<String>, _>>();
     let args = match args {
         Ok(args) => args,
@@ -67,6 +75,8 @@ fn main() -> ExitCode {
 /// Describes the whole command line, for the manual page and completions.
 fn command() -> clap::Command {
     let commands = [
+        #[cfg(feature = "v3")]
+        ("ctl", quorate::internals::tools::ctl_v3::command()),
         ("backup", quorate::internals::transfer::backup::command()),
         ("import", quorate::internals::transfer::import_command()),
         ("cert", quorate::internals::tools::cert::command()),

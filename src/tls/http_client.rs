@@ -65,6 +65,12 @@ pub(crate) fn client_config(
     Ok(verifier::client_config(&TlsProtocol::default(), own, servers))
 }
 
+/// Lets a client accept every certificate, for `--insecure-skip-tls-verify`.
+#[cfg(all(feature = "server", feature = "v3"))]
+pub(crate) fn accept_any_server(config: &mut ClientConfig) {
+    config.dangerous().set_certificate_verifier(Arc::new(Servers::Any));
+}
+
 /// Reads and checks a file of authorities for [`client_config`].
 pub(crate) fn read_authorities(path: &Path) -> Result<Vec<u8>, TlsError> {
     let file = File::read(path)?;

@@ -53,7 +53,8 @@ pub fn completion(mut command: Command, shell: &str) -> Result<String, &'static 
 fn push_subcommands(page: &mut String, parent: &str, command: &Command) {
     for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
         let name = format!("{parent} {}", subcommand.get_name());
-        if subcommand.has_subcommands() {
+        // A group needs a section only for the flags that its commands share.
+        if subcommand.has_subcommands() && subcommand.get_arguments().next().is_none() {
             push_subcommands(page, &name, subcommand);
             continue;
         }
@@ -65,6 +66,7 @@ fn push_subcommands(page: &mut String, parent: &str, command: &Command) {
                 page.push_str(if line.starts_with(".SH ") { ".PP\n" } else { line });
             }
         }
+        push_subcommands(page, &name, subcommand);
     }
 }
 

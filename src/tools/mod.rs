@@ -4,6 +4,8 @@
 
 pub mod cert;
 pub mod ctl;
+#[cfg(feature = "v3")]
+pub mod ctl_v3;
 pub mod demo;
 pub mod manual;
 pub mod utl;

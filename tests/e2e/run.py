@@ -25,6 +25,7 @@ import checks_ttl  # noqa: F401
 import checks_clients  # noqa: F401
 import checks_real_clients  # noqa: F401
 import checks_v3_clients  # noqa: F401
+import checks_ctl  # noqa: F401
 import checks_patroni  # noqa: F401
 import checks_kubernetes  # noqa: F401
 import checks_bootstrap  # noqa: F401

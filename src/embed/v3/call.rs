@@ -7,6 +7,8 @@ use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use prost::Message;
 use std::time::Duration;
+use tokio::sync::watch;
+use tokio_stream::wrappers::WatchStream;
 use tonic::{Code, Status};
 
 /// How often a watch asks for the revision that it has reached. Without that, a watch of keys that
@@ -19,27 +21,39 @@ pub(super) const LEASE: &str = "the lease";
 /// The errors after which a new token can help. The request has changed nothing.
 const STALE_LOGIN: [&str; 3] = ["invalid auth token", "user name is empty", "revision of auth store is old"];
 
+/// How often a call logs in again. A new token can be stale at once, if the users change meanwhile.
+pub(crate) const LOGINS_MAX: usize = 3;
+
 /// Encoded messages, without the prefix of gRPC. Nothing follows an error.
-pub(super) type Messages = BoxStream<'static, Result<Bytes, Status>>;
+pub(crate) type Messages = BoxStream<'static, Result<Bytes, Status>>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// It does no harm if the request is served twice.
     Repeatable,
     Write,
+    /// It is repeatable, and has several responses.
+    #[cfg_attr(not(feature = "server"), expect(dead_code))]
+    Stream,
     Watch,
 }
 
-pub(super) struct Call {
+pub(crate) struct Call {
     /// `/package.Service/Method`
-    pub(super) path: &'static str,
-    pub(super) kind: Kind,
-    request: Bytes,
+    pub(crate) path: &'static str,
+    pub(crate) kind: Kind,
+    pub(crate) request: Bytes,
+    /// If this is set, a watch asks for its revision at each change of it, and not at intervals.
+    pub(crate) progress: Option<watch::Receiver<()>>,
 }
 
 impl Call {
-    pub(super) fn new(path: &'static str, kind: Kind, request: &impl Message) -> Self {
-        Self { path, kind, request: request.encode_to_vec().into() }
+    pub(crate) fn new(path: &'static str, kind: Kind, request: &impl Message) -> Self {
+        Self::encoded(path, kind, request.encode_to_vec().into())
+    }
+
+    pub(crate) fn encoded(path: &'static str, kind: Kind, request: Bytes) -> Self {
+        Self { path, kind, request, progress: None }
     }
 
     /// The messages to the member.
@@ -48,20 +62,25 @@ impl Call {
         if self.kind != Kind::Watch {
             return first.boxed();
         }
-        let progress = stream::repeat(()).then(|()| async {
-            tokio::time::sleep(PROGRESS_INTERVAL).await;
+        let moments = match self.progress.clone() {
+            Some(changes) => WatchStream::from_changes(changes).boxed(),
+            None => stream::repeat(()).then(|()| tokio::time::sleep(PROGRESS_INTERVAL)).boxed(),
+        };
+        let progress = moments.map(|()| {
             let request = pb::watch_request::RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
             Ok(pb::WatchRequest { request_union: Some(request) }.encode_to_vec().into())
         });
         first.chain(progress).boxed()
     }
 
-    /// Waits for the first response. Also returns the later ones, which only a watch has.
+    /// Waits for the first response. Also returns the later ones, which only a watch or a stream has.
     pub(super) async fn receive(&self, mut responses: Messages) -> Result<(Bytes, Messages), Status> {
         let first = responses.next().await.ok_or_else(|| Status::unavailable("there was no response"))??;
-        if self.kind != Kind::Watch {
+        if matches!(self.kind, Kind::Repeatable | Kind::Write) {
             // The member would count a call that is dropped before its end as canceled.
             responses.next().await;
+        }
+        if self.kind != Kind::Watch {
             return Ok((first, responses));
         }
         let response: pb::WatchResponse = decode(first.clone())?;
@@ -78,11 +97,11 @@ impl Call {
     }
 }
 
-pub(super) fn decode<T: Message + Default>(message: Bytes) -> Result<T, Status> {
+pub(crate) fn decode<T: Message + Default>(message: Bytes) -> Result<T, Status> {
     T::decode(message).map_err(|error| Status::internal(format!("invalid response: {error}")))
 }
 
-pub(super) fn needs_login(status: &Status) -> bool {
+pub(crate) fn needs_login(status: &Status) -> bool {
     STALE_LOGIN.contains(&status.message().trim_start_matches("etcdserver: "))
 }
 

@@ -10,9 +10,9 @@ const ZERO: Bytes = Bytes::from_static(b"\0");
 /// Text and bytes convert into a single key, so `v3.delete("/a")` deletes only `/a`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keys {
-    pub(super) key: Bytes,
+    pub(crate) key: Bytes,
     /// Empty for a single key.
-    pub(super) range_end: Bytes,
+    pub(crate) range_end: Bytes,
 }
 
 impl Keys {

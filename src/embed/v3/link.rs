@@ -12,13 +12,14 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper::header::{CONTENT_TYPE, HeaderValue, TE};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use rustls::pki_types::ServerName;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::oneshot;
 use tokio_rustls::TlsConnector;
 use tonic::body::Body;
@@ -41,14 +42,14 @@ const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// Upper bound of a response, in bytes. Protects the client's memory from a broken server.
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
-pub(super) struct Link {
+pub(crate) struct Link {
     pub(super) endpoint: Url,
     sender: SendRequest<Body>,
     is_left: AtomicBool,
 }
 
 /// Why a call has no response.
-pub(super) enum Failure {
+pub(crate) enum Failure {
     /// The member has not received the request.
     NotSent(Error),
     Sent(Status),
@@ -57,7 +58,7 @@ pub(super) enum Failure {
 impl Link {
     /// Connects, and waits until the member has responded to a health check. So no write is sent to a
     /// member that is frozen or refuses the client's certificate, where its fate would be unknown.
-    pub(super) async fn open(endpoint: &Url, tls: Option<TlsConnector>) -> Result<Self, Error> {
+    pub(crate) async fn open(endpoint: &Url, tls: Option<TlsConnector>) -> Result<Self, Error> {
         let handshake = connect(endpoint, tls).await.map_err(|error| unavailable(endpoint, &error))?;
         let sender = handshake.map_err(|error| rejected(endpoint, &describe(endpoint, &error)))?;
         let link = Self { endpoint: endpoint.clone(), sender, is_left: AtomicBool::new(false) };
@@ -73,17 +74,17 @@ impl Link {
         }
     }
 
-    pub(super) fn is_usable(&self) -> bool {
+    pub(crate) fn is_usable(&self) -> bool {
         !self.is_left.load(Ordering::Relaxed) && !self.sender.is_closed()
     }
 
     /// Lets later calls use another member. Running calls continue.
-    pub(super) fn leave(&self) {
+    pub(crate) fn leave(&self) {
         self.is_left.store(true, Ordering::Relaxed);
     }
 
     /// Returns the first response, and the later ones.
-    pub(super) async fn send(
+    pub(crate) async fn send(
         &self,
         call: &Call,
         token: Option<&HeaderValue>,
@@ -91,7 +92,12 @@ impl Link {
         // hyper keeps a stream open until its requests end, also if nobody reads the responses.
         let (wanted, unwanted) = oneshot::channel::<()>();
         let frames = call.requests().take_until(unwanted).map_ok(|message| frame(&message));
-        let mut request = Request::post(format!("{}{}", origin(&self.endpoint), call.path))
+        let origin_of_uri = match self.endpoint.scheme() {
+            "unix" => "http://localhost".to_owned(),
+            "unixs" => "https://localhost".to_owned(),
+            _ => origin(&self.endpoint),
+        };
+        let mut request = Request::post(origin_of_uri + call.path)
             .header(CONTENT_TYPE, GRPC_CONTENT_TYPE)
             .header(TE, "trailers");
         if let Some(token) = token {
@@ -135,19 +141,35 @@ impl Link {
 
 /// Opens the socket, and returns the result of the handshake of HTTP/2.
 async fn connect(endpoint: &Url, tls: Option<TlsConnector>) -> io::Result<hyper::Result<SendRequest<Body>>> {
+    if !endpoint.has_host() {
+        let path = percent_decode_str(endpoint.path()).decode_utf8_lossy();
+        // As in etcd's client, the certificate must be for the name of the file, without a port.
+        let host = path.rsplit('/').next().and_then(|name| name.split(':').next()).unwrap_or_default();
+        return secure(Box::new(UnixStream::connect(&*path).await?), host, tls).await;
+    }
     let host = endpoint.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let socket = TcpStream::connect((host, endpoint.port_or_known_default().unwrap_or_default()));
     let socket = tokio::time::timeout(CONNECT_TIMEOUT, socket).await??;
     socket.set_nodelay(true)?;
-    let Some(tls) = tls else { return Ok(handshake(socket).await) };
-    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-    Ok(handshake(Box::pin(tls.connect(name, socket)).await?).await)
+    secure(Box::new(socket), host, tls).await
 }
 
-async fn handshake<S>(socket: S) -> hyper::Result<SendRequest<Body>>
-where
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
+/// One type for all sockets, so that the client of HTTP/2 is compiled once.
+trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
+
+async fn secure(
+    socket: Box<dyn Socket>,
+    host: &str,
+    tls: Option<TlsConnector>,
+) -> io::Result<hyper::Result<SendRequest<Body>>> {
+    let Some(tls) = tls else { return Ok(handshake(socket).await) };
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    Ok(handshake(Box::new(Box::pin(tls.connect(name, socket)).await?)).await)
+}
+
+async fn handshake(socket: Box<dyn Socket>) -> hyper::Result<SendRequest<Body>> {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -167,15 +189,15 @@ fn frame(message: &[u8]) -> Frame<Bytes> {
     Frame::data([&[0][..], &length.to_be_bytes(), message].concat().into())
 }
 
-/// The scheme, host and port.
+/// The scheme, host and port. A Unix socket has the scheme `unix` or `unixs` and a path instead.
 pub(super) fn origin(endpoint: &Url) -> String {
-    endpoint.origin().ascii_serialization()
+    if endpoint.has_host() { endpoint.origin().ascii_serialization() } else { endpoint.to_string() }
 }
 
 /// A new connection has ended. With TLS 1.3, a client learns only now that its certificate was refused,
 /// and the reason is lost if the member closes the socket first.
 fn rejected(endpoint: &Url, text: &str) -> Error {
-    let hint = if endpoint.scheme() == "http" {
+    let hint = if matches!(endpoint.scheme(), "http" | "unix") {
         "if it uses TLS, its URL begins with https://"
     } else {
         "it may require another client certificate"

@@ -66,6 +66,13 @@ pub use types::{
 };
 pub use watch::Watch;
 
+/// Connections and encoded calls, for `quorate ctl`.
+#[cfg(feature = "server")]
+pub(crate) mod raw {
+    pub(crate) use crate::embed::v3::call::{Call, Kind, LOGINS_MAX, Messages, decode, needs_login};
+    pub(crate) use crate::embed::v3::link::{Failure, Link};
+}
+
 /// The requests that the methods of a [`Client`] return. They are sent when they are awaited.
 pub mod request {
     pub use crate::embed::v3::requests::{Delete, Pages, Put, Range};

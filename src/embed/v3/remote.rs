@@ -1,6 +1,6 @@
 //! Calls to a cluster elsewhere: chooses the member, logs in, and decides what is sent again.
 
-use super::call::{self, Call, Kind, Messages};
+use super::call::{self, Call, Kind, LOGINS_MAX, Messages};
 use super::link::{Failure, Link, origin};
 use crate::embed::error::Error;
 use crate::proto::v3::etcdserverpb as pb;
@@ -17,9 +17,6 @@ use tonic::Status;
 
 /// Time between two requests for the members.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(10);
-
-/// How often a call logs in again. A new token can be stale at once, if the users change meanwhile.
-const LOGINS_MAX: usize = 3;
 
 pub(super) struct Remote {
     /// Has the endpoints, timeouts, certificates and credentials.

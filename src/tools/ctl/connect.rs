@@ -21,12 +21,8 @@ const TOTAL_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const GLOBAL_FLAGS: &[Flag] = &[
     Flag::bool(&["debug"], "output cURL commands which can be used to reproduce the request"),
     Flag::bool(&["no-sync"], "don't synchronize cluster information before sending request"),
-    Flag {
-        names: &["output", "o"],
-        kind: Kind::Text,
-        help: "output response in the given format (simple, extended or json)",
-        default: "simple",
-    },
+    Flag::text(&["output", "o"], "output response in the given format (simple, extended or json)")
+        .or("simple"),
     Flag::text(&["discovery-srv", "D"], "domain name to query for SRV records describing cluster endpoints"),
     Flag::text(&["discovery-srv-name"], "selects one of several clusters in the domain of --discovery-srv"),
     Flag::bool(&["insecure-discovery"], "accept insecure SRV records describing cluster endpoints"),

@@ -5,7 +5,11 @@ use super::commands::COMMANDS;
 use super::connect::{Environment, GLOBAL_FLAGS};
 use super::failure::{BAD_ARGS, Failure, UNKNOWN_COMMAND, print_stderr};
 use super::flags::{Parsed, parse_command, parse_global};
-use super::{help, manual, v3};
+use super::{help, manual};
+
+/// The command runs all the same, because many machines set this variable for all programs.
+const IGNORED_VERSION: &str =
+    "Note: ETCDCTL_API=3 has no effect. This command line uses the v2 API; 'quorate ctl' always uses v3";
 
 /// Parses and executes a command line.
 pub(super) async fn run(args: &[String], env: Environment<'_>) -> Result<(), Failure> {
@@ -13,8 +17,7 @@ pub(super) async fn run(args: &[String], env: Environment<'_>) -> Result<(), Fai
         Ok(globals) => globals,
         Err(error) => {
             help::print(&format!("Incorrect Usage. {error}\n\n{}", help::app()))?;
-            let hint = v3::hint_for_flag(&error);
-            return Err(Failure::plain(BAD_ARGS, error + &hint));
+            return Err(Failure::plain(BAD_ARGS, error));
         }
     };
     if globals.help {
@@ -35,7 +38,7 @@ pub(super) async fn run(args: &[String], env: Environment<'_>) -> Result<(), Fai
         Some((name, rest)) => {
             let command = find(COMMANDS, name)?;
             if env("ETCDCTL_API").as_deref() == Some("3") && !command.is_hidden {
-                print_stderr(v3::IGNORED_VERSION);
+                print_stderr(IGNORED_VERSION);
             }
             run_command("", command, &globals, rest, env).await
         }
@@ -43,8 +46,7 @@ pub(super) async fn run(args: &[String], env: Environment<'_>) -> Result<(), Fai
 }
 
 fn find<'a>(commands: &'a [Command], name: &str) -> Result<&'a Command, Failure> {
-    let hint = v3::hint_for_command(name);
-    let unknown = || Failure::plain(UNKNOWN_COMMAND, format_args!("No help topic for '{name}'{hint}"));
+    let unknown = || Failure::plain(UNKNOWN_COMMAND, format_args!("No help topic for '{name}'"));
     commands.iter().find(|command| command.name == name).ok_or_else(unknown)
 }
 
@@ -75,5 +77,5 @@ async fn run_command(
 
 fn usage_error(parent: &str, command: &Command, error: &str) -> Result<(), Failure> {
     help::print(&format!("Incorrect Usage: {error}\n\n{}", help::command(parent, command)))?;
-    Err(Failure::plain(BAD_ARGS, format_args!("{error}{}", v3::hint_for_flag(error))))
+    Err(Failure::plain(BAD_ARGS, error))
 }

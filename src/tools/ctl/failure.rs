@@ -16,15 +16,15 @@ pub(super) const SERVER_ERROR: u8 = 4;
 pub(super) const NOT_HEALTHY: u8 = 5;
 
 /// Prints a line to stderr. Unlike `eprintln`, it does not panic if stderr is closed.
-pub(super) fn print_stderr(text: impl std::fmt::Display) {
+pub(crate) fn print_stderr(text: impl std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "{}", terminal::message(&text.to_string()));
 }
 
 /// The exit code and the text on stderr of a failed command.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Failure {
-    pub(super) exit_code: u8,
-    pub(super) stderr: String,
+pub(crate) struct Failure {
+    pub(crate) exit_code: u8,
+    pub(crate) stderr: String,
 }
 
 impl Failure {

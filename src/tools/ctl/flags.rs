@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// The type of a flag's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Bool,
     Int,
     Text,
@@ -29,30 +29,35 @@ pub(super) enum Kind {
 
 /// The specification of a flag.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Flag {
+pub(crate) struct Flag {
     /// The long name and the short one, if any, without dashes.
-    pub(super) names: &'static [&'static str],
-    pub(super) kind: Kind,
-    pub(super) help: &'static str,
+    pub(crate) names: &'static [&'static str],
+    pub(crate) kind: Kind,
+    pub(crate) help: &'static str,
     /// Only for the help text; empty for none.
-    pub(super) default: &'static str,
+    pub(crate) default: &'static str,
 }
 
 impl Flag {
-    pub(super) const fn bool(names: &'static [&'static str], help: &'static str) -> Self {
+    pub(crate) const fn bool(names: &'static [&'static str], help: &'static str) -> Self {
         Self { names, kind: Kind::Bool, help, default: "" }
     }
 
-    pub(super) const fn int(names: &'static [&'static str], help: &'static str) -> Self {
+    pub(crate) const fn int(names: &'static [&'static str], help: &'static str) -> Self {
         Self { names, kind: Kind::Int, help, default: "0" }
     }
 
-    pub(super) const fn list(names: &'static [&'static str], help: &'static str) -> Self {
+    pub(crate) const fn list(names: &'static [&'static str], help: &'static str) -> Self {
         Self { names, kind: Kind::List, help, default: "" }
     }
 
-    pub(super) const fn text(names: &'static [&'static str], help: &'static str) -> Self {
+    pub(crate) const fn text(names: &'static [&'static str], help: &'static str) -> Self {
         Self { names, kind: Kind::Text, help, default: "" }
+    }
+
+    /// Names the default in the help text.
+    pub(crate) const fn or(self, default: &'static str) -> Self {
+        Self { default, ..self }
     }
 }
 
@@ -67,7 +72,7 @@ enum Value {
 
 /// A parsed command line.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Parsed {
+pub(crate) struct Parsed {
     values: BTreeMap<&'static str, Value>,
     pub(super) args: Vec<String>,
     /// The number of arguments before `--`, if `--` was given.
@@ -77,12 +82,28 @@ pub(super) struct Parsed {
 }
 
 impl Parsed {
+    /// Sets a flag that the user has called `name`, or adds to it if it is a list.
+    pub(crate) fn set(&mut self, flag: &Flag, name: &str, text: &str) -> Result<(), String> {
+        let value = match (convert(flag.kind, name, text)?, self.values.remove(flag.names[0])) {
+            (Value::List(new), Some(Value::List(earlier))) => Value::List([earlier, new].concat()),
+            (value, _) => value,
+        };
+        self.values.insert(flag.names[0], value);
+        Ok(())
+    }
+
+    /// Whether a flag was given.
+    #[cfg(feature = "v3")]
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.values.contains_key(name)
+    }
+
     /// The value of a boolean flag; `false` if it was not given.
-    pub(super) fn bool(&self, name: &str) -> bool {
+    pub(crate) fn bool(&self, name: &str) -> bool {
         self.optional_bool(name).unwrap_or(false)
     }
 
-    pub(super) fn optional_bool(&self, name: &str) -> Option<bool> {
+    pub(crate) fn optional_bool(&self, name: &str) -> Option<bool> {
         match self.values.get(name) {
             Some(Value::Bool(value)) => Some(*value),
             _ => None,
@@ -90,7 +111,7 @@ impl Parsed {
     }
 
     /// The value of a number; 0 if it was not given.
-    pub(super) fn int(&self, name: &str) -> i64 {
+    pub(crate) fn int(&self, name: &str) -> i64 {
         match self.values.get(name) {
             Some(Value::Int(value)) => *value,
             _ => 0,
@@ -108,7 +129,7 @@ impl Parsed {
         u64::try_from(self.int("ttl")).ok().filter(|&ttl| ttl > 0)
     }
 
-    pub(super) fn text(&self, name: &str) -> Option<&str> {
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
         match self.values.get(name) {
             Some(Value::Text(value)) => Some(value),
             _ => None,
@@ -116,7 +137,7 @@ impl Parsed {
     }
 
     /// The values of a list, in their order.
-    pub(super) fn list(&self, name: &str) -> &[String] {
+    pub(crate) fn list(&self, name: &str) -> &[String] {
         match self.values.get(name) {
             Some(Value::List(values)) => values,
             _ => &[],
@@ -124,7 +145,7 @@ impl Parsed {
     }
 
     /// The value of a duration. Negative durations count as zero.
-    pub(super) fn duration(&self, name: &str) -> Option<Duration> {
+    pub(crate) fn duration(&self, name: &str) -> Option<Duration> {
         match self.values.get(name) {
             Some(Value::Duration(value)) => Some(*value),
             _ => None,
@@ -168,11 +189,7 @@ fn parse(flags: &[Flag], args: &[String], interspersed: bool) -> Result<Parsed, 
                 (None, Kind::Bool) => "true",
                 (None, _) => args.next().ok_or_else(|| format!("flag needs an argument: -{name}"))?,
             };
-            let value = match (convert(flag.kind, name, value)?, parsed.values.remove(flag.names[0])) {
-                (Value::List(new), Some(Value::List(earlier))) => Value::List([earlier, new].concat()),
-                (value, _) => value,
-            };
-            parsed.values.insert(flag.names[0], value);
+            parsed.set(flag, name, value)?;
         } else if matches!(name, "h" | "help") {
             parsed.help = true;
         } else if !parsed.args.is_empty() {

@@ -57,7 +57,7 @@ fn describe_command(command: &Command) -> clap::Command {
     }
 }
 
-fn describe_flag(flag: &Flag) -> Arg {
+pub(crate) fn describe_flag(flag: &Flag) -> Arg {
     let arg = flag.names.iter().fold(Arg::new(flag.names[0]), |arg, name| match name.chars().next() {
         Some(letter) if name.len() == 1 => arg.short(letter),
         _ if arg.get_long().is_none() => arg.long(name),

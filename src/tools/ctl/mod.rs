@@ -4,21 +4,23 @@
 //! `etcdctl_compare` runs both tools side by side. `deploy/etcdctl.md` lists the deliberate differences
 //! and the exit codes.
 //!
-//! `dispatch` parses a command line and runs one of the `commands`.
+//! `dispatch` parses a command line and runs one of the `commands`. `v3` passes on those that only
+//! the tool for the v3 API knows. That tool also uses the public modules here.
 
 mod command;
-mod commands;
+pub(super) mod commands;
 mod connect;
 mod dispatch;
-mod failure;
-mod flags;
+pub(super) mod failure;
+pub(super) mod flags;
 mod help;
-mod manual;
+pub(super) mod manual;
 mod output;
-mod password;
+pub(super) mod password;
 #[cfg(test)]
 mod reference_tests;
-mod terminal;
+pub(super) mod terminal;
+#[cfg(feature = "v3")]
 mod v3;
 
 use failure::{BAD_ARGS, Failure};
@@ -32,27 +34,40 @@ use std::process::ExitCode;
 /// generic nor async, because the program would then compile the whole tool again.
 #[inline(never)]
 pub fn run(args: Vec<OsString>) -> ExitCode {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            eprintln!("Error:  cannot start: {error}");
-            return ExitCode::FAILURE;
+    #[cfg(feature = "v3")]
+    {
+        let pass_on = |args| super::ctl_v3::run_for_v2(args, connect::DEFAULT_ENDPOINTS);
+        let note = |flag: &str| {
+            failure::print_stderr(format_args!(
+                "Note: {flag} has no effect after an argument. For the v3 API, write it before the arguments"
+            ));
+        };
+        match v3::choose(&args) {
+            v3::Api::V2 => {}
+            v3::Api::V3 => return pass_on(args),
+            v3::Api::V2Ignoring(flag) => note(&flag),
+            v3::Api::V3UnlessFound(flag) => {
+                let Ok(()) = run_v2(args.clone()) else { return pass_on(args) };
+                note(&flag);
+                return ExitCode::SUCCESS;
+            }
         }
-    };
+    }
+    let Err(failure) = run_v2(args) else { return ExitCode::SUCCESS };
+    // If stderr is closed, the exit code still reports the failure.
+    let _ = std::io::stderr().write_all(terminal::message(&failure.stderr).as_bytes());
+    ExitCode::from(failure.exit_code)
+}
+
+fn run_v2(args: Vec<OsString>) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| Failure::error(BAD_ARGS, format_args!("cannot start: {error}")))?;
     let env = |name: &str| std::env::var(name).ok();
-    let outcome = match args.into_iter().map(OsString::into_string).collect::<Result<Vec<_>, _>>() {
+    match args.into_iter().map(OsString::into_string).collect::<Result<Vec<_>, _>>() {
         Ok(args) => runtime.block_on(dispatch::run(&args, &env)),
         Err(arg) => {
             let text = format!("an argument is not valid UTF-8: {}", arg.display());
             Err(Failure::error(BAD_ARGS, text))
-        }
-    };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            // If stderr is closed, the exit code still reports the failure.
-            let _ = std::io::stderr().write_all(terminal::message(&failure.stderr).as_bytes());
-            ExitCode::from(failure.exit_code)
         }
     }
 }

@@ -8,7 +8,7 @@ use std::io::{self, BufRead, IsTerminal as _, Write as _};
 const LINE_BYTES_MAX: u64 = 1 << 20;
 
 /// Splits `USER:PASSWORD`. Asks for the password if it is missing.
-pub(super) fn split(text: &str, prompt: &str) -> Result<(String, String), Failure> {
+pub(crate) fn split(text: &str, prompt: &str) -> Result<(String, String), Failure> {
     match text.split_once(':') {
         Some((user, password)) => Ok((user.to_owned(), password.to_owned())),
         None => Ok((text.to_owned(), ask(prompt)?)),
@@ -16,7 +16,7 @@ pub(super) fn split(text: &str, prompt: &str) -> Result<(String, String), Failur
 }
 
 /// Reads a password from stdin. On a terminal, it is not visible.
-pub(super) fn ask(prompt: &str) -> Result<String, Failure> {
+pub(crate) fn ask(prompt: &str) -> Result<String, Failure> {
     let mut out = io::stdout();
     write!(out, "{prompt}")?;
     out.flush()?;
@@ -34,7 +34,7 @@ fn read_hidden() -> io::Result<String> {
 }
 
 /// Reads a line without its LF or CRLF. `rpassword` would also drop the tabs in it.
-fn read_line(input: impl BufRead) -> io::Result<String> {
+pub(crate) fn read_line(input: impl BufRead) -> io::Result<String> {
     let mut line = String::new();
     if input.take(LINE_BYTES_MAX + 1).read_line(&mut line)? as u64 > LINE_BYTES_MAX {
         return Err(io::Error::other(format!("it has more than {LINE_BYTES_MAX} bytes")));

@@ -6,18 +6,18 @@ use std::io::{self, IsTerminal as _};
 use std::sync::LazyLock;
 
 /// Whether stdout is a terminal.
-pub(super) fn is_stdout() -> bool {
+pub(crate) fn is_stdout() -> bool {
     static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());
     *IS_TERMINAL
 }
 
 /// Prepares a key or a name for stdout. On a terminal, it stays on one line.
-pub(super) fn key(text: &str) -> Cow<'_, str> {
+pub(crate) fn key(text: &str) -> Cow<'_, str> {
     if is_stdout() { printable(text) } else { text.into() }
 }
 
 /// Prepares a value for stdout. It keeps its lines and tabs.
-pub(super) fn value(text: &str) -> Cow<'_, str> {
+pub(crate) fn value(text: &str) -> Cow<'_, str> {
     if is_stdout() { printable_lines(text).into() } else { text.into() }
 }
 

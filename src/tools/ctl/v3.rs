@@ -1,88 +1,109 @@
-//! Help for users of etcd's v3 API, which this tool does not speak: points to etcd's own tool, and names
-//! the v2 command.
+//! Decides which command lines are passed on to the tool for the v3 API.
+//!
+//! A command line that this tool accepts stays here, even if the v3 tool accepts it too.
 
-/// Commands of `etcdctl` for the v3 API that do not exist here, and what to use instead, if anything.
-const COMMANDS: &[(&str, &str)] = &[
-    ("alarm", "cluster-health"),
-    ("check", "cluster-health"),
-    ("compaction", ""),
-    ("defrag", ""),
-    ("del", "rm KEY, or rm --recursive DIRECTORY"),
-    ("endpoint", "cluster-health, or member list"),
-    ("grant-permission", "role grant"),
-    ("grant-role", "user grant"),
-    ("import", "the command \"quorate import\""),
-    ("lease", "set --ttl SECONDS, or announce"),
-    ("make-mirror", "backup, or exec-watch"),
-    ("migrate", "the command \"quorate import\""),
-    ("move-leader", ""),
-    ("put", "set KEY VALUE"),
-    ("revoke-permission", "role revoke"),
-    ("revoke-role", "user revoke"),
-    ("snapshot", "backup --backup-dir DIR, and the command \"quorate restore\""),
-    ("txn", "set --swap-with-value or --swap-with-index"),
-    ("version", "--version"),
-];
+use super::command::{Action, Command};
+use super::commands::COMMANDS;
+use super::connect::GLOBAL_FLAGS;
+use super::flags::{parse_command, parse_global};
+use crate::tools::ctl_v3::{Recognized, recognize};
+use std::ffi::OsString;
 
-/// Flags of `etcdctl` for the v3 API, and what to use instead.
-const FLAGS: &[(&str, &str)] = &[
-    ("cacert", "--ca-file"),
-    ("cert", "--cert-file"),
-    ("command-timeout", "--total-timeout"),
-    ("consistency", "--quorum"),
-    ("dial-timeout", "--timeout"),
-    ("from-key", "ls --sort"),
-    ("key", "--key-file"),
-    ("keys-only", "ls"),
-    ("lease", "--ttl"),
-    ("limit", ""),
-    ("password", "--username USER:PASSWORD"),
-    ("print-value-only", "get"),
-    ("prefix", "ls, tree --values, rm --recursive or watch --recursive"),
-    ("rev", "watch --after-index"),
-    ("user", "--username"),
-    ("w", "--output"),
-    ("write-out", "--output"),
-];
-
-/// Returns a hint for an unknown command, or an empty text.
-pub(super) fn hint_for_command(name: &str) -> String {
-    hint(COMMANDS, name)
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Api {
+    V2,
+    V3,
+    /// The line has this flag of the v3 tool after an argument, where this tool has always ignored it.
+    V2Ignoring(String),
+    /// `get KEY --prefix`. It has always printed the value of `KEY`, if there is one.
+    V3UnlessFound(String),
 }
 
-/// Returns a hint for the error of an unknown flag, or an empty text.
-pub(super) fn hint_for_flag(error: &str) -> String {
-    error.rsplit_once(" -").map_or_else(String::new, |(_, name)| hint(FLAGS, name))
-}
+pub(super) fn choose(words: &[OsString]) -> Api {
+    let args: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
+    let if_valid = |api| if recognize(words) == Recognized::All { api } else { Api::V2 };
+    let if_known = || if recognize(words) == Recognized::Nothing { Api::V2 } else { Api::V3 };
+    let find = |commands: &'static [Command], name: &str| commands.iter().find(|it| it.name == name);
 
-fn hint(table: &[(&str, &str)], name: &str) -> String {
-    const V3: &str =
-        "This etcdctl speaks the v2 API. For the v3 API, run etcd's own etcdctl with the same endpoints.";
-    match table.iter().find(|(known, _)| *known == name) {
-        None => String::new(),
-        Some((_, "")) => format!("\n{V3}"),
-        Some((_, instead)) => format!("\n{V3}\nWith this one, use: {instead}"),
+    let Ok(globals) = parse_global(GLOBAL_FLAGS, &args) else { return if_valid(Api::V3) };
+    let (name, mut rest) = match globals.args.as_slice() {
+        _ if globals.help || globals.bool("version") => return Api::V2,
+        [help, topic, ..] if help == "help" && find(COMMANDS, topic).is_none() => return if_known(),
+        [name, rest @ ..] if !["help", "man", "completion"].contains(&name.as_str()) => (name, rest),
+        _ => return Api::V2,
+    };
+    let Some(mut command) = find(COMMANDS, name) else { return if_known() };
+    if let (Action::Group(commands), [name, after @ ..]) = (&command.action, rest) {
+        match (parse_global(command.flags, rest), find(commands, name)) {
+            (Err(_), _) => return if_valid(Api::V3),
+            (Ok(group), _) if group.help => return Api::V2,
+            (Ok(_), None) => return if_known(),
+            (Ok(_), Some(found)) => (command, rest) = (found, after),
+        }
     }
+    let Ok(parsed) = parse_command(command.flags, rest) else { return if_valid(Api::V3) };
+    let before_dashes = &parsed.args[..parsed.args_before_dashes.unwrap_or(parsed.args.len())];
+    let flags: Vec<&String> =
+        before_dashes.iter().filter(|arg| arg.len() > 1 && arg.starts_with('-')).collect();
+    let Some(first) = flags.first().filter(|_| !parsed.help) else { return Api::V2 };
+    let first = first.split('=').next().unwrap_or_default().to_owned();
+    if_valid(match (name.as_str(), command.name) {
+        // This tool would take the flag for the URL, and fail.
+        ("member", "add" | "update") if parsed.args[1..].first().is_some_and(|url| url.starts_with('-')) => {
+            Api::V3
+        }
+        ("get", _) if flags.iter().any(|flag| ["--prefix", "--from-key"].contains(&flag.as_str())) => {
+            Api::V3UnlessFound(first)
+        }
+        ("lock" | "elect", _) => Api::V2,
+        _ => Api::V2Ignoring(first),
+    })
 }
-
-/// Printed if the environment selects the v3 API. The command runs all the same, because many machines set
-/// this variable for all programs.
-pub(super) const IGNORED_VERSION: &str =
-    "Note: ETCDCTL_API=3 has no effect. This etcdctl speaks only the v2 API; for v3, use etcd's own etcdctl";
 
 #[cfg(test)]
 mod tests {
-    use super::super::commands::COMMANDS as OWN;
     use super::*;
 
+    fn api(line: &str) -> Api {
+        choose(&line.split(' ').map(OsString::from).collect::<Vec<_>>())
+    }
+
     #[test]
-    fn hints_are_for_words_that_do_not_exist_here() {
-        for (name, _) in COMMANDS {
-            assert!(OWN.iter().all(|command| command.name != *name), "{name}");
+    fn only_lines_that_fail_here_are_passed_on() {
+        for line in [
+            "put a b",
+            "put --bogus",
+            "--endpoints h:1 endpoint health",
+            "get --prefix a",
+            "--cacert ca get a",
+            "member list -w table",
+            "member add n --peer-urls=http://h:1",
+            "user grant-role u r",
+            "auth status",
+            "lease",
+            "help txn",
+        ] {
+            assert_eq!(api(line), Api::V3, "{line}");
         }
-        assert!(hint_for_command("put").ends_with("use: set KEY VALUE"));
-        assert!(hint_for_command("compaction").ends_with("etcd's own etcdctl with the same endpoints."));
-        assert!(hint_for_flag("flag provided but not defined: -prefix").contains("use: ls"));
-        assert_eq!(hint_for_flag("flag provided but not defined: -bogus"), "");
+        for line in [
+            "get a",
+            "get a b",
+            "get --bogus a",
+            "get a --bogus",
+            "get -- a --prefix",
+            "set a --prefix",
+            "member list",
+            "member add n http://h:1",
+            "member bogus",
+            "user -h",
+            "pu a b",
+            "lock a -- ls -l",
+            "help get",
+            "--version put",
+        ] {
+            assert_eq!(api(line), Api::V2, "{line}");
+        }
+        assert_eq!(api("get a --prefix"), Api::V3UnlessFound("--prefix".to_owned()));
+        assert_eq!(api("watch a --rev=1"), Api::V2Ignoring("--rev".to_owned()));
     }
 }

@@ -6,7 +6,7 @@ mod backup;
 mod cluster_health;
 mod dir;
 mod get;
-mod lock;
+pub(crate) mod lock;
 mod ls;
 mod member;
 mod mk;

@@ -7,19 +7,24 @@
 use super::{descendants, supervisor};
 use crate::tools::ctl::failure::{BAD_ARGS, print_stderr};
 use rustix::process::{Pid, Signal, kill_process};
+use std::ffi::OsString;
 use std::io;
 use std::time::Instant;
 use tokio::process::{Child, Command};
 
-pub(super) struct HeldCommand {
+pub(crate) struct HeldCommand {
     supervisor: Child,
 }
 
 impl HeldCommand {
-    /// `key` and `token` tell the command what this process owns.
-    pub(super) fn spawn(command: &[String], key: &str, token: u64) -> io::Result<Self> {
+    /// `key` and `token` tell the command what this process owns. `entry` are the arguments with which
+    /// the program runs this tool.
+    pub(crate) fn spawn(entry: &[OsString], command: &[String], key: &str, token: u64) -> io::Result<Self> {
         descendants::adopt_orphans()?;
         let supervisor = Command::new("/proc/self/exe")
+            // The name can select the tool too.
+            .arg0(std::env::args_os().next().unwrap_or_default())
+            .args(entry)
             .args([supervisor::NAME, &std::process::id().to_string(), "--"])
             .args(command)
             .env("ETCD_LOCK_KEY", key)
@@ -31,7 +36,7 @@ impl HeldCommand {
     }
 
     /// Waits until all processes of the command have ended. Returns its exit code as a shell would.
-    pub(super) async fn wait(&mut self) -> io::Result<u8> {
+    pub(crate) async fn wait(&mut self) -> io::Result<u8> {
         let status = self.supervisor.wait().await?;
         if let Some(code) = status.code() {
             return Ok(u8::try_from(code).unwrap_or(BAD_ARGS));
@@ -42,7 +47,7 @@ impl HeldCommand {
     }
 
     /// Passes a signal on to the command.
-    pub(super) fn forward(&self, signal: Signal) {
+    pub(crate) fn forward(&self, signal: Signal) {
         if let Some(pid) = self.supervisor.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
             // Fails if the command has ended.
             let _ = kill_process(pid, signal);
@@ -50,7 +55,7 @@ impl HeldCommand {
     }
 
     /// Sends SIGTERM, and at the deadline SIGKILL.
-    pub(super) async fn stop(&mut self, deadline: Instant) {
+    pub(crate) async fn stop(&mut self, deadline: Instant) {
         self.forward(Signal::TERM);
         let _ = tokio::time::timeout_at(deadline.into(), self.supervisor.wait()).await;
         let left = descendants::kill_all().await;

@@ -28,7 +28,7 @@ pub(super) async fn hold(mut lease: Lease, command: &[String], signals: &mut Sig
 }
 
 async fn run(lease: &mut Lease, command: &[String], signals: &mut Signals) -> Result<(), Failure> {
-    let mut running = HeldCommand::spawn(command, lease.key(), lease.created_index())?;
+    let mut running = HeldCommand::spawn(&[], command, lease.key(), lease.created_index())?;
     let lost = {
         let keep = lease.keep();
         tokio::pin!(keep);

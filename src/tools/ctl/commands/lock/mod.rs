@@ -7,9 +7,9 @@
 
 mod descendants;
 pub(super) mod elect;
-mod held_command;
+pub(crate) mod held_command;
 mod hold;
 pub(super) mod mutex;
 mod retry;
-mod signals;
-pub(super) mod supervisor;
+pub(crate) mod signals;
+pub(crate) mod supervisor;

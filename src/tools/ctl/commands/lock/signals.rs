@@ -25,11 +25,11 @@ pub(super) fn interrupted(signal: Signal) -> Failure {
     Failure::silent(SIGNALED.saturating_add(u8::try_from(signal.as_raw()).unwrap_or(0)))
 }
 
-pub(super) struct Signals(Vec<(Signal, tokio::signal::unix::Signal)>);
+pub(crate) struct Signals(Vec<(Signal, tokio::signal::unix::Signal)>);
 
 impl Signals {
     /// From now on, these signals do not end the process.
-    pub(super) fn new() -> io::Result<Self> {
+    pub(crate) fn new() -> io::Result<Self> {
         let listen = |name: Signal| Ok((name, signal(SignalKind::from_raw(name.as_raw()))?));
         FORWARDED.into_iter().map(listen).collect::<io::Result<_>>().map(Self)
     }
@@ -53,7 +53,7 @@ impl Signals {
         }
     }
 
-    pub(super) async fn recv(&mut self) -> Signal {
+    pub(crate) async fn recv(&mut self) -> Signal {
         poll_fn(|context| {
             let ready = |(name, stream): &mut (Signal, tokio::signal::unix::Signal)| {
                 stream.poll_recv(context).is_ready().then_some(*name)

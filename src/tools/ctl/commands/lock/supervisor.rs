@@ -5,7 +5,7 @@
 
 use super::descendants;
 use super::signals::{SIGNALED, Signals};
-use crate::tools::ctl::command::{Command, Context};
+use crate::tools::ctl::command::Command;
 use crate::tools::ctl::failure::{BAD_ARGS, Failure, print_stderr};
 use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
 use std::fs::File;
@@ -21,16 +21,17 @@ const NOT_EXECUTABLE: u8 = 126;
 /// After this time without the command, the user learns why the key is still held.
 const NOTE_DELAY: Duration = Duration::from_secs(2);
 
-pub(super) const NAME: &str = "supervise";
+pub(crate) const NAME: &str = "supervise";
 
 pub(in crate::tools::ctl::commands) const COMMAND: Command =
     Command::new(NAME, "used by lock and elect", "<pid> -- <command> [args...]", |context| {
-        Box::pin(run(context))
+        Box::pin(supervise(&context.command.args))
     })
     .hidden();
 
-async fn run(context: &Context<'_>) -> Result<(), Failure> {
-    let [parent, program, args @ ..] = context.command.args.as_slice() else {
+/// `args` are the ID of the parent, and the command.
+pub(crate) async fn supervise(args: &[String]) -> Result<(), Failure> {
+    let [parent, program, args @ ..] = args else {
         return Err(Failure::error(BAD_ARGS, "parent and command required"));
     };
     let mut signals = Signals::new()?;

@@ -1,0 +1,102 @@
+//! The description of a command, and what it gets when it runs.
+
+use super::cluster::Cluster;
+use super::error::Result;
+use super::line::Line;
+use super::methods::{Method, Reply};
+use super::printer::Printer;
+use super::settings::{self, Defaults, Settings};
+use crate::tools::ctl::flags::Flag;
+use futures_util::future::LocalBoxFuture;
+use std::ffi::OsString;
+use std::ops::RangeInclusive;
+use std::rc::Rc;
+
+/// Any number of arguments.
+pub(super) const MANY: usize = usize::MAX;
+
+type Run = for<'a> fn(&'a Context<'a>) -> LocalBoxFuture<'a, Result>;
+
+pub(super) enum Action {
+    Run(Run),
+    Group(&'static [Command]),
+}
+
+pub(super) struct Command {
+    /// The name, and the arguments as the help shows them.
+    pub(super) usage: &'static str,
+    pub(super) summary: &'static str,
+    /// The end of the help.
+    pub(super) notes: &'static str,
+    /// The allowed numbers of arguments. Like etcd's tool, some commands ignore further ones.
+    pub(super) counts: RangeInclusive<usize>,
+    /// The flags of a group also apply to its commands, and have variables.
+    pub(super) flags: &'static [Flag],
+    pub(super) action: Action,
+}
+
+impl Command {
+    pub(super) const fn new(
+        usage: &'static str,
+        counts: RangeInclusive<usize>,
+        summary: &'static str,
+        run: Run,
+    ) -> Self {
+        Self { usage, summary, notes: "", counts, flags: &[], action: Action::Run(run) }
+    }
+
+    pub(super) const fn group(name: &'static str, summary: &'static str, commands: &'static [Self]) -> Self {
+        Self { usage: name, summary, notes: "", counts: 0..=0, flags: &[], action: Action::Group(commands) }
+    }
+
+    pub(super) const fn flags(self, flags: &'static [Flag]) -> Self {
+        Self { flags, ..self }
+    }
+
+    pub(super) const fn notes(self, notes: &'static str) -> Self {
+        Self { notes, ..self }
+    }
+
+    pub(super) fn name(&self) -> &'static str {
+        self.usage.split(' ').next().unwrap_or_default()
+    }
+}
+
+pub(super) struct Context<'a> {
+    pub(super) line: Line,
+    pub(super) defaults: Defaults<'a>,
+    /// The arguments of the process that lead to this tool, such as `ctl`.
+    pub(super) entry: Vec<OsString>,
+    pub(super) printer: Printer,
+}
+
+impl Context<'_> {
+    pub(super) fn printer(&self) -> Printer {
+        self.printer.clone()
+    }
+
+    /// Returns a client for the endpoints of the user.
+    pub(super) fn cluster(&self) -> LocalBoxFuture<'_, Result<Cluster>> {
+        Box::pin(async {
+            let settings = Rc::new(Settings::new(&self.line)?);
+            Cluster::new(settings, &settings::endpoint_names(&self.line, self.defaults).await?)
+        })
+    }
+
+    /// Makes the only call of a command.
+    pub(super) fn call(
+        &self,
+        method: Method,
+        request: &impl prost::Message,
+    ) -> LocalBoxFuture<'_, Result<Reply>> {
+        self.call_encoded(method, request.encode_to_vec())
+    }
+
+    fn call_encoded(&self, method: Method, request: Vec<u8>) -> LocalBoxFuture<'_, Result<Reply>> {
+        Box::pin(async move {
+            let cluster = self.cluster().await?;
+            let call = crate::embed::v3::raw::Call::encoded(method.path, method.kind, request.into());
+            cluster.call_within(call, cluster.limit(method)).await
+        })
+    }
+}

@@ -1,0 +1,44 @@
+//! `auth`: switches authentication on and off.
+
+use crate::proto::v3::etcdserverpb as pb;
+use crate::tools::ctl_v3::command::{Command, Context};
+use crate::tools::ctl_v3::error::Result;
+use crate::tools::ctl_v3::methods;
+
+pub(super) const COMMAND: Command = Command::group("auth", "Switch authentication on or off", COMMANDS);
+
+const COMMANDS: &[Command] = &[
+    Command::new("enable", 0..=0, "Require a user for all requests", |context| Box::pin(enable(context)))
+        .notes("The user root must exist. It gets the role root if it lacks that."),
+    Command::new("disable", 0..=0, "Allow everything to everybody", |context| Box::pin(disable(context))),
+    Command::new("status", 0..=0, "Print whether it is on", |context| Box::pin(status(context))),
+];
+
+async fn enable(context: &Context<'_>) -> Result {
+    let (cluster, root) = (context.cluster().await?, || "root".to_owned());
+    match cluster.call(methods::AUTH_ENABLE, &()).await {
+        Err(error) if error.is("root user does not have root role") => {
+            match cluster.call(methods::ROLE_ADD, &pb::AuthRoleAddRequest { name: root() }).await {
+                Err(error) if !error.is("role name already exists") => return Err(error),
+                _ => {}
+            }
+            let grant = pb::AuthUserGrantRoleRequest { user: root(), role: root() };
+            cluster.call(methods::USER_GRANT_ROLE, &grant).await?;
+            cluster.call(methods::AUTH_ENABLE, &()).await?
+        }
+        enabled => enabled?,
+    };
+    context.printer().say(&"Authentication Enabled")
+}
+
+async fn disable(context: &Context<'_>) -> Result {
+    context.call(methods::AUTH_DISABLE, &()).await?;
+    context.printer().say(&"Authentication Disabled")
+}
+
+async fn status(context: &Context<'_>) -> Result {
+    let reply = context.call(methods::AUTH_STATUS, &()).await?;
+    let pb::AuthStatusResponse { enabled, auth_revision, .. } = reply.decode()?;
+    let text = format!("Authentication Status: {enabled}\nAuthRevision: {auth_revision}");
+    context.printer().summary(&reply, &text)
+}

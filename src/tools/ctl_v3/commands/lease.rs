@@ -1,0 +1,199 @@
+//! `lease`, and the renewal of the leases of `lock` and `elect`.
+
+use crate::embed::v3::raw::Call;
+use crate::proto::v3::etcdserverpb as pb;
+use crate::tools::ctl::flags::Flag;
+use crate::tools::ctl_v3::cluster::{Cluster, PAUSE};
+use crate::tools::ctl_v3::command::{Command, Context, MANY};
+use crate::tools::ctl_v3::error::{BAD_CONNECTION, Error, Result};
+use crate::tools::ctl_v3::methods::{self, LEASE_KEEP_ALIVE, Reply};
+use crate::tools::ctl_v3::printer::{Format, Printer};
+use crate::tools::ctl_v3::{go, json};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, sleep_until};
+
+pub(super) const COMMAND: Command = Command::group("lease", "Let keys expire", COMMANDS);
+
+const COMMANDS: &[Command] = &[
+    Command::new("grant SECONDS", 1..=1, "Create a lease", |context| Box::pin(grant(context))),
+    Command::new("revoke ID", 1..=1, "End a lease, and delete its keys", |context| Box::pin(revoke(context))),
+    Command::new("timetolive ID", 1..=1, "Print how long a lease remains", |context| {
+        Box::pin(time_to_live(context))
+    })
+    .flags(&[Flag::bool(&["keys"], "Also print its keys")]),
+    Command::new("list", 0..=MANY, "Print the IDs of all leases", |context| Box::pin(list(context))),
+    Command::new("keep-alive ID", 1..=1, "Renew a lease again and again", |context| {
+        Box::pin(keep_alive(context))
+    })
+    .flags(&[Flag::bool(&["once"], "Renew it only once")]),
+];
+
+/// A lease that this process renews.
+pub(super) struct Kept {
+    pub(super) id: i64,
+    pub(super) ttl: Duration,
+    /// When the latest successful request was sent. The lease lasts at least `ttl` from then.
+    pub(super) renewed: Instant,
+}
+
+impl Kept {
+    pub(super) fn new(id: i64, ttl: i64, renewed: Instant) -> Self {
+        // A greater TTL could overflow the clock.
+        Self { id, ttl: Duration::from_secs(ttl.clamp(0, u32::MAX.into()).cast_unsigned()), renewed }
+    }
+
+    /// Waits until a renewal is due, and tries it until `margin` before the lease may end. Returns `None`
+    /// if the lease is lost.
+    pub(super) async fn renew(&mut self, cluster: &Cluster, margin: Duration) -> Option<Reply> {
+        sleep_until(self.renewed + self.ttl / 3).await;
+        let deadline = self.renewed + self.ttl.saturating_sub(margin);
+        loop {
+            let now = Instant::now();
+            let left = deadline.checked_duration_since(now)?;
+            // If this member is frozen, there is time for another one.
+            let limit = if cluster.endpoints.len() > 1 { left.min(self.ttl / 4) } else { left };
+            match cluster.call_within(renewal(self.id), Some(limit)).await {
+                Ok(reply) => {
+                    let ttl = reply.decode::<pb::LeaseKeepAliveResponse>().ok()?.ttl;
+                    if ttl <= 0 {
+                        return None;
+                    }
+                    *self = Self::new(self.id, ttl, now);
+                    return Some(reply);
+                }
+                Err(_) => sleep(PAUSE).await,
+            }
+        }
+    }
+}
+
+fn renewal(id: i64) -> Call {
+    Call::new(LEASE_KEEP_ALIVE.path, LEASE_KEEP_ALIVE.kind, &pb::LeaseKeepAliveRequest { id })
+}
+
+fn id(context: &Context<'_>) -> Result<i64> {
+    go::parse_int(context.line.text(0)?, 16)
+        .map_err(|why| Error::bad_args(format_args!("bad lease ID arg ({why}), expecting ID in Hex")))
+}
+
+/// Prints a response whose JSON has the fields of the header, and then those in `rest`.
+fn print_encoded(printer: &mut Printer, reply: &Reply, rest: &str) -> Result {
+    if printer.format != Format::Json {
+        return printer.encoded(reply);
+    }
+    let header = json::field("header", "etcdserverpb.LeaseRevokeResponse", reply.bytes.clone());
+    match header.strip_suffix('}').filter(|fields| *fields != "{") {
+        Some(fields) => printer.say(&format_args!("{fields},{rest}}}")),
+        None => printer.say(&format_args!("{{{rest}}}")),
+    }
+}
+
+async fn grant(context: &Context<'_>) -> Result {
+    let ttl = go::parse_int(context.line.text(0)?, 10);
+    let ttl = ttl.map_err(|why| Error::bad_args(format_args!("bad TTL ({why})")))?;
+    let reply = context.call(methods::LEASE_GRANT, &pb::LeaseGrantRequest { ttl, id: 0 }).await;
+    let (reply, mut printer) = (reply.map_err(|error| error.during("grant lease"))?, context.printer());
+    let pb::LeaseGrantResponse { header, id, ttl, error } = reply.decode()?;
+    if !printer.is_text() {
+        let rest = format!(r#""ID":{id},"TTL":{ttl},"Error":{}"#, json::string(&error));
+        return print_encoded(&mut printer, &reply, &rest);
+    }
+    push_lease(&mut printer, header, id, ttl, &format!("granted with TTL({ttl}s)"));
+    printer.flush()
+}
+
+fn push_lease(printer: &mut Printer, header: Option<pb::ResponseHeader>, id: i64, ttl: i64, text: &str) {
+    printer.header(header);
+    printer.lease_field("ID", id);
+    printer.field("TTL", &ttl);
+    if printer.is_simple() {
+        printer.line(&format_args!("lease {} {text}", go::lease_id(id)));
+    }
+}
+
+async fn revoke(context: &Context<'_>) -> Result {
+    let id = id(context)?;
+    let reply = context.call(methods::LEASE_REVOKE, &pb::LeaseRevokeRequest { id }).await;
+    let reply = reply.map_err(|error| error.during("revoke lease"))?;
+    context.printer().confirm(&reply, &format_args!("lease {} revoked", go::lease_id(id)))
+}
+
+async fn time_to_live(context: &Context<'_>) -> Result {
+    let request = pb::LeaseTimeToLiveRequest { id: id(context)?, keys: context.line.flags.bool("keys") };
+    let reply = context.call(methods::LEASE_TIME_TO_LIVE, &request).await;
+    let (reply, mut printer) = (reply.map_err(|error| error.with_code(BAD_CONNECTION))?, context.printer());
+    let pb::LeaseTimeToLiveResponse { header, id, ttl, granted_ttl, keys } = reply.decode()?;
+    let text = format!("lease {} granted with TTL({granted_ttl}s), remaining({ttl}s)", go::lease_id(id));
+    match printer.format {
+        Format::Simple if (granted_ttl, ttl) == (0, -1) => {
+            push_lease(&mut printer, header, id, ttl, "already expired")
+        }
+        Format::Simple if request.keys => {
+            printer.bytes(&[text.as_bytes(), b", attached keys([", &keys.join(&b' '), b"])"]);
+        }
+        Format::Simple => printer.line(&text),
+        Format::Fields => {
+            push_lease(&mut printer, header, id, ttl, "");
+            printer.field("GrantedTTL", &granted_ttl);
+            for key in &keys {
+                printer.quoted_field("Key", key);
+            }
+        }
+        _ => {
+            let keys = json::field("keys", "etcdserverpb.LeaseTimeToLiveResponse", reply.bytes.clone());
+            let rest = format!(r#""id":{id},"ttl":{ttl},"granted-ttl":{granted_ttl},"keys":{keys}"#);
+            return print_encoded(&mut printer, &reply, &rest);
+        }
+    }
+    printer.flush()
+}
+
+async fn list(context: &Context<'_>) -> Result {
+    let reply = context.call(methods::LEASE_LEASES, &()).await;
+    let (reply, mut printer) = (reply.map_err(|error| error.with_code(BAD_CONNECTION))?, context.printer());
+    let pb::LeaseLeasesResponse { header, leases } = reply.decode()?;
+    if !printer.is_text() {
+        let items: Vec<String> = leases.iter().map(|lease| format!(r#"{{"id":{}}}"#, lease.id)).collect();
+        return print_encoded(&mut printer, &reply, &format!(r#""leases":[{}]"#, items.join(",")));
+    }
+    printer.header(header);
+    if printer.is_simple() {
+        printer.line(&format_args!("found {} leases", leases.len()));
+    }
+    for lease in leases {
+        printer.lease_field("ID", lease.id);
+        if printer.is_simple() {
+            printer.line(&go::lease_id(lease.id));
+        }
+    }
+    printer.flush()
+}
+
+async fn keep_alive(context: &Context<'_>) -> Result {
+    let (id, cluster, mut printer) = (id(context)?, context.cluster().await?, context.printer());
+    let (is_once, started) = (context.line.flags.bool("once"), Instant::now());
+    let first = cluster.call_within(renewal(id), cluster.limit(methods::LEASE_GRANT)).await;
+    let first = first.map_err(|error| error.with_code(BAD_CONNECTION))?;
+    let mut kept = Kept::new(id, first.decode::<pb::LeaseKeepAliveResponse>()?.ttl, started);
+    let mut renewed = Some(first).filter(|_| !kept.ttl.is_zero());
+    while let Some(reply) = renewed {
+        let pb::LeaseKeepAliveResponse { header, id, ttl } = reply.decode()?;
+        if printer.is_text() {
+            push_lease(&mut printer, header, id, ttl, &format!("keepalived with TTL({ttl})"));
+            printer.flush()?;
+        } else {
+            print_encoded(&mut printer, &reply, &format!(r#""ID":{id},"TTL":{ttl}"#))?;
+        }
+        if is_once {
+            return Ok(());
+        }
+        renewed = kept.renew(&cluster, Duration::ZERO).await;
+    }
+    if is_once {
+        return Err(Error::new(BAD_CONNECTION, "etcdserver: requested lease not found"));
+    }
+    if printer.is_simple() {
+        printer.line(&format_args!("lease {} expired or revoked.", go::lease_id(id)));
+    }
+    printer.flush()
+}

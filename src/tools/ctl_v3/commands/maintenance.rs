@@ -1,0 +1,112 @@
+//! `alarm`, `compaction`, `defrag` and `move-leader`.
+
+use super::endpoint;
+use crate::proto::v3::etcdserverpb as pb;
+use crate::proto::v3::etcdserverpb::alarm_request::AlarmAction;
+use crate::tools::ctl::failure::print_stderr;
+use crate::tools::ctl::flags::Flag;
+use crate::tools::ctl_v3::command::{Command, Context, MANY};
+use crate::tools::ctl_v3::error::{Error, FAILED, Result};
+use crate::tools::ctl_v3::go;
+use crate::tools::ctl_v3::methods::{self, Reply};
+use std::time::Instant;
+
+pub(super) const ALARM: Command =
+    Command::group("alarm", "Show or end alarms, such as NOSPACE", ALARM_COMMANDS);
+
+const ALARM_COMMANDS: &[Command] = &[
+    Command::new("list", 0..=0, "Print the alarms", |context| {
+        Box::pin(async { print_alarms(context, &context.call(methods::ALARM, &()).await?) })
+    }),
+    Command::new("disarm", 0..=0, "End all alarms, and print them", |context| Box::pin(disarm(context))),
+];
+
+pub(super) const COMPACTION: Command =
+    Command::new("compaction REVISION", 1..=1, "Drop the history before a revision", |context| {
+        Box::pin(compact(context))
+    })
+    .flags(&[Flag::bool(&["physical"], "Wait until the member has removed it")]);
+
+pub(super) const DEFRAG: Command =
+    Command::new("defrag", 0..=MANY, "Let each of the endpoints release unused disk space", |context| {
+        Box::pin(defragment(context))
+    })
+    .flags(&[endpoint::CLUSTER]);
+
+pub(super) const MOVE_LEADER: Command =
+    Command::new("move-leader ID", 1..=1, "Make another member the leader", |context| {
+        Box::pin(move_leader(context))
+    })
+    .notes("The current leader must be one of the endpoints.");
+
+async fn disarm(context: &Context<'_>) -> Result {
+    let (cluster, mut ended) = (context.cluster().await?, pb::AlarmResponse::default());
+    let active: pb::AlarmResponse = cluster.call(methods::ALARM, &()).await?.decode()?;
+    for pb::AlarmMember { member_id, alarm } in active.alarms {
+        let request = pb::AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
+        ended
+            .alarms
+            .extend(cluster.call(methods::ALARM, &request).await?.decode::<pb::AlarmResponse>()?.alarms);
+    }
+    print_alarms(context, &Reply::new(methods::ALARM, &ended))
+}
+
+fn print_alarms(context: &Context<'_>, reply: &Reply) -> Result {
+    let mut printer = context.printer();
+    if !printer.is_text() {
+        return printer.encoded(reply);
+    }
+    let response: pb::AlarmResponse = reply.decode()?;
+    printer.header(response.header);
+    for alarm in response.alarms {
+        let (id, name) = (alarm.member_id, alarm.alarm().as_str_name());
+        printer.id_field("MemberID", id);
+        printer.field("AlarmType", &name);
+        printer.line(&match id {
+            _ if !printer.is_simple() => String::new(),
+            0 => format!("alarm:{name}"),
+            _ => format!("memberID:{id} alarm:{name}"),
+        });
+    }
+    printer.flush()
+}
+
+async fn compact(context: &Context<'_>) -> Result {
+    let revision = go::parse_int(context.line.text(0)?, 10).map_err(|why| Error::new(FAILED, why))?;
+    let physical = context.line.flags.bool("physical");
+    context.call(methods::COMPACT, &pb::CompactionRequest { revision, physical }).await?;
+    context.printer().say(&format_args!("compacted revision {revision}"))
+}
+
+/// One endpoint after the other, because an etcd serves nothing meanwhile.
+async fn defragment(context: &Context<'_>) -> Result {
+    let mut outcome = Ok(());
+    for (name, member) in endpoint::each(context).await? {
+        let started = Instant::now();
+        let done = member.call(methods::DEFRAGMENT, &()).await;
+        let text = format!("etcd member[{name}]. took {}", go::duration(started.elapsed()));
+        match done {
+            Ok(_) => context.printer().say(&format_args!("Finished defragmenting {text}"))?,
+            Err(error) => {
+                print_stderr(format_args!("Failed to defragment {text}. ({})", error.text));
+                outcome = Err(Error::new(error.exit_code, ""));
+            }
+        }
+    }
+    outcome
+}
+
+async fn move_leader(context: &Context<'_>) -> Result {
+    let target_id = go::parse_id(context.line.text(0)?).map_err(Error::bad_args)?;
+    let members = endpoint::each(context).await?;
+    for (_, member) in &members {
+        let pb::StatusResponse { header, leader, .. } = member.call(methods::STATUS, &()).await?.decode()?;
+        if header.unwrap_or_default().member_id == leader {
+            let reply = member.call(methods::MOVE_LEADER, &pb::MoveLeaderRequest { target_id }).await?;
+            let text = format!("Leadership transferred from {leader:x} to {target_id:x}");
+            return context.printer().summary(&reply, &text);
+        }
+    }
+    let names: Vec<&str> = members.iter().map(|(name, _)| name.as_str()).collect();
+    Err(Error::bad_args(format_args!("no leader endpoint given at [{}]", names.join(" "))))
+}

@@ -1,0 +1,57 @@
+//! The table of commands, in the order of the help text.
+
+mod auth;
+mod endpoint;
+mod keys;
+mod lease;
+mod lock;
+mod maintenance;
+mod member;
+mod role;
+mod snapshot;
+mod txn;
+mod user;
+mod watch;
+
+use super::command::{Command, MANY};
+use super::settings::GLOBAL_FLAGS;
+
+/// Scripts compare the first two lines with the versions of etcd's tool.
+const VERSION: &str =
+    concat!("etcdctl version: 3.7.5\nAPI version: 3.7\nQuorate version: ", env!("CARGO_PKG_VERSION"));
+
+const NOTES: &str = "\
+Options may be anywhere on the line. Each of those above also has a variable: ETCDCTL_ENDPOINTS for \
+--endpoints, and so on.
+
+Exit status: 0 success, 1 a request has failed or a flag is unknown, 2 the login has failed, 3 invalid \
+input, 4 a flag has an unsupported value, 5 a watch or a snapshot was interrupted, 128 wrong arguments.";
+
+pub(super) static ROOT: Command =
+    Command::group("ctl", "Use a cluster through the v3 API, with the commands of etcd's etcdctl", COMMANDS)
+        .flags(GLOBAL_FLAGS)
+        .notes(NOTES);
+
+const COMMANDS: &[Command] = &[
+    keys::GET,
+    keys::PUT,
+    keys::DEL,
+    txn::COMMAND,
+    watch::COMMAND,
+    lease::COMMAND,
+    lock::LOCK,
+    lock::ELECT,
+    endpoint::COMMAND,
+    member::COMMAND,
+    snapshot::COMMAND,
+    maintenance::ALARM,
+    maintenance::COMPACTION,
+    maintenance::DEFRAG,
+    maintenance::MOVE_LEADER,
+    user::COMMAND,
+    role::COMMAND,
+    auth::COMMAND,
+    Command::new("version", 0..=MANY, "Print the version", |context| {
+        Box::pin(async { context.printer().say(&VERSION) })
+    }),
+];

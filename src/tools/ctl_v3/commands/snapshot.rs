@@ -1,0 +1,127 @@
+//! `snapshot save`. The file gets its name when it is complete, verified and durable.
+
+use crate::embed::v3::raw::{self, Call};
+use crate::proto::v3::etcdserverpb as pb;
+use crate::tools::ctl::commands::lock::signals::Signals;
+use crate::tools::ctl_v3::cluster::Cluster;
+use crate::tools::ctl_v3::command::{Command, Context};
+use crate::tools::ctl_v3::error::{Error, INTERRUPTED, Result};
+use crate::tools::ctl_v3::methods::SNAPSHOT;
+use futures_util::{StreamExt as _, stream};
+use ring::digest::{self, SHA256, SHA256_OUTPUT_LEN};
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::Path;
+use tempfile::NamedTempFile;
+
+pub(super) const COMMAND: Command = Command::group("snapshot", "Save all keys, leases and users", COMMANDS);
+
+const COMMANDS: &[Command] =
+    &[Command::new("save FILE", 1..=1, "Save the state of one member in a file", |context| {
+        Box::pin(save(context))
+    })
+    .notes("The file has the format of etcd. After a failure, an older file with this name is unchanged.")];
+
+/// A snapshot under a temporary name, which only its owner can read. Dropping it removes the file.
+struct Download<'a> {
+    path: &'a Path,
+    directory: &'a Path,
+    file: NamedTempFile,
+    /// Of all bytes before `tail`.
+    hash: digest::Context,
+    /// The latest bytes. At the end, they are the checksum of the others.
+    tail: Vec<u8>,
+}
+
+impl<'a> Download<'a> {
+    fn create(path: &'a Path) -> io::Result<Self> {
+        // The new file would replace a device such as /dev/stdout.
+        if path.metadata().is_ok_and(|found| !found.is_file()) {
+            return Err(io::Error::other("it exists, and is not a regular file"));
+        }
+        let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(".".as_ref());
+        let file = tempfile::Builder::new().prefix(".snapshot-").suffix(".part").tempfile_in(directory)?;
+        Ok(Self { path, directory, file, hash: digest::Context::new(&SHA256), tail: Vec::new() })
+    }
+
+    fn write(&mut self, part: &[u8]) -> io::Result<()> {
+        self.tail.extend_from_slice(part);
+        let hashed = self.tail.len().saturating_sub(SHA256_OUTPUT_LEN);
+        self.hash.update(self.tail.drain(..hashed).as_slice());
+        self.file.as_file_mut().write_all(part)
+    }
+
+    fn finish(self) -> io::Result<()> {
+        if self.hash.finish().as_ref() != self.tail {
+            return Err(io::Error::other("the snapshot is incomplete or damaged: its checksum is wrong"));
+        }
+        self.file.as_file().sync_all()?;
+        self.file.persist(self.path)?;
+        match File::open(self.directory) {
+            // The user may write to this directory, but not read it.
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
+                Ok(rustix::fs::syncfs(File::open(self.path)?)?)
+            }
+            directory => directory?.sync_all(),
+        }
+    }
+}
+
+async fn save(context: &Context<'_>) -> Result {
+    let (path, cluster) = (Path::new(OsStr::from_bytes(&context.line.args[0])), context.cluster().await?);
+    if cluster.endpoints.len() != 1 {
+        let names: Vec<&str> = cluster.endpoints.iter().map(|endpoint| endpoint.name.as_str()).collect();
+        let text =
+            format!("snapshot must be requested to one selected node, not multiple [{}]", names.join(" "));
+        return Err(Error::new(INTERRUPTED, text));
+    }
+    let mut signals = Signals::new()?;
+    let saved = tokio::select! {
+        saved = cluster.within(cluster.limit(SNAPSHOT), Box::pin(download(&cluster, path))) => saved,
+        _ = signals.recv() => Err(Error::new(INTERRUPTED, "context canceled")),
+    };
+    let (version, mut printer) = (saved.map_err(|error| error.with_code(INTERRUPTED))?, context.printer());
+    printer.bytes(&[b"Snapshot saved at ", &context.line.args[0]]);
+    if !version.is_empty() {
+        printer.line(&format_args!("Server version {version}"));
+    }
+    printer.flush()
+}
+
+/// Returns the version that the member has named.
+async fn download(cluster: &Cluster, path: &Path) -> Result<String> {
+    let failed = |error| Error::new(INTERRUPTED, format_args!("could not save {}: {error}", path.display()));
+    let mut file = Download::create(path).map_err(failed)?;
+    let call = Call::new(SNAPSHOT.path, SNAPSHOT.kind, &());
+    let (first, rest) = cluster.open(&call, None).await?;
+    let version = raw::decode::<pb::SnapshotResponse>(first.clone())?.version;
+    let mut parts = stream::iter([Ok(first)]).chain(rest);
+    while let Some(part) = parts.next().await {
+        file.write(&raw::decode::<pb::SnapshotResponse>(part?)?.blob).map_err(failed)?;
+    }
+    file.finish().map_err(failed)?;
+    Ok(version)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_snapshot_replaces_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("s.db");
+        std::fs::write(&path, "old").unwrap();
+        let whole = [&[7; 100][..], digest::digest(&SHA256, &[7; 100]).as_ref()].concat();
+        let damaged = [&[8], &whole[1..]].concat();
+        for content in [&[][..], &whole[..100], &whole[..131], &damaged, &whole] {
+            let mut file = Download::create(&path).unwrap();
+            content.chunks(9).for_each(|part| file.write(part).unwrap());
+            assert_eq!(file.finish().is_ok(), content == whole);
+            assert_eq!(std::fs::read(&path).unwrap(), if content == whole { content } else { b"old" });
+            assert_eq!(dir.path().read_dir().unwrap().count(), 1);
+        }
+    }
+}

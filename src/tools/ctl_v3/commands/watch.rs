@@ -1,0 +1,232 @@
+//! `watch`: prints changes, and can run a program for each.
+
+use super::keys;
+use crate::embed::v3::raw::{self, Call};
+use crate::proto::v3::etcdserverpb as pb;
+use crate::proto::v3::mvccpb::Event;
+use crate::tools::ctl::failure::print_stderr;
+use crate::tools::ctl::flags::Flag;
+use crate::tools::ctl_v3::cluster::{Cluster, PAUSE};
+use crate::tools::ctl_v3::command::{Command, Context, MANY};
+use crate::tools::ctl_v3::error::{BAD_CONNECTION, BAD_INPUT, Error, FAILED, INTERRUPTED, Result};
+use crate::tools::ctl_v3::line::Line;
+use crate::tools::ctl_v3::methods::{Reply, WATCH};
+use crate::tools::ctl_v3::printer::{Format, Printer};
+use crate::tools::ctl_v3::{go, json};
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, FuturesUnordered};
+use std::ffi::OsStr;
+use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
+use std::process::Stdio;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
+use tokio::sync::watch;
+use tonic::Code;
+
+const FLAGS: &[Flag] = &[
+    keys::PREFIX,
+    Flag::int(&["rev"], "Begin with the changes of this revision"),
+    Flag::bool(&["prev-kv"], "Also print each key as it was before"),
+    Flag::bool(&["progress-notify"], "Print the revision from time to time while nothing changes"),
+    Flag::bool(&["interactive", "i"], "Read lines from stdin: 'watch' with arguments, or 'progress'"),
+];
+
+const NOTES: &str = "\
+PROGRAM runs once for each change. It gets ETCD_WATCH_REVISION, and in quotes ETCD_WATCH_EVENT_TYPE, \
+ETCD_WATCH_KEY and ETCD_WATCH_VALUE. The watch ends if it fails.
+
+ETCDCTL_WATCH_KEY and ETCDCTL_WATCH_RANGE_END can replace KEY and END.";
+
+pub(super) const COMMAND: Command =
+    Command::new("watch KEY [END] [-- PROGRAM...]", 0..=MANY, "Print the changes of keys", |context| {
+        Box::pin(run(context))
+    })
+    .flags(FLAGS)
+    .notes(NOTES);
+
+struct Watch {
+    request: pb::WatchCreateRequest,
+    /// With its arguments. Can be empty.
+    program: Vec<Bytes>,
+    printer: Printer,
+}
+
+async fn run(context: &Context<'_>) -> Result {
+    if context.line.flags.bool("interactive") {
+        return interact(context).await;
+    }
+    let watch = Watch::new(&context.line, context.printer())?;
+    let (_progress, requests) = watch::channel(());
+    watch.follow(&context.cluster().await?, requests).await?;
+    Err(Error::new(INTERRUPTED, "watch is canceled by the server"))
+}
+
+async fn interact(context: &Context<'_>) -> Result {
+    let cluster = context.cluster().await?;
+    let (mut lines, progress) = (BufReader::new(tokio::io::stdin()).split(b'\n'), watch::Sender::new(()));
+    let mut running = FuturesUnordered::new();
+    loop {
+        let line = tokio::select! {
+            line = lines.next_segment() => line?,
+            Some(ended) = running.next() => {
+                ended?;
+                continue;
+            }
+        };
+        let line = line.ok_or_else(|| Error::new(BAD_INPUT, "error reading watch request line: EOF"))?;
+        match go::words(&line).unwrap_or_default().as_slice() {
+            [name] if name == b"progress" => progress.send_replace(()),
+            [name, words @ ..] if name == b"watch" && (!words.is_empty() || !variable("KEY").is_empty()) => {
+                let line = Line::parse_input(FLAGS, words).map_err(|error| Error::bad_args(error.text))?;
+                running.push(Watch::new(&line, context.printer())?.follow(&cluster, progress.subscribe()));
+            }
+            _ => print_stderr(format_args!(
+                "Invalid command: {} (expected 'watch KEY' or 'progress')",
+                String::from_utf8_lossy(&line)
+            )),
+        }
+    }
+}
+
+fn variable(name: &str) -> Bytes {
+    std::env::var_os(format!("ETCDCTL_WATCH_{name}")).unwrap_or_default().into_vec().into()
+}
+
+impl Watch {
+    fn new(line: &Line, printer: Printer) -> Result<Self> {
+        let (args, program) = line.args.split_at(line.args_before_dashes.unwrap_or(line.args.len()));
+        let variables = [variable("KEY"), variable("RANGE_END")];
+        let given = variables.iter().filter(|value| !value.is_empty()).count();
+        let wrong = |reason| Err(Error::bad_args(format_args!("bad number of arguments ({reason})")));
+        let args = match (args.len(), given) {
+            _ if line.args_before_dashes.is_some() && program.is_empty() => {
+                return wrong("no program after --");
+            }
+            (_, 1) if variables[0].is_empty() => return wrong("ETCDCTL_WATCH_KEY is empty"),
+            (0, 0) => return wrong("no key"),
+            (0, _) => &variables[..given],
+            (_, 0) => args,
+            _ => return wrong("found conflicting environment key"),
+        };
+        let (key, range_end) = keys::range(line, args)?;
+        let request = pb::WatchCreateRequest {
+            key,
+            range_end,
+            start_revision: line.flags.int("rev"),
+            progress_notify: line.flags.bool("progress-notify"),
+            prev_kv: line.flags.bool("prev-kv"),
+            ..Default::default()
+        };
+        Ok(Self { request, program: program.to_vec(), printer })
+    }
+
+    /// Continues at any member until one refuses the watch. Each change of `progress` asks for the revision.
+    async fn follow(mut self, cluster: &Cluster, progress: watch::Receiver<()>) -> Result {
+        loop {
+            let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(self.request.clone()));
+            let mut call = Call::new(WATCH.path, WATCH.kind, &pb::WatchRequest { request_union });
+            call.progress = Some(progress.clone());
+            let mut responses = match cluster.open(&call, None).await {
+                Ok((first, rest)) => stream::iter([Ok(first)]).chain(rest),
+                Err(error) if error.exit_code == BAD_CONNECTION => return Err(error),
+                Err(error) => {
+                    print_stderr(format_args!("watch was canceled ({})", error.text));
+                    return Ok(());
+                }
+            };
+            while let Some(response) = responses.next().await {
+                let reply = match response {
+                    Ok(bytes) => Reply { path: WATCH.path, bytes },
+                    // The response is too large, and would be so again.
+                    Err(status) if status.code() == Code::OutOfRange => return Err(status.into()),
+                    Err(_) => break,
+                };
+                let response: pb::WatchResponse = raw::decode(reply.bytes.clone())?;
+                if response.compact_revision != 0 {
+                    print_stderr(
+                        "watch was canceled (etcdserver: mvcc: required revision has been compacted)",
+                    );
+                    return self.print(&reply, &response);
+                }
+                // The next call shows whether the reason lasts.
+                if response.canceled {
+                    break;
+                }
+                self.receive(&reply, &response).await?;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn receive(&mut self, reply: &Reply, response: &pb::WatchResponse) -> Result {
+        let revision = response.header.unwrap_or_default().revision;
+        let next = &mut self.request.start_revision;
+        if response.created {
+            if *next == 0 {
+                *next = revision.saturating_add(1);
+            }
+            return Ok(());
+        }
+        let last = response.events.last().and_then(|event| event.kv.as_ref());
+        *next = last.map_or(revision, |pair| pair.mod_revision).saturating_add(1).max(*next);
+        if response.events.is_empty() {
+            self.printer.line(&format_args!("progress notify: {revision}"));
+        }
+        self.print(reply, response)?;
+        for event in &response.events {
+            self.run_program(revision, event).await?;
+        }
+        Ok(())
+    }
+
+    fn print(&mut self, reply: &Reply, response: &pb::WatchResponse) -> Result {
+        let printer = &mut self.printer;
+        if printer.format == Format::Json {
+            let field = |name| json::field(name, "etcdserverpb.WatchResponse", reply.bytes.clone());
+            return printer.say(&format_args!(
+                r#"{{"Header":{},"Events":{},"CompactRevision":{},"Canceled":{},"Created":false,"CancelReason":{}}}"#,
+                field("header"),
+                field("events"),
+                response.compact_revision,
+                response.canceled,
+                json::string(&response.cancel_reason)
+            ));
+        }
+        if !printer.is_text() {
+            return printer.encoded(reply);
+        }
+        printer.header(response.header);
+        for event in &response.events {
+            let kind = event.r#type().as_str_name();
+            printer.field("Type", &kind);
+            if printer.is_simple() {
+                printer.line(&kind);
+            }
+            for (prefix, pair) in [("Prev", &event.prev_kv), ("", &event.kv)] {
+                if let Some(pair) = pair {
+                    printer.pair(prefix, pair);
+                }
+            }
+        }
+        printer.flush()
+    }
+
+    async fn run_program(&self, revision: i64, event: &Event) -> Result {
+        let [program, args @ ..] = self.program.as_slice() else { return Ok(()) };
+        let pair = event.kv.clone().unwrap_or_default();
+        let ended = tokio::process::Command::new(OsStr::from_bytes(program))
+            .args(args.iter().map(|arg| OsStr::from_bytes(arg)))
+            .env("ETCD_WATCH_REVISION", revision.to_string())
+            .env("ETCD_WATCH_EVENT_TYPE", go::quote(event.r#type().as_str_name().as_bytes()))
+            .env("ETCD_WATCH_KEY", go::quote(&pair.key))
+            .env("ETCD_WATCH_VALUE", go::quote(&pair.value))
+            .stdin(Stdio::null())
+            .status();
+        let reason = match ended.await {
+            Ok(status) if status.success() => return Ok(()),
+            Ok(status) => status.to_string(),
+            Err(error) => error.to_string(),
+        };
+        Err(Error::new(FAILED, format_args!("{} has failed: {reason}", go::quote(program))))
+    }
+}

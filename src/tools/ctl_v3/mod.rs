@@ -1,0 +1,60 @@
+//! The command-line client for the v3 API: `quorate ctl`.
+//!
+//! Commands, flags, output and exit codes are those of etcd 3.7's `etcdctl`. The checks `ctl-*` in
+//! `tests/e2e` run both tools side by side. `deploy/ctl.md` lists the deliberate differences.
+//!
+//! `dispatch` finds one of the `commands`, and `line` parses its flags. The command calls `methods` of
+//! the `cluster`, and passes the responses to the `printer`.
+
+mod cluster;
+mod command;
+mod commands;
+mod dispatch;
+mod error;
+mod go;
+mod help;
+mod json;
+mod line;
+mod methods;
+mod printer;
+mod settings;
+
+use crate::tools::ctl::failure::print_stderr;
+use settings::Defaults;
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+pub(super) use dispatch::{Recognized, recognize};
+pub use help::command;
+
+/// Runs one command line, given without the program's name. `args` must be the last arguments of the
+/// process, because `lock` starts the program again with those before them.
+///
+/// Reads the process's environment and writes to its stdout and stderr. This function is neither
+/// generic nor async, because the program would then compile the whole tool again.
+#[inline(never)]
+pub fn run(args: Vec<OsString>, default_endpoint: &str) -> ExitCode {
+    start(args, Defaults { endpoints: default_endpoint, has_v2_variables: false })
+}
+
+/// Runs a command line that was given to the v2 tool. It reaches the same cluster as that tool.
+pub(super) fn run_for_v2(args: Vec<OsString>, default_endpoints: &str) -> ExitCode {
+    start(args, Defaults { endpoints: default_endpoints, has_v2_variables: true })
+}
+
+fn start(args: Vec<OsString>, defaults: Defaults<'_>) -> ExitCode {
+    let outcome = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+        Ok(runtime) => {
+            let outcome = runtime.block_on(dispatch::run(args, defaults));
+            // A thread may still wait for stdin or for a name server.
+            runtime.shutdown_background();
+            outcome
+        }
+        Err(error) => Err(error::Error::new(error::FAILED, format_args!("cannot start: {error}"))),
+    };
+    let Err(error) = outcome else { return ExitCode::SUCCESS };
+    if !error.text.is_empty() {
+        print_stderr(format_args!("Error: {}", error.text));
+    }
+    ExitCode::from(error.exit_code)
+}

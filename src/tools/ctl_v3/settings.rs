@@ -1,0 +1,268 @@
+//! The global flags and their variables, and the settings of connections that follow from them.
+
+use super::error::{BAD_CONNECTION, Error, FAILED, Result};
+use super::line::Line;
+use crate::discovery::dns;
+use crate::tls::{self, TlsError};
+use crate::tools::ctl::failure::print_stderr;
+use crate::tools::ctl::flags::{Flag, Kind, Parsed};
+use crate::tools::ctl::password;
+use crate::v2_client::go_text;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use reqwest::Url;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_rustls::TlsConnector;
+
+const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_BYTES_MAX: usize = 2 << 20;
+
+pub(super) const GLOBAL_FLAGS: &[Flag] = &[
+    Flag::list(&["endpoints"], "Client URLs of members, or HOST:PORT, separated by commas"),
+    Flag::text(&["write-out", "w"], "Output format: simple, json, table, fields or protobuf").or("simple"),
+    Flag::bool(&["hex"], "Print keys, values and IDs as hexadecimal numbers"),
+    Flag::text(&["cacert"], "File with the authorities that have signed the members' certificates"),
+    Flag::text(&["cert"], "File with the client's certificate"),
+    Flag::text(&["key"], "File with the key of --cert"),
+    Flag::bool(&["insecure-transport"], "With =false, endpoints without a scheme use TLS").or("true"),
+    Flag::bool(&["insecure-skip-tls-verify"], "Accept every certificate, also that of an attacker"),
+    Flag::text(&["user"], "NAME:PASSWORD, or NAME to be asked for the password"),
+    Flag::text(&["password"], "The password, if --user has only the name"),
+    Flag::text(&["auth-jwt-token"], "Send this token instead of logging in"),
+    duration(&["command-timeout"], "How long a request may take, with its connection").or("5s"),
+    duration(&["dial-timeout"], "After this time without a connection, say why there is none").or("2s"),
+    Flag::int(&["max-request-bytes"], "Do not send larger requests").or("2 MiB"),
+    Flag::int(&["max-recv-bytes"], "Do not accept larger responses").or("512 MiB"),
+    Flag::text(&["discovery-srv", "d"], "Find the endpoints in the SRV records of this domain"),
+    Flag::text(&["discovery-srv-name"], "Selects one of several clusters in that domain"),
+    Flag::bool(&["insecure-discovery"], "With =false, members need a certificate for that domain").or("true"),
+    Flag::bool(&["debug"], "Print each request's method and endpoint, and each failed attempt"),
+    duration(&["keepalive-time"], "Accepted for compatibility"),
+    duration(&["keepalive-timeout"], "Accepted for compatibility"),
+];
+
+/// Flags, and the variables with which the v2 tool sets the same.
+const V2_VARIABLES: [(&str, &str); 6] = [
+    ("endpoints", "ETCDCTL_ENDPOINT"),
+    ("endpoints", "ETCDCTL_PEERS"),
+    ("cacert", "ETCDCTL_CA_FILE"),
+    ("cert", "ETCDCTL_CERT_FILE"),
+    ("key", "ETCDCTL_KEY_FILE"),
+    ("user", "ETCDCTL_USERNAME"),
+];
+
+const fn duration(names: &'static [&'static str], help: &'static str) -> Flag {
+    Flag { names, kind: Kind::Duration, help, default: "" }
+}
+
+/// What depends on the program that runs the tool.
+#[derive(Clone, Copy)]
+pub(super) struct Defaults<'a> {
+    /// Separated by commas. They may belong to several clusters, so only one is used.
+    pub(super) endpoints: &'a str,
+    pub(super) has_v2_variables: bool,
+}
+
+/// Sets the flags that were not given from their variables.
+pub(super) fn read_variables(parsed: &mut Parsed, flags: &[Flag], defaults: Defaults<'_>) -> Result {
+    for flag in flags {
+        let name = flag.names[0];
+        let own = format!("ETCDCTL_{}", name.to_uppercase().replace('-', "_"));
+        let of_v2 = V2_VARIABLES.iter().filter(|(flag, _)| defaults.has_v2_variables && *flag == name);
+        for variable in [own.as_str()].into_iter().chain(of_v2.map(|(_, variable)| *variable)) {
+            let Some(value) = std::env::var_os(variable) else { continue };
+            if !value.is_empty() && !parsed.has(name) {
+                let text = value.to_str().ok_or_else(|| "it is not valid UTF-8".to_owned());
+                let set = text.and_then(|text| parsed.set(flag, name, text));
+                set.map_err(|error| Error::new(FAILED, format_args!("{variable}: {error}")))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+pub(super) enum Login {
+    None,
+    Password { name: String, password: String },
+    Token(String),
+}
+
+#[derive(Clone)]
+pub(super) struct Endpoint {
+    /// As the user has written it.
+    pub(super) name: String,
+    pub(super) url: Url,
+}
+
+pub(super) struct Settings {
+    tls: TlsConnector,
+    /// Whether an endpoint without a scheme uses TLS.
+    prefers_tls: bool,
+    pub(super) login: Login,
+    pub(super) dial_timeout: Duration,
+    /// `None` unless the user has set it.
+    pub(super) command_timeout: Option<Duration>,
+    pub(super) request_bytes_max: usize,
+    pub(super) response_bytes_max: usize,
+    pub(super) is_debug: bool,
+}
+
+impl Settings {
+    /// Reads the certificates, and asks for the password if it is missing.
+    pub(super) fn new(line: &Line) -> Result<Self> {
+        let bytes = |name| usize::try_from(line.flags.int(name)).ok().filter(|bytes| *bytes > 0);
+        let has_files = ["cacert", "cert"].iter().any(|name| line.flags.has(name));
+        Ok(Self {
+            tls: connector(line)?,
+            prefers_tls: has_files
+                || certified_domain(line).is_some()
+                || line.flags.bool("insecure-skip-tls-verify")
+                || line.flags.optional_bool("insecure-transport") == Some(false),
+            login: login(line)?,
+            dial_timeout: line.flags.duration("dial-timeout").unwrap_or(DIAL_TIMEOUT),
+            command_timeout: line.flags.duration("command-timeout"),
+            request_bytes_max: bytes("max-request-bytes").unwrap_or(REQUEST_BYTES_MAX),
+            response_bytes_max: bytes("max-recv-bytes").unwrap_or(usize::MAX),
+            is_debug: line.flags.bool("debug"),
+        })
+    }
+
+    pub(super) fn endpoint(&self, name: &str) -> Result<Endpoint> {
+        let invalid = |reason| Error::bad_args(format_args!("invalid endpoint {name:?}: {reason}"));
+        Ok(Endpoint { name: name.to_owned(), url: parse_endpoint(name, self.prefers_tls).map_err(invalid)? })
+    }
+
+    pub(super) fn tls_for(&self, endpoint: &Endpoint) -> Option<TlsConnector> {
+        matches!(endpoint.url.scheme(), "https" | "unixs").then(|| self.tls.clone())
+    }
+}
+
+fn parse_endpoint(name: &str, prefers_tls: bool) -> std::result::Result<Url, String> {
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#').add(b' ');
+    let s = if prefers_tls || name.starts_with("unixs:") { "s" } else { "" };
+    let text = match name.split_once(':') {
+        Some(("unix" | "unixs", path)) => {
+            format!("unix{s}:{}", utf8_percent_encode(path.strip_prefix("//").unwrap_or(path), ESCAPED))
+        }
+        Some(("http" | "https", rest)) if rest.starts_with("//") => name.replacen("://:", "://127.0.0.1:", 1),
+        Some((scheme, rest)) if rest.starts_with("//") => return Err(format!("unknown scheme {scheme}")),
+        Some(("", port)) => format!("http{s}://127.0.0.1:{port}"),
+        _ => format!("http{s}://{name}"),
+    };
+    Url::parse(&text).map_err(|error| error.to_string())
+}
+
+/// The name that certificates must have, because a forged SRV record could name any host.
+fn certified_domain(line: &Line) -> Option<&str> {
+    let is_secure = line.flags.optional_bool("insecure-discovery") == Some(false);
+    Some(line.option("discovery-srv").trim_end_matches('.')).filter(|domain| is_secure && !domain.is_empty())
+}
+
+fn connector(line: &Line) -> Result<TlsConnector> {
+    let path = |name| match line.flags.text(name) {
+        Some("") => Err(Error::bad_args(format_args!("empty string is passed to --{name} option"))),
+        path => Ok(path),
+    };
+    let unusable = |error| match error {
+        TlsError::Read { path, source } => {
+            Error::bad_args(format_args!("open {}: {}", path.display(), go_text(&source)))
+        }
+        other => Error::bad_args(other),
+    };
+    let identity = match (path("cert")?, path("key")?) {
+        (None, None) => None,
+        (Some(cert), Some(key)) => {
+            let (cert, key) = tls::read_identity(cert.as_ref(), key.as_ref()).map_err(unusable)?;
+            Some([cert, key].join(&b'\n'))
+        }
+        _ => return Err(Error::bad_args("--cert and --key must be given together")),
+    };
+    let ca =
+        path("cacert")?.map(|path| tls::read_authorities(path.as_ref())).transpose().map_err(unusable)?;
+    let config = tls::client_config(ca.as_deref(), identity.as_deref(), certified_domain(line));
+    let mut config = config.map_err(Error::bad_args)?;
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    if line.flags.bool("insecure-skip-tls-verify") {
+        tls::accept_any_server(&mut config);
+    }
+    Ok(Arc::new(config).into())
+}
+
+fn login(line: &Line) -> Result<Login> {
+    let (name, password) = match (line.option("auth-jwt-token"), line.option("user"), line.option("password"))
+    {
+        ("", "", _) => return Ok(Login::None),
+        ("", user, "") => password::split(user, "Password: ")?,
+        ("", user, password) => (user.to_owned(), password.to_owned()),
+        (token, ..) => return Ok(Login::Token(token.to_owned())),
+    };
+    // As in etcd's client. The member may then take the user from the certificate.
+    Ok(if name.is_empty() || password.is_empty() { Login::None } else { Login::Password { name, password } })
+}
+
+/// Returns the endpoints in DNS, or else those of the user, or else a default one.
+pub(super) async fn endpoint_names(line: &Line, defaults: Defaults<'_>) -> Result<Vec<String>> {
+    let discovered = discover(line).await?;
+    if !discovered.is_empty() {
+        return Ok(discovered);
+    }
+    if !line.flags.has("endpoints") {
+        return Ok(vec![default_endpoint(defaults.endpoints).await.to_owned()]);
+    }
+    let names = line.flags.list("endpoints").iter().flat_map(|list| list.split(',')).map(str::trim);
+    let names: Vec<String> = names.filter(|name| !name.is_empty()).map(str::to_owned).collect();
+    if names.is_empty() {
+        return Err(Error::new(BAD_CONNECTION, "--endpoints is empty"));
+    }
+    Ok(names)
+}
+
+/// Returns the first endpoint at which something listens, or else the first one.
+async fn default_endpoint(list: &str) -> &str {
+    let Some((first, _)) = list.split_once(',') else { return list };
+    for endpoint in list.split(',') {
+        if tokio::net::TcpStream::connect(endpoint.trim_start_matches("http://")).await.is_ok() {
+            return endpoint;
+        }
+    }
+    first
+}
+
+async fn discover(line: &Line) -> Result<Vec<String>> {
+    let (domain, name) = (line.option("discovery-srv"), line.option("discovery-srv-name"));
+    if domain.is_empty() {
+        return Ok(Vec::new());
+    }
+    let suffix = if name.is_empty() { String::new() } else { format!("-{name}") };
+    let found = dns::find_urls("etcd-client", &suffix, domain).await;
+    let urls = found.map_err(|error| Error::new(FAILED, error))?.urls.into_iter();
+    let (used, ignored): (Vec<_>, Vec<_>) =
+        urls.partition(|url| url.starts_with("https://") || certified_domain(line).is_none());
+    for url in ignored {
+        print_stderr(format_args!("ignoring discovered insecure endpoint {url:?}"));
+    }
+    Ok(used)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificates_decide_if_the_scheme_does_not() {
+        for (name, plain, secure) in [
+            ("h:1", "http://h:1/", "https://h:1/"),
+            (":1", "http://127.0.0.1:1/", "https://127.0.0.1:1/"),
+            ("[::1]:1", "http://[::1]:1/", "https://[::1]:1/"),
+            ("http://h:1", "http://h:1/", "http://h:1/"),
+            ("https://h:1", "https://h:1/", "https://h:1/"),
+            ("unix://h:1", "unix:h:1", "unixs:h:1"),
+            ("unixs:///a/b?", "unixs:/a/b%3F", "unixs:/a/b%3F"),
+        ] {
+            let parsed = [false, true].map(|tls| String::from(parse_endpoint(name, tls).unwrap()));
+            assert_eq!(parsed, [plain, secure]);
+        }
+        assert!(parse_endpoint("ftp://h", false).is_err() && parse_endpoint("h:x", false).is_err());
+    }
+}
