@@ -1,5 +1,5 @@
-//! Commands that use a cluster, but do not run a member: `etcdctl`, `quorate demo`, `quorate cert`
-//! and `quorate utl`.
+//! Commands that use a cluster, but do not run a member: `etcdctl`, `quorate ctl`, `quorate demo`,
+//! `quorate cert` and `quorate utl`.
 //! `manual` creates the manual pages and completions of both programs.
 
 pub mod cert;

@@ -11,6 +11,7 @@ import subprocess
 from checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
 from cluster import free_port, is_running
 from programs import start, v3_directory
+
 from tls import Certificates
 
 # Each line runs with both tools. `<<` is followed by stdin. `*` stands for each output format. A line that begins with `~` has

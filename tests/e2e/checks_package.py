@@ -105,8 +105,7 @@ def run_cluster(ctx, packages):
     # Debian's etcdctl is installed here, and must stay.
     n1.run("test ! -L /usr/bin/etcdctl; quoratectl --version; man --where quorate quoratectl")
     expect(re.search(r"commit [0-9a-f]{12}", n1.run("quorate version")), "the version of the program names no commit")
-    refused = n1.try_run("quoratectl put /a 1", env={"ETCDCTL_API": "3"})
-    expect("set KEY VALUE" in refused.stderr, f"the message for a command of v3 does not name that of v2: {refused.stderr!r}")
+    expect("API version: 3" in n1.run("quoratectl version"), "the client does not pass on a command of v3")
 
     [_, start, look] = blocks("Form a cluster")
     n1.run("systemctl start --no-block quorate")

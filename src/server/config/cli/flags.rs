@@ -77,6 +77,7 @@ fn is_help(args: &[String]) -> bool {
 fn command(word: &str, rest: &[String]) -> Result<Invocation, String> {
     const COMMANDS: [&str; 12] = [
         "config",
+        "ctl",
         "demo",
         "check",
         "backup",

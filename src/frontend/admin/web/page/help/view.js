@@ -35,7 +35,7 @@ export function HelpView({ monitor }) {
   </section>`;
 }
 
-/** For a member without the v2 API. The `etcdctl` of Quorate speaks only v2. */
+/** For a member without the v2 API. */
 function v3Commands({ urls, user }) {
   const etcdctl = ["ETCDCTL_API=3 etcdctl --endpoints", quote(urls.join(",")), ...(user ? ["--user", quote(user)] : [])].join(" ");
   return [
