@@ -102,7 +102,7 @@ async fn health(context: &Context<'_>) -> Result {
                 ))?;
             }
             Format::Simple => {
-                print_stderr(format_args!("{name} is unhealthy: failed to commit proposal: {problem}"))
+                print_stderr(format_args!("{name} is unhealthy: failed to commit proposal: {problem}"));
             }
             Format::Fields => {
                 printer.quoted_field("Endpoint", name.as_bytes());
@@ -112,7 +112,7 @@ async fn health(context: &Context<'_>) -> Result {
                 printer.say(&"")?;
             }
             Format::Table => {
-                rows.push(vec![name.clone(), is_healthy.to_string(), took.clone(), problem.clone()])
+                rows.push(vec![name.clone(), is_healthy.to_string(), took.clone(), problem.clone()]);
             }
             Format::Json => {
                 let error =

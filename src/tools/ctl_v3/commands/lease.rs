@@ -126,7 +126,7 @@ async fn time_to_live(context: &Context<'_>) -> Result {
     let text = format!("lease {} granted with TTL({granted_ttl}s), remaining({ttl}s)", go::lease_id(id));
     match printer.format {
         Format::Simple if (granted_ttl, ttl) == (0, -1) => {
-            push_lease(&mut printer, header, id, ttl, "already expired")
+            push_lease(&mut printer, header, id, ttl, "already expired");
         }
         Format::Simple if request.keys => {
             printer.bytes(&[text.as_bytes(), b", attached keys([", &keys.join(&b' '), b"])"]);

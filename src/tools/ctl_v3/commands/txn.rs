@@ -55,7 +55,7 @@ async fn run(context: &Context<'_>) -> Result {
             match (part, line.trim_ascii()) {
                 (_, []) => break,
                 (0, line) => {
-                    request.compare.push(compare(line).ok_or_else(|| invalid("malformed comparison", line))?)
+                    request.compare.push(compare(line).ok_or_else(|| invalid("malformed comparison", line))?);
                 }
                 (1, line) => request.success.push(operation(line)?),
                 (_, line) => request.failure.push(operation(line)?),
