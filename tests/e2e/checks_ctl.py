@@ -336,6 +336,10 @@ def snapshot(ctx):
     expect_equal(ctx.run(v3_directory() / "etcdutl", "snapshot", "status", path).returncode, 0, "etcdutl")
     expect_equal(path.stat().st_mode & 0o777, 0o600, "the mode of the file")
     saved = path.read_bytes()
+    status = succeed(ctx, f"--cacert unused snapshot status {path} -w json --hex", env, [ctx.programs["etcdctl"]])
+    expect_equal(status, ctx.run(ctx.programs["quorate"], "utl", "snapshot", "status", path, "-w", "json").stdout, "the status")
+    succeed(ctx, f"snapshot restore --endpoints={member.url} {path} --data-dir restored", env)
+    expect(any((ctx.dir / "restored").iterdir()), "the restored directory is empty")
 
     def expect_failure(code, what):
         expect_equal(code, 5, f"the exit code {what}")

@@ -20,6 +20,8 @@ type Run = for<'a> fn(&'a Context<'a>) -> LocalBoxFuture<'a, Result>;
 pub(super) enum Action {
     Run(Run),
     Group(&'static [Command]),
+    /// `quorate utl` has this command, and parses its line.
+    Offline,
 }
 
 pub(super) struct Command {
@@ -47,6 +49,10 @@ impl Command {
 
     pub(super) const fn group(name: &'static str, summary: &'static str, commands: &'static [Self]) -> Self {
         Self { usage: name, summary, notes: "", counts: 0..=0, flags: &[], action: Action::Group(commands) }
+    }
+
+    pub(super) const fn offline(usage: &'static str, summary: &'static str) -> Self {
+        Self { action: Action::Offline, ..Self::group(usage, summary, &[]) }
     }
 
     pub(super) const fn flags(self, flags: &'static [Flag]) -> Self {

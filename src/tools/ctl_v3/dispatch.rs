@@ -86,10 +86,33 @@ pub(in crate::tools) fn recognize(words: &[OsString]) -> Recognized {
     let is_group = matches!(found.command().action, Action::Group(_));
     match Line::parse(&found.flags(), &found.words) {
         _ if found.path.len() == 1 || found.is_abbreviated => Recognized::Nothing,
+        _ if matches!(found.command().action, Action::Offline) => Recognized::All,
         Ok(line) if is_group && !line.args.is_empty() => Recognized::Nothing,
         Ok(_) => Recognized::All,
         Err(_) => Recognized::Command,
     }
+}
+
+/// Returns the line for `quorate utl`, if that has the command. etcd's tool had these commands until 3.5,
+/// so scripts pass them the flags of a connection, which are left out.
+pub(super) fn offline_line(words: &[OsString]) -> Option<Vec<OsString>> {
+    let found = Selection::new(words);
+    if !matches!(found.command().action, Action::Offline) {
+        return None;
+    }
+    let mut line: Vec<OsString> = found.path[1..].iter().map(|command| command.name().into()).collect();
+    line.extend(found.wants_help.then(|| "--help".into()));
+    let mut rest = found.words.iter();
+    while let Some(word) = rest.next() {
+        let text = word.to_string_lossy();
+        let name = text.strip_prefix("--").and_then(|flag| flag.split('=').next());
+        if name == Some("write-out") || !GLOBAL_FLAGS.iter().any(|flag| name == Some(flag.names[0])) {
+            line.push(word.clone());
+        } else if found.takes_next_word(&text) {
+            rest.next();
+        }
+    }
+    Some(line)
 }
 
 pub(super) async fn run(words: Vec<OsString>, defaults: Defaults<'_>) -> Result {

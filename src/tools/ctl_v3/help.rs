@@ -23,8 +23,8 @@ fn describe(command: &Command) -> clap::Command {
         (Action::Group(commands), _) => {
             described.disable_help_subcommand(true).subcommands(commands.iter().map(describe))
         }
-        (Action::Run(_), Some((_, arguments))) => described.arg(Arg::new("ARGS").value_name(arguments)),
-        (Action::Run(_), None) => described,
+        (_, Some((_, arguments))) => described.arg(Arg::new("ARGS").value_name(arguments)),
+        (_, None) => described,
     }
 }
 
@@ -33,7 +33,7 @@ pub(super) fn print(name: &str, path: &[&Command]) -> Result {
     let [groups @ .., command] = path else { return Ok(()) };
     let arguments = match command.action {
         Action::Group(_) => " COMMAND",
-        Action::Run(_) => command.usage.trim_start_matches(command.name()),
+        _ => command.usage.trim_start_matches(command.name()),
     };
     let mut described = describe(command)
         .mut_args(|arg| if arg.is_positional() { arg.hide(true) } else { arg })

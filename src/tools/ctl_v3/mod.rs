@@ -43,6 +43,9 @@ pub(super) fn run_for_v2(args: Vec<OsString>, default_endpoints: &str) -> ExitCo
 }
 
 fn start(args: Vec<OsString>, defaults: Defaults<'_>) -> ExitCode {
+    if let Some(line) = dispatch::offline_line(&args) {
+        return super::utl::run(line);
+    }
     let outcome = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => {
             let outcome = runtime.block_on(dispatch::run(args, defaults));

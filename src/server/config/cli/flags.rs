@@ -75,7 +75,7 @@ fn is_help(args: &[String]) -> bool {
 }
 
 fn command(word: &str, rest: &[String]) -> Result<Invocation, String> {
-    const COMMANDS: [&str; 12] = [
+    const COMMANDS: [&str; 13] = [
         "config",
         "ctl",
         "demo",

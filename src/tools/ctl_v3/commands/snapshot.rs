@@ -16,13 +16,20 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 use tempfile::NamedTempFile;
 
-pub(super) const COMMAND: Command = Command::group("snapshot", "Save all keys, leases and users", COMMANDS);
+pub(super) const COMMAND: Command =
+    Command::group("snapshot", "Save and restore all keys, leases and users", COMMANDS);
 
-const COMMANDS: &[Command] =
-    &[Command::new("save FILE", 1..=1, "Save the state of one member in a file", |context| {
+const COMMANDS: &[Command] = &[
+    Command::new("save FILE", 1..=1, "Save the state of one member in a file", |context| {
         Box::pin(save(context))
     })
-    .notes("The file has the format of etcd. After a failure, an older file with this name is unchanged.")];
+    .notes("The file has the format of etcd. After a failure, an older file with this name is unchanged."),
+    Command::offline("status FILE", "Check a snapshot, like 'quorate utl snapshot status'"),
+    Command::offline(
+        "restore FILE",
+        "Create a data directory from a snapshot, like 'quorate utl snapshot restore'",
+    ),
+];
 
 /// A snapshot under a temporary name, which only its owner can read. Dropping it removes the file.
 struct Download<'a> {
