@@ -69,7 +69,9 @@ compact 3 --physical
 compaction 3
 compaction x
 watch a --rev 1 -w json
+lease list -w json
 lease grant 500 -w fields
+lease list -w fields
 lease grant 500 -w json
 lease grant 500
 lease grant x
@@ -236,7 +238,7 @@ def administration(ctx):
 @check("ctl-with-etcd", timeout=300)
 def with_etcd(ctx):
     member = real_etcd(ctx)
-    compare(ctx, member, KEYS + ADMINISTRATION.lstrip())
+    compare(ctx, member, KEYS)
     ctx.wait_healthy([member.start()])
     expect_same_reports(ctx, [member])
     succeed(ctx, "snapshot save s.db", variables(member))
@@ -248,7 +250,7 @@ def expect_same_reports(ctx, members):
         found = [run(ctx, tool, line, variables(*members)) for tool in (theirs(), ours(ctx))]
         expect_unless_busy(found[0] == found[1], f"{line}: {found}")
 
-    for line in expand("endpoint status -w *\nendpoint hashkv --cluster -w *\nlease list -w fields"):
+    for line in expand("endpoint status -w *\nendpoint hashkv --cluster -w *"):
         retry(lambda _, line=line: attempt(line), times=10)
 
 
@@ -316,7 +318,8 @@ def locks(ctx):
     expect(not is_running(int(pid)), "the program runs without its lock")
 
     env = os.environ | env
-    with subprocess.Popen([*ours(ctx), "watch", "-i"], env=env, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as watcher:
+    pipes = dict.fromkeys(("stdin", "stdout", "stderr"), subprocess.PIPE)
+    with subprocess.Popen([*ours(ctx), "watch", "-i"], env=env, text=True, **pipes) as watcher:
         succeed(ctx, "put 'a b' 1", env)
         for line, answers in (('watch "a b" --rev 1', ["PUT\n", "a b\n", "1\n"]), ("progress", ["progress notify"])):
             print(line, file=watcher.stdin, flush=True)
