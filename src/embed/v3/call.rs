@@ -33,7 +33,7 @@ pub(crate) enum Kind {
     Repeatable,
     Write,
     /// It is repeatable, and has several responses.
-    #[cfg_attr(not(feature = "server"), expect(dead_code))]
+    #[cfg_attr(not(feature = "server"), allow(dead_code))]
     Stream,
     Watch,
 }

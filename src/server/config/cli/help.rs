@@ -9,7 +9,7 @@ quorate: a replicated key-value store that speaks the etcd v2 and v3 APIs
 Usage:
   quorate [FLAGS]                 run a member
   quorate config [FLAGS]          show the configuration of a member
-  quorate ctl COMMAND             use a cluster: put, get, watch, member and more
+  quorate ctl COMMAND             put, get, watch and more, with the v3 API
   quorate demo                    run a cluster of three members on this machine
   quorate backup --out FILE       save all keys of a running cluster
   quorate restore FILE [FLAGS]    create a member of a new cluster from a backup
