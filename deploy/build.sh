@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the programs for this machine with the installed toolchain, and packs them into target/packages: an archive,
-# a Debian package and a container image. Needs Rust, the C build tools, Python and dpkg-deb:
+# a Debian package and two container images. Needs Rust, the C build tools, Python and dpkg-deb:
 #
 #   deploy/build.sh
 #

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Packs the programs: an archive, a Debian package and a container image, with their checksums.
+"""Packs the programs: an archive, a Debian package and two container images.
 
     deploy/package/package.py --programs DIRECTORY --arch amd64 --out target/packages
 
@@ -26,6 +26,8 @@ ARCHES = {"amd64": "x86_64", "arm64": "aarch64"}
 USER = 65532
 # The program needrestart, which Ubuntu installs, would restart the members without asking the cluster.
 NEEDRESTART = "etc/needrestart/conf.d/quorate.conf"
+# The programs of the edition for etcd 3. src/tools/launchers.rs explains their content.
+LAUNCHERS = {name: f"#!/usr/bin/quorate --launch={name}\n".encode() for name in ("etcd", "etcdctl", "etcdutl")}
 CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
 LAYER = "application/vnd.oci.image.layer.v1.tar+gzip"
 MANIFEST = "application/vnd.oci.image.manifest.v1+json"
@@ -66,6 +68,8 @@ def build_tree(tree, arguments):
     # Not in usr/bin, because that is where the etcdctl of the distribution is.
     install(tree, "usr/lib/quorate/etcdctl", arguments.programs / "etcdctl", 0o755)
     (tree / "usr/bin/quoratectl").symlink_to("../lib/quorate/etcdctl")
+    for name, launcher in LAUNCHERS.items():
+        install(tree, f"usr/lib/quorate/etcd3/{name}", launcher, 0o755)
     for name, manual in (("quorate", "quorate"), ("etcdctl", "quoratectl")):
         program = arguments.run / name
         install(tree, f"usr/share/man/man1/{manual}.1.gz", compressed(output(program, "man")))
@@ -144,17 +148,39 @@ class Archive:
         return self.file.getvalue()
 
 
-def image(programs, tree, arch, version, epoch, level):
+def add_quorate(layer: "Archive", programs: pathlib.Path) -> dict[str, object]:
+    """Adds the files that only the usual image has. Returns how it runs."""
+    layer.add("usr/bin/etcdctl", (programs / "etcdctl").read_bytes())
+    layer.add("var/lib/quorate", mode=0o700, owner=USER)
+    return {
+        "User": f"{USER}:{USER}", "Entrypoint": ["/usr/bin/quorate"], "WorkingDir": "/var/lib/quorate",
+        "Env": ["PATH=/usr/bin", "ETCD_DATA_DIR=/var/lib/quorate"],
+        "Volumes": {"/var/lib/quorate": {}}, "ExposedPorts": {"4001/tcp": {}, "7001/tcp": {}},
+    }  # fmt: skip
+
+
+def add_etcd3(layer: "Archive") -> dict[str, object]:
+    """The same for the edition for etcd 3. It has the paths, the user and the command of etcd's image."""
+    for directory in ("usr/local", "usr/local/bin", "var/etcd", "var/lib/etcd"):
+        layer.add(directory)
+    for name, launcher in LAUNCHERS.items():
+        layer.add(f"usr/local/bin/{name}", launcher)
+    return {
+        "User": "0:0", "Cmd": ["/usr/local/bin/etcd"], "WorkingDir": "/var/lib/etcd",
+        "Env": ["PATH=/usr/local/bin:/usr/bin"], "ExposedPorts": {"2379/tcp": {}, "2380/tcp": {}},
+    }  # fmt: skip
+
+
+def image(programs, tree, arch, version, epoch, level, is_etcd3=False):
     """A container image that `docker load`, `podman load` and `skopeo` can read."""
     layer = Archive(epoch)
     for directory in ("etc", "etc/ssl", "etc/ssl/certs", "usr", "usr/bin", "usr/share", "usr/share/doc", "usr/share/doc/quorate", "var", "var/lib"):
         layer.add(directory)
-    layer.add("etc/passwd", f"quorate:x:{USER}:{USER}::/var/lib/quorate:/sbin/nologin\n".encode(), 0o644)
-    layer.add("etc/group", f"quorate:x:{USER}:\n".encode(), 0o644)
+    layer.add("etc/passwd", f"root:x:0:0::/:/sbin/nologin\nquorate:x:{USER}:{USER}::/var/lib/quorate:/sbin/nologin\n".encode(), 0o644)
+    layer.add("etc/group", f"root:x:0:\nquorate:x:{USER}:\n".encode(), 0o644)
     # For a discovery URL with https.
     layer.add(CERTIFICATES.lstrip("/"), pathlib.Path(CERTIFICATES).read_bytes(), 0o644)
-    for name in ("quorate", "etcdctl"):
-        layer.add(f"usr/bin/{name}", (programs / name).read_bytes())
+    layer.add("usr/bin/quorate", (programs / "quorate").read_bytes())
     for name in ("copyright", "NOTICES.gz"):
         layer.add(f"usr/share/doc/quorate/{name}", (tree / "usr/share/doc/quorate" / name).read_bytes(), 0o644)
     libraries = sorted({path for name in ("quorate", "etcdctl") for path in shared_libraries(programs / name)})
@@ -167,7 +193,8 @@ def image(programs, tree, arch, version, epoch, level):
             layer.add(f"usr/share/doc/quorate/copyright-{package}", licence.read_bytes(), 0o644)
     # `quorate check` and `quorate backup --data-dir` work on a temporary copy.
     layer.add("tmp", mode=0o1777)
-    layer.add("var/lib/quorate", mode=0o700, owner=USER)
+    settings = add_etcd3(layer) if is_etcd3 else add_quorate(layer, programs)
+    labels = {"title": "Quorate", "version": version, "licenses": "Apache-2.0"}
     unpacked = layer.content()
     archive = Archive(epoch)
     archive.add("blobs")
@@ -185,17 +212,13 @@ def image(programs, tree, arch, version, epoch, level):
     packed = blob(LAYER, compressed(unpacked, level))
     config = blob(CONFIG, encoded({
         "architecture": arch, "os": "linux",
-        "config": {
-            "User": f"{USER}:{USER}", "Entrypoint": ["/usr/bin/quorate"], "WorkingDir": "/var/lib/quorate",
-            "Env": ["PATH=/usr/bin", "ETCD_DATA_DIR=/var/lib/quorate"],
-            "Volumes": {"/var/lib/quorate": {}}, "ExposedPorts": {"4001/tcp": {}, "7001/tcp": {}},
-            "Labels": {"org.opencontainers.image.version": version, "org.opencontainers.image.licenses": "Apache-2.0"},
-        },
+        "config": settings | {"Labels": {f"org.opencontainers.image.{key}": value for key, value in labels.items()}},
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{hashlib.sha256(unpacked).hexdigest()}"]},
     }))  # fmt: skip
     manifest = blob(MANIFEST, encoded({"schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [packed]}))
-    name = f"quorate:{version}"
-    manifest["annotations"] = {"org.opencontainers.image.ref.name": version, "io.containerd.image.name": f"docker.io/library/{name}"}
+    tag = f"{version}-etcd3" if is_etcd3 else version
+    name = f"quorate:{tag}"
+    manifest["annotations"] = {"org.opencontainers.image.ref.name": tag, "io.containerd.image.name": f"docker.io/library/{name}"}
     archive.add("index.json", encoded({"schemaVersion": 2, "manifests": [manifest]}), 0o644)
     archive.add("oci-layout", encoded({"imageLayoutVersion": "1.0.0"}), 0o644)
     # For `docker load` of older versions.
@@ -225,7 +248,8 @@ def main():
         archive = Archive(epoch)
         archive.add_tree(tree, f"quorate-{version}/")
         write(f"quorate-{version}-linux-{ARCHES[arguments.arch]}.tar.gz", compressed(archive.content(), level))
-        write(f"quorate-{version}-image-{arguments.arch}.tar", image(arguments.programs, tree, arguments.arch, version, epoch, level))
+        for kind, is_etcd3 in (("image", False), ("image-etcd3", True)):
+            write(f"quorate-{version}-{kind}-{arguments.arch}.tar", image(arguments.programs, tree, arguments.arch, version, epoch, level, is_etcd3))
         add_control_files(tree, arguments.arch, version)
         package = f"quorate_{version}_{arguments.arch}.deb"
         compression = ["-Zgzip", "-z1"] if arguments.fast else ["-Zxz"]

@@ -1,7 +1,9 @@
-//! The server.
+//! The server, its tools, and the programs of the edition for etcd 3.
 
-use quorate::internals::server::config::{Config, Invocation, parse, read_text};
+use quorate::internals::frontend::EtcdVersion;
+use quorate::internals::server::config::{Config, Invocation, parse, parse_as_etcd3, read_text};
 use quorate::internals::server::{Restored, dry_run, print_problem};
+use quorate::internals::tools::launchers::{self, Program};
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
@@ -16,16 +18,22 @@ const EXIT_USAGE: u8 = 2;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // Its keys and values need not be UTF-8.
-    #[cfg(feature = "v3")]
-    if std::env::args_os().nth(1).is_some_and(|word| word == "ctl") {
-        return quorate::internals::tools::ctl_v3::run(
-            std::env::args_os().skip(2).collect(),
-            "127.0.0.1:4001",
-        );
-    }
-    let args = std::env::args_os().skip(1).map(OsString::into_string).collect::<Result<Vec<String>, _>>();
-    let args = match args {
+    let mut args: Vec<OsString> = std::env::args_os().skip(1).collect();
+    // The arguments of these tools need not be UTF-8.
+    let is_etcd3 = match launchers::take_program(&mut args) {
+        Some(Program::Etcd) => true,
+        Some(Program::Etcdutl) => return quorate::internals::tools::utl::run(args),
+        #[cfg(feature = "v3")]
+        Some(Program::Etcdctl) => return quorate::internals::tools::ctl_v3::run(args, "127.0.0.1:2379"),
+        #[cfg(not(feature = "v3"))]
+        Some(Program::Etcdctl) => return usage("this program has no v3 API"),
+        #[cfg(feature = "v3")]
+        None if args.first().is_some_and(|word| word == "ctl") => {
+            return quorate::internals::tools::ctl_v3::run(args.split_off(1), "127.0.0.1:4001");
+        }
+        None => false,
+    };
+    let args = match args.into_iter().map(OsString::into_string).collect::<Result<Vec<String>, _>>() {
         Ok(args) => args,
         Err(arg) => return usage(&format!("{} is not UTF-8", arg.display())),
     };
@@ -33,15 +41,24 @@ fn main() -> ExitCode {
     // variable would be dangerous: without its `ETCD_DATA_DIR`, a member starts empty.
     let env = std::env::vars_os()
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.to_string_lossy().into_owned())));
-    match parse(args, env, &read_text) {
+    match if is_etcd3 { parse_as_etcd3(&args, env, &read_text) } else { parse(args, env, &read_text) } {
         Err(error) => usage(&error.to_string()),
         Ok(Invocation::Help(text)) => print(&text),
         Ok(Invocation::Version) => {
             let (version, commit) = (env!("CARGO_PKG_VERSION"), quorate::internals::COMMIT);
             let v3 = if cfg!(feature = "v3") { "etcd v3 API\n" } else { "" };
-            print(&format!("quorate {version}\ncommit {commit}\netcd v2 API\n{v3}"))
+            // Scripts take the third word for the version.
+            let etcd = if is_etcd3 {
+                format!("etcd Version: {}\n", EtcdVersion::EDITION.server)
+            } else {
+                String::new()
+            };
+            print(&format!("{etcd}quorate {version}\ncommit {commit}\netcd v2 API\n{v3}"))
         }
         Ok(Invocation::Serve(config, warnings)) => quorate::internals::server::serve(*config, warnings),
+        Ok(Invocation::Launchers(dir)) => {
+            launchers::write(&dir).map_or_else(|error| fail(&error), |()| ExitCode::SUCCESS)
+        }
         Ok(Invocation::ManPage) => print(&quorate::internals::tools::manual::man_page(&command())),
         Ok(Invocation::Completion(shell)) => {
             match quorate::internals::tools::manual::completion(command(), &shell) {

@@ -33,7 +33,9 @@ mod v2;
 mod v3;
 
 pub use port::serve;
-pub use shared::config::ServeConfig;
+pub(crate) use port::serve_with_sockets;
+pub use shared::access::jwt::Jwt;
+pub use shared::config::{EtcdVersion, ServeConfig};
 pub use v2::legacy::{config_json, machines_json};
 #[cfg(feature = "v3")]
 pub(crate) use v3::in_process::InProcess;

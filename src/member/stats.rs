@@ -2,8 +2,9 @@
 
 use crate::member::{Alarm, Durations, Metrics, RangeWatches, Summary};
 use crate::replica::{DiskHealth, Replica};
+use crate::store::Store;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 #[derive(Debug, Default)]
@@ -21,6 +22,11 @@ pub(crate) struct ServerStats {
     /// Memory of the v3 history, and the cluster time that it covers.
     v3_history_bytes: AtomicU64,
     v3_history_ms: AtomicU64,
+    /// The last revision that the next three fields count.
+    counted_revision: AtomicI64,
+    revisions: AtomicU64,
+    puts: AtomicU64,
+    deletes: AtomicU64,
     /// On the leader, how many committed log entries each follower lacks.
     lag: Mutex<BTreeMap<u64, u64>>,
     /// See `-quota-backend-bytes`. 0 means no limit.
@@ -45,12 +51,34 @@ impl ServerStats {
         self.v3_history_ms
             .store(oldest.map_or(0, |oldest| time.0.saturating_sub(oldest.time.0)), Ordering::Relaxed);
         self.pending_writes.store(replica.pending_writes() as u64, Ordering::Relaxed);
+        self.count_changes(&replica.state().store);
+    }
+
+    /// Leaves out the revisions that were recovered from a checkpoint.
+    pub(crate) fn count_from(&self, store: &Store) {
+        self.counted_revision.store(store.revision(), Ordering::Relaxed);
+    }
+
+    /// Counts the revisions since the last tick, so that a write has no work for it.
+    fn count_changes(&self, store: &Store) {
+        let counted = self.counted_revision.swap(store.revision(), Ordering::Relaxed);
+        for revision in store.revisions().iter_from(counted + 1) {
+            self.revisions.fetch_add(1, Ordering::Relaxed);
+            let (puts, deletes) = revision.puts_and_deletes();
+            self.puts.fetch_add(puts as u64, Ordering::Relaxed);
+            self.deletes.fetch_add(deletes as u64, Ordering::Relaxed);
+        }
     }
 
     pub(crate) fn write_metrics(&self, metrics: &mut Metrics) {
         let load = |value: &AtomicU64| value.load(Ordering::Relaxed) as f64;
         for (name, help, durations) in [
             ("etcd_disk_wal_fsync_duration_seconds", "Duration of fsyncs of the log.", &self.log_syncs),
+            (
+                "etcd_disk_backend_commit_duration_seconds",
+                "Also the fsyncs of the log, because a write needs no other commit.",
+                &self.log_syncs,
+            ),
             (
                 "quorate_checkpoint_duration_seconds",
                 "Duration of checkpoints, which are written slowly in the background.",
@@ -74,11 +102,19 @@ impl ServerStats {
             "Memory that the keys need, as the quota counts it.",
             load(&self.memory_bytes),
         );
-        metrics.gauge(
+        // etcd's alerts divide by it, and compare the expected size with it.
+        metrics.gauges(
             "etcd_server_quota_backend_bytes",
-            "Maximum memory for the keys; 0 means no limit.",
-            self.quota_bytes as f64,
+            "Maximum memory for the keys; missing if there is no limit.",
+            (self.quota_bytes > 0).then(|| (vec![], self.quota_bytes as f64)),
         );
+        for (name, help, value) in [
+            ("etcd_mvcc_put_total", "Keys written in the revisions that this member applied.", &self.puts),
+            ("etcd_mvcc_delete_total", "Keys deleted in these revisions.", &self.deletes),
+            ("etcd_mvcc_txn_total", "Revisions that this member applied.", &self.revisions),
+        ] {
+            metrics.counter(name, help, load(value));
+        }
         metrics.gauge(
             "quorate_v3_history_bytes",
             "Memory that old revisions need.",

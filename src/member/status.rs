@@ -72,6 +72,13 @@ pub enum Alarm {
     Split,
 }
 
+impl Status {
+    /// Whether writes are refused for a reason that etcd calls `NOSPACE`.
+    pub(crate) fn lacks_space(&self) -> bool {
+        [Alarm::WritesRefused, Alarm::Quota, Alarm::DiskFull].iter().any(|alarm| self.alarms.contains(alarm))
+    }
+}
+
 impl Alarm {
     /// Returns the name in `/health` and in the metrics. Alarms that etcd also has use etcd's name.
     #[must_use]

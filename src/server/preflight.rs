@@ -31,6 +31,10 @@ pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(
             ));
         }
     }
+    // Released versions ignore the flag, so it must not prevent a start.
+    if let Some(Err(error)) = config.jwt_options.as_deref().map(crate::frontend::Jwt::load) {
+        warnings.push(format!("-auth-token jwt is ignored, so signed tokens are refused: {error}"));
+    }
     // Both ports may use the same file.
     let mut seen = BTreeSet::new();
     warnings.retain(|warning| seen.insert(warning.clone()));

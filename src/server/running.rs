@@ -6,7 +6,7 @@ use super::error::{ServerError, StartError};
 use super::memory::client_memory_bytes;
 use super::peer_routes;
 use super::start::bootstrap;
-use super::start::listen::listen;
+use super::start::listen::{listen, listen_on_sockets};
 use super::start::restore::restore_in_place;
 #[cfg(feature = "server")]
 use super::start::takeover;
@@ -171,6 +171,7 @@ impl Server {
         let tls = TlsPorts::open(&config)?;
         let (urls, fallback) = (config.client_sockets(), config.client_listen_fallback);
         let mut client_listeners = listen(&urls, fallback, tls.clients.as_ref(), "clients").await?;
+        let sockets = listen_on_sockets(&config.listen_client_sockets, !urls.is_empty()).await?;
         let bound = addresses_of(&client_listeners).into_iter().zip(&urls);
         let optional_tls_addresses =
             bound.filter_map(|(address, url)| config.has_both_schemes(url).then_some(address)).collect();
@@ -197,7 +198,14 @@ impl Server {
             auth_guest: config.auth_guest,
             enable_v2: config.enable_v2,
             report_v3: config.report_v3,
+            is_etcd3: config.is_etcd3,
             auth_token_ttl: config.auth_token_ttl,
+            // The checks above have warned about an error.
+            jwt: config
+                .jwt_options
+                .as_deref()
+                .and_then(|options| frontend::Jwt::load(options).ok())
+                .map(Arc::new),
             max_streams: config.max_streams,
             ping_interval: config.grpc_keepalive_interval,
             ping_timeout: config.grpc_keepalive_timeout,
@@ -223,7 +231,13 @@ impl Server {
         let handle = Handle::starting(phase.subscribe(), bootstrap::is_founding(&config));
         #[cfg(feature = "v3")]
         let v3 = frontend::InProcess::new(handle.clone(), &serve_config);
-        http.spawn(frontend::serve(client_listeners, handle.clone(), serve_config, shutdown));
+        http.spawn(frontend::serve_with_sockets(
+            client_listeners,
+            sockets,
+            handle.clone(),
+            serve_config,
+            shutdown,
+        ));
         http.spawn(until_stopped(tls.clone().follow_files(), stopped.clone()));
 
         #[cfg(feature = "server")]
@@ -265,8 +279,7 @@ impl Server {
         started.peers.start(transport);
         started.peers.set_hints(addresses::initial_cluster(&config, &handle.summary().members));
         let (announced_sender, announced) = watch::channel(false);
-        let (announcer, name, urls) =
-            (handle.clone(), config.name.clone(), texts(&config.advertise_client_urls));
+        let (announcer, name, urls) = (handle.clone(), config.name.clone(), config.announced_client_urls());
         let announce = async move {
             announcer.announce(name, urls).await;
             announced_sender.send_replace(true);

@@ -178,8 +178,11 @@ impl StartedMember {
             _running: running,
             saved_times: time_sender,
         };
-        let driver =
-            Driver::new(replica, context, Settings { tick: config.heartbeat_interval, checkpoints: plan });
+        let driver = Driver::new(
+            replica,
+            context,
+            Settings { tick: config.heartbeat_interval, checkpoints: plan, retention: config.retention },
+        );
 
         let (clock_dir, watch_thread) = (Arc::clone(data_dir), Arc::clone(&watches));
         let threads = vec![

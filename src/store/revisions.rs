@@ -150,6 +150,13 @@ impl Revision {
         self.changes.as_slice().iter().map(count).sum()
     }
 
+    /// The numbers of keys that were written and deleted.
+    pub(crate) fn puts_and_deletes(&self) -> (usize, usize) {
+        let puts =
+            self.changes.as_slice().iter().filter(|change| matches!(change, Change::Put { .. })).count();
+        (puts, self.event_count() - puts)
+    }
+
     /// Estimated memory of the nodes before and after the changes, in bytes.
     #[must_use]
     pub fn held_bytes(&self) -> u64 {

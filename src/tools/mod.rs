@@ -7,5 +7,6 @@ pub mod ctl;
 #[cfg(feature = "v3")]
 pub mod ctl_v3;
 pub mod demo;
+pub mod launchers;
 pub mod manual;
 pub mod utl;

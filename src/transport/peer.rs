@@ -291,7 +291,9 @@ impl Peer {
 
     /// Starts to send the queue, because the peer accepted the stream.
     fn connect(&self, url: &str) {
-        tracing::info!(peer = format_args!("{:x}", self.id), url, "connected to peer");
+        // The words of etcd, for which Bitnami's scripts wait.
+        let state = "established TCP streaming connection with remote peer";
+        tracing::info!(state, peer = format_args!("{:x}", self.id), url, "connected to peer");
         self.counters.connected(url);
         if lock(&self.outbox).queue.connect(Instant::now(), &self.shared.config) {
             self.shared.inbox.unreachable(self.id);

@@ -20,6 +20,7 @@ NOT_RUN = {
     "quoratectl elect": "The checks `elect-*` run this command.",
     "quoratectl member promote": "The check `members-standby` promotes a member.",
     "quorate import": "The suites `migration` and `import` run these commands with real etcd servers.",
+    "quorate ctl put": "The checks `ctl-*` compare these commands with those of etcdctl.",
     "kube-apiserver": "The checks `kubernetes-*` start the API server with these flags.",
     "quorate restore FILE FLAGS": "The check `kubernetes-with-cache` restores a snapshot on three members.",
     "cp -a /var/lib/etcd": "The suite `import` converts copies of data directories.",
@@ -63,9 +64,8 @@ def packages(ctx):
     run_cluster(ctx, built)
 
 
-def run_image(ctx, packages):
-    """Unpacks the container image, and runs it without an engine."""
-    [archive] = packages.glob("*-image-amd64.tar")
+def unpack_image(ctx, archive):
+    """Returns the directory with the files of a container image, and its settings."""
     unpacked, root = ctx.dir / "image", ctx.dir / "root"
 
     def unpack(archive, directory):
@@ -82,6 +82,12 @@ def run_image(ctx, packages):
     config = json.loads(blob(manifest["config"]).read_text())["config"]
     [layer] = manifest["layers"]
     unpack(blob(layer), root)
+    return root, config
+
+
+def run_image(ctx, packages):
+    """Runs the container image without an engine."""
+    root, config = unpack_image(ctx, *packages.glob("*-image-amd64.tar"))
     program = ["/usr/sbin/chroot", f"--userspec={config['User']}", root, *config["Entrypoint"]]
     member = ctx.member("image", "-name", "image", "-addr", "{client}", "-peer-addr", "{peer}", data=False)
     member.argv = [*program, *member.argv[1:]]

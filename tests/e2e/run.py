@@ -33,6 +33,8 @@ import checks_addresses  # noqa: F401
 import checks_documented  # noqa: F401
 import checks_package  # noqa: F401
 import checks_runbooks  # noqa: F401
+import checks_edition  # noqa: F401
+import checks_etcd_features  # noqa: F401
 import checks_operator  # noqa: F401
 import checks_faults  # noqa: F401
 import checks_disk  # noqa: F401

@@ -147,7 +147,8 @@ FLAGS = [
     Setup("URL twice", "--advertise-client-urls http://127.0.0.1:{client},http://127.0.0.1:{client}"),
     # etcd resolves every name except "localhost".
     Setup("other name of the own address", "--initial-cluster m0=http://LOCALHOST:{peer}"),
-    Setup("Unix socket too", "--listen-client-urls http://127.0.0.1:{client},unix://socket:0", message="no Unix sockets"),
+    Setup("Unix socket too", "--listen-client-urls http://127.0.0.1:{client},unix://socket:0",
+          probe=lambda member: (member.dir / "socket:0").is_socket()),
     Setup("Unix socket for metrics", "--listen-metrics-urls unix://socket:0", message="no Unix sockets"),
     Setup("variable of another program", env={"ETCD_SNAPSHOT": "/backups/etcd.db"}, message="ETCD_SNAPSHOT has no effect"),
     Setup("origin with its default port", "--cors https://ui.example:443", message="can never match"),

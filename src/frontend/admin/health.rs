@@ -50,9 +50,14 @@ pub(crate) fn health(app: &App, query: Option<&str>) -> Response {
     checks.retain(|(name, _)| !query.is_serializable || !needs_cluster(name));
     let healthy = checks.iter().all(|(_, problem)| problem.is_none());
     let mut body = format!(r#"{{"health":"{healthy}""#);
-    let alarms: Vec<_> = status.alarms.iter().map(|alarm| alarm.name()).collect();
+    let mut alarms: Vec<_> = status.alarms.iter().map(|alarm| alarm.name()).collect();
+    if app.config.is_etcd3 && status.lacks_space() {
+        alarms.insert(0, "NOSPACE");
+    }
     if !alarms.is_empty() {
         _ = write!(body, r#","reason":"ALARM {}""#, alarms.join(" "));
+    } else if app.config.is_etcd3 && healthy {
+        body.push_str(r#","reason":"""#);
     }
     body.push('}');
     if healthy {

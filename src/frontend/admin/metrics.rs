@@ -26,6 +26,7 @@ pub(crate) fn handle(app: &App) -> Response {
     operations(&mut metrics, &app.counters);
     requests(&mut metrics, &app.counters);
     app.counters.calls.write_metrics(&mut metrics);
+    health_checks(&mut metrics, &app.counters);
     peers(&mut metrics, &app.member.traffic());
     process(&mut metrics, app);
     certificates(&mut metrics, &app.config.tls_ports);
@@ -83,6 +84,17 @@ fn requests(metrics: &mut Metrics, counters: &Counters) {
     );
 }
 
+fn health_checks(metrics: &mut Metrics, counters: &Counters) {
+    let routes = counters.routes();
+    let count = |succeeded: bool| {
+        let checks =
+            routes.iter().filter(|((route, status), _)| *route == "/health" && (*status == 200) == succeeded);
+        checks.map(|(_, count)| count).sum::<u64>() as f64
+    };
+    metrics.counter("etcd_server_health_success", "Health checks that succeeded.", count(true));
+    metrics.counter("etcd_server_health_failures", "Health checks that failed.", count(false));
+}
+
 fn member(metrics: &mut Metrics, app: &App) {
     let status = app.member.status();
     let state = app.member.summary();
@@ -126,6 +138,17 @@ fn member(metrics: &mut Metrics, app: &App) {
     );
     let id = format!("{:x}", status.id);
     metrics.gauges("etcd_server_id", "Id of this member.", [(vec![("server_id", id)], 1.0)]);
+    let claimed = app.config.v3_version();
+    metrics.gauges(
+        "etcd_server_version",
+        "Version of etcd that the v3 API reports.",
+        [(vec![("server_version", claimed.server.to_owned())], 1.0)],
+    );
+    metrics.gauges(
+        "etcd_cluster_version",
+        "The same without the patch number.",
+        [(vec![("cluster_version", claimed.cluster.trim_end_matches(".0").to_owned())], 1.0)],
+    );
     let version = env!("CARGO_PKG_VERSION").to_owned();
     metrics.gauges(
         "quorate_version",

@@ -5,11 +5,11 @@ use crate::discovery::redact;
 use crate::frontend::http::compat::json;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
-use crate::frontend::shared::config::V3_VERSION;
+use crate::frontend::shared::config::EtcdVersion;
 use crate::frontend::shared::readiness::state;
 use bytes::BytesMut;
 use hyper::StatusCode;
-use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, USER_AGENT, VARY};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderValue, SERVER, USER_AGENT, VARY};
 use std::fmt::Write as _;
 
 /// Clients that refuse to use v3 with an older version, but never choose their API by it: Patroni and APISIX.
@@ -21,7 +21,7 @@ const V3_AGENTS: [&str; 2] = ["Patroni/", "LuaSocket"];
 /// last version that has only the v2 API. It is the default, because a client that changes its API
 /// may look for its data under other keys.
 ///
-/// The version of Quorate must not be in this response: some clients search the whole text for a
+/// The version of Quorate must not be in the body: some clients search the whole text for a
 /// version. For example, registrator takes each server for etcd 0.4 whose response contains `0.4`.
 pub(crate) fn version(app: &App, headers: &HeaderMap) -> Response {
     let agent = headers.get(USER_AGENT).map(HeaderValue::as_bytes).unwrap_or_default();
@@ -29,9 +29,15 @@ pub(crate) fn version(app: &App, headers: &HeaderMap) -> Response {
     // The version is 0 while this member starts.
     let is_for_agent = needs_v3 && cfg!(feature = "v3") && app.member.summary().enabled_version != 1;
     let says_v3 = is_for_agent || app.config.report_v3 || !app.config.enable_v2;
-    let (server, cluster) = if says_v3 { (V3_VERSION, "3.5.0") } else { ("2.3.8", "2.3.0") };
-    let body = format!(r#"{{"etcdserver":"{server}","etcdcluster":"{cluster}"}}"#);
+    let EtcdVersion { server, cluster } = if says_v3 { app.config.v3_version() } else { EtcdVersion::V2 };
+    let storage =
+        if says_v3 && app.config.is_etcd3 { format!(r#","storage":"{cluster}""#) } else { String::new() };
+    let body = format!(r#"{{"etcdserver":"{server}","etcdcluster":"{cluster}"{storage}}}"#);
     let mut response = response::json(StatusCode::OK, body.into());
+    if app.config.is_etcd3 {
+        let name = HeaderValue::from_static(concat!("quorate/", env!("CARGO_PKG_VERSION")));
+        response.headers_mut().insert(SERVER, name);
+    }
     if is_for_agent {
         response.headers_mut().insert(VARY, HeaderValue::from_static("User-Agent"));
     }

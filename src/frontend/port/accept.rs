@@ -11,11 +11,13 @@ use crate::member::Handle;
 use crate::tls::Listener;
 use rustix::process::{Resource, getrlimit};
 use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::OwnedFd;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, UnixListener};
 use tokio::sync::watch;
 
 /// File descriptors that clients cannot use. They are for files and for connections with other
@@ -35,6 +37,39 @@ pub fn serve(
     config: ServeConfig,
     shutdown: impl Future<Output = ()>,
 ) -> impl Future<Output = ()> {
+    serve_with_sockets(listeners, Vec::new(), member, config, shutdown)
+}
+
+/// Where clients connect.
+enum Source {
+    Tcp(Listener),
+    Unix(UnixListener),
+}
+
+impl Source {
+    /// A Unix socket is served as a `TcpStream`, which uses the same system calls. So the types and the
+    /// futures of a connection exist only once. Its client counts as one on the loopback interface.
+    async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        match self {
+            Self::Tcp(listener) => listener.socket.accept().await,
+            Self::Unix(listener) => {
+                let socket = OwnedFd::from(listener.accept().await?.0.into_std()?);
+                Ok((TcpStream::from_std(socket.into())?, (Ipv4Addr::LOCALHOST, 0).into()))
+            }
+        }
+    }
+}
+
+/// Like [`serve`], also on Unix sockets.
+pub(crate) fn serve_with_sockets(
+    listeners: Vec<Listener>,
+    sockets: Vec<UnixListener>,
+    member: Handle,
+    config: ServeConfig,
+    shutdown: impl Future<Output = ()>,
+) -> impl Future<Output = ()> {
+    let listeners: Vec<_> =
+        listeners.into_iter().map(Source::Tcp).chain(sockets.into_iter().map(Source::Unix)).collect();
     let grace = config.shutdown_grace;
     let connections = connections_max(&config);
     let per_address = config.max_connections_per_address.unwrap_or(connections);
@@ -79,21 +114,25 @@ fn connections_max(config: &ServeConfig) -> u32 {
 
 /// Accepts connections in an endless loop.
 async fn accept(
-    listener: &Listener,
+    listener: &Source,
     app: &Arc<App>,
     places: &Arc<Places>,
     server: &watch::Receiver<ServerState>,
     core: Option<&CoreRuntime>,
 ) {
     let log_limit = LogLimit::new(1);
-    let is_in = |addresses: &[_]| listener.socket.local_addr().is_ok_and(|own| addresses.contains(&own));
+    let (own, tls) = match listener {
+        Source::Tcp(listener) => (listener.socket.local_addr().ok(), listener.tls.clone()),
+        Source::Unix(_) => (None, None),
+    };
+    let is_in = |addresses: &[_]| own.is_some_and(|own| addresses.contains(&own));
     let is_monitor = is_in(&app.config.metrics_addresses);
     let is_tls_optional = is_in(&app.config.optional_tls_addresses);
     let own_places =
         is_monitor.then(|| Arc::new(Places::new(MONITORS_MAX, MONITORS_MAX, app.config.header_timeout)));
     let places = own_places.as_ref().unwrap_or(places);
     loop {
-        let (socket, address) = match listener.socket.accept().await {
+        let (socket, address) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 pause_after(&error).await;
@@ -103,8 +142,7 @@ async fn accept(
         match places.take(address.ip()) {
             Ok(place) => {
                 let (app, server) = (Arc::clone(app), server.clone());
-                let client =
-                    (socket, Client { is_monitor, ..Client::plain(address.ip()) }, listener.tls.clone());
+                let client = (socket, Client { is_monitor, ..Client::plain(address.ip()) }, tls.clone());
                 let connection =
                     |affinity| connection::serve(client, is_tls_optional, app, place, server, affinity);
                 match core {
@@ -116,7 +154,7 @@ async fn accept(
                 if log_limit.allows() {
                     tracing::warn!(%address, ?full, "refused a client, because there are too many connections");
                 }
-                if listener.tls.is_none() {
+                if tls.is_none() {
                     reject(&socket); // a client with TLS cannot read a plain response
                 }
             }

@@ -23,14 +23,16 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::{Client, ConnectionState, ServerState};
 use crate::frontend::shared::statistics::counters::ConnectionCount;
 use crate::tls::{RemoteCertificate, Socket, TlsPort};
+use hyper::StatusCode;
+use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use rustix::net::sockopt;
+use rustix::net::{AddressFamily, sockopt};
 use std::convert::Infallible;
 use std::io;
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
@@ -126,6 +128,14 @@ async fn serve_requests(
                 // With TLS, a part of the response may still be in a buffer.
                 let Some(Ok(())) = unless_aborted(stream.flush(), &mut server).await else { return };
             }
+            Detached::Upgraded(request) => {
+                unless_aborted(
+                    Box::pin(dispatch::serve_upgraded(&app, &request, &mut stream, &state)),
+                    &mut server,
+                )
+                .await;
+                is_last = true;
+            }
             Detached::Watching { watch, closes } => {
                 let _in_flight = state.begin_request();
                 state.begin_watch();
@@ -161,6 +171,8 @@ enum Detached {
     Closed,
     /// Waiting for the next request.
     Idle,
+    /// The response to this request has switched the protocol.
+    Upgraded(Box<Parts>),
     Watching {
         watch: Box<dyn Events>,
         /// Whether this is the last response of the connection.
@@ -177,6 +189,8 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
 ) -> Detached {
     stream.reset_buffers();
     let slot = WatchSlot::default();
+    let upgrade = Mutex::new(None);
+    let upgrade = || upgrade.lock().unwrap_or_else(PoisonError::into_inner);
     let service = service_fn(|request| {
         let in_flight = state.begin_request();
         let slot = slot.for_request(&request);
@@ -186,6 +200,9 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
         Box::pin(async move {
             let response = dispatch::respond(app, &mut request, state).await;
             state.set_is_handling(false);
+            if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                *upgrade() = Some(Box::new(request.into_parts().0));
+            }
             Ok::<_, Infallible>(response.map(|content| ResponseBody::new(content, in_flight, slot)))
         })
     });
@@ -213,6 +230,7 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
         tokio::select! {
             step = step => match step {
                 Ok(detached) => break detached,
+                Err(Ok(())) if upgrade().is_some() => break Detached::Idle,
                 Err(result) => {
                     if let Err(error) = result {
                         tracing::debug!(%error, "a connection failed");
@@ -234,7 +252,7 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
     };
     let parts = connection.into_parts();
     parts.io.into_inner().unread(&parts.read_buf);
-    detached
+    upgrade().take().map_or(detached, Detached::Upgraded)
 }
 
 /// Returns the result of `work`, or `None` if the server aborts its connections first.
@@ -261,7 +279,10 @@ fn configure(socket: &TcpStream) -> io::Result<()> {
     const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
     const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
     const KEEPALIVE_PROBES: u32 = 4;
-    socket.set_nodelay(true)?;
+    if let Err(error) = socket.set_nodelay(true) {
+        // A Unix socket needs none of the options.
+        return if sockopt::socket_domain(socket)? == AddressFamily::UNIX { Ok(()) } else { Err(error) };
+    }
     sockopt::set_socket_keepalive(socket, true)?;
     sockopt::set_tcp_keepidle(socket, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL)?;

@@ -25,10 +25,12 @@ use crate::member::BackendError;
 use crate::member::long_work::Work;
 use crate::store::Key;
 use hyper::body::Body as _;
-use hyper::header::CONNECTION;
+use hyper::header::{CONNECTION, UPGRADE};
+use hyper::http::request::Parts;
 use hyper::{Method, Request, StatusCode};
 use std::sync::Arc;
 use std::time::Instant;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::Status;
 
 /// Responds to one request, and logs it if the level of the target `access` is `debug`.
@@ -82,7 +84,9 @@ async fn respond_to(
         if is_open(app, &route, connection) { Ok(route) } else { Err(Rejection::NotFound) }
     });
     let only_reads = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
-    let changes = !only_reads || matches!(route, Ok(Route::NewToken));
+    // Every web page may open a WebSocket, and read from it.
+    let is_upgrade = matches!(route, Ok(Route::Gateway)) && request.headers().contains_key(UPGRADE);
+    let changes = !only_reads || is_upgrade || matches!(route, Ok(Route::NewToken));
     if let Some(refusal) = cross_site::refuse(app, request, changes) {
         return refusal;
     }
@@ -180,6 +184,18 @@ pub(super) async fn respond_to_call(
     return v3::grpc::respond(app, request, connection).await;
     #[cfg(not(feature = "v3"))]
     Status::unimplemented("this program has no v3 API").into_http()
+}
+
+/// Serves a connection that has become a WebSocket.
+#[cfg_attr(not(feature = "v3"), allow(unused_variables, clippy::unused_async, reason = "only v3 has them"))]
+pub(super) async fn serve_upgraded(
+    app: &Arc<App>,
+    request: &Parts,
+    stream: impl AsyncRead + AsyncWrite,
+    connection: &ConnectionState,
+) {
+    #[cfg(feature = "v3")]
+    v3::gateway::websocket::serve(app, request, stream, connection).await;
 }
 
 /// Whether the configuration offers this route on the port of this connection.

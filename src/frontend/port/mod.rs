@@ -19,3 +19,4 @@ mod rights;
 pub(super) mod stream;
 
 pub use accept::serve;
+pub(crate) use accept::serve_with_sockets;

@@ -78,8 +78,9 @@ pub(crate) async fn check(
     connection: &ConnectionState,
 ) -> Result<Route, Rejection> {
     let requirement = requirement(&route);
-    // The operator has opened a port for metrics so that they need no credentials.
-    if connection.is_monitor() || matches!(requirement, Requirement::Nothing | Requirement::Key) {
+    // The operator has opened a port for metrics so that they need no credentials. In etcd 3, they never do.
+    let is_open = connection.is_monitor() || app.config.is_etcd3 && matches!(route, Route::Metrics);
+    if is_open || matches!(requirement, Requirement::Nothing | Requirement::Key) {
         return Ok(route);
     }
     let auth = if needs_newest_rights(&route, request.method(), request.uri().query()) {

@@ -80,7 +80,7 @@ impl App {
             write_turns: WriteTurns::new(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             passwords: Passwords::new(),
-            logins: Logins::new(config.auth_token_ttl),
+            logins: Logins::new(config.auth_token_ttl, config.jwt.clone()),
             auth_source: Arc::new(move |revision| auth_backend.auth_if_changed(revision)),
             new_tokens: NewTokens::default(),
             granted: Granted::default(),

@@ -1,13 +1,29 @@
 //! Limits and timeouts of the server.
 
+use super::access::jwt::Jwt;
 use crate::tls::{TlsFiles, TlsPort};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 
-/// The version of etcd that the v3 API claims to be. kubeadm accepts no older one.
-pub(crate) const V3_VERSION: &str = "3.5.24";
+/// The version of etcd that a member claims to be.
+#[derive(Clone, Copy, Debug)]
+pub struct EtcdVersion {
+    /// The version of the program.
+    pub server: &'static str,
+    /// The version of the cluster and of its storage, which has no patch number.
+    pub cluster: &'static str,
+}
+
+impl EtcdVersion {
+    /// The last one that has only the v2 API.
+    pub(crate) const V2: Self = Self { server: "2.3.8", cluster: "2.3.0" };
+    /// kubeadm accepts no older one.
+    const V3: Self = Self { server: "3.5.24", cluster: "3.5.0" };
+    /// That of the edition for etcd 3. The tests compare the v3 API with it.
+    pub const EDITION: Self = Self { server: "3.7.5", cluster: "3.7.0" };
+}
 
 /// Settings of the HTTP server.
 #[derive(Clone, Debug)]
@@ -62,8 +78,13 @@ pub struct ServeConfig {
     pub enable_v2: bool,
     /// Whether `/version` names an etcd 3 to all clients. Some choose their API by it.
     pub report_v3: bool,
+    /// Whether this is the edition for etcd 3. It has etcd's version, and etcd's rules for who may read
+    /// the metrics, the members and the alarms.
+    pub is_etcd3: bool,
     /// How long a token of the v3 API is valid after its last use.
     pub auth_token_ttl: Duration,
+    /// The keys for signed tokens. Their lifetime replaces `auth_token_ttl`.
+    pub jwt: Option<Arc<Jwt>>,
     /// Maximum number of calls at the same time on one connection with HTTP/2.
     pub max_streams: u32,
     /// How often a client with HTTP/2 gets a ping. At least a second is used, and zero means never.
@@ -91,6 +112,13 @@ pub struct ServeConfig {
     pub core_runtime: Option<Handle>,
 }
 
+impl ServeConfig {
+    /// The version that clients of the v3 API see.
+    pub(crate) fn v3_version(&self) -> EtcdVersion {
+        if self.is_etcd3 { EtcdVersion::EDITION } else { EtcdVersion::V3 }
+    }
+}
+
 impl Default for ServeConfig {
     fn default() -> Self {
         Self {
@@ -114,7 +142,9 @@ impl Default for ServeConfig {
             auth_guest: false,
             enable_v2: true,
             report_v3: false,
+            is_etcd3: false,
             auth_token_ttl: Duration::from_secs(300),
+            jwt: None,
             max_streams: 10_000,
             ping_interval: Duration::from_secs(2 * 3600), // the defaults of etcd
             ping_timeout: Duration::from_secs(20),

@@ -66,4 +66,5 @@ pub(crate) struct Settings {
     /// The heartbeat interval.
     pub tick: Duration,
     pub checkpoints: CheckpointPlan,
+    pub retention: Option<super::short_history::Retention>,
 }

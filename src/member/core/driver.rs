@@ -57,9 +57,10 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new(replica: Replica, context: DriverContext, settings: Settings) -> Self {
-        let Settings { tick, checkpoints: checkpoint_plan } = settings;
+        let Settings { tick, checkpoints: checkpoint_plan, retention } = settings;
+        context.stats.count_from(&replica.state().store);
         Self {
-            short_history: ShortHistory::new(&replica.state().store),
+            short_history: ShortHistory::new(&replica.state().store, retention),
             replica,
             waiters: Waiters::new(Arc::clone(&context.stats)),
             context,
@@ -115,7 +116,7 @@ impl Driver {
                 self.replica.step(now, Input::Tick);
                 self.save_cluster_time(now);
                 self.context.stats.update(&self.replica);
-                self.short_history.check(&self.replica.state().store);
+                self.short_history.check(&self.replica.state().store, self.replica.state().time);
                 self.diagnosis.check(now, &self.replica, &self.context.peers);
                 if self.replica.has_lost_leader() {
                     self.waiters.fail_impatient_reads();

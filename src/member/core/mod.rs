@@ -13,7 +13,7 @@ pub(crate) mod input;
 pub(crate) mod published;
 pub(crate) mod publisher;
 pub(crate) mod request_queue;
-mod short_history;
+pub(crate) mod short_history;
 pub(crate) mod slow_requests;
 pub(crate) mod thread;
 pub(crate) mod view;

@@ -69,6 +69,11 @@ impl Handle {
         }
     }
 
+    /// Returns this member's limit of the memory for keys, in bytes, if it has one.
+    pub fn quota_bytes(&self) -> Option<u64> {
+        self.running().ok().map(|running| running.stats.quota_bytes).filter(|bytes| *bytes > 0)
+    }
+
     /// Returns statistics of the messages exchanged with the other members.
     pub fn traffic(&self) -> Traffic {
         self.running().map(|running| running.peers.traffic()).unwrap_or_default()

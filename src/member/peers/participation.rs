@@ -84,6 +84,8 @@ pub(crate) fn on_change(
             context.peers.set_peers(BTreeMap::new());
             tracing::error!(
                 answers,
+                // The words of etcd, for which Bitnami's scripts wait.
+                error = "the member has been permanently removed from the cluster",
                 "this member was removed from its cluster, and stops. To let this machine join again, add it \
                  with `etcdctl member add`, and start it with an empty data directory and \
                  -initial-cluster-state existing"

@@ -20,10 +20,11 @@ mod warnings;
 
 pub use crate::url::{HttpUrl, UrlError};
 #[cfg(feature = "server")]
-pub use cli::{Invocation, ReadFile, UsageError, command, parse, read_text};
+pub use cli::{Invocation, ReadFile, UsageError, command, parse, parse_as_etcd3, read_text};
 pub(super) use port::Port;
 
 use crate::frontend::ServeConfig;
+use crate::member::core::short_history::Retention;
 use crate::tls::{AllowedNames, TlsFiles, TlsProtocol};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -192,6 +193,16 @@ pub struct Config {
     /// Whether the start fails if there are warnings about the settings, the TLS files or the data
     /// directory.
     pub strict_config: bool,
+    /// Whether this is the edition for etcd 3, see `deploy/etcd3.md`.
+    pub(crate) is_etcd3: bool,
+    /// The URLs with `unix:` on which to listen for clients.
+    pub(crate) listen_client_sockets: Vec<String>,
+    /// Those to announce if `advertise_client_urls` is empty.
+    pub(crate) advertise_client_sockets: Vec<String>,
+    /// The options of `-auth-token jwt`.
+    pub(crate) jwt_options: Option<String>,
+    /// The history that the operator expects. The member warns if it keeps less.
+    pub(crate) retention: Option<Retention>,
 }
 
 impl Default for Config {
@@ -262,6 +273,11 @@ impl Default for Config {
             log_json: false,
             log_outputs: vec!["stderr".to_owned()],
             strict_config: false,
+            is_etcd3: false,
+            listen_client_sockets: Vec::new(),
+            advertise_client_sockets: Vec::new(),
+            jwt_options: None,
+            retention: None,
         }
     }
 }
@@ -330,10 +346,35 @@ pub enum Bootstrap {
 pub struct ConfigError(pub(crate) String);
 
 impl Config {
+    /// The defaults of the edition for etcd 3.
+    #[cfg(feature = "server")]
+    fn etcd3() -> Self {
+        let (client, peer) = (HttpUrl::new("localhost", 2379), HttpUrl::new("localhost", 2380));
+        Self {
+            listen_client_urls: vec![client.clone()],
+            advertise_client_urls: vec![client],
+            listen_peer_urls: vec![peer.clone()],
+            initial_advertise_peer_urls: vec![peer],
+            report_v3: true,
+            log_json: true,
+            is_etcd3: true,
+            ..Self::default()
+        }
+    }
+
     /// The data directory, or its default.
     #[must_use]
     pub fn data_dir(&self) -> PathBuf {
         self.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("{}.etcd", self.name)))
+    }
+
+    /// The client URLs for the list of members. It has Unix sockets only if there is nothing else, because
+    /// clients on other machines would try them.
+    pub(super) fn announced_client_urls(&self) -> Vec<String> {
+        if self.advertise_client_urls.is_empty() {
+            return self.advertise_client_sockets.clone();
+        }
+        self.advertise_client_urls.iter().map(ToString::to_string).collect()
     }
 
     /// Time after which a request of a client fails. It is long enough for two elections.

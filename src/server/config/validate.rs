@@ -29,16 +29,20 @@ impl Config {
 
     fn check(&self) -> Result<(), String> {
         check_name(&self.name)?;
-        for (flag, urls) in
-            [("listen-client-urls", &self.listen_client_urls), ("listen-peer-urls", &self.listen_peer_urls)]
-        {
-            check_urls(flag, urls)?;
+        for (flag, urls, sockets) in [
+            ("listen-client-urls", &self.listen_client_urls, &self.listen_client_sockets[..]),
+            ("listen-peer-urls", &self.listen_peer_urls, &[]),
+            ("advertise-client-urls", &self.advertise_client_urls, &self.advertise_client_sockets),
+            ("initial-advertise-peer-urls", &self.initial_advertise_peer_urls, &[]),
+        ] {
+            if !urls.is_empty() || sockets.is_empty() {
+                check_urls(flag, urls)?;
+            }
         }
         for (flag, urls, listen) in [
             ("advertise-client-urls", &self.advertise_client_urls, &self.listen_client_urls),
             ("initial-advertise-peer-urls", &self.initial_advertise_peer_urls, &self.listen_peer_urls),
         ] {
-            check_urls(flag, urls)?;
             // The system chooses a port for a URL with port 0 on which the member listens.
             check_dialable(flag, urls.iter().filter(|url| url.host().is_empty() || !listen.contains(url)))?;
         }

@@ -173,6 +173,8 @@ async fn follow(
                 ready?;
                 is_ready = true;
                 tracing::info!("ready: the cluster has a leader and knows this member");
+                // The words of etcd, for which Testcontainers, pifpaf and Bitnami's scripts wait.
+                tracing::info!("ready to serve client requests");
             }
             ended = server.ended() => return ended,
             _ = status_due.tick() => {}

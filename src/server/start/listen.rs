@@ -5,8 +5,9 @@ use crate::server::config::HttpUrl;
 use crate::tls::{Listener, TlsPort};
 use std::io;
 use std::net::SocketAddr;
+use std::os::unix::fs::FileTypeExt as _;
 use std::sync::Arc;
-use tokio::net::{TcpListener, TcpSocket, lookup_host};
+use tokio::net::{TcpListener, TcpSocket, UnixListener, UnixStream, lookup_host};
 
 /// Maximum length of the accept queue. The kernel limits it to `net.core.somaxconn`. When a member
 /// fails, all of its watchers connect to the others at once, and a client whose SYN is dropped
@@ -50,6 +51,36 @@ pub(crate) async fn listen(
         }
     }
     Ok(listeners)
+}
+
+/// Listens for clients on URLs with `unix:`. If there are other listeners, a failure only causes a
+/// warning, because released versions ignore these URLs.
+pub(crate) async fn listen_on_sockets(
+    urls: &[String],
+    has_others: bool,
+) -> Result<Vec<UnixListener>, StartError> {
+    let mut listeners = Vec::new();
+    for url in urls {
+        let path = url.strip_prefix("unix://").or_else(|| url.strip_prefix("unix:")).unwrap_or(url);
+        match bind_socket(path).await {
+            Ok(listener) => listeners.push(listener),
+            Err(error) if has_others => tracing::warn!("cannot listen for clients on {url}: {error}"),
+            Err(source) => return Err(StartError::Listen { address: url.clone(), what: "clients", source }),
+        }
+    }
+    Ok(listeners)
+}
+
+/// Replaces the socket of a process that has ended, but no other file.
+async fn bind_socket(path: &str) -> io::Result<UnixListener> {
+    if std::fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket())
+        && UnixStream::connect(path)
+            .await
+            .is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
+    {
+        std::fs::remove_file(path)?;
+    }
+    UnixListener::bind(path)
 }
 
 /// Listens on the first available address of a host name.

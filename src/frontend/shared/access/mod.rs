@@ -34,6 +34,7 @@
 
 mod caller;
 pub(crate) mod credentials;
+pub(crate) mod jwt;
 pub(crate) mod passwords;
 mod root;
 pub(crate) mod tokens;

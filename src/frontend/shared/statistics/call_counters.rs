@@ -1,6 +1,6 @@
 //! Counters of the calls of the v3 API, with the names and labels of etcd's metrics.
 
-use crate::member::{Durations, Labels, Metrics};
+use crate::member::{DurationCounts, Durations, Labels, Metrics};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -47,7 +47,8 @@ pub(super) struct MethodCounters {
     pub(super) received_bytes: AtomicU64,
     pub(super) sent: AtomicU64,
     pub(super) sent_bytes: AtomicU64,
-    pub(super) durations: Durations,
+    pub(super) succeeded: Durations,
+    pub(super) failed: Durations,
 }
 
 impl MethodCounters {
@@ -126,12 +127,52 @@ impl CallCounters {
             "Calls of the v3 API that have ended, by status.",
             handled,
         );
-        let durations = methods.values().map(|method| (method.labels(), method.durations.counts()));
+        let durations =
+            methods.values().map(|method| (method.labels(), sum([&method.succeeded, &method.failed])));
         metrics.histograms(
             "grpc_server_handling_seconds",
             "Duration of calls of the v3 API.",
             Durations::FIRST_BOUND,
             durations,
         );
+        write_totals(metrics, &methods.values().map(Arc::as_ref).collect::<Vec<_>>());
     }
+}
+
+/// Writes the metrics that combine several methods.
+fn write_totals(metrics: &mut Metrics, methods: &[&MethodCounters]) {
+    let started = |is_counted: &dyn Fn(&MethodCounters) -> bool| {
+        let counted = methods.iter().filter(|method| is_counted(method));
+        counted.map(|method| method.started.load(Ordering::Relaxed)).sum::<u64>() as f64
+    };
+    let by_type = [("unary", true), ("stream", false)].map(|(name, is_unary)| {
+        (vec![("type", name.to_owned())], started(&|method| (method.kind == CallType::Unary) == is_unary))
+    });
+    metrics.counters(
+        "etcd_server_client_requests_total",
+        "Calls of the v3 API that have begun, by type.",
+        by_type,
+    );
+    let is_range = |method: &MethodCounters| method.path.starts_with("/etcdserverpb.KV/Range");
+    metrics.counter("etcd_mvcc_range_total", "Calls of Range and RangeStream.", started(&is_range));
+    let ranges = || methods.iter().filter(|method| is_range(method));
+    let durations = [
+        ("true", sum(ranges().map(|method| &method.succeeded))),
+        ("false", sum(ranges().map(|method| &method.failed))),
+    ];
+    metrics.histograms(
+        "etcd_server_range_duration_seconds",
+        "Duration of calls of Range and RangeStream.",
+        Durations::FIRST_BOUND,
+        durations.map(|(success, counts)| (vec![("success", success.to_owned())], counts)),
+    );
+}
+
+fn sum<'a>(parts: impl IntoIterator<Item = &'a Durations>) -> DurationCounts {
+    let mut total = Durations::default().counts();
+    for part in parts.into_iter().map(Durations::counts) {
+        total.sum += part.sum;
+        total.buckets.iter_mut().zip(part.buckets).for_each(|(bucket, count)| *bucket += count);
+    }
+    total
 }

@@ -65,7 +65,9 @@ impl Drop for ObservedCall {
     fn drop(&mut self) {
         let (code, took) = (*self.code.get().unwrap_or(&Code::Cancelled) as usize, self.started.elapsed());
         self.counters.handled[code].fetch_add(1, Ordering::Relaxed);
-        self.counters.durations.record(took);
+        let durations =
+            if code == Code::Ok as usize { &self.counters.succeeded } else { &self.counters.failed };
+        durations.record(took);
         let request = self.number.and_then(|number| self.activity.end_call(number));
         tracing::debug!(
             target: "access",

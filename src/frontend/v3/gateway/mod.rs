@@ -1,6 +1,7 @@
-//! The JSON gateway: each method as a POST.
+//! The JSON gateway: each method as a POST, or through a [`websocket`].
 
 mod paths;
+pub(crate) mod websocket;
 
 use super::error::{self, Result};
 use super::invoke::{Responses, invoke};
@@ -32,17 +33,17 @@ pub(crate) async fn respond(
     request: &mut Request<Incoming>,
     connection: &ConnectionState,
 ) -> Response {
-    let path = paths::method(request.uri().path());
-    let Some((method, descriptor)) = path.and_then(|path| methods::find(path).zip(json::describe(path)))
-    else {
+    let Some((method, descriptor)) = find(request.uri().path()) else {
         return failure(&Status::not_found("Not Found"));
     };
+    if websocket::is_requested(request) {
+        return websocket::accept(request.headers());
+    }
     if request.method() != hyper::Method::POST {
         return response::not_routed(Rejection::MethodNotAllowed("POST"), request.method());
     }
-    // Base64 needs four bytes for three.
-    let limit = validate::message_bytes_max(&app.config) / 3 * 4;
-    let requests = match request_body::read_in_turn(app, request, limit, connection.id()).await {
+    let requests = match request_body::read_in_turn(app, request, body_bytes_max(app), connection.id()).await
+    {
         Ok(body) => parse(app, connection, descriptor.clone(), body).await,
         Err(error) => return error.finish(failure(&unread_body(error))),
     };
@@ -60,6 +61,15 @@ pub(crate) async fn respond(
         }
         Err(status) => failure(&status),
     }
+}
+
+fn find(path: &str) -> Option<(Method, MethodDescriptor)> {
+    paths::method(path).and_then(|path| methods::find(path).zip(json::describe(path)))
+}
+
+/// Base64 needs four bytes for three.
+fn body_bytes_max(app: &App) -> usize {
+    validate::message_bytes_max(&app.config) / 3 * 4
 }
 
 async fn parse(
@@ -163,8 +173,12 @@ fn unread_body(error: BodyError) -> Status {
 
 /// The response to a failed call. Clients of etcd before 3.6 read `error`, later ones `message`.
 fn failure(status: &Status) -> Response {
+    response::json(http_status(status.code()), error_body(status))
+}
+
+fn error_body(status: &Status) -> Bytes {
     let body = json!({"error": status.message(), "code": status.code() as i32, "message": status.message()});
-    response::json(http_status(status.code()), body.to_string().into())
+    body.to_string().into()
 }
 
 /// The last line of a failed stream, also with the fields of all versions of etcd.

@@ -3,6 +3,7 @@
 //! tonic decodes the requests and encodes the status. The responses bypass its encoder, which copies
 //! each message on the thread of the connection, and keeps the largest buffer of a stream until its end.
 
+mod gzip;
 mod reflection;
 mod requests;
 
@@ -48,11 +49,17 @@ async fn call(
 ) -> Result<Response<Body>> {
     let (head, body) = request.into_parts();
     let method = methods::find(head.uri.path()).ok_or_else(|| unknown_method(head.uri.path()))?;
-    if head.headers.get("grpc-encoding").is_some_and(|encoding| encoding != "identity") {
-        return Err(Status::unimplemented("compressed requests are not supported"));
-    }
+    let encoding = head.headers.get("grpc-encoding").filter(|encoding| *encoding != "identity");
+    let body = match encoding {
+        None => body,
+        Some(encoding) if encoding == "gzip" => gzip::hide_flags(body),
+        Some(_) => return Err(Status::unimplemented("requests can only be compressed with gzip")),
+    };
     let is_stream = matches!(method.kind, CallType::BidiStream);
-    let requests = Requests::new(body, &app.config, &app.client_memory, is_stream).boxed();
+    let mut requests = Requests::new(body, &app.config, &app.client_memory, is_stream).boxed();
+    if encoding.is_some() {
+        requests = gzip::decompress(requests, app, connection, is_stream);
+    }
     let mut responses = invoke(app, &method, &head.headers, connection, Format::Grpc, requests).await?;
     // The head of a stream is sent at once, because some clients wait for it before their first request.
     let first = if method.waits { None } else { responses.try_next().await? };

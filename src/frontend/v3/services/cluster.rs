@@ -1,5 +1,6 @@
 //! The service Cluster. A learner of etcd is a standby: it gets no vote until it is promoted.
 
+use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::gate;
 use crate::frontend::shared::peer_urls;
 use crate::frontend::v3::call::Call;
@@ -56,13 +57,16 @@ pub(super) async fn wait_until(call: &Call, is_done: impl Fn(&Handle) -> bool) -
     tokio::time::timeout(call.app.config.request_timeout, done).await.is_ok()
 }
 
-/// Needs no user, because clients ask for the members before they log in.
+/// Needs a user only in the edition for etcd 3. Some older clients ask for the members before they log in.
 pub(crate) async fn member_list(
     call: Call,
     request: pb::MemberListRequest,
 ) -> Result<pb::MemberListResponse> {
     if request.linearizable {
         call.app.member.read(Consistency::Linearizable).await?;
+    }
+    if call.app.config.is_etcd3 {
+        call.permit(Permit::is_user).await?;
     }
     Ok(pb::MemberListResponse { header: call.header(0), members: members(&call) })
 }

@@ -2,7 +2,6 @@
 
 use super::cluster::wait_until;
 use crate::frontend::shared::access::Permit;
-use crate::frontend::shared::config::V3_VERSION;
 use crate::frontend::shared::gate;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
@@ -17,16 +16,18 @@ use xxhash_rust::xxh3::Xxh3;
 /// The alarms of this member that etcd knows. A disk that is only nearly full is none, because
 /// clients take a member with an alarm for unhealthy.
 fn alarms(status: &member::Status) -> impl Iterator<Item = pb::AlarmType> {
-    let has = |alarm| status.alarms.contains(&alarm);
-    let lacks_space = has(Alarm::WritesRefused) || has(Alarm::Quota) || has(Alarm::DiskFull);
-    lacks_space
+    status
+        .lacks_space()
         .then_some(pb::AlarmType::Nospace)
         .into_iter()
-        .chain(has(Alarm::Corrupt).then_some(pb::AlarmType::Corrupt))
+        .chain(status.alarms.contains(&Alarm::Corrupt).then_some(pb::AlarmType::Corrupt))
 }
 
-/// Lists the alarms for everybody, as `/health` does. They begin and end with their cause.
+/// Lists the alarms, which begin and end with their cause. Only the edition for etcd 3 asks for a user.
 pub(crate) async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<pb::AlarmResponse> {
+    if call.app.config.is_etcd3 {
+        call.permit(Permit::is_user).await?;
+    }
     let status = call.app.member.status();
     let alarms = match request.action() {
         AlarmAction::Get => alarms(&status)
@@ -50,9 +51,12 @@ pub(crate) async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::Statu
         alarms(&status).map(|alarm| format!("memberID:{} alarm:{} ", status.id, alarm.as_str_name()));
     // etcdctl divides by the size.
     let size = summary.memory_bytes.max(1).cast_signed();
+    let version = call.app.config.v3_version();
     Ok(pb::StatusResponse {
         header: call.header(summary.revision),
-        version: V3_VERSION.to_owned(),
+        version: version.server.to_owned(),
+        storage_version: version.cluster.to_owned(),
+        db_size_quota: call.app.member.quota_bytes().map_or(-1, u64::cast_signed),
         db_size: size,
         db_size_in_use: size,
         leader: status.leader,
@@ -61,7 +65,7 @@ pub(crate) async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::Statu
         raft_applied_index: status.applied,
         errors: problems.map(|problem| problem.to_string()).chain(alarms).collect(),
         is_learner: summary.members.get(&status.id).is_some_and(|member| member.learner),
-        ..pb::StatusResponse::default()
+        downgrade_info: Some(pb::DowngradeInfo::default()),
     })
 }
 

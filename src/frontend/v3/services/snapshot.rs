@@ -45,13 +45,14 @@ pub(crate) async fn snapshot(call: Call, _: pb::SnapshotRequest) -> Result<Messa
         );
     }
     let mut header = call.header(view.store.revision());
+    let version = call.app.config.v3_version().cluster;
     let responses = parts.map(move |part| {
         let part = part.map_err(|TooSlow| Status::aborted("the snapshot was read too slowly"))?;
         Ok(pb::SnapshotResponse {
             header: header.take(),
             remaining_bytes: part.remaining,
             blob: part.bytes,
-            version: String::new(),
+            version: version.to_owned(),
         })
     });
     Ok(responses.boxed())

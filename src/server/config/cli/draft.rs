@@ -2,10 +2,13 @@
 //! depend on other settings.
 
 use crate::discovery;
+use crate::member::core::short_history::Retention;
 use crate::server::config::{Config, HttpUrl, InitialMember};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
+
+const NO_SOCKETS: &str = "quorate has no Unix sockets except unix:// in the URLs for clients";
 
 /// The settings that were read so far. Settings that do not depend on others are already in
 /// `config`.
@@ -19,6 +22,10 @@ pub(super) struct Draft {
     pub(super) peer: AddressFlags,
     /// `-listen-client-http-urls`
     pub(super) http_urls: Vec<HttpUrl>,
+    /// `-auto-compaction-retention`
+    pub(super) retention: Option<String>,
+    /// `-auto-compaction-mode revision`
+    pub(super) retains_revisions: bool,
     /// The error for a way to find the cluster that Quorate lacks.
     pub(super) unsupported_discovery: Option<String>,
     pub(super) warnings: Vec<String>,
@@ -86,18 +93,30 @@ impl Draft {
     pub(super) fn tcp_urls(&mut self, text: &str) -> Result<Vec<HttpUrl>, String> {
         let urls = self.without_sockets(text)?;
         if urls.is_empty() {
-            return Err("quorate has no Unix sockets, so use an http:// or https:// URL".to_owned());
+            return Err(format!("{NO_SOCKETS}, so use an http:// or https:// URL"));
         }
         Ok(urls)
+    }
+
+    /// Reads `URL[,URL...]` for clients. Returns the URLs with `unix:` separately.
+    pub(super) fn client_urls(&mut self, text: &str) -> Result<(Vec<HttpUrl>, Vec<String>), String> {
+        let is_socket =
+            |url: &&str| url.strip_prefix("unix:").is_some_and(|path| !path.trim_matches('/').is_empty());
+        let (sockets, others): (Vec<&str>, Vec<&str>) = text.split(',').map(str::trim).partition(is_socket);
+        let (sockets, others) = (BTreeSet::from_iter(sockets), others.join(","));
+        let urls = match (sockets.is_empty(), others.is_empty()) {
+            (true, _) => self.tcp_urls(&others)?,
+            (false, true) => Vec::new(),
+            (false, false) => self.without_sockets(&others)?,
+        };
+        Ok((urls, sockets.into_iter().map(str::to_owned).collect()))
     }
 
     /// Reads `URL[,URL...]`, and skips Unix sockets with a warning.
     pub(super) fn without_sockets(&mut self, text: &str) -> Result<Vec<HttpUrl>, String> {
         let is_socket = |url: &&str| url.starts_with("unix:") || url.starts_with("unixs:");
         let (sockets, others): (Vec<&str>, Vec<&str>) = text.split(',').map(str::trim).partition(is_socket);
-        let warning = |url| {
-            format!("{url} has no effect, because quorate has no Unix sockets: use http:// or https://")
-        };
+        let warning = |url| format!("{url} has no effect, because {NO_SOCKETS}: use http:// or https://");
         self.warnings.extend(sockets.into_iter().map(warning));
         if others.is_empty() { Ok(Vec::new()) } else { urls(&others.join(",")) }
     }
@@ -115,11 +134,13 @@ impl Draft {
         if config.initial_cluster.iter().any(|member| member.name == *name && member.peer_urls == of_etcd) {
             config.listen_peer_urls = of_etcd.into();
         }
+        // In etcd 3, a certificate does not change the default URLs.
+        let is_etcd3 = config.is_etcd3;
         if config.peer_tls.cert.is_some() || config.peer_auto_tls {
-            self.peer.use_https(&mut config.listen_peer_urls);
+            self.peer.use_https(if is_etcd3 { &mut [] } else { &mut config.listen_peer_urls });
         }
         if config.client_tls.cert.is_some() || config.auto_tls {
-            self.client.use_https(&mut config.listen_client_urls);
+            self.client.use_https(if is_etcd3 { &mut [] } else { &mut config.listen_client_urls });
         }
         let peer = self.peer.resolve(&PEER, &config.listen_peer_urls, "127.0.0.1", &mut self.warnings);
         config.peer_listen_fallback = peer.fallback;
@@ -130,6 +151,20 @@ impl Draft {
         config.client_listen_fallback = client.fallback;
         (config.listen_client_urls, config.advertise_client_urls) = (client.listen, client.advertise);
         config.listen_client_urls.append(&mut self.http_urls);
+        if config.advertise_client_sockets.is_empty() {
+            config.advertise_client_sockets.clone_from(&config.listen_client_sockets);
+        }
+        if is_etcd3 {
+            prefer_ipv4(&mut config.listen_client_urls);
+            prefer_ipv4(&mut config.listen_peer_urls);
+        }
+        config.retention = self.retention.and_then(|text| {
+            let read = retention(&text, self.retains_revisions);
+            read.map_err(|error| {
+                self.warnings.push(format!("-auto-compaction-retention is ignored: {error}"));
+            })
+            .ok()?
+        });
         match (self.name, config.discovery.is_some()) {
             (Some(name), _) => config.name = name,
             (None, true) => config.name = default_name(&config.initial_advertise_peer_urls),
@@ -207,6 +242,27 @@ fn listen_for(addr: &HttpUrl, serves_loopback: bool) -> Vec<HttpUrl> {
             vec![addr.clone(), addr.with_host("127.0.0.1")]
         }
         Some(_) => vec![addr.clone()],
+    }
+}
+
+/// Replaces `localhost` with 127.0.0.1, where etcd listens and `etcdctl` connects. The system may
+/// prefer `::1`. A URL with port 0 must stay equal to the advertised one.
+fn prefer_ipv4(listen: &mut Vec<HttpUrl>) {
+    for url in listen.iter_mut().filter(|url| url.host() == "localhost" && url.port() != 0) {
+        *url = url.with_host("127.0.0.1");
+    }
+    let mut seen = BTreeSet::new();
+    listen.retain(|url| seen.insert(url.clone()));
+}
+
+/// Reads `-auto-compaction-retention`: a number of revisions or hours, or a duration. 0 asks for nothing.
+fn retention(text: &str, in_revisions: bool) -> Result<Option<Retention>, &'static str> {
+    let time = |time: Duration| (!time.is_zero()).then_some(Retention::Time(time));
+    match text.parse::<u32>() {
+        Ok(count) if in_revisions => Ok((count > 0).then_some(Retention::Revisions(count))),
+        Ok(hours) => Ok(time(Duration::from_secs(3600) * hours)),
+        Err(_) if in_revisions => Err("use a number of revisions"),
+        Err(_) => crate::text::parse_duration(text).map(time).ok_or("use a time such as 30m"),
     }
 }
 

@@ -34,6 +34,8 @@ pub enum Invocation {
     Import(Vec<String>),
     /// Create the data directory of this member from a backup.
     Restore(PathBuf, Box<Config>),
+    /// Write the launchers of the edition for etcd 3 into this directory.
+    Launchers(PathBuf),
     /// Print this text.
     Help(String),
     /// Print the version.
@@ -60,7 +62,7 @@ where
     E: IntoIterator<Item = (String, String)>,
 {
     let args: Vec<String> = args.into_iter().collect();
-    let inputs = Inputs { env: env.into_iter().collect(), read_file };
+    let inputs = Inputs { env: env.into_iter().collect(), read_file, defaults: Config::default() };
     match args.split_first() {
         Some((word, rest)) if word == "restore" => inputs.restore(rest),
         Some((word, rest)) if word == "config" => inputs.show_config(rest),
@@ -70,12 +72,29 @@ where
     .map_err(UsageError)
 }
 
+/// Like [`parse`], for the program `etcd` of the edition for etcd 3. It only runs a member.
+pub fn parse_as_etcd3(
+    args: &[String],
+    env: impl IntoIterator<Item = (String, String)>,
+    read_file: &ReadFile<'_>,
+) -> Result<Invocation, UsageError> {
+    let inputs = Inputs { env: env.into_iter().collect(), read_file, defaults: Config::etcd3() };
+    match args.split_first() {
+        Some((word, rest)) if word == "config" => inputs.show_config(rest),
+        Some((word, _)) if word == "grpc-proxy" || word == "gateway" => {
+            Err(format!("{word} is not supported: use a load balancer, or the program of etcd"))
+        }
+        _ => inputs.serve(args),
+    }
+    .map_err(UsageError)
+}
+
 fn is_help(args: &[String]) -> bool {
     args.first().is_some_and(|arg| ["-h", "-help", "--help"].contains(&arg.as_str()))
 }
 
 fn command(word: &str, rest: &[String]) -> Result<Invocation, String> {
-    const COMMANDS: [&str; 13] = [
+    const COMMANDS: [&str; 14] = [
         "config",
         "ctl",
         "demo",
@@ -85,6 +104,7 @@ fn command(word: &str, rest: &[String]) -> Result<Invocation, String> {
         "import",
         "cert",
         "utl",
+        "launchers",
         "man",
         "completion",
         "help",
@@ -106,7 +126,9 @@ fn command(word: &str, rest: &[String]) -> Result<Invocation, String> {
             Ok(Invocation::Check { path: path.into(), json: true })
         }
         ("check", _) => Err("usage: quorate check DATA-DIR, or quorate check BACKUP [--json]".to_owned()),
-        ("help", []) => Ok(Invocation::Help(help::short())),
+        ("launchers", [path]) if !path.starts_with('-') => Ok(Invocation::Launchers(path.into())),
+        ("launchers", _) => Err("usage: quorate launchers DIR".to_owned()),
+        ("help", []) => Ok(Invocation::Help(help::short(&Config::default()))),
         ("version", []) => Ok(Invocation::Version),
         ("man", []) => Ok(Invocation::ManPage),
         ("completion", [shell]) => Ok(Invocation::Completion(shell.clone())),
@@ -120,6 +142,7 @@ fn command(word: &str, rest: &[String]) -> Result<Invocation, String> {
 struct Inputs<'a> {
     env: BTreeMap<String, String>,
     read_file: &'a ReadFile<'a>,
+    defaults: Config,
 }
 
 /// A command line with flags of a member.
@@ -132,7 +155,7 @@ enum CommandLine {
 impl Inputs<'_> {
     fn serve(&self, args: &[String]) -> Result<Invocation, String> {
         let mut warnings = Vec::new();
-        Ok(match command_line(args, &mut warnings)? {
+        Ok(match command_line(args, &self.defaults, &mut warnings)? {
             CommandLine::Settings(settings) => {
                 let (config, _) = self.resolve(settings, &mut warnings)?;
                 Invocation::Serve(Box::new(config), warnings)
@@ -159,10 +182,11 @@ impl Inputs<'_> {
             return Ok(Invocation::Help(help));
         }
         let mut warnings = Vec::new();
-        Ok(match command_line(args, &mut warnings)? {
+        Ok(match command_line(args, &self.defaults, &mut warnings)? {
             CommandLine::Settings(settings) => {
                 let (config, settings) = self.resolve(settings, &mut warnings)?;
-                Invocation::ShowConfig(report::text(&config, &settings), Box::new(config), warnings)
+                let text = report::text(&config, &self.defaults, &settings);
+                Invocation::ShowConfig(text, Box::new(config), warnings)
             }
             CommandLine::Other(invocation) => invocation,
         })
@@ -188,7 +212,8 @@ impl Inputs<'_> {
         }
         add_missing(&mut settings, file.settings, warnings);
         add_missing(&mut settings, variables, warnings);
-        let mut draft = Draft { warnings: std::mem::take(warnings), ..Draft::default() };
+        let mut draft =
+            Draft { config: self.defaults.clone(), warnings: std::mem::take(warnings), ..Draft::default() };
         draft.config.initial_cluster_error = file.misplaced;
         for setting in settings.iter().filter(|setting| !setting.value.is_empty()) {
             setting.apply(&mut draft)?;
@@ -275,7 +300,11 @@ fn add_missing(settings: &mut Vec<Setting>, others: Vec<Setting>, warnings: &mut
 }
 
 /// Reads the flags of a member. If a flag is repeated, its last value takes effect.
-fn command_line(args: &[String], warnings: &mut Vec<String>) -> Result<CommandLine, String> {
+fn command_line(
+    args: &[String],
+    defaults: &Config,
+    warnings: &mut Vec<String>,
+) -> Result<CommandLine, String> {
     let mut settings: Vec<Setting> = Vec::new();
     let mut args = args.iter();
     while let Some(arg) = args.next() {
@@ -292,8 +321,8 @@ fn command_line(args: &[String], warnings: &mut Vec<String>) -> Result<CommandLi
             None => (name, None),
         };
         match name {
-            "h" | "help" => return Ok(CommandLine::Other(Invocation::Help(help::short()))),
-            "help-all" => return Ok(CommandLine::Other(Invocation::Help(help::complete()))),
+            "h" | "help" => return Ok(CommandLine::Other(Invocation::Help(help::short(defaults)))),
+            "help-all" => return Ok(CommandLine::Other(Invocation::Help(help::complete(defaults)))),
             "version" => return Ok(CommandLine::Other(Invocation::Version)),
             _ => {}
         }

@@ -1,6 +1,7 @@
 //! The texts of `quorate --help` and `quorate --help-all`.
 
 use super::table::{self, Effect, Flag, Group};
+use crate::server::config::Config;
 use std::fmt::Write;
 
 const HEAD: &str = "\
@@ -17,10 +18,31 @@ Usage:
   quorate import                  move the keys of an etcd to a new cluster
   quorate utl                     inspect or restore a snapshot, like etcdutl
   quorate cert                    create the certificates of a cluster
+  quorate launchers DIR           write etcd, etcdctl and etcdutl, as in etcd 3
   quorate completion SHELL        print completions for bash, zsh or fish
   quorate help | man | version
 
 quorate COMMAND --help describes a command.
+";
+
+const ETCD3_HEAD: &str = "\
+etcd: this is quorate, with the names and the defaults of etcd 3
+
+Usage:
+  etcd [FLAGS]          run a member
+  etcd config [FLAGS]   show the configuration of a member
+  etcd --version
+
+quorate help lists the other commands.
+";
+
+const LAUNCHERS: &str = "\
+Usage:
+  quorate launchers DIR
+
+Writes the files etcd, etcdctl and etcdutl into DIR. They run this program, at
+its present path, with the commands and the defaults of etcd 3. They need no
+shell. Other files with these names are not replaced.
 ";
 
 const SHORT_TAIL: &str = "
@@ -103,11 +125,11 @@ pub(super) const WIDTH: usize = 80;
 const INDENT: usize = 26;
 
 /// The usage, and the flags that most members need.
-pub(super) fn short() -> String {
-    let mut out = HEAD.to_owned();
+pub(super) fn short(defaults: &Config) -> String {
+    let mut out = head(defaults);
     out.push_str("\nFrequent flags:\n");
     let frequent = FREQUENT.iter().filter_map(|name| table::find(name));
-    frequent.for_each(|(flag, _)| describe(&mut out, flag));
+    frequent.for_each(|(flag, _)| describe(&mut out, flag, defaults));
     out.push_str(SHORT_TAIL);
     out
 }
@@ -117,6 +139,7 @@ pub(super) fn command(name: &str) -> Option<String> {
     let text = match name {
         "check" => CHECK,
         "config" => CONFIG,
+        "launchers" => LAUNCHERS,
         "restore" => RESTORE,
         _ => return None,
     };
@@ -124,12 +147,12 @@ pub(super) fn command(name: &str) -> Option<String> {
 }
 
 /// The usage and all flags.
-pub(super) fn complete() -> String {
-    let mut out = HEAD.to_owned();
+pub(super) fn complete(defaults: &Config) -> String {
+    let mut out = head(defaults);
     out.push_str(FLAGS);
     for (group, title) in Group::SHOWN {
         line(&mut out, &format!("\n{title}:"));
-        table::all().filter(|flag| flag.group == group).for_each(|flag| describe(&mut out, flag));
+        table::all().filter(|flag| flag.group == group).for_each(|flag| describe(&mut out, flag, defaults));
     }
     out.push_str(HIDDEN);
     list(&mut out, "Accepted", |effect| matches!(effect, Effect::Text(_) | Effect::Switch(_)));
@@ -146,7 +169,11 @@ fn list(out: &mut String, title: &str, has_effect: impl Fn(Effect) -> bool) {
     wrap(out, "  ", 2, &names.join(", "));
 }
 
-fn describe(out: &mut String, flag: &Flag) {
+fn head(defaults: &Config) -> String {
+    if defaults.is_etcd3 { ETCD3_HEAD } else { HEAD }.to_owned()
+}
+
+fn describe(out: &mut String, flag: &Flag, defaults: &Config) {
     let value = if flag.is_boolean() { String::new() } else { format!(" {}", flag.value) };
     let mut start = format!("  -{}{value}", flag.name);
     if start.len() + 2 > INDENT {
@@ -154,7 +181,7 @@ fn describe(out: &mut String, flag: &Flag) {
         start.clear();
     }
     let mut text = flag.help.to_owned();
-    let default = flag.default.text();
+    let default = flag.default.text(defaults);
     if !["", "none"].contains(&default.as_str()) {
         let _ = write!(text, " (default: {default})");
     }

@@ -31,6 +31,11 @@ pub fn command() -> Command {
                 .about("Show the configuration of a member")
                 .after_help("Accepts the flags of the member."),
         )
+        .subcommand(
+            Command::new("launchers")
+                .about("Write etcd, etcdctl and etcdutl, which have the commands and the defaults of etcd 3")
+                .arg(file("DIR", "The directory for them")),
+        )
         .subcommand(Command::new("completion").about("Print completions for a shell").arg(shells))
         .subcommand(Command::new("man").about("Print the manual page"))
         .subcommand(Command::new("version").about("Print the version"))
@@ -45,7 +50,7 @@ fn describe(flag: &'static Flag) -> Arg {
     let arg = Arg::new(flag.name).long(flag.name).help(format!(
         "{} (default: {}) [{variable}]",
         flag.help,
-        flag.default.text()
+        flag.default.text(&crate::Config::default())
     ));
     if flag.is_boolean() { arg.action(ArgAction::SetTrue) } else { arg.value_name(flag.value) }
 }

@@ -12,5 +12,5 @@ mod table;
 mod tests;
 
 pub use file::read_text;
-pub use flags::{Invocation, ReadFile, UsageError, parse};
+pub use flags::{Invocation, ReadFile, UsageError, parse, parse_as_etcd3};
 pub use manual::command;

@@ -18,12 +18,15 @@ const DERIVED: [Derived; 7] = [
     Derived { name: "data-dir", value: |c| c.data_dir().display().to_string(), flags: &["data-dir", "name"] },
     Derived {
         name: "listen-client-urls",
-        value: |c| joined(&c.listen_client_urls),
+        value: |c| {
+            let urls = c.listen_client_urls.iter().map(HttpUrl::as_str);
+            urls.chain(c.listen_client_sockets.iter().map(String::as_str)).collect::<Vec<_>>().join(",")
+        },
         flags: &["listen-client-urls", "bind-addr", "addr"],
     },
     Derived {
         name: "advertise-client-urls",
-        value: |c| joined(&c.advertise_client_urls),
+        value: |c| c.announced_client_urls().join(","),
         flags: &["advertise-client-urls", "addr", "listen-client-urls", "bind-addr"],
     },
     Derived {
@@ -47,11 +50,11 @@ const COMMENT: usize = 44;
 
 /// Describes the configuration as a YAML file that `-config-file` accepts, except that tokens are
 /// shortened.
-pub(super) fn text(config: &Config, settings: &[Setting]) -> String {
+pub(super) fn text(config: &Config, defaults: &Config, settings: &[Setting]) -> String {
     let mut out = String::new();
     for (group, title) in Group::SHOWN {
         let flags = table::all().filter(|flag| flag.group == group && !INPUTS.contains(&flag.name));
-        let lines: Vec<String> = flags.map(|flag| line(flag, config, settings)).collect();
+        let lines: Vec<String> = flags.map(|flag| line(flag, config, defaults, settings)).collect();
         if !lines.is_empty() {
             // Writing to a String cannot fail.
             let _ = write!(out, "{}# {title}\n{}", if out.is_empty() { "" } else { "\n" }, lines.concat());
@@ -60,7 +63,7 @@ pub(super) fn text(config: &Config, settings: &[Setting]) -> String {
     out
 }
 
-fn line(flag: &Flag, config: &Config, settings: &[Setting]) -> String {
+fn line(flag: &Flag, config: &Config, defaults: &Config, settings: &[Setting]) -> String {
     let find =
         |name: &str| settings.iter().find(|setting| setting.flag.name == name && !setting.value.is_empty());
     let derived = DERIVED.iter().find(|derived| derived.name == flag.name);
@@ -73,7 +76,7 @@ fn line(flag: &Flag, config: &Config, settings: &[Setting]) -> String {
             )
         }
         (None, Some(setting)) => (redact(&setting.value), origin_of(setting, flag)),
-        (None, None) => match flag.default.text() {
+        (None, None) => match flag.default.text(defaults) {
             value if flag.default.is_value() => (value, "default".to_owned()),
             words if words == "none" => (String::new(), "default".to_owned()),
             words => (String::new(), format!("default: {words}")),

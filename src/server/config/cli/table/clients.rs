@@ -121,6 +121,22 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
     ),
     valued(
         Clients,
+        "auth-token",
+        "KIND",
+        |_| "simple".into(),
+        "3.4",
+        "Tokens of the v3 API: simple, or signed ones, such as jwt,sign-method=RS256,priv-key=FILE,ttl=5m",
+        |d, v| {
+            match v.split_once(',').unwrap_or((v, "")) {
+                ("jwt", options) => d.config.jwt_options = Some(options.to_owned()),
+                ("simple", _) => {}
+                _ => d.warnings.push("-auth-token is ignored: use simple or jwt".to_owned()),
+            }
+            Ok(())
+        },
+    ),
+    valued(
+        Clients,
         "auth-token-ttl",
         "SECONDS",
         |c| c.auth_token_ttl.as_secs().to_string(),

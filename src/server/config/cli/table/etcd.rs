@@ -44,11 +44,9 @@ const NO_DOWNGRADE: &str = "quorate has no downgrade protocol";
 const NO_BOLT: &str = "it is for bbolt, which quorate does not use";
 const NO_PROXY: &str = "quorate does not run as a proxy";
 const FILES: &str = "quorate removes old files itself";
-const HISTORY: &str = "-v3-history-bytes limits the history";
 const COMPARED: &str = "members always compare their states";
 const NO_TRACES: &str = "quorate sends no traces";
 const ROTATION: &str = "use logrotate with copytruncate";
-const TOKENS: &str = "every member accepts the tokens of quorate";
 const SLOW: &str = "quorate reports slow requests itself";
 const TIMEOUTS: &str = "quorate chooses its timeouts itself";
 
@@ -129,10 +127,27 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
     ignored("proxy-dial-timeout", "MS", "2.3", NO_PROXY),
     ignored("proxy-write-timeout", "MS", "2.3", NO_PROXY),
     ignored("proxy-read-timeout", "MS", "2.3", NO_PROXY),
-    ignored("experimental-auto-compaction-retention", "HOURS", "2.3", HISTORY),
-    ignored("auto-compaction-retention", "TIME", "3.4", HISTORY),
-    ignored("auto-compaction-mode", "MODE", "3.4", HISTORY),
-    ignored("auth-token", "KIND", "3.4", TOKENS),
+    ignored("experimental-auto-compaction-retention", "HOURS", "2.3", "-v3-history-bytes limits the history"),
+    accepted(
+        "auto-compaction-retention",
+        "TIME",
+        "3.4",
+        "The member warns if -v3-history-bytes keeps less history than this. It does not drop older revisions earlier",
+        Effect::Text(|d, v| {
+            d.retention = Some(v.to_owned());
+            Ok(())
+        }),
+    ),
+    accepted(
+        "auto-compaction-mode",
+        "MODE",
+        "3.4",
+        "With revision, -auto-compaction-retention is a number of revisions",
+        Effect::Text(|d, v| {
+            d.retains_revisions = v == "revision";
+            Ok(())
+        }),
+    ),
     ignored("bcrypt-cost", "N", "3.4", "quorate hashes passwords with argon2id"),
     ignored("logger", "NAME", "3.4", "-log-format selects the format"),
     ignored("metrics", "KIND", "3.4", "/metrics always has all measurements"),

@@ -22,7 +22,7 @@ pub(in crate::server::config::cli) struct Flag {
     pub(in crate::server::config::cli) effect: Effect,
 }
 
-/// What applies if a flag is not set. Values come from [`Config::default`].
+/// What applies if a flag is not set.
 #[derive(Clone, Copy)]
 pub(in crate::server::config::cli) enum DefaultValue {
     Text(fn(&Config) -> String),
@@ -32,10 +32,10 @@ pub(in crate::server::config::cli) enum DefaultValue {
 }
 
 impl DefaultValue {
-    pub(in crate::server::config::cli) fn text(self) -> String {
+    pub(in crate::server::config::cli) fn text(self, defaults: &Config) -> String {
         match self {
-            Self::Text(get) => get(&Config::default()),
-            Self::Switch(get) => get(&Config::default()).to_string(),
+            Self::Text(get) => get(defaults),
+            Self::Switch(get) => get(defaults).to_string(),
             Self::Described(words) => words.to_owned(),
         }
     }

@@ -41,9 +41,10 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         "URLS",
         |c| c.listen_client_urls[0].to_string(),
         "2.0",
-        "Where to listen for clients",
+        "Where to listen for clients. unix://PATH is a Unix socket",
         |d, v| {
-            d.client.listen = Some(d.tcp_urls(v)?);
+            let (urls, sockets) = d.client_urls(v)?;
+            (d.client.listen, d.config.listen_client_sockets) = (Some(urls), sockets);
             Ok(())
         },
     ),
@@ -55,7 +56,8 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         "2.0",
         "URLs that clients use to reach this member",
         |d, v| {
-            d.client.advertise = Some(d.tcp_urls(v)?);
+            let (urls, sockets) = d.client_urls(v)?;
+            (d.client.advertise, d.config.advertise_client_sockets) = (Some(urls), sockets);
             Ok(())
         },
     ),

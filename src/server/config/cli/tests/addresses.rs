@@ -1,6 +1,7 @@
 //! The flags for addresses.
 
 use super::{config, texts};
+use crate::server::config::{HttpUrl, Invocation};
 
 #[test]
 fn address_flags_of_etcd_0_4_and_2_set_the_urls() {
@@ -86,4 +87,26 @@ fn only_addresses_that_no_flag_names_are_adapted_to_the_machine() {
     assert_eq!(adapted("-addr 10.0.0.1:4001 -bind-addr 10.0.0.1"), (false, false));
     assert_eq!(adapted("-listen-client-urls http://10.0.0.1:4001 -peer-addr 10.0.0.1:7001"), (false, true));
     assert_eq!(adapted(""), (false, false));
+}
+
+#[test]
+fn the_edition_for_etcd_3_has_its_addresses() {
+    let shown = |urls: &[HttpUrl]| urls.iter().map(HttpUrl::as_str).collect::<Vec<_>>().join(",");
+    for (flags, listen, advertise) in [
+        ("", "http://127.0.0.1:2379", "http://localhost:2379"),
+        ("--auto-tls", "http://127.0.0.1:2379", "http://localhost:2379"),
+        ("--listen-client-urls=http://localhost:0", "http://localhost:0", "http://localhost:0"),
+        (
+            "--listen-client-urls=http://localhost:1,http://127.0.0.1:1",
+            "http://127.0.0.1:1",
+            "http://localhost:1,http://127.0.0.1:1",
+        ),
+    ] {
+        let args: Vec<String> = flags.split_whitespace().map(str::to_owned).collect();
+        let parsed = crate::server::config::parse_as_etcd3(&args, [], &|_| unreachable!());
+        let Ok(Invocation::Serve(config, _)) = parsed else { panic!("{flags}: {parsed:?}") };
+        assert_eq!(shown(&config.listen_client_urls), listen, "{flags}");
+        assert_eq!(shown(&config.advertise_client_urls), advertise, "{flags}");
+        assert_eq!(shown(&config.initial_advertise_peer_urls), "http://localhost:2380", "{flags}");
+    }
 }

@@ -1,6 +1,7 @@
 //! Configuration files, and the output of `quorate config`.
 
 use super::{Pairs, run_with_files};
+use crate::member::core::short_history::Retention;
 use crate::server::config::{Config, HttpUrl, Invocation};
 
 const SAMPLE: &str = include_str!("etcd.conf.yml");
@@ -49,6 +50,7 @@ fn the_sample_file_of_etcd_works() {
         strict_reconfig_check: false,
         log_level: "debug".to_owned(),
         tls_protocol: config.tls_protocol.clone(),
+        retention: Some(Retention::Time(std::time::Duration::from_secs(3600))),
         ..Config::default()
     };
     assert_eq!(config, expected);

@@ -423,18 +423,18 @@ fn commands_are_parsed() {
 
 #[test]
 fn the_help_lists_every_flag_and_fits_the_screen() {
-    let text = help::complete();
+    let text = help::complete(&Config::default());
     for flag in table::all() {
         assert!(text.contains(&format!("-{}", flag.name)), "{}", flag.name);
         flag.variables.iter().for_each(|name| assert!(flag.help.is_empty() || text.contains(name), "{name}"));
     }
-    let commands = ["check", "config", "restore"].map(|name| help::command(name).unwrap());
-    for text in [text, help::short()].into_iter().chain(commands) {
+    let commands = ["check", "config", "launchers", "restore"].map(|name| help::command(name).unwrap());
+    for text in [text, help::short(&Config::default())].into_iter().chain(commands) {
         let wide: Vec<&str> =
             text.lines().filter(|line| line.len() > help::WIDTH || line.trim_end() != *line).collect();
         assert!(wide.is_empty(), "{wide:#?}");
     }
-    assert!(help::short().lines().count() < 70);
+    assert!(help::short(&Config::default()).lines().count() < 70);
 }
 
 #[test]
@@ -444,7 +444,7 @@ fn flag_names_are_unique_and_the_help_has_the_correct_defaults() {
     let shown = table::all().filter(|flag| flag.group != table::Group::Etcd04 && flag.default.is_value());
     for flag in shown {
         assert_eq!(
-            config(&format!("-{}={}", flag.name, flag.default.text())),
+            config(&format!("-{}={}", flag.name, flag.default.text(&Config::default()))),
             Config::default(),
             "{}",
             flag.name

@@ -33,7 +33,9 @@ fn page() -> String {
     let mut page = HEAD.to_owned();
     for (group, title) in Group::SHOWN {
         page += &section(title, &["default", "meaning"], |flag| {
-            (flag.group == group).then(|| format!("{} | {}", cell(&flag.default.text()), cell(flag.help)))
+            (flag.group == group).then(|| {
+                format!("{} | {}", cell(&flag.default.text(&crate::Config::default())), cell(flag.help))
+            })
         });
     }
     page += &section("Other flags of etcd", &["meaning"], |flag| {

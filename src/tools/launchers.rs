@@ -1,0 +1,64 @@
+//! The programs of the edition for etcd 3: `etcd`, `etcdctl` and `etcdutl`.
+//!
+//! Each is a file with the single line `#!/usr/bin/quorate --launch=NAME`. The kernel runs `quorate` with
+//! this argument, the path of the file, and the arguments of the caller. So a launcher needs no shell,
+//! and keeps the process ID. Unlike a link, it cannot be confused with a `quorate` that somebody has
+//! named `etcd`, which must keep its defaults. `deploy/package/package.py` writes the same lines.
+
+use std::ffi::OsString;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+
+const FLAG: &str = "--launch=";
+
+/// The kernel ignores the rest of a longer line, in bytes.
+const LINE_BYTES_MAX: usize = 255;
+
+/// A program of the edition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Program {
+    /// The server.
+    Etcd,
+    /// The client.
+    Etcdctl,
+    /// The tool for snapshots.
+    Etcdutl,
+}
+
+const PROGRAMS: [(&str, Program); 3] =
+    [("etcd", Program::Etcd), ("etcdctl", Program::Etcdctl), ("etcdutl", Program::Etcdutl)];
+
+/// Returns the program if a launcher has started this process, and removes the launcher's arguments.
+pub fn take_program(args: &mut Vec<OsString>) -> Option<Program> {
+    let [flag, _path, ..] = &args[..] else { return None };
+    let name = flag.to_str()?.strip_prefix(FLAG)?;
+    let (_, program) = PROGRAMS.into_iter().find(|(known, _)| *known == name)?;
+    args.drain(..2);
+    Some(program)
+}
+
+/// Writes launchers for this program into a directory. Replaces no other files.
+pub fn write(dir: &Path) -> Result<(), String> {
+    let program = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
+    for (name, _) in PROGRAMS {
+        let line = format!("#!{} {FLAG}{name}\n", program.display());
+        if line.len() > LINE_BYTES_MAX
+            || program.to_str().is_none_or(|path| path.contains(char::is_whitespace))
+        {
+            return Err(format!("move {} to a short path without spaces", program.display()));
+        }
+        let path = dir.join(name);
+        create(dir, &path, &line).map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+    }
+    Ok(())
+}
+
+fn create(dir: &Path, path: &Path, line: &str) -> io::Result<()> {
+    if fs::read(path).is_ok_and(|old| old == line.as_bytes()) {
+        return Ok(());
+    }
+    fs::create_dir_all(dir)?;
+    OpenOptions::new().write(true).create_new(true).mode(0o755).open(path)?.write_all(line.as_bytes())
+}
