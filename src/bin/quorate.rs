@@ -97,7 +97,7 @@ fn command() -> clap::Command {
         ("backup", quorate::internals::transfer::backup::command()),
         ("import", quorate::internals::transfer::import_command()),
         ("cert", quorate::internals::tools::cert::command()),
-        ("utl", quorate::internals::tools::utl::command().no_binary_name(false)),
+        ("utl", quorate::internals::tools::utl::command()),
         ("demo", quorate::internals::tools::demo::command()),
     ];
     let commands = commands.into_iter().map(|(name, command)| command.name(name));

@@ -239,7 +239,7 @@ def flags(ctx):
 def help_texts(ctx):
     for arguments in (
         ["--help"], ["--help-all"], ["config", "--help"], ["demo", "--help"], ["backup", "--help"], ["restore", "--help"],
-        ["import", "--help"], ["check", "--help"], ["cert", "--help"],
+        ["import", "--help"], ["check", "--help"], ["cert", "--help"], ["utl", "--help"], ["utl", "snapshot", "restore", "--help"],
     ):  # fmt: skip
         shown = ctx.run(ctx.programs["quorate"], *arguments)
         expect_equal(shown.returncode, 0, f"the status of quorate {' '.join(arguments)}: {shown.stderr}")

@@ -11,7 +11,7 @@ const SWITCHES: [&str; 4] = ["--skip-hash-check", "--mark-compacted", "--help", 
 
 /// Inspects and restores snapshots of Quorate and of etcd, like etcdutl
 #[derive(Debug, Parser)]
-#[command(name = "etcdutl", no_binary_name = true, infer_subcommands = true, args_override_self = true)]
+#[command(name = "etcdutl", max_term_width = 80, infer_subcommands = true, args_override_self = true)]
 pub(super) struct Cli {
     #[command(subcommand)]
     pub command: Command,
@@ -91,9 +91,14 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
     crate::text::parse_duration(text).ok_or("expected a duration such as 10s")
 }
 
+/// `args` does not contain the name of the program.
+pub(super) fn parse(args: Vec<OsString>) -> Result<Cli, clap::Error> {
+    Cli::try_parse_from(std::iter::once("etcdutl".into()).chain(commands_first(args)))
+}
+
 /// Moves the first two words that are no flags or values to the front. `etcdutl` accepts the flags of a
 /// command before its name, and Kubernetes' manual puts `--data-dir` there.
-pub(super) fn commands_first(args: Vec<OsString>) -> Vec<OsString> {
+fn commands_first(args: Vec<OsString>) -> Vec<OsString> {
     let (mut words, mut flags, mut args) = (Vec::new(), Vec::new(), args.into_iter());
     while words.len() < 2
         && let Some(arg) = args.next()
@@ -122,7 +127,7 @@ mod tests {
             "snapshot --skip-hash-check=true --data-dir=snapshot restore f -w json",
             "snap rest --data-dir other --skip-hash-check f --data-dir snapshot --write-out=json",
         ] {
-            let cli = Cli::parse_from(commands_first(line.split(' ').map(OsString::from).collect()));
+            let cli = parse(line.split(' ').map(OsString::from).collect()).unwrap();
             let Command::Snapshot(Snapshot::Restore(args)) = cli.command else { panic!("{line}") };
             assert_eq!((args.file, args.data_dir), (vec!["f".into()], Some("snapshot".into())), "{line}");
             assert!(args.skip_hash_check && !args.mark_compacted && cli.write_out == "json", "{line}");

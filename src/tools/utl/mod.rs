@@ -9,8 +9,8 @@ use crate::storage::{self, DataDir, StorageError};
 use crate::text::printable;
 use crate::transfer::database_file;
 use args::{Cli, Command, RestoreArgs, Snapshot};
+use clap::CommandFactory as _;
 use clap::error::ErrorKind;
-use clap::{CommandFactory as _, Parser as _};
 use std::ffi::OsString;
 use std::fmt::Display;
 use std::io::{self, Write as _};
@@ -37,7 +37,7 @@ pub fn command() -> clap::Command {
 
 /// Runs a command line such as `snapshot status FILE`. `args` does not contain the name of the program.
 pub fn run(args: Vec<OsString>) -> ExitCode {
-    let result = match Cli::try_parse_from(args::commands_first(args)) {
+    let result = match args::parse(args) {
         Ok(cli) => execute(cli),
         Err(error)
             if !error.use_stderr() || error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand =>
