@@ -8,6 +8,7 @@ use super::peer_routes;
 use super::start::bootstrap;
 use super::start::listen::{listen, listen_on_sockets};
 use super::start::restore::restore_in_place;
+use super::start::saved_data::etcd_log_to_take_over;
 #[cfg(feature = "server")]
 use super::start::takeover;
 use super::tls::TlsPorts;
@@ -184,6 +185,9 @@ impl Server {
         client_listeners.extend(metrics_listeners);
         let client_urls = config.advertise_client_urls.clone();
         phase.send_replace("reading the data directory".to_owned());
+        // A directory in use must fail the start before it serves clients. That of an etcd stays unchanged for now.
+        let open = || DataDir::open_with_wal(&config.data_dir(), config.wal_dir.as_deref());
+        let locked = etcd_log_to_take_over(&config).is_none().then(open).transpose()?;
         let core = CoreRuntime::new().map_err(StartError::Thread)?;
 
         let (stop_http, stopped) = watch::channel(false);
@@ -242,7 +246,7 @@ impl Server {
 
         #[cfg(feature = "server")]
         Box::pin(takeover::run(&config, &peer_listeners, &tls, &phase)).await?;
-        let data_dir = Arc::new(DataDir::open_with_wal(&config.data_dir(), config.wal_dir.as_deref())?);
+        let data_dir = Arc::new(locked.map_or_else(open, Ok)?);
         let member = match restore_in_place(&config, &data_dir)? {
             Some(restored) => restored,
             None => bootstrap::open(&config, &data_dir, &tls, &phase).await?,
