@@ -245,7 +245,13 @@ impl Server {
         http.spawn(until_stopped(tls.clone().follow_files(), stopped.clone()));
 
         #[cfg(feature = "server")]
-        Box::pin(takeover::run(&config, &peer_listeners, &tls, &phase)).await?;
+        if let Some(lock) = Box::pin(takeover::run(&config, &peer_listeners, &tls, &phase)).await? {
+            let hold = async move {
+                let _lock = lock;
+                std::future::pending::<()>().await;
+            };
+            http.spawn(until_stopped(hold, stopped.clone()));
+        }
         let data_dir = Arc::new(locked.map_or_else(open, Ok)?);
         let member = match restore_in_place(&config, &data_dir)? {
             Some(restored) => restored,

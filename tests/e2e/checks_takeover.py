@@ -1,6 +1,7 @@
 """Quorate starts in the data directories of a real etcd, and `quorate utl` does what `etcdutl` does."""
 
 import contextlib
+import fcntl
 import itertools
 import json
 import shutil
@@ -226,6 +227,9 @@ def way_back(ctx, old):
     member.kill()
     swap(ctx, member)
     expect_value("etcd")
+    with open(member.data / "member/snap/db") as database, contextlib.suppress(BlockingIOError):
+        fcntl.flock(database, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        expect(False, "an etcd that waits for its database would get it")
     expect(gateway.attempt(member, "kv/range", {"key": b64("/a")}).status != 200, "a client needs a user")
     etcdctl(ctx, [member], *root, "put", "/a", "quorate")
     expect_equal(utl(ctx, "defrag", "--data-dir", member.data, "--timeout", "1ms").returncode, 1, "defrag beside a member")

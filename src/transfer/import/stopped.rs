@@ -16,7 +16,7 @@ pub(crate) struct StoppedEtcd {
     pub last: (u64, u64),
     pub membership: Membership,
     /// No etcd can start while this file is open.
-    pub _lock: File,
+    pub lock: File,
 }
 
 /// Also returns the keys, leases and users. Fails if they need a choice of the operator.
@@ -45,8 +45,5 @@ pub(crate) fn read_stopped_etcd(
     let auth = v3::choose_users((auth, &store), &database, None, warnings);
     let records = auth.and_then(|auth| v3::convert(database, &store, &auth, None, warnings));
     let records = v3::with_path(records.map_err(ImportError::Conflict)?, &path);
-    Ok((
-        StoppedEtcd { cluster_id: ids.cluster, member_id: ids.member, last, membership, _lock: lock },
-        records,
-    ))
+    Ok((StoppedEtcd { cluster_id: ids.cluster, member_id: ids.member, last, membership, lock }, records))
 }

@@ -31,18 +31,21 @@ use crate::transfer::{ImportError, StoppedEtcd, read_stopped_etcd};
 use election::{Answer, Log, Seat};
 use raft::eraftpb::{ConfState, HardState};
 use std::collections::BTreeMap;
+use std::fs::File;
 use std::path::Path;
 use tokio::sync::watch;
 
 /// Creates the files of a member from those of an etcd, if the data directory calls for that. `phase`
 /// gets a description of what the member waits for.
+///
+/// Returns the lock of etcd's database. An etcd that was started before the fence stood may be waiting for it.
 pub(crate) async fn run(
     config: &Config,
     listeners: &[Listener],
     tls: &TlsPorts,
     phase: &watch::Sender<String>,
-) -> Result<(), StartError> {
-    let Some(wal_dir) = saved_data::etcd_log_to_take_over(config) else { return Ok(()) };
+) -> Result<Option<File>, StartError> {
+    let Some(wal_dir) = saved_data::etcd_log_to_take_over(config) else { return Ok(None) };
     phase.send_replace("reading the data of etcd".to_owned());
     let same_config = config.clone();
     let reading = tokio::task::spawn_blocking(move || read(&same_config, &wal_dir));
@@ -60,7 +63,7 @@ pub(crate) async fn run(
     storage::fence_etcd(&config.data_dir())?;
     let dir = DataDir::open_with_wal(&config.data_dir(), config.wal_dir.as_deref())?;
     if dir.identity()?.is_some() {
-        return Ok(()); // another process was faster
+        return Ok(Some(etcd.lock)); // another process was faster
     }
     let (state, hard_state) = first_state(config, &etcd, saved, &founder);
     let (founder_id, Log { term, index, .. }) = (format!("{:x}", founder.member), &founder);
@@ -74,7 +77,8 @@ pub(crate) async fn run(
     own.vote = Some(founder);
     peers::save(&dir, &own)?;
     let identity = new_identity(config, etcd.cluster_id, etcd.member_id, own_peer_urls(config));
-    initialize(&dir, identity, state, hard_state, |_| ()).map(drop)
+    initialize(&dir, identity, state, hard_state, |_| ())?;
+    Ok(Some(etcd.lock))
 }
 
 fn read(config: &Config, wal_dir: &Path) -> Result<(StoppedEtcd, State), StartError> {
