@@ -15,11 +15,11 @@ pub(super) async fn turn(app: &App, connection: &ConnectionState, command: &Comm
         return Ok(None);
     }
     Box::pin(async {
-        let mut visits = 0;
+        let mut visits = command.directory_visits();
         if visits_ranges {
             let (view, command) = (app.member.read(Consistency::Local).await?, command.clone());
             let estimate = move |_: &_| Result::Ok(view.store.cost(&command)?);
-            visits = app.compute(connection, Work::Estimate(bytes), estimate).await?;
+            visits += app.compute(connection, Work::Estimate(bytes), estimate).await?;
         }
         Ok(Some(app.write_turns.take(connection.id(), bytes, visits).await?))
     })

@@ -174,7 +174,7 @@ impl Txn {
         Self { success: vec![op], ..Self::default() }
     }
 
-    fn ops(&self) -> impl Iterator<Item = &Op> {
+    pub(super) fn ops(&self) -> impl Iterator<Item = &Op> {
         self.success.iter().chain(&self.failure)
     }
 

@@ -14,8 +14,24 @@ const BYTES_PER_VISIT: u64 = 256;
 /// The cost of removing a key with its v2 event, and without it, in visits.
 const EVENT_VISITS: usize = 48;
 const REMOVAL_VISITS: usize = 4;
+/// The cost of creating a directory, in visits.
+const DIRECTORY_VISITS: usize = 5;
 
 impl Command {
+    /// Upper bound of the time to create the directories above the keys of all puts, in visits of a node.
+    #[must_use]
+    pub fn directory_visits(&self) -> usize {
+        fn levels(txn: &Txn) -> usize {
+            let of_op = |op: &Op| match op {
+                Op::Put(put) if put.key.starts_with(b"/") => memchr::memchr_iter(b'/', &put.key).count() - 1,
+                Op::Txn(txn) => levels(txn),
+                _ => 0,
+            };
+            txn.ops().map(of_op).sum()
+        }
+        if let Self::Txn(txn) = self { levels(txn) * DIRECTORY_VISITS } else { 0 }
+    }
+
     /// Whether the time to apply the command depends on the number of stored keys.
     #[must_use]
     pub fn visits_ranges(&self) -> bool {
@@ -80,4 +96,15 @@ impl Store {
 
 fn removal_visits(nodes: usize) -> usize {
     nodes.min(REMOVAL_EVENTS_MAX) * EVENT_VISITS + nodes * REMOVAL_VISITS
+}
+
+#[cfg(test)]
+#[test]
+fn each_level_of_a_path_counts_as_a_directory() {
+    let put = |key: &'static str| Op::Put(super::command::Put { key: key.into(), ..Default::default() });
+    for (op, directories) in
+        [(put("/a"), 0), (put("/a/b/c"), 2), (put("flat/a/b"), 0), (Op::Txn(Txn::of(put("/a/b"))), 1)]
+    {
+        assert_eq!(Command::Txn(Txn::of(op)).directory_visits(), directories * DIRECTORY_VISITS);
+    }
 }
