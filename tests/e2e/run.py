@@ -31,6 +31,7 @@ import checks_kubernetes  # noqa: F401
 import checks_bootstrap  # noqa: F401
 import checks_addresses  # noqa: F401
 import checks_documented  # noqa: F401
+import checks_readme  # noqa: F401
 import checks_package  # noqa: F401
 import checks_runbooks  # noqa: F401
 import checks_edition  # noqa: F401
