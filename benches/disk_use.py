@@ -163,9 +163,9 @@ def report(options, rows, members, loads, seconds):
     steady = [row for row in rows if row[1] == members[0].name and row[7] >= min(options.keys, rows[-1][7] // 2)]
     per_byte = (steady[-1][8] - steady[0][8]) / max(1, (steady[-1][7] - steady[0][7]) * options.value_size)
     lines = [
-        f"# Disk use while overwriting keys: {options.minutes:g} minutes, {options.members} members",
+        f"# Disk use while overwriting keys: {options.minutes:g} minutes, {'one member' if options.members == 1 else '3 members'}",
         "",
-        f"`benches/disk_use.py --minutes {options.minutes:g} --rate {options.rate} --keys {options.keys} --value-size {options.value_size}`",
+        f"`benches/disk_use.py --members {options.members} --minutes {options.minutes:g} --rate {options.rate} --keys {options.keys} --value-size {options.value_size}`",
         "",
         f"- {sum(load.done for load in loads):,} writes of {options.value_size} bytes over {options.keys:,} keys,"
         f" {sum(load.done for load in loads) / seconds:.0f}/s; {sum(load.failed for load in loads)} failed, the slowest took {max(load.slowest for load in loads):.2f} s",
