@@ -11,8 +11,8 @@ use std::sync::Arc;
 pub(crate) const LARGE_BYTES: usize = 64 * 1024;
 /// A larger response is encoded on another thread, in bytes.
 pub(crate) const SMALL_RESPONSE_BYTES: usize = 256 * 1024;
-/// A larger JSON request is parsed on another thread, in bytes.
-const SMALL_JSON_BYTES: usize = 32 * 1024;
+/// A larger request is parsed as JSON or decompressed on another thread, in bytes.
+pub(crate) const SMALL_INPUT_BYTES: usize = 32 * 1024;
 /// The cost of a larger command is estimated on another thread, in bytes.
 const SMALL_COMMAND_BYTES: usize = 8 * 1024;
 
@@ -41,7 +41,7 @@ impl Work {
     pub(crate) fn is_small(self) -> bool {
         match self {
             Self::Copy(bytes) => bytes <= SMALL_RESPONSE_BYTES,
-            Self::Parse(bytes) => bytes <= SMALL_JSON_BYTES,
+            Self::Parse(bytes) => bytes <= SMALL_INPUT_BYTES,
             Self::Estimate(bytes) => bytes <= SMALL_COMMAND_BYTES,
             Self::Local => true,
             Self::Long => false,
@@ -165,7 +165,7 @@ mod tests {
         for (work, is_small) in [
             (Work::Copy(SMALL_RESPONSE_BYTES), true),
             (Work::Copy(SMALL_RESPONSE_BYTES + 1), false),
-            (Work::Parse(SMALL_JSON_BYTES + 1), false),
+            (Work::Parse(SMALL_INPUT_BYTES + 1), false),
             (Work::Estimate(SMALL_COMMAND_BYTES + 1), false),
             (Work::Long, false),
         ] {

@@ -274,3 +274,28 @@ async fn a_slow_reader_of_an_old_state_is_cut_off() {
         assert!(is_complete(&mut newer).await, "12 MiB have been replaced since {path} began");
     }
 }
+
+#[tokio::test]
+async fn a_websocket_may_idle_and_ping_but_not_leave_a_request_unfinished() {
+    let body_timeout = Duration::from_millis(300);
+    let server = Server::start(ServeConfig { body_timeout, ..ServeConfig::default() }).await;
+    let open = async |path: &str| {
+        let mut socket = server.connect().await;
+        let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: a2V5";
+        socket
+            .write_all(format!("GET /v3/{path} HTTP/1.1\r\nHost: m\r\n{upgrade}\r\n\r\n").as_bytes())
+            .await
+            .unwrap();
+        assert_eq!(status(&super::read_until(&mut socket, "\r\n\r\n").await), "101");
+        socket
+    };
+    assert!(super::read_to_end(&mut open("kv/range").await).await.contains("too slowly"));
+    let mut watch = open("watch").await;
+    for _ in 0..2 {
+        watch.write_all(b"\x89\x84\0\0\0\0ping").await.unwrap();
+        super::read_until(&mut watch, "ping").await;
+        tokio::time::sleep(2 * body_timeout).await;
+    }
+    watch.write_all(b"\x81\x84\0\0\0\0{").await.unwrap();
+    assert!(super::read_to_end(&mut watch).await.contains("too slowly"));
+}

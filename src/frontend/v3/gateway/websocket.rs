@@ -27,6 +27,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufWriter};
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use tungstenite::protocol::frame::FrameHeader;
@@ -42,6 +43,9 @@ const NORMAL_CLOSE: &[u8] = &[0x88, 2, 0x03, 0xe8];
 
 /// Size of the buffers of a connection, in bytes. The memory for a larger request is counted.
 const BUFFER_BYTES: usize = 4096;
+
+/// The head of a ping from a client, with its mask.
+const CONTROL_HEAD_BYTES: usize = 6;
 
 pub(super) fn is_requested<T>(request: &Request<T>) -> bool {
     request.method() == Method::GET
@@ -85,6 +89,11 @@ pub(crate) async fn serve(
     connection: &ConnectionState,
 ) {
     let Some((method, descriptor)) = find(request.uri.path()) else { return };
+    // The head and its copy stay in memory until the end.
+    let head_bytes = request.uri.path().len()
+        + request.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum::<usize>();
+    let head_bytes = head_bytes + request.uri.query().map_or(0, str::len);
+    let Some(_memory) = app.client_memory.reserve(connection.id(), 2 * head_bytes) else { return };
     connection.set_phase(Phase::Multiplexed);
     let connection = &connection.for_stream(); // it stays away from the core thread
     let mut headers = request.headers.clone();
@@ -172,6 +181,10 @@ impl Reader<'_> {
         let (mut protocol, mut pipe) = (WebSocketContext::new(Role::Server, Some(config)), Pipe::default());
         // tungstenite keeps a buffer of the size of the largest message.
         let (mut unfinished, mut largest, mut buffer) = (0, 0, vec![0; BUFFER_BYTES]);
+        // As with a POST, a request that has begun or that the method needs must arrive in time.
+        let from_now = || Instant::now() + self.app.config.body_timeout;
+        let mut is_needed = !self.descriptor.is_client_streaming();
+        let mut deadline = from_now();
         loop {
             let message = protocol.read(&mut pipe);
             if !pipe.output.is_empty() {
@@ -179,7 +192,7 @@ impl Reader<'_> {
             }
             match message {
                 Ok(message @ (Message::Text(_) | Message::Binary(_))) => {
-                    unfinished = 0;
+                    (unfinished, is_needed) = (0, false);
                     let parsed =
                         parse(self.app, self.connection, self.descriptor.clone(), message.into_data()).await;
                     match parsed {
@@ -191,13 +204,19 @@ impl Reader<'_> {
                         Err(status) => return Some(status),
                     }
                 }
-                Ok(_) => {}
+                Ok(control) => {
+                    unfinished = usize::saturating_sub(unfinished, CONTROL_HEAD_BYTES + control.len());
+                }
                 Err(Error::Io(error)) if error.kind() == io::ErrorKind::WouldBlock => {
-                    let count = self
-                        .while_counted(largest, input.read(&mut buffer))
-                        .await?
-                        .ok()
-                        .filter(|count| *count > 0)?;
+                    let may_idle = unfinished == 0 && !is_needed;
+                    let read = tokio::select! {
+                        read = self.while_counted(largest, input.read(&mut buffer)) => read?,
+                        () = sleep_until(deadline), if !may_idle => return Some(Status::deadline_exceeded("the request came too slowly")),
+                    };
+                    let count = read.ok().filter(|count| *count > 0)?;
+                    if may_idle {
+                        deadline = from_now();
+                    }
                     pipe.input.extend(&buffer[..count]);
                     unfinished = (unfinished + count).min(2 * body_bytes_max(self.app));
                     largest = unfinished.max(largest);

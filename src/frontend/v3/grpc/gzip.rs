@@ -8,13 +8,15 @@ use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::{Messages, PREFIX_BYTES};
 use crate::frontend::v3::validate;
-use crate::member::long_work::Work;
+use crate::member::long_work::{SMALL_INPUT_BYTES, Work};
 use bytes::{Bytes, BytesMut};
 use flate2::read::MultiGzDecoder;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::BodyExt as _;
 use std::io::Read as _;
 use std::sync::Arc;
+use tokio::sync::{Mutex, oneshot};
+use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::body::Body;
 
@@ -86,13 +88,46 @@ pub(super) fn decompress(
         };
         let Some(mut message) = next else { return Ok(None) };
         if message.first() == Some(&MAGIC) {
-            let (limit, compressed) = (validate::message_bytes_max(&app.config), message);
-            message = app.compute(&connection, Work::Long, move |_| inflate(&compressed, limit)).await?;
+            let limit = validate::message_bytes_max(&app.config);
+            let is_small = message.len() <= SMALL_INPUT_BYTES;
+            message = match is_small.then(|| inflate(&message, limit.min(SMALL_INPUT_BYTES))) {
+                Some(Ok(small)) => small,
+                _ => inflate_in_task(Arc::clone(&app), connection.clone(), message, limit).await?,
+            };
         }
         let held = message.len();
         Ok(Some((message, (messages, app, connection, held))))
     });
     decompressed.fuse().boxed()
+}
+
+/// A service can stop polling its requests while it waits for its client. So a task of its own has the
+/// thread and the share of memory, and the result counts as that of a slow client until it is taken.
+async fn inflate_in_task(
+    app: Arc<App>,
+    connection: ConnectionState,
+    compressed: Bytes,
+    limit: usize,
+) -> Result<Bytes> {
+    connection.affinity().note(Work::Long);
+    let slot = Arc::new(Mutex::new(None));
+    let (result, (done, is_done)) = (Arc::clone(&slot), oneshot::channel());
+    let mut aborts_on_drop = JoinSet::new();
+    aborts_on_drop.spawn(async move {
+        let Some(memory) = app.client_memory.for_request(connection.id(), compressed.len()).await else {
+            return;
+        };
+        let inflated = app.compute(&connection, Work::Long, move |_| inflate(&compressed, limit)).await;
+        let mut waits = app.client_memory.wait(inflated.as_ref().map_or(0, Bytes::len));
+        *slot.lock().await = Some(inflated);
+        drop(memory);
+        _ = done.send(());
+        waits.lost().await;
+        *slot.lock().await = None;
+    });
+    _ = is_done.await;
+    let inflated = result.lock().await.take();
+    inflated.unwrap_or_else(|| Err(error::too_many_requests()))
 }
 
 fn inflate(compressed: &[u8], limit: usize) -> Result<Bytes> {
