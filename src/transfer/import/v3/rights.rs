@@ -59,7 +59,10 @@ pub(super) fn of_v3(users: &Users, warnings: &mut Vec<String>) -> Auth {
     if auth.enabled {
         auth.roles.insert(GUEST.to_owned(), Role::default());
     }
-    auth.revision = u64::from(auth != Auth::default());
+    if auth != Auth::default() {
+        // etcd's revision is ours plus 1. With a lower one, signed tokens that a change has ended would work again.
+        auth.revision = users.revision.saturating_sub(1).max(1);
+    }
     auth
 }
 
@@ -123,4 +126,13 @@ pub(in crate::transfer::import) fn choose_users(
 fn describe(auth: &Auth) -> String {
     let parts = [list("users", auth.users.keys()), list("roles", auth.roles.keys())];
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
+}
+
+#[cfg(test)]
+#[test]
+fn the_revision_of_the_users_continues_that_of_etcd() {
+    for (enabled, revision, expected) in [(false, 40, 0), (true, 1, 1), (true, 40, 39)] {
+        let users = Users { enabled, revision, ..Users::default() };
+        assert_eq!(of_v3(&users, &mut Vec::new()).revision, expected);
+    }
 }
