@@ -179,6 +179,14 @@ impl Port<'_> {
         {
             return Some(format!("clients need no certificate at {url}: remove it from -listen-client-urls"));
         }
+        if self.role == Role::Clients
+            && self.restricts_callers()
+            && let Some(url) = self.config.listen_client_sockets.first()
+        {
+            return Some(format!(
+                "clients need no certificate at {url}: only the permissions of its directory protect it"
+            ));
+        }
         let problem = match (self.verified(), self.role) {
             (Verified::Nobody, _) => {
                 let text = "-peer-auto-tls encrypts, but authenticates nobody, and ignores the other TLS files of \
