@@ -112,7 +112,7 @@ pub(super) fn leader(handle: &Handle) -> Result<Member, Error> {
 }
 
 pub(super) async fn add_member(handle: &Handle, peer_urls: Vec<String>) -> Result<Member, Error> {
-    let id = handle.new_member_id(&peer_urls);
+    let id = Handle::new_member_id(&peer_urls);
     change_members(handle, MemberChange::Add { id, peer_urls, standby: false }).await
 }
 

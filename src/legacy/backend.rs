@@ -175,7 +175,7 @@ impl Backend for Handle {
     }
 
     fn new_member_id(&self, peer_urls: &[String]) -> u64 {
-        self.0.new_member_id(peer_urls)
+        member::Handle::new_member_id(peer_urls)
     }
 
     async fn read(&self, consistency: Consistency) -> Result<Arc<View>, BackendError> {

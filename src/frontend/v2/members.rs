@@ -17,7 +17,7 @@ use crate::frontend::shared::access;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::peer_urls;
 use crate::frontend::shared::state::ConnectionState;
-use crate::member::{BackendError, Member, MembersError};
+use crate::member::{BackendError, Handle, Member, MembersError};
 use crate::replica::{ChangeError, MemberChange};
 use bytes::{BufMut, BytesMut};
 use hyper::header::CONTENT_TYPE;
@@ -124,7 +124,7 @@ async fn change(app: &App, request: &mut Request<Incoming>, connection: &Connect
         let (status, text) = refusal.describe();
         return response::message(status, &text);
     }
-    let change = match parse_change(app, &method, &id, &content_type, &body) {
+    let change = match parse_change(&method, &id, &content_type, &body) {
         Ok(change) => change,
         Err(Invalid(status, text)) => return response::message(status, &text),
     };
@@ -142,20 +142,14 @@ async fn change(app: &App, request: &mut Request<Incoming>, connection: &Connect
 /// Parses a change, and checks the id, the content type and the body in the order of etcd. As in
 /// etcd, a `POST` to any path below `/v2/members` adds a member, except for
 /// `/v2/members/<id>/promote`.
-fn parse_change(
-    app: &App,
-    method: &Method,
-    id: &str,
-    content_type: &str,
-    body: &[u8],
-) -> Result<MemberChange, Invalid> {
+fn parse_change(method: &Method, id: &str, content_type: &str, body: &[u8]) -> Result<MemberChange, Invalid> {
     if *method == Method::POST {
         if let Some(id) = id.strip_suffix("/promote") {
             return Ok(MemberChange::Promote { id: parse_id(id)? });
         }
         let MemberBody { peer_urls, standby } = parse_body(content_type, body)?;
         let peer_urls = check_urls(peer_urls)?;
-        return Ok(MemberChange::Add { id: app.member.new_member_id(&peer_urls), peer_urls, standby });
+        return Ok(MemberChange::Add { id: Handle::new_member_id(&peer_urls), peer_urls, standby });
     }
     let id = parse_id(id)?;
     if *method == Method::PUT {

@@ -75,7 +75,7 @@ impl Handle {
     }
 
     /// Returns the id for a new member with these peer URLs.
-    pub fn new_member_id(&self, peer_urls: &[String]) -> u64 {
+    pub fn new_member_id(peer_urls: &[String]) -> u64 {
         ids::added_member_id(peer_urls, SystemTime::now())
     }
 

@@ -286,16 +286,16 @@ async fn a_websocket_may_idle_and_ping_but_not_leave_a_request_unfinished() {
             .write_all(format!("GET /v3/{path} HTTP/1.1\r\nHost: m\r\n{upgrade}\r\n\r\n").as_bytes())
             .await
             .unwrap();
-        assert_eq!(status(&super::read_until(&mut socket, "\r\n\r\n").await), "101");
+        assert_eq!(status(&read_until(&mut socket, "\r\n\r\n").await), "101");
         socket
     };
-    assert!(super::read_to_end(&mut open("kv/range").await).await.contains("too slowly"));
+    assert!(read_to_end(&mut open("kv/range").await).await.contains("too slowly"));
     let mut watch = open("watch").await;
     for _ in 0..2 {
         watch.write_all(b"\x89\x84\0\0\0\0ping").await.unwrap();
-        super::read_until(&mut watch, "ping").await;
+        read_until(&mut watch, "ping").await;
         tokio::time::sleep(2 * body_timeout).await;
     }
     watch.write_all(b"\x81\x84\0\0\0\0{").await.unwrap();
-    assert!(super::read_to_end(&mut watch).await.contains("too slowly"));
+    assert!(read_to_end(&mut watch).await.contains("too slowly"));
 }

@@ -73,7 +73,7 @@ pub(crate) async fn member_list(
 
 pub(crate) async fn member_add(call: Call, request: pb::MemberAddRequest) -> Result<pb::MemberAddResponse> {
     let peer_urls = check_urls(&request.peer_ur_ls)?;
-    let id = call.app.member.new_member_id(&peer_urls);
+    let id = Handle::new_member_id(&peer_urls);
     let added = change(&call, MemberChange::Add { id, peer_urls, standby: request.is_learner }).await?;
     // The answer says whether the client must promote the member.
     let member = Some(pb::Member { is_learner: request.is_learner, ..render(added) });
