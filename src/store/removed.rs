@@ -73,5 +73,11 @@ impl Drop for Removed {
 
 /// Drops a value on another thread, or on this one if none can be started.
 pub(super) fn free_elsewhere(value: impl Send + 'static) {
-    let _ = std::thread::Builder::new().name("free".into()).spawn(move || drop(value));
+    /// Freeing takes longer than the removal, and must not take the cores from the writes after it.
+    const NICENESS: i32 = 10;
+    let free = move || {
+        let _ = rustix::process::setpriority_process(None, NICENESS);
+        drop(value);
+    };
+    let _ = std::thread::Builder::new().name("free".into()).spawn(free);
 }
