@@ -52,7 +52,7 @@ def be_greedy(name: str, address: str, ready: Any, rounds: Any, errors: Any) -> 
             rounds.value += 1
 
 
-def behave(address: str, seconds: float) -> Result:
+def behave(address: str, lease: int, seconds: float) -> Result:
     """Measures the time from when a request was due to its response or event."""
     latencies: list[float] = []
     renewals: queue.SimpleQueue[Any] = queue.SimpleQueue()
@@ -73,7 +73,6 @@ def behave(address: str, seconds: float) -> Result:
 
     with connect(address) as channel:
         kv, leases = pb.KVStub(channel), pb.LeaseStub(channel)
-        lease = leases.LeaseGrant(pb.LeaseGrantRequest(TTL=60), 60).ID
         events = pb.WatchStub(channel).Watch(iter([watch_request(KEY)]))
         next(events)
         alive = leases.LeaseKeepAlive(iter(renewals.get, None))
@@ -109,12 +108,14 @@ def measure(program: str, port: int, name: str, seconds: float) -> Result:
     with cluster(program, 3, port):
         statuses = {at: status(at) for at in range(port, port + 3)}
         leader = next(at for at, found in statuses.items() if found["leader"] == found["header"]["member_id"])
+        # The greedy client can make this fail, and the measurement has not begun yet.
+        lease = int(send(leader, "POST", "/v3/lease/grant", '{"TTL": 600}')["ID"])
         greedy = processes.Process(target=be_greedy, args=(name, f"127.0.0.1:{leader}", ready, rounds, errors))
         greedy.start()
         try:
             if not ready.wait(120):
                 sys.exit(f"greedy: {name} has not created its keys")
-            result = behave(f"127.0.0.1:{leader}", seconds)
+            result = behave(f"127.0.0.1:{leader}", lease, seconds)
             result.greedy_rounds, result.greedy_errors = rounds.value, errors.value
         finally:
             greedy.kill()
