@@ -19,6 +19,17 @@ impl<F> Emptied<'_, F> {
     }
 }
 
+/// Counts the directories above some sorted files, except those whose path is shorter than `prefix_len`.
+pub(super) fn directories_within(files: &[Arc<Node>], prefix_len: usize) -> usize {
+    let mut before: &[u8] = b"/";
+    let new_directories = files.iter().map(|file| {
+        let path = file.key.as_bytes();
+        let known = common_prefix_len(std::mem::replace(&mut before, path), path).max(prefix_len);
+        memchr::memchr_iter(b'/', &path[known.min(path.len())..]).count()
+    });
+    new_directories.sum()
+}
+
 fn holds(dir: &Node, node: Option<&Node>) -> bool {
     node.is_some_and(|node| dir.key.contains(&node.key))
 }

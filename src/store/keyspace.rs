@@ -6,7 +6,7 @@
 
 use super::btree::{Iter, Order, Run, Span, Totals, Tree};
 use super::byte_order;
-use super::emptied::Emptied;
+use super::emptied::{Emptied, directories_within};
 use super::event::{Fields, NODE_BYTES, Node};
 use super::key::{self, Key};
 use super::key_range::KeyRange;
@@ -165,16 +165,49 @@ impl Keyspace {
     /// for them. For many keys, this is much faster than removing them one by one.
     pub(super) fn remove_pairs(&mut self, keys: &KeyRange, select: impl Fn(&Node) -> bool) -> Removed {
         let (prefix, tree) = (keys.common_prefix(), self.nodes.clone());
-        let mut emptied = Emptied::new(&select);
-        let (rest, mut runs) =
-            tree.without((Some(prefix), key::after_prefix(prefix).as_deref()), &mut emptied);
-        self.nodes = rest;
-        if let Some(first) = emptied.removed {
-            self.remove_empty_parents(&first.key);
+        let end = key::after_prefix(prefix);
+        let span = (Some(prefix), end.as_deref());
+        let (mut runs, first) = if let Some(runs) = self.cut_if_all_go(span, &select) {
+            let first = runs.iter().flat_map(|run| run.nodes()).next().map(|node| node.key.clone());
+            (runs, first)
+        } else {
+            let mut emptied = Emptied::new(&select);
+            let (rest, runs) = tree.without(span, &mut emptied);
+            self.nodes = rest;
+            (runs, emptied.removed.map(|node| node.key.clone()))
+        };
+        if let Some(first) = first {
+            self.remove_empty_parents(&first);
         }
         let span = (Some(&keys.start()[..]), keys.end().map(|end| &end[..]));
         runs.extend(self.flat.prune(span, &select));
         self.on_pruned(runs, select)
+    }
+
+    /// Removes all nodes with a prefix, if these are selected pairs and the v3 directories above them.
+    /// It reads only the pairs, so it is for deep keys.
+    fn cut_if_all_go(
+        &mut self,
+        span: (Option<&[u8]>, Option<&[u8]>),
+        select: impl Fn(&Node) -> bool,
+    ) -> Option<Vec<Run>> {
+        /// With fewer directories for each pair, a walk is as fast.
+        const DEEP: usize = 8;
+        let totals = self.nodes.totals(span);
+        if totals.v3_dirs + totals.files != totals.nodes || totals.v3_dirs <= DEEP * totals.files {
+            return None;
+        }
+        let (mut rest, mut pairs) = (self.nodes.clone(), Vec::with_capacity(totals.files));
+        let runs = rest.cut(span);
+        runs.iter().for_each(|run| run.add_pairs_to(&mut pairs));
+        let prefix_len = span.0.map_or(0, <[u8]>::len);
+        // Any further directory is empty, or contains only empty ones. Those stay.
+        if !pairs.iter().all(|pair| select(pair)) || directories_within(&pairs, prefix_len) != totals.v3_dirs
+        {
+            return None;
+        }
+        self.nodes = rest;
+        Some(runs)
     }
 
     /// Removes the directories above a removed key that v3 created and that are empty now.

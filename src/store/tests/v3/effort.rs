@@ -160,3 +160,27 @@ fn the_cost_of_a_command_counts_directories_and_compared_bytes() {
     assert_eq!(store.cost(&compare(Target::Value(vec![0; 50_000].into()))), Err(Error::TooManyOps));
     assert!(store.cost(&delete(prefix("/s/"))).unwrap() > store.cost(&delete(prefix("/s-"))).unwrap());
 }
+
+#[test]
+fn a_cut_of_deep_keys_keeps_what_a_walk_would_keep() {
+    let deep = |top: &str| format!("/p/{top}{}/key", "/d".repeat(30));
+    let remove_with_v2 = crate::store::Command::Delete {
+        key: crate::store::Key::parse(deep("b").as_bytes()),
+        dir: false,
+        recursive: false,
+    };
+    // A command before the removal, and the number of nodes that stay.
+    for (before, expected) in [(None, 0), (Some(remove_with_v2), 32), (Some(set("/p/b/_hidden", "v2")), 3)] {
+        let mut store = started();
+        let empty = store.node_count();
+        for top in ["a", "a-", "b", "c"] {
+            apply(&mut store, put(&deep(top), 0)).unwrap();
+        }
+        if let Some(command) = &before {
+            store.apply(ClusterTime(0), command).unwrap();
+        }
+        apply(&mut store, delete(prefix("/p/"))).unwrap();
+        assert_eq!(store.node_count() - empty, expected, "{before:?}");
+        check_invariants(&store);
+    }
+}
