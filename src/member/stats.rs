@@ -2,10 +2,10 @@
 
 use crate::member::{Alarm, Durations, Metrics, RangeWatches, Summary};
 use crate::replica::{DiskHealth, Replica};
-use crate::store::Store;
+use crate::store::v3::Revision;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 #[derive(Debug, Default)]
 pub(crate) struct ServerStats {
@@ -22,8 +22,7 @@ pub(crate) struct ServerStats {
     /// Memory of the v3 history, and the cluster time that it covers.
     v3_history_bytes: AtomicU64,
     v3_history_ms: AtomicU64,
-    /// The last revision that the next three fields count.
-    counted_revision: AtomicI64,
+    /// The revisions that this member has applied, and their changes.
     revisions: AtomicU64,
     puts: AtomicU64,
     deletes: AtomicU64,
@@ -51,18 +50,11 @@ impl ServerStats {
         self.v3_history_ms
             .store(oldest.map_or(0, |oldest| time.0.saturating_sub(oldest.time.0)), Ordering::Relaxed);
         self.pending_writes.store(replica.pending_writes() as u64, Ordering::Relaxed);
-        self.count_changes(&replica.state().store);
     }
 
-    /// Leaves out the revisions that were recovered from a checkpoint.
-    pub(crate) fn count_from(&self, store: &Store) {
-        self.counted_revision.store(store.revision(), Ordering::Relaxed);
-    }
-
-    /// Counts the revisions since the last tick, so that a write has no work for it.
-    fn count_changes(&self, store: &Store) {
-        let counted = self.counted_revision.swap(store.revision(), Ordering::Relaxed);
-        for revision in store.revisions().iter_from(counted + 1) {
+    /// Counts new revisions. A later look at the history would miss those that it has dropped.
+    pub(crate) fn count_changes(&self, revisions: &[Arc<Revision>]) {
+        for revision in revisions {
             self.revisions.fetch_add(1, Ordering::Relaxed);
             let (puts, deletes) = revision.puts_and_deletes();
             self.puts.fetch_add(puts as u64, Ordering::Relaxed);

@@ -57,8 +57,11 @@ def retention(ctx):
         for count in (3, 30, 5):
             for _ in range(count):
                 revision = int(gateway.put(member, "a", "x" * 10_000)["header"]["revision"])
-            # The tick that counts the last revision also checks the history.
-            eventually(lambda member=member, revision=revision: metrics(ctx, member)["etcd_mvcc_put_total"] >= revision - 1, 10, "a tick")
+            expect_equal(metrics(ctx, member)["etcd_mvcc_put_total"], revision - 1, "the puts, also those that the history has dropped")
+            # The tick that measures the keys also checks the history.
+            size = metrics(ctx, member)["etcd_mvcc_db_total_size_in_bytes"]
+            gateway.call(member, "kv/put", {"key": b64(f"tick-{count}"), "value": b64("x" * 1000)})
+            eventually(lambda member=member, size=size: metrics(ctx, member)["etcd_mvcc_db_total_size_in_bytes"] > size, 10, "a tick")
             expect(count > 3 or warning not in member.output(), "a warning although nothing was dropped")
         member.stop()
         expect_equal(member.output().count(warning), warnings, f"the warnings for {wanted}")

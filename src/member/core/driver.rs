@@ -58,7 +58,6 @@ pub(crate) struct Driver {
 impl Driver {
     pub(crate) fn new(replica: Replica, context: DriverContext, settings: Settings) -> Self {
         let Settings { tick, checkpoints: checkpoint_plan, retention } = settings;
-        context.stats.count_from(&replica.state().store);
         Self {
             short_history: ShortHistory::new(&replica.state().store, retention),
             replica,
@@ -239,6 +238,7 @@ impl Driver {
         self.publisher.reclaim_view(&self.context);
         let mut effects = self.replica.flush(now)?;
         let revisions = std::mem::take(&mut effects.revisions);
+        self.context.stats.count_changes(&revisions);
         let wake_at = effects.wake_at;
         if let Some(to) = effects.handed_over_to {
             let to = format_args!("{to:x}");
