@@ -26,6 +26,8 @@ const LARGE_TXNS: Limits = Limits { connection: 8, address: 12, all: 16 };
 pub(crate) enum Work {
     /// Copies a value, a form or a response.
     Copy(usize),
+    /// Encodes a v3 response that is large enough to need a share of the memory.
+    Encode(usize),
     /// Parses a request in JSON.
     Parse(usize),
     /// Estimates the cost of a command.
@@ -40,7 +42,7 @@ impl Work {
     /// Whether the thread that serves the connection can do it.
     pub(crate) fn is_small(self) -> bool {
         match self {
-            Self::Copy(bytes) => bytes <= SMALL_RESPONSE_BYTES,
+            Self::Copy(bytes) | Self::Encode(bytes) => bytes <= SMALL_RESPONSE_BYTES,
             Self::Parse(bytes) => bytes <= SMALL_INPUT_BYTES,
             Self::Estimate(bytes) => bytes <= SMALL_COMMAND_BYTES,
             Self::Local => true,
@@ -52,7 +54,7 @@ impl Work {
     pub(crate) fn fits_core(self) -> bool {
         match self {
             Self::Copy(bytes) => bytes <= LARGE_BYTES,
-            Self::Local => false,
+            Self::Encode(_) | Self::Local => false,
             _ => self.is_small(),
         }
     }

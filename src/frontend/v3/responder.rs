@@ -50,7 +50,7 @@ impl<'a> Responder<'a> {
             }
             let call = call.clone();
             let encode = move |_: &_| encode(&call, response, memory);
-            Box::pin(self.call.compute(Work::Copy(bytes), encode)).await?
+            Box::pin(self.call.compute(Work::Encode(bytes), encode)).await?
         } else {
             let call = call.clone();
             let work = move |stop: &Cancellation| encode(&call, render(&call, stop)?, memory);
