@@ -383,7 +383,11 @@ async fn a_member_without_space_refuses_only_writes() {
 async fn responses_contain_the_errors_of_the_member() {
     let mut server = Server::first_of(2, ServeConfig::default(), |_| {}).await;
     server.member.start_others().await;
-    assert_eq!(body(&server.get("/health").await), "{\"health\":\"true\"}");
+    let started = Instant::now();
+    while body(&server.get("/health").await) != "{\"health\":\"true\"}" {
+        assert!(started.elapsed() < TIMEOUT, "the new cluster is still unhealthy");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
     server.member.lose_quorum().await;
     for cause in ["etcdserver: no leader", "etcdserver: server stopped"] {
         let (write, read, health) = tokio::join!(
