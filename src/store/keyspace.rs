@@ -199,7 +199,9 @@ impl Keyspace {
         }
         let (mut rest, mut pairs) = (self.nodes.clone(), Vec::with_capacity(totals.files));
         let runs = rest.cut(span);
-        runs.iter().for_each(|run| run.add_pairs_to(&mut pairs));
+        for run in &runs {
+            run.add_pairs_to(&mut pairs);
+        }
         let prefix_len = span.0.map_or(0, <[u8]>::len);
         // Any further directory is empty, or contains only empty ones. Those stay.
         if !pairs.iter().all(|pair| select(pair)) || directories_within(&pairs, prefix_len) != totals.v3_dirs
