@@ -82,6 +82,9 @@ pub struct Report {
     /// histories that have the same terms.
     #[prost(fixed64, tag = "8")]
     pub entry_hash: u64,
+    /// The member drops its state if a snapshot needs that memory. Otherwise it needs a lower quota.
+    #[prost(bool, tag = "9")]
+    pub drops_old_state: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Position {

@@ -100,6 +100,7 @@ impl Error {
             BackendError::NoSpace | BackendError::Quota => Self::NoSpace(text()),
             BackendError::Stopped
             | BackendError::Overloaded
+            | BackendError::LoadingSnapshot
             | BackendError::Removed
             | BackendError::Suspended
             | BackendError::Corrupt => Self::Unavailable(text()),

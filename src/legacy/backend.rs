@@ -101,7 +101,7 @@ impl BackendError {
             member::BackendError::Store(error) => Self::Store(error),
             member::BackendError::NoLeader => Self::NoLeader,
             member::BackendError::Stopped => Self::Stopped,
-            member::BackendError::Overloaded => Self::Overloaded,
+            member::BackendError::Overloaded | member::BackendError::LoadingSnapshot => Self::Overloaded,
             member::BackendError::NoSpace => Self::NoSpace,
             member::BackendError::Quota => Self::Quota,
             member::BackendError::Corrupt => Self::Corrupt,

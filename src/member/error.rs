@@ -39,6 +39,9 @@ pub enum BackendError {
     /// applied.
     #[error("etcdserver: this member is checking whether it still belongs to the cluster, ask another")]
     Suspended,
+    /// The member has dropped its keys to make room for a snapshot, so it cannot read them.
+    #[error("etcdserver: this member is loading a snapshot, ask another")]
+    LoadingSnapshot,
     /// Some members run a version that does not support the request. The write was not applied.
     #[error("etcdserver: some members are too old for this request, upgrade them first")]
     UnsupportedByMembers,
@@ -50,7 +53,7 @@ pub enum BackendError {
 impl BackendError {
     /// Returns the error with this text, as a client gets it. Returns `None` for an unknown text.
     pub(crate) fn from_text(text: &str) -> Option<Self> {
-        const ALL: [BackendError; 11] = [
+        const ALL: [BackendError; 12] = [
             BackendError::Timeout,
             BackendError::NoLeader,
             BackendError::Stopped,
@@ -60,6 +63,7 @@ impl BackendError {
             BackendError::Corrupt,
             BackendError::Removed,
             BackendError::Suspended,
+            BackendError::LoadingSnapshot,
             BackendError::UnsupportedByMembers,
             BackendError::UpgradeNotFinished,
         ];

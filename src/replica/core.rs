@@ -20,6 +20,7 @@ use crate::replica::participation::history::History;
 use crate::replica::participation::rollback::Rollback;
 use crate::replica::participation::verdict::{MemberSurvey, Participation};
 use crate::replica::requests::capacity::Capacity;
+use crate::replica::requests::older_members::OlderMembers;
 use crate::replica::requests::pending::Pending;
 use crate::replica::requests::proposal_queue::{ProposalQueue, UNCOMMITTED_BYTES_MAX};
 use crate::replica::requests::reads::Reads;
@@ -52,6 +53,11 @@ pub struct Replica {
     pub(super) state: State,
     /// A received snapshot that raft has not installed yet.
     pub(super) incoming: Option<Box<State>>,
+    /// The store of `state` is empty, because a snapshot needs its memory; see `peers::snapshot`.
+    pub(super) keys_dropped: bool,
+    /// See [`Self::hold_entries`].
+    pub(super) holds_entries: bool,
+    pub(super) older_members: OlderMembers,
     pub(super) clock: Clock,
     pub(super) pending: Pending,
     pub(super) reads: Reads,
@@ -173,6 +179,9 @@ impl Replica {
             raw,
             state,
             incoming: None,
+            keys_dropped: false,
+            holds_entries: false,
+            older_members: OlderMembers::default(),
             queue: ProposalQueue::default(),
             changes: Changes::default(),
             commit_broadcast: CommitBroadcast::default(),
@@ -249,6 +258,16 @@ impl Replica {
     /// Sets the base of the log on disk, if the core was started with only the end of that log.
     pub fn set_disk_base(&mut self, base: LogPosition) {
         self.raw.mut_store().set_disk_base(base);
+    }
+
+    /// Sets the quota that applies while a member runs a program that needs memory for two states.
+    pub fn set_quota_for_older_members(&mut self, bytes: u64) {
+        self.older_members.quota_bytes = Some(bytes);
+    }
+
+    /// While this is set, a leader proposes no entries, and a follower takes none. Requests wait.
+    pub fn hold_entries(&mut self, holds: bool) {
+        self.holds_entries = holds;
     }
 
     /// Number of unanswered requests of local clients.

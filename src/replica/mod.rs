@@ -56,6 +56,7 @@ pub use log::pace::DiskHealth;
 pub use log::position::LogPosition;
 pub use log::replay::Replay;
 pub use participation::verdict::{Participation, ParticipationChange, Problem, Split, SplitSign};
+pub use peers::snapshot::DroppedKeys;
 pub use requests::batcher::is_renewal;
 pub use requests::capacity::LowSpace;
 pub use state::State;

@@ -135,7 +135,10 @@ impl Replica {
         self.update_races(now);
         self.report_received(now);
         let effects = &mut self.effects;
-        self.reads.take_ready(self.state.applied.index, |token| effects.replies.push(Reply::Read { token }));
+        if !self.keys_dropped {
+            self.reads
+                .take_ready(self.state.applied.index, |token| effects.replies.push(Reply::Read { token }));
+        }
         let mut effects = std::mem::take(&mut self.effects);
         effects.send.retain(|(to, _)| !self.conflicts.contains(*to));
         effects.wake_at = self.wake_at(now);
@@ -201,7 +204,7 @@ impl Replica {
 
     /// When the caller must call `step` again even if nothing happens.
     fn wake_at(&self, now: Duration) -> Option<Duration> {
-        let can_propose = self.may_propose() && !self.too_much_uncommitted();
+        let can_propose = self.has_room_for_entries();
         let expiry = self.next_expiry().filter(|_| can_propose);
         let leader = self.status.leader != 0;
         let unsent = self.pending.wake_at().filter(|_| leader);

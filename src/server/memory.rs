@@ -1,11 +1,40 @@
-//! The memory that this member may use.
+//! The memory that this member may use, and how it is divided.
+//!
+//! | use | share |
+//! | --- | --- |
+//! | keys | half, or what the other rows leave |
+//! | old versions of keys, for checkpoints, snapshots and listings | at least an eighth |
+//! | slow clients | an eighth |
+//! | the v3 history, and that of a checkpoint | a sixteenth each, at most 256 MiB |
+//! | the rest | [`FIXED_BYTES`] |
 
+use crate::member::memory::MemoryBudget;
 use std::fs;
 use std::path::Path;
 
 /// Size of the log that stays in memory for slow followers, in bytes. A network sends this much
 /// in less than a second. Older entries are read from the disk.
 pub(super) const LOG_HELD_BYTES: u64 = 32 << 20;
+
+/// Memory for the program, the log, the event history and the cache of a checkpoint, in bytes.
+const FIXED_BYTES: u64 = 192 << 20;
+
+/// The default quota for a member with this much memory, in bytes.
+pub(super) fn default_quota(memory: u64) -> u64 {
+    (memory / 8 * 5).saturating_sub(FIXED_BYTES).min(memory / 2).max(quota_for_two_states(memory))
+}
+
+/// The default quota of commit 8871b12, which holds two states when it receives a snapshot.
+pub(super) fn quota_for_two_states(memory: u64) -> u64 {
+    (memory.saturating_sub(FIXED_BYTES) / 4).max(memory / 16)
+}
+
+/// The memory for keys and their old versions. `history_bytes` is the limit of the v3 history.
+pub(super) fn budget(memory: u64, history_bytes: u64) -> MemoryBudget {
+    let others = (memory / 8 + FIXED_BYTES).saturating_add(history_bytes.saturating_mul(2));
+    // The allocator rounds a size up by at most a quarter.
+    MemoryBudget { total_bytes: memory.saturating_sub(others) / 5 * 4, room_bytes_min: memory / 8 }
+}
 
 /// Returns [`client_memory_bytes`](crate::frontend::ServeConfig::client_memory_bytes). The HTTP server
 /// uses this limit twice, so slow clients need at most a quarter of the memory.
@@ -75,6 +104,20 @@ fn lowest_limit(read: ReadFile, &LimitFile { controller, file, label }: &LimitFi
         text.lines().find_map(|line| line.strip_prefix(label)?.parse().ok()) // "max" means no limit
     });
     limits.min().unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+#[test]
+fn the_default_quota_is_half_of_the_memory_if_the_other_shares_leave_that() {
+    let sizes = [128, 256, 512, 1024, 1536, 8192];
+    assert_eq!(sizes.map(|mib| default_quota(mib << 20) >> 20), [8, 16, 128, 448, 768, 4096]);
+    assert_eq!(sizes.map(|mib| quota_for_two_states(mib << 20) >> 20), [8, 16, 80, 208, 336, 2000]);
+    for memory in (384..30_000).map(|mib: u64| mib << 20) {
+        let history = (memory / 16).min(256 << 20);
+        let MemoryBudget { total_bytes, room_bytes_min } = budget(memory, history);
+        let keys = total_bytes.max(default_quota(memory) + room_bytes_min);
+        assert!(keys + memory / 8 + 2 * history + FIXED_BYTES <= memory, "{memory}");
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use super::addresses;
 use super::config::{Config, HttpUrl};
 use super::error::{ServerError, StartError};
-use super::memory::client_memory_bytes;
+use super::memory::{self, client_memory_bytes};
 use super::peer_routes;
 use super::start::bootstrap;
 use super::start::listen::{listen, listen_on_sockets};
@@ -283,7 +283,9 @@ impl Server {
         let transport = {
             let _core = started.core.enter();
             let listeners = register_listeners(peer_listeners).map_err(StartError::Thread)?;
-            let transport_config = TransportConfig { tls: tls.members.clone(), ..TransportConfig::default() };
+            let mut transport_config =
+                TransportConfig { tls: tls.members.clone(), ..TransportConfig::default() };
+            transport_config.snapshot_bytes = transport_config.snapshot_bytes.max(memory::available());
             Transport::start(identity, listeners, Arc::new(inbox), routes, transport_config)
         };
         started.peers.start(transport);

@@ -3,9 +3,9 @@
 
 use super::StartError;
 use super::config::Config;
-use super::memory::LOG_HELD_BYTES;
+use super::memory::{self, LOG_HELD_BYTES};
 use super::start::member::RecoveredMember;
-use super::start::quota::quota_bytes;
+use super::start::quota::{quota_bytes, quota_for_older_members};
 use super::start::{bootstrap, keyless};
 use crate::limits::LogLimit;
 use crate::member::Status;
@@ -26,7 +26,7 @@ use crate::member::disk::log_thread::LogThread;
 use crate::member::disk::monitor::{DiskMonitor, FreeSpace};
 use crate::member::handle::{Handle, Running};
 use crate::member::peers::connections::Peers;
-use crate::member::peers::snapshots::SnapshotReceiver;
+use crate::member::peers::snapshots::{SnapshotReceiver, StateBuilder};
 use crate::member::stats::ServerStats;
 use crate::member::watch::{self, WatchDispatcher};
 use crate::replica::{CommandVersions, Replica, ReplicaConfig, Roster};
@@ -96,6 +96,9 @@ impl StartedMember {
         let mut replica =
             Replica::new(replica_config, recovered, clock.now()).map_err(StartError::Damaged)?;
         replica.set_disk_base(storage.log.summary().base);
+        if let Some(bytes) = quota_for_older_members(config, replica.state().store.memory_bytes()) {
+            replica.set_quota_for_older_members(bytes);
+        }
         let status = Status {
             id: identity.member_id,
             name: identity.name.clone(),
@@ -129,13 +132,11 @@ impl StartedMember {
         // Checkpoints and snapshots leave half of the reserve free for the log.
         let log_reserve_bytes = space.reserve_bytes() / 2;
         storage.checkpoints.set_reserve_bytes(log_reserve_bytes);
-        let snapshots = SnapshotReceiver::new(
-            data_dir,
-            driver_sender.clone(),
-            bootstrap::history_limits(config),
-            Arc::clone(&published),
-            log_reserve_bytes,
-        );
+        let limits = bootstrap::history_limits(config);
+        let memory = memory::budget(memory::available(), limits.v3_bytes as u64);
+        let builder =
+            StateBuilder { driver: driver_sender.clone(), limits, published: Arc::clone(&published), memory };
+        let snapshots = SnapshotReceiver::new(data_dir, log_reserve_bytes, builder);
         let checkpoints = Arc::new(storage.checkpoints);
         let stats = Arc::new(ServerStats::new(quota_bytes));
         let (log, (log_reads, reads)) = (Arc::new(storage.log), crossbeam_channel::unbounded());
@@ -181,7 +182,12 @@ impl StartedMember {
         let driver = Driver::new(
             replica,
             context,
-            Settings { tick: config.heartbeat_interval, checkpoints: plan, retention: config.retention },
+            Settings {
+                tick: config.heartbeat_interval,
+                checkpoints: plan,
+                memory,
+                retention: config.retention,
+            },
         );
 
         let (clock_dir, watch_thread) = (Arc::clone(data_dir), Arc::clone(&watches));

@@ -1,6 +1,7 @@
 //! Describes and defragments a bbolt file of etcd: a snapshot, or `member/snap/db`.
 
 use super::bolt::{Reader, Writer, invalid};
+use super::progress::Progress;
 use crate::proto::etcd::KeyValue;
 use crate::storage::sync_parent;
 use bytes::Buf as _;
@@ -33,10 +34,12 @@ pub(crate) fn status(path: &Path, timeout: Duration) -> io::Result<Status> {
         String::from_utf8_lossy(&file.get("meta", "storageVersion")?.unwrap_or_default()).into_owned();
     let (mut status, mut keys) =
         (Status { bytes: file.size(), version, ..Status::default() }, HashSet::new());
+    let mut progress = Progress::new("reading the file");
     for name in file.bucket_names()? {
         status.hash = crc32c::crc32c_append(status.hash, name.as_bytes());
         for pair in file.bucket(&name)? {
             let mut pair = pair?;
+            progress.add(pair.key.len() + pair.value.len());
             status.hash = crc32c::crc32c_append(crc32c::crc32c_append(status.hash, &pair.key), &pair.value);
             if name != "key" {
                 continue;

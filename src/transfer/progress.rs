@@ -4,7 +4,7 @@ use crate::proto::state::Record;
 use prost::Message as _;
 use std::time::{Duration, Instant};
 
-const INTERVAL: Duration = Duration::from_secs(1);
+const INTERVAL: Duration = Duration::from_secs(3);
 
 /// Prints a line to stderr from time to time. A short step prints nothing.
 pub(crate) struct Progress {
@@ -22,7 +22,7 @@ impl Progress {
         self.add(record.encoded_len());
     }
 
-    pub(super) fn add(&mut self, bytes: usize) {
+    pub(crate) fn add(&mut self, bytes: usize) {
         self.bytes += bytes;
         if self.shown.elapsed() >= INTERVAL {
             eprintln!("{}: {} MiB", self.what, self.bytes >> 20);

@@ -50,7 +50,8 @@ pub struct TransportConfig {
     /// Timeout of a snapshot without progress. The sender also applies it to a series of failed
     /// connections.
     pub snapshot_stall: Duration,
-    /// Timeout for the installation of a snapshot by the peer, after all chunks have been sent.
+    /// Timeout for the installation of a snapshot by the peer, after all chunks have been sent. The
+    /// peer gets another second for each MiB.
     pub snapshot_install_timeout: Duration,
     /// The flow control window of an HTTP/2 stream, in bytes.
     pub stream_window: u32,

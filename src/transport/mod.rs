@@ -265,6 +265,13 @@ impl Transport {
         });
     }
 
+    /// Aborts the snapshot for a peer. `Inbox::snapshot_sent` is not called for it.
+    pub fn stop_snapshot(&self, to: u64) {
+        if let Some(peer) = self.0.peers.current().get(&to) {
+            peer.snapshot.abort();
+        }
+    }
+
     /// Aborts all snapshots, because this member is not the leader any more. `Inbox::snapshot_sent`
     /// is not called for them.
     pub fn stop_snapshots(&self) {

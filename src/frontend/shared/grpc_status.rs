@@ -20,6 +20,7 @@ impl From<BackendError> for Status {
             | BackendError::Corrupt
             | BackendError::Removed
             | BackendError::Suspended
+            | BackendError::LoadingSnapshot
             | BackendError::UnsupportedByMembers
             | BackendError::UpgradeNotFinished => Self::unavailable(error.to_string()),
         }

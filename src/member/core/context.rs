@@ -10,6 +10,7 @@ use crate::member::alarms::Alarms;
 use crate::member::disk::checkpoint_plan::CheckpointPlan;
 use crate::member::disk::log_thread::DiskJob;
 use crate::member::disk::monitor::FreeSpace;
+use crate::member::memory::MemoryBudget;
 use crate::member::peers::connections::Peers;
 use crate::member::stats::ServerStats;
 use crate::member::watch::{AppliedBatch, WatchDispatcher};
@@ -66,5 +67,6 @@ pub(crate) struct Settings {
     /// The heartbeat interval.
     pub tick: Duration,
     pub checkpoints: CheckpointPlan,
+    pub memory: MemoryBudget,
     pub retention: Option<super::short_history::Retention>,
 }

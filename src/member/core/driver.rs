@@ -13,16 +13,20 @@ use super::publisher::{self, Publisher};
 use super::request_queue::Request;
 use super::short_history::ShortHistory;
 use super::waiters::{Waiter, Waiters};
+use crate::limits::LogLimit;
 use crate::member::BackendError;
 use crate::member::disk::background::BackgroundThread;
 use crate::member::disk::checkpoint;
 use crate::member::disk::checkpoint_plan::CheckpointPlan;
 use crate::member::disk::log_thread::DiskJob;
+use crate::member::memory::{MemoryBudget, OldState, Usage};
 use crate::member::peers::participation;
 use crate::member::watch::AppliedBatch;
-use crate::replica::{Effect, Input, Replica, SnapshotToSend, WakeThresholds};
+use crate::replica::{DroppedKeys, Effect, Input, Replica, SnapshotToSend, State, WakeThresholds};
 use crate::store::v3::{Command, Revision};
 use crate::store::{Action, ClusterTime, Outcome};
+use raft::eraftpb::Message;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
@@ -41,6 +45,13 @@ pub(crate) struct Driver {
     checkpoint_thread: BackgroundThread,
     /// Dropping this ends the pauses of the running checkpoint.
     checkpoint_may_pause: Option<crossbeam_channel::Sender<()>>,
+    memory: MemoryBudget,
+    /// The state of the running checkpoint.
+    checkpoint_state: Option<OldState>,
+    /// The states that are being sent, by their receiver.
+    snapshot_states: BTreeMap<u64, OldState>,
+    /// For the warning that writes wait for a checkpoint.
+    hold_log: LogLimit,
     publisher: Publisher,
     diagnosis: Diagnosis,
     short_history: ShortHistory,
@@ -57,7 +68,7 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new(replica: Replica, context: DriverContext, settings: Settings) -> Self {
-        let Settings { tick, checkpoints: checkpoint_plan, retention } = settings;
+        let Settings { tick, checkpoints: checkpoint_plan, memory, retention } = settings;
         Self {
             short_history: ShortHistory::new(&replica.state().store, retention),
             replica,
@@ -67,6 +78,10 @@ impl Driver {
             checkpoint_plan,
             checkpoint_thread: BackgroundThread::default(),
             checkpoint_may_pause: None,
+            memory,
+            checkpoint_state: None,
+            snapshot_states: BTreeMap::new(),
+            hold_log: LogLimit::new(1),
             publisher: Publisher::default(),
             diagnosis: Diagnosis::default(),
             saved_time: (0, 0),
@@ -115,7 +130,9 @@ impl Driver {
                 self.replica.step(now, Input::Tick);
                 self.save_cluster_time(now);
                 self.context.stats.update(&self.replica);
-                self.short_history.check(&self.replica.state().store, self.replica.state().time);
+                if self.replica.has_keys() {
+                    self.short_history.check(&self.replica.state().store, self.replica.state().time);
+                }
                 self.diagnosis.check(now, &self.replica, &self.context.peers);
                 if self.replica.has_lost_leader() {
                     self.waiters.fail_impatient_reads();
@@ -206,7 +223,19 @@ impl Driver {
                 if let Input::DiskSpace { low: short } = input {
                     self.checkpoint_plan.set_low_space(short);
                 }
+                if let Input::SnapshotSent { peer, .. } = &input {
+                    self.snapshot_states.remove(peer);
+                }
+                let is_snapshot = matches!(input, Input::Snapshot { .. });
                 self.replica.step(now, input);
+                if is_snapshot && self.replica.awaits_snapshot() {
+                    return Err(
+                        "it has dropped its keys for a snapshot that it cannot use; start it again".into()
+                    );
+                }
+            }
+            DriverInput::DropKeys { message, head, reply } => {
+                drop(reply.send(self.drop_keys(&message, &head)));
             }
             DriverInput::RequestsWaiting => {} // `take_batch` takes them afterwards
             DriverInput::Report { reply } => drop(reply.send(self.replica.report())),
@@ -221,20 +250,66 @@ impl Driver {
                 self.replica.step(now, change.into_input(token));
             }
             DriverInput::CheckpointDone { upto } => {
+                self.checkpoint_state = None;
                 self.checkpoint_plan.on_done(now);
                 self.replica.step(now, Input::Compactable { upto });
             }
-            DriverInput::CheckpointFailed => self.checkpoint_plan.on_failed(now),
+            DriverInput::CheckpointFailed => {
+                self.checkpoint_state = None;
+                self.checkpoint_plan.on_failed(now);
+            }
             DriverInput::Fatal(error) => return Err(error),
             DriverInput::Stop => return Ok(true),
         }
         Ok(false)
     }
 
+    fn drop_keys(&mut self, message: &Message, head: &State) -> DroppedKeys {
+        // A checkpoint would keep the keys in memory.
+        if self.checkpoint_state.is_some() {
+            self.checkpoint_may_pause = None;
+            return DroppedKeys::Busy;
+        }
+        let dropped = self.replica.drop_keys(message, head);
+        if !self.replica.has_keys() {
+            self.publisher.withdraw(&self.replica, &self.context);
+        }
+        dropped
+    }
+
+    /// Keeps the states of the checkpoint and the snapshots within the memory; see [`crate::member::memory`].
+    fn limit_old_states(&mut self, now: Duration) {
+        let usage = Usage::of(&self.replica.state().store);
+        if self.checkpoint_state.is_some_and(|old| old.must_hurry(usage)) {
+            self.checkpoint_may_pause = None;
+        }
+        let holds = self.checkpoint_state.is_some_and(|old| old.holds_entries(usage, now));
+        self.replica.hold_entries(holds);
+        if holds && self.hold_log.allows() {
+            tracing::warn!(
+                "slowing down writes: the keys that they replace during a checkpoint need too much memory"
+            );
+        }
+        if !self.replica.status().leads {
+            self.snapshot_states.clear();
+        }
+        while let Some((&peer, _)) = self.snapshot_states.iter().find(|(_, old)| old.is_too_large(usage)) {
+            self.snapshot_states.remove(&peer);
+            tracing::warn!(
+                peer = format_args!("{peer:x}"),
+                "aborted a snapshot: the keys that were replaced meanwhile need too much memory. If this repeats, \
+                 write less until that member has caught up, or add memory"
+            );
+            self.context.peers.stop_snapshot(peer);
+            self.replica.step(now, Input::SnapshotSent { peer, ok: false });
+        }
+    }
+
     /// Executes the effects of the inputs since the last call. Returns when the replica must be
     /// stepped again, even without an input.
     fn flush(&mut self) -> Result<Option<Duration>, String> {
         let now = self.context.clock.now();
+        self.limit_old_states(now);
         self.publisher.reclaim_view(&self.context);
         let mut effects = self.replica.flush(now)?;
         let revisions = std::mem::take(&mut effects.revisions);
@@ -259,9 +334,11 @@ impl Driver {
             }
         });
         result?;
-        self.notify_range_watchers(revisions);
         self.publisher.answer_readers(&self.replica, &self.context);
-        self.checkpoint_if_due();
+        if self.replica.has_keys() {
+            self.notify_range_watchers(revisions);
+            self.checkpoint_if_due();
+        }
         Ok(wake_at)
     }
 
@@ -295,6 +372,7 @@ impl Driver {
                     "a member needs log entries that were compacted: sending it the whole state"
                 );
                 crash_point!("snapshot.begun");
+                self.snapshot_states.insert(to, OldState::new(Usage::of(&state.store), self.memory));
                 self.context.peers.send_snapshot(to, &message, *state);
             }
             Effect::ReadLog(read) => drop(self.context.log_reads.send(read)),
@@ -354,7 +432,9 @@ impl Driver {
             pace,
             may_pause,
         );
-        if !self.checkpoint_thread.has_started() {
+        if self.checkpoint_thread.has_started() {
+            self.checkpoint_state = Some(OldState::new(Usage::of(&state.store), self.memory));
+        } else {
             self.checkpoint_plan.on_failed(self.context.clock.now());
         }
     }

@@ -4,7 +4,8 @@
 use super::change::{Change, ChangeReply};
 use super::waiters::ReadReply;
 use crate::proto::peer::Report;
-use crate::replica::{Input, LogPosition};
+use crate::replica::{DroppedKeys, Input, LogPosition, State};
+use raft::eraftpb::Message;
 use tokio::sync::oneshot;
 
 /// Capacity of the driver's queues. When they are full, clients get an error and messages of peers
@@ -23,6 +24,8 @@ pub(crate) enum DriverInput {
     ReadView { reply: ReadReply },
     /// A change of the cluster, and where to send its result.
     Change { change: Change, reply: ChangeReply },
+    /// A snapshot needs the memory of the present keys. `head` is its state without keys.
+    DropKeys { message: Box<Message>, head: Box<State>, reply: oneshot::Sender<DroppedKeys> },
     /// A checkpoint is on disk. The log is not needed up to this position.
     CheckpointDone { upto: LogPosition },
     /// A checkpoint could not be written.

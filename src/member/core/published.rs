@@ -55,7 +55,7 @@ impl Published {
     /// is applied.
     ///
     /// # Errors
-    /// The member is stopping, or the queue of the driver is full.
+    /// The member is stopping or loads a large snapshot, or the queue of the driver is full.
     pub(crate) async fn view(&self) -> Result<Arc<View>, BackendError> {
         match self.try_view() {
             Some(view) => Ok(view),
@@ -100,6 +100,13 @@ impl Published {
         // Stores the state first, so that it is never older than the summary.
         self.view.store(Some(view));
         self.summary.store(summary);
+    }
+
+    /// For the driver: withdraws the state until the next [`Self::publish`]. The higher `replaced_bytes`
+    /// end the listings and backups that still read it.
+    pub(crate) fn withdraw(&self, replaced_bytes: u64) {
+        self.view.store(None);
+        self.summary.store(Arc::new(Summary { replaced_bytes, ..Summary::clone(&self.summary.load()) }));
     }
 
     /// For the driver: replaces the state, but not the summary.

@@ -5,7 +5,7 @@ use super::view::{log_members, log_promotions, members_of, summary_of};
 use super::waiters::ReadReply;
 use crate::logging::set_names;
 use crate::member::alarms::log_refusal;
-use crate::member::{Alarm, Member, Status, Summary, View};
+use crate::member::{Alarm, BackendError, Member, Status, Summary, View};
 use crate::replica::{DiskHealth, LowSpace, MemberInfo, RaftStatus, Replica, Roster};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,6 +42,12 @@ impl Publisher {
         }
     }
 
+    /// Withdraws the state of a replica that has dropped its keys.
+    pub(crate) fn withdraw(&mut self, replica: &Replica, context: &DriverContext) {
+        context.published.withdraw(replica.state().store.replaced_bytes());
+        self.view = None;
+    }
+
     /// Returns the state that belongs to the published summary, and publishes it again if it was
     /// withdrawn.
     pub(crate) fn view(&mut self, replica: &Replica, context: &DriverContext) -> Arc<View> {
@@ -56,9 +62,9 @@ impl Publisher {
 
     /// Publishes the state again if it was withdrawn, and sends it to the readers that wait for it.
     pub(crate) fn answer_readers(&mut self, replica: &Replica, context: &DriverContext) {
-        let view = self.view(replica, context);
+        let view = replica.has_keys().then(|| self.view(replica, context));
         for reply in self.readers.drain(..) {
-            let _ = reply.send(Ok(Arc::clone(&view)));
+            let _ = reply.send(view.clone().ok_or(BackendError::LoadingSnapshot));
         }
     }
 
@@ -79,6 +85,9 @@ impl Publisher {
             context.roster.store(Arc::new(roster.clone()));
             context.peers.set_peers(others);
             self.roster = Some(roster);
+        }
+        if !replica.has_keys() {
+            return;
         }
         if !self.member_infos.as_ref().is_some_and(|known| Arc::ptr_eq(known, &state.members)) {
             let infos = Arc::clone(&state.members);

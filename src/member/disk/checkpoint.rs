@@ -3,6 +3,7 @@
 use super::background::BackgroundThread;
 use super::checkpoint_plan::Pace;
 use crate::member::core::input::DriverInput;
+use crate::member::progress::Progress;
 use crate::member::stats::ServerStats;
 use crate::replica::{Input, State};
 use crate::storage::Checkpoints;
@@ -59,7 +60,9 @@ pub(crate) fn write_in_background(
             // Threads that sled starts inherit the niceness. A failure does no harm.
             let _ = setpriority_process(None, NICENESS);
         }
-        let records = Throttled { records: state.into_records(), resumed: started, may_pause };
+        let progress = Progress::start("writing a checkpoint", "keys");
+        let records = state.into_records().inspect(|record| progress.count(record));
+        let records = Throttled { records, resumed: started, may_pause };
         // sled panics on some errors of the disk. The incomplete checkpoint is never used.
         let save = std::panic::AssertUnwindSafe(|| {
             // The log before the remaining checkpoint must not take disk space while the next one is written.

@@ -14,6 +14,7 @@ use super::monitor::FreeSpace;
 use crate::limits::LogLimit;
 use crate::member::alarms::Alarms;
 use crate::member::core::input::DriverInput;
+use crate::member::progress::Progress;
 use crate::member::stats::ServerStats;
 use crate::replica::{Input, LogPosition, LogWrite};
 use crate::storage::{Checkpoints, Log, StorageError, disk_space};
@@ -203,8 +204,11 @@ impl LogThread {
         let at = state.applied;
         let bytes = state.store.byte_count();
         self.retry_while_disk_is_full(self.checkpoints.dir(), bytes, || {
-            self.checkpoints.save(at, state.as_ref().clone().into_records())
+            let progress = Progress::start("saving a snapshot", "keys");
+            self.checkpoints
+                .save(at, state.as_ref().clone().into_records().inspect(|record| progress.count(record)))
         })?;
+        drop(state);
         crash_point!("install.checkpointed");
         let hard_state = write.hard_state.unwrap_or_default();
         self.retry_while_disk_is_full(self.log.dir(), 0, || self.log.reset(at, &hard_state))?;

@@ -4,6 +4,7 @@ use super::clocks::wall_ms;
 use super::codec::encode;
 use super::traffic::AppendCounter;
 use crate::member::core::input::DriverInput;
+use crate::member::progress::Progress;
 use crate::member::{DurationCounts, Latency, PeerTraffic, Traffic};
 use crate::proto::peer::LeaderStatus;
 use crate::replica::{Input, Outgoing, State};
@@ -83,7 +84,21 @@ impl Peers {
         let Some(transport) = &*self.transport.load() else { return };
         let Some(message) = encode(message) else { return };
         // The clone is cheap: the keys are copy-on-write.
-        transport.send_snapshot(to, message, Box::new(move || Box::new(state.clone().into_records())));
+        transport.send_snapshot(
+            to,
+            message,
+            Box::new(move || {
+                let progress = Progress::start("sending a snapshot", "keys");
+                Box::new(state.clone().into_records().inspect(move |record| progress.count(record)))
+            }),
+        );
+    }
+
+    /// Cancels the snapshot that is being sent to a peer.
+    pub(crate) fn stop_snapshot(&self, to: u64) {
+        if let Some(transport) = &*self.transport.load() {
+            transport.stop_snapshot(to);
+        }
     }
 
     /// Cancels all snapshots that are being sent, because this member is no longer the leader.

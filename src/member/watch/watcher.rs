@@ -136,7 +136,7 @@ impl Watch {
     async fn view(&self) -> Result<Arc<View>, Scan> {
         match self.dispatcher.published.view().await {
             Ok(view) => Ok(view),
-            Err(BackendError::Overloaded) => {
+            Err(BackendError::Overloaded | BackendError::LoadingSnapshot) => {
                 tokio::time::sleep(OVERLOAD_PAUSE).await;
                 Err(Scan::Nothing)
             }

@@ -50,6 +50,7 @@ impl Replica {
             ));
         };
         self.state = *state.clone();
+        self.keys_dropped = false;
         self.unapplied.clear();
         self.removal_pending = false;
         self.history.push(state.applied);
@@ -83,6 +84,7 @@ impl Replica {
     pub(crate) fn apply_committed(&mut self, now: Duration) -> Result<(), String> {
         let before = self.state.applied;
         while !self.removal_pending
+            && !self.keys_dropped
             && let Some(entry) = self.unapplied.pop_front()
         {
             if changes_members(&entry) {

@@ -50,6 +50,7 @@ impl Replica {
                 .collect(),
             conflicts: self.conflicts.found(),
             entry_hash: self.entry_hash(self.state.applied).unwrap_or(0),
+            drops_old_state: true,
         }
     }
 
@@ -121,6 +122,9 @@ impl Replica {
         }
         let mut reports = all.clone();
         reports.retain(|from, _| self.state.members.contains_key(from));
+        for (from, report) in &reports {
+            self.older_members.on_report(*from, report);
+        }
         self.introduce(&reports);
         let others = self.state.members.keys().filter(|id| **id != own).count();
         self.update_longest_log(&all);

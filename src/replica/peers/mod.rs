@@ -2,4 +2,5 @@
 
 pub(crate) mod receive;
 pub(crate) mod send;
+pub(crate) mod snapshot;
 pub(crate) mod validate;

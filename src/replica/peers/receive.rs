@@ -3,8 +3,6 @@
 use crate::proto::command::Batch;
 use crate::proto::peer::LeaderStatus;
 use crate::replica::core::Replica;
-use crate::replica::state::State;
-use crate::replica::state::version::Unreadable;
 use raft::eraftpb;
 use raft::eraftpb::{Message, MessageType};
 use std::time::Duration;
@@ -48,9 +46,9 @@ impl Replica {
         let own = self.config.id;
         let foreign = message.from != from || message.to != own || from == own || from == 0;
         // Drop new entries while the disk is too slow, so that the log in memory cannot grow
-        // without limit. The leader sends them again.
-        let exceeds_limit =
-            kind == MessageType::MsgAppend && !message.entries.is_empty() && self.writes.is_full();
+        // without limit, and while memory is short. The leader sends them again.
+        let is_full = self.writes.is_full() || self.holds_entries || self.keys_dropped;
+        let exceeds_limit = kind == MessageType::MsgAppend && !message.entries.is_empty() && is_full;
         if foreign || exceeds_limit || self.conflicts.contains(from) {
             return;
         }
@@ -114,41 +112,6 @@ impl Replica {
         let answer = self.raw.raft.msgs.last();
         if answer.is_some_and(|m| m.get_msg_type() == MessageType::MsgAppendResponse && !m.reject) {
             self.raw.raft.msgs.pop();
-        }
-    }
-
-    pub(crate) fn receive_snapshot(&mut self, message: Message, state: Box<State>) {
-        let metadata = message.get_snapshot().get_metadata();
-        let readable = state.command_version <= self.config.versions.newest;
-        if !readable {
-            let reason = "the leader's state was written by a newer program".to_owned();
-            let (index, needs) = (state.applied.index, state.command_version);
-            self.effects.unreadable = Some(Unreadable { index, needs, reason });
-        }
-        let is_valid = readable
-            && self.roster().get(message.from).is_some()
-            && !self.conflicts.contains(message.from)
-            && message.from != self.config.id
-            && message.to == self.config.id
-            && metadata.index == state.applied.index
-            && metadata.term == state.applied.term
-            && *metadata.get_conf_state() == state.membership
-            && state.cluster_id == self.state.cluster_id;
-        if is_valid && self.is_foreign_snapshot(&message, &state) {
-            return self.on_conflict(message.from);
-        }
-        if !is_valid || !self.is_valid_snapshot(&message) {
-            return;
-        }
-        let index = state.applied.index;
-        let _ = self.raw.step(message);
-        // `raft` ignores a snapshot that is older than its log. It may also have accepted an
-        // earlier snapshot that is not installed yet.
-        if self.raw.raft.snap().is_some_and(|accepted| accepted.get_metadata().index == index) {
-            self.incoming = Some(state);
-            // `raft` uses the configuration of the snapshot from now on. A membership change that
-            // waits for the disk is already part of it, and must not be applied again.
-            self.unapplied.clear();
         }
     }
 

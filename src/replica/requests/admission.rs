@@ -40,7 +40,7 @@ impl Replica {
         if self.capacity.own_disk_low || with_space * 2 <= voters.len() {
             return Some(LowSpace::Disk);
         }
-        let quota = self.config.quota_bytes;
+        let quota = self.older_members.quota_in(&self.state).unwrap_or(self.config.quota_bytes);
         (quota > 0 && self.state.store.memory_bytes() >= quota).then_some(LowSpace::Quota)
     }
 

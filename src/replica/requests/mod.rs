@@ -7,6 +7,7 @@
 pub(crate) mod admission;
 pub(crate) mod batcher;
 pub(crate) mod capacity;
+pub(crate) mod older_members;
 pub(crate) mod pending;
 pub(crate) mod proposal_queue;
 pub(crate) mod propose;

@@ -47,7 +47,12 @@ impl Replica {
         !self.removal_pending && self.raw.raft.lead_transferee.is_none()
     }
 
-    pub(crate) fn too_much_uncommitted(&self) -> bool {
+    /// Whether this member may propose entries with requests or expiries now, if it is the leader.
+    pub(crate) fn has_room_for_entries(&self) -> bool {
+        self.may_propose() && !self.too_much_uncommitted() && !self.holds_entries
+    }
+
+    fn too_much_uncommitted(&self) -> bool {
         self.raw.raft.uncommitted_size() >= UNCOMMITTED_BYTES_MAX
     }
 
@@ -91,7 +96,7 @@ impl Replica {
     /// Proposes the queued requests, normally as one entry. They stay queued while the disk writes
     /// the previous entry, or if they are renewals that can wait for others.
     pub(crate) fn propose(&mut self, now: Duration) {
-        if !self.clock.is_ready_leader() || !self.may_propose() || self.too_much_uncommitted() {
+        if !self.clock.is_ready_leader() || !self.has_room_for_entries() {
             return;
         }
         if let Some(batch) = self.announcements_for_absent() {

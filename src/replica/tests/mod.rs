@@ -5,6 +5,7 @@ mod auth;
 mod capacity;
 mod hostile;
 mod membership;
+mod memory;
 mod messages;
 mod migration;
 mod net;

@@ -136,7 +136,7 @@ pub struct Config {
     /// sixteenth of the memory of the machine or container.
     pub v3_history_bytes: usize,
     /// Maximum memory for the keyspace, in bytes: 200 for each key, and its name and value. 0 means
-    /// nearly a quarter of the memory of the machine or container, and a negative number no limit.
+    /// up to half of the memory of the machine or container, and a negative number no limit.
     pub quota_backend_bytes: i64,
     /// Free disk space in bytes below which writes are refused. `None`: 64 MiB, but at most a tenth
     /// of the file system.

@@ -1,15 +1,8 @@
 //! Chooses the quota of the keyspace when a member starts.
-//!
-//! A member that receives a snapshot holds its old and its new state, and so does one that writes a
-//! checkpoint while clients replace all keys. The default leaves room for both, for the overhead of
-//! the allocator, and for the event history.
 
 use crate::server::config::Config;
 use crate::server::memory;
 use crate::storage::{DataDir, StorageError};
-
-/// Memory for the program, the log, the event history and the cache of a checkpoint, in bytes.
-const FIXED_BYTES: u64 = 192 << 20;
 
 /// Name of the note with the default quota under which the keys were written. The last writes can
 /// exceed a quota, so without the note, a full member would get the former default by a restart.
@@ -21,11 +14,14 @@ pub(crate) fn quota_bytes(config: &Config, dir: &DataDir, used: u64) -> Result<u
         dir.remove_note(NOTE)?;
         return Ok(u64::try_from(config.quota_backend_bytes).unwrap_or(0));
     }
-    choose_default(dir, used, default_for(memory::available()), memory::available_by_max() / 2)
+    choose_default(dir, used, memory::default_quota(memory::available()), memory::available_by_max() / 2)
 }
 
-fn default_for(memory: u64) -> u64 {
-    (memory.saturating_sub(FIXED_BYTES) / 4).max(memory / 16)
+/// Returns the quota that applies while other members need memory for two states, if it is lower.
+pub(crate) fn quota_for_older_members(config: &Config, used: u64) -> Option<u64> {
+    let quota = memory::quota_for_two_states(memory::available());
+    // The last writes can exceed a quota. With many more keys, those members keep a higher one too.
+    (config.quota_backend_bytes == 0 && used <= quota + quota / 8).then_some(quota)
 }
 
 fn choose_default(dir: &DataDir, used: u64, default: u64, former: u64) -> Result<u64, StorageError> {
@@ -34,13 +30,13 @@ fn choose_default(dir: &DataDir, used: u64, default: u64, former: u64) -> Result
     if noted.is_some_and(|noted| noted.abs_diff(default) <= default / 100) {
         return Ok(default);
     }
-    if used > default {
+    if used > default && former > default {
         tracing::warn!(
             keys_mib = used >> 20,
             default_mib = default >> 20,
             quota_mib = former >> 20,
             "the keys exceed the default quota, so this member keeps the former, higher one. It may run out of \
-             memory when it receives a snapshot: add memory, delete keys, or set -quota-backend-bytes on all members"
+             memory: add memory, delete keys, or set -quota-backend-bytes on all members"
         );
         return dir.remove_note(NOTE).map(|()| former);
     }
@@ -54,14 +50,6 @@ fn choose_default(dir: &DataDir, used: u64, default: u64, former: u64) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_default_is_less_than_a_quarter_of_the_memory() {
-        assert_eq!(
-            [128, 256, 512, 1024, 8192].map(|mib| default_for(mib << 20) >> 20),
-            [8, 16, 80, 208, 2000]
-        );
-    }
 
     #[test]
     fn only_keys_that_were_written_under_a_higher_quota_keep_the_former_default() {

@@ -5,6 +5,7 @@
 use super::keyless;
 use super::member::RecoveredMember;
 use crate::member::notes;
+use crate::member::progress::Progress;
 use crate::proto::state::record::Body;
 use crate::replica::{COMMAND_VERSION, CommandVersions, Recovered, Replay, State};
 use crate::server::StartError;
@@ -19,7 +20,10 @@ pub(super) fn resume(
     mut identity: Identity,
     limits: HistoryLimits,
 ) -> Result<RecoveredMember, StartError> {
-    let (storage, found) = dir.open_storage(|records| build_state(records, limits))?;
+    let progress = Progress::start("loading the checkpoint", "keys");
+    let (storage, found) = dir
+        .open_storage(|records| build_state(&mut records.inspect(|record| progress.count(record)), limits))?;
+    drop(progress);
     let found =
         found.ok_or_else(|| StartError::Damaged("it contains an identity but no checkpoint".into()))?;
     for path in &found.checkpoint.damaged {
@@ -33,7 +37,9 @@ pub(super) fn resume(
     let base = storage.log.summary().base;
     let mut replay = Replay::new(identity.member_id, state, base, found.hard_state, LOG_HELD_BYTES);
     let mut new_log_bytes = 0;
+    let progress = Progress::start("reading the log", "entries");
     for entry in storage.log.entries() {
+        progress.add(1);
         let mut entry = entry?;
         if entry.index > found.checkpoint.at.index {
             new_log_bytes += entry.data.len() as u64;

@@ -10,6 +10,7 @@ use crate::member::BackendError;
 use crate::proto::state::record::Body;
 use crate::storage::{Owner, StorageError};
 use crate::text::{printable, root_cause};
+use crate::transfer::progress::Progress;
 use crate::transfer::report::warn;
 use crate::v2_client::{Client, ConnectionArgs};
 use bytes::Bytes;
@@ -150,8 +151,9 @@ pub(crate) async fn save_to_dir(
 /// Saves the backup of the first member that answers.
 async fn save(source: &Source<'_>, out: &Path) -> Result<Contents, BackupError> {
     let mut file = BackupFile::create(out)?;
-    let mut pace = Pace::default();
+    let (mut pace, mut progress) = (Pace::default(), Progress::new("saving the backup"));
     let write = |chunk: &[u8]| {
+        progress.add(chunk.len());
         for part in chunk.chunks(PART_BYTES) {
             pace.run(|| file.write(part))?;
         }

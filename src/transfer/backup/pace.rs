@@ -2,7 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-/// Limits work to an eighth of a core, so that a backup does not delay the requests of clients.
+/// The work that gets the long pauses. With them, it takes half a minute.
+const GENTLE_WORK: Duration = Duration::from_secs(4);
+
+/// Limits work to an eighth of a core, so that a backup does not delay the requests of clients. After
+/// [`GENTLE_WORK`], it gets half of a core: a large state would otherwise take so long that the keys
+/// which clients replace meanwhile exceed their memory.
 ///
 /// A low priority does not have this effect: the kernel preempts such a thread too late, or never
 /// runs it on a busy machine.
@@ -10,6 +15,8 @@ use std::time::{Duration, Instant};
 pub(crate) struct Pace {
     /// Duration of the work since the last pause.
     worked: Duration,
+    /// Duration of all work.
+    total: Duration,
 }
 
 impl Pace {
@@ -27,10 +34,11 @@ impl Pace {
         const WORK: Duration = Duration::from_micros(500);
         /// On a busy machine, the work mostly waits for a processor. This does not count.
         const WORK_MAX: Duration = Duration::from_millis(2);
-        const PAUSE_FACTOR: u32 = 7;
         self.worked += work;
+        self.total += work;
         if self.worked >= WORK {
-            std::thread::sleep(PAUSE_FACTOR * self.worked.min(WORK_MAX));
+            let factor = if self.total < GENTLE_WORK { 7 } else { 1 };
+            std::thread::sleep(factor * self.worked.min(WORK_MAX));
             self.worked = Duration::ZERO;
         }
     }

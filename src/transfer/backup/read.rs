@@ -6,6 +6,7 @@ use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Record};
 use crate::replica::COMMAND_VERSION;
 use crate::storage::Checksum;
+use crate::transfer::progress::Progress;
 use flate2::bufread::MultiGzDecoder;
 use prost::Message as _;
 use std::fs::File;
@@ -128,9 +129,11 @@ pub(crate) fn summarize(
     path: &Path,
     records: impl Iterator<Item = Result<Record, BackupError>>,
 ) -> Result<Contents, BackupError> {
-    let mut contents = Contents::default();
+    let (mut contents, mut progress) = (Contents::default(), Progress::new("verifying the keys"));
     for record in records {
-        match record?.body {
+        let record = record?;
+        progress.add_record(&record);
+        match record.body {
             Some(Body::Head(head)) if head.command_version > COMMAND_VERSION => {
                 return Err(BackupError::Newer(path.to_owned()));
             }

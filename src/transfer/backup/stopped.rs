@@ -7,6 +7,7 @@ use super::stream::BackupStream;
 use crate::replica::State;
 use crate::storage::read_stopped;
 use crate::store::HistoryLimits;
+use crate::transfer::progress::Progress;
 use std::path::Path;
 
 /// No events, because a backup does not contain them.
@@ -14,7 +15,10 @@ const HISTORY: HistoryLimits = HistoryLimits { events: 0, bytes: 0, v3_bytes: 0 
 
 /// Saves the state that the member would have if it was the leader: its whole log is applied.
 pub(super) fn save_stopped(data_dir: &Path, out: &Path) -> Result<Contents, BackupError> {
-    let stopped = read_stopped(data_dir, |records| State::from_stream(records.map(Ok), HISTORY, None))?;
+    let stopped = read_stopped(data_dir, |records| {
+        let mut progress = Progress::new("loading the keys");
+        State::from_stream(records.inspect(|record| progress.add_record(record)).map(Ok), HISTORY, None)
+    })?;
     let problem = |reason: String| BackupError::State { path: data_dir.to_owned(), reason };
     let state = stopped.content.ok_or_else(|| problem("it contains no state yet".into()))?;
     let mut state = state.map_err(problem)?;
@@ -28,7 +32,9 @@ pub(super) fn save_stopped(data_dir: &Path, out: &Path) -> Result<Contents, Back
     }
     let mut file = BackupFile::create(out)?;
     let mut backup = BackupStream::of_state(state);
+    let mut progress = Progress::new("saving the backup");
     while let Some(chunk) = backup.next_chunk() {
+        progress.add(chunk.len());
         file.write(&chunk)?;
     }
     file.finish()

@@ -11,7 +11,7 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
@@ -196,12 +196,14 @@ impl SnapshotSender {
     }
 
     /// Returns when no chunk was sent for `snapshot_stall`, or when the peer has not installed the
-    /// complete snapshot within `snapshot_install_timeout`.
+    /// complete snapshot in time; see `snapshot_install_timeout`.
     async fn stalled(&self) {
         let mut last_sent = None;
         loop {
             if self.all_sent.load(Ordering::Relaxed) {
-                return sleep(self.shared.config.snapshot_install_timeout).await;
+                let config = &self.shared.config;
+                let mib = self.chunks_sent.load(Ordering::Relaxed) * config.chunk_bytes as u64 / (1 << 20);
+                return sleep(config.snapshot_install_timeout + Duration::from_secs(mib)).await;
             }
             let sent = self.chunks_sent.load(Ordering::Relaxed);
             if last_sent == Some(sent) {

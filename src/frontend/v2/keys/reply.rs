@@ -86,6 +86,7 @@ pub(crate) fn backend_error(failure: &BackendError) -> Response {
         BackendError::Corrupt
         | BackendError::Removed
         | BackendError::Suspended
+        | BackendError::LoadingSnapshot
         | BackendError::UnsupportedByMembers
         | BackendError::UpgradeNotFinished => error_with(StatusCode::SERVICE_UNAVAILABLE, &internal()),
         BackendError::Timeout | BackendError::NoLeader | BackendError::Stopped => error(&internal()),

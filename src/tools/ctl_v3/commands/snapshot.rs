@@ -7,6 +7,7 @@ use crate::tools::ctl_v3::cluster::Cluster;
 use crate::tools::ctl_v3::command::{Command, Context};
 use crate::tools::ctl_v3::error::{Error, INTERRUPTED, Result};
 use crate::tools::ctl_v3::methods::SNAPSHOT;
+use crate::transfer::progress::Progress;
 use futures_util::{StreamExt as _, stream};
 use ring::digest::{self, SHA256, SHA256_OUTPUT_LEN};
 use std::ffi::OsStr;
@@ -14,6 +15,7 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
+use std::time::Duration;
 use tempfile::NamedTempFile;
 
 pub(super) const COMMAND: Command =
@@ -102,11 +104,20 @@ async fn download(cluster: &Cluster, path: &Path) -> Result<String> {
     let failed = |error| Error::new(INTERRUPTED, format_args!("could not save {}: {error}", path.display()));
     let mut file = Download::create(path).map_err(failed)?;
     let call = Call::new(SNAPSHOT.path, SNAPSHOT.kind, &());
-    let (first, rest) = cluster.open(&call, None).await?;
+    let (mut opening, mut progress) = (cluster.open(&call, None), Progress::new("saving the snapshot"));
+    // The member first reads all keys to find the size of the file.
+    let (first, rest) = loop {
+        match tokio::time::timeout(Duration::from_secs(1), &mut opening).await {
+            Ok(opened) => break opened?,
+            Err(_) => progress.add(0),
+        }
+    };
     let version = raw::decode::<pb::SnapshotResponse>(first.clone())?.version;
     let mut parts = stream::iter([Ok(first)]).chain(rest);
     while let Some(part) = parts.next().await {
-        file.write(&raw::decode::<pb::SnapshotResponse>(part?)?.blob).map_err(failed)?;
+        let blob = raw::decode::<pb::SnapshotResponse>(part?)?.blob;
+        progress.add(blob.len());
+        file.write(&blob).map_err(failed)?;
     }
     file.finish().map_err(failed)?;
     Ok(version)

@@ -113,7 +113,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "BYTES",
         |c| c.quota_backend_bytes.to_string(),
         "3.0",
-        "Maximum memory for all keys. 0 means nearly a quarter of the memory of the machine or container, -1 no limit",
+        "Maximum memory for all keys. 0 means up to half of the memory of the machine or container, -1 no limit",
         |d, v| {
             d.config.quota_backend_bytes = number(v)?;
             Ok(())
