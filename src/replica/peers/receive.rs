@@ -3,6 +3,7 @@
 use crate::proto::command::Batch;
 use crate::proto::peer::LeaderStatus;
 use crate::replica::core::Replica;
+use crate::replica::log::position::LogPosition;
 use raft::eraftpb;
 use raft::eraftpb::{Message, MessageType};
 use std::time::Duration;
@@ -69,6 +70,14 @@ impl Replica {
         }
         let asks_for_vote = matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
         if asks_for_vote && !(self.may_vote() && self.may_vote_for(&message)) {
+            return;
+        }
+        // A member without a state waits for the data of a cluster that exists already. A candidate that has only
+        // the founding state has lost that data.
+        if asks_for_vote
+            && self.state.applied.index == 0
+            && (LogPosition { index: message.index, term: message.log_term }) == LogPosition::FOUNDING
+        {
             return;
         }
         if kind == MessageType::MsgRequestPreVote && !self.settle_turn(now, &message) {

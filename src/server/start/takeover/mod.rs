@@ -9,6 +9,9 @@
 //! 4. The usual start continues. The others have empty logs, so Raft elects the founder, which sends them
 //!    a snapshot. So the keys only pass through the transport, which verifies the members.
 //!
+//! A member whose directory is emptied starts as the founder of an empty cluster with the same IDs. The log of
+//! the real founder begins in a later term, so the others can tell the two apart, and do not vote for it.
+//!
 //! The identity is written last, and a vote counts only from then on. After an earlier crash, the member
 //! repeats all steps. The files of the etcd never change.
 
@@ -21,7 +24,7 @@ use super::bootstrap::{history_limits, initial_hard_state, initialize, new_ident
 use super::force_new_cluster::INDEX_MARGIN;
 use super::restore::{load, with_data};
 use super::saved_data;
-use crate::replica::{MemberInfo, State};
+use crate::replica::{LogPosition, MemberInfo, State};
 use crate::server::StartError;
 use crate::server::config::Config;
 use crate::server::tls::TlsPorts;
@@ -134,12 +137,13 @@ fn first_state(config: &Config, etcd: &StoppedEtcd, saved: State, founder: &Log)
     }
     let (voters, learners): (Vec<u64>, Vec<u64>) =
         founder.members.keys().partition(|id| founder.has_voter(**id));
+    // Patroni distrusts a member whose term is lower than one that it has seen in this cluster.
+    let term = founder.term.max(LogPosition::FOUNDING.term + 1);
     let founding = State {
+        applied: LogPosition { term, ..LogPosition::FOUNDING },
         membership: ConfState::from((voters, learners)),
         removed: etcd.membership.removed.clone(),
         ..State::founding(etcd.cluster_id, members, history_limits(config))
     };
-    // Patroni distrusts a member whose term is lower than one that it has seen in this cluster.
-    let hard_state = HardState { term: founder.term.max(founding.applied.term), ..initial_hard_state() };
-    (with_data(founding, saved), hard_state)
+    (with_data(founding, saved), HardState { term, ..initial_hard_state() })
 }

@@ -29,6 +29,9 @@ const ASK_INTERVAL: Duration = Duration::from_millis(200);
 /// How often a waiting member repeats its reason in the log.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 
+/// How long a member that has voted waits for a leader before it warns.
+const FOUNDER_WAIT: Duration = Duration::from_secs(5);
+
 /// Answers and asks the other members until this one can decide. Returns the log of the founder.
 pub(super) async fn elect(
     own: &Answer,
@@ -74,8 +77,22 @@ pub(super) fn save(dir: &DataDir, answer: &Answer) -> Result<(), StorageError> {
 
 /// The route on which a running member tells its vote to those that are late.
 pub(crate) fn routes(dir: &DataDir, handle: Handle) -> Result<Router, StorageError> {
-    let answer = dir.note(NOTE)?.and_then(|note| serde_json::from_slice(&note).ok());
-    Ok(answer.map_or_else(Router::new, |answer| answering(answer, move || handle.summary().revision > 0)))
+    let answer = dir.note(NOTE)?.and_then(|note| serde_json::from_slice::<Answer>(&note).ok());
+    let Some(answer) = answer else { return Ok(Router::new()) };
+    if let Some(founder) = answer.vote.as_ref().filter(|_| handle.summary().raft_index == 0) {
+        tokio::spawn(warn_without_state(handle.clone(), founder.member));
+    }
+    Ok(answering(answer, move || handle.summary().revision > 0))
+}
+
+async fn warn_without_state(handle: Handle, founder: u64) {
+    sleep(FOUNDER_WAIT).await;
+    if handle.summary().raft_index == 0 && handle.status().leader == 0 {
+        tracing::warn!(
+            "still waiting for the data of etcd from the member {founder:x}, which has the newest log. If its data \
+             directory was emptied, go back to etcd on the other members as the manual describes, and replace it there"
+        );
+    }
 }
 
 fn answering(answer: Answer, has_state: impl Fn() -> bool + Clone + Send + Sync + 'static) -> Router {
