@@ -2,6 +2,7 @@
 
 import contextlib
 import fcntl
+import http.server
 import itertools
 import json
 import shutil
@@ -29,8 +30,6 @@ def etcd_cluster(ctx, size, *flags, old=False):
     for member in members:
         member.argv += ["--initial-cluster", ",".join(f"{other.name}={peer_url(other)}" for other in members)]
         member.etcd = program
-        # etcd cannot read a revocation list in PEM.
-        member.env = {name: value for name, value in member.env.items() if "CRL" not in name}
     return members
 
 
@@ -209,6 +208,50 @@ def changed_members(ctx):
     ctx.wait_healthy([swap(ctx, second), first])
     ctx.wait_healthy([swap(ctx, learner)])
     expect_equal((roster(first), gateway.pairs(learner, "/a", serializable=True)), (ids, {"/a": "b"}), "members and keys")
+
+
+@check("takeover-with-a-wiped-founder")
+def wiped_founder(ctx):
+    """The member with the newest log loses its directory after the others have voted for it."""
+    members = start_etcd(ctx, etcd_cluster(ctx, 3))
+    gateway.put(members[0], "/a", "b")
+    for member in members:
+        member.kill()
+    answers = {}
+    for member in members:
+        wait_for_log(swap(ctx, member), "waiting to take over")
+        answers[member.name] = ctx.http("GET", f"{peer_url(member)}/etcd-takeover").json
+        member.kill()
+    *others, founder = sorted(members, key=lambda one: [answers[one.name]["log"][part] for part in ("term", "index", "revision", "member")])
+
+    # The real founder would send its data at once, so the check answers in its place.
+    class Founder(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.send_response(200)
+            self.end_headers()
+            self.wfile.write(json.dumps(answers[founder.name]).encode())
+
+        def log_message(self, *_):
+            pass
+
+    with http.server.ThreadingHTTPServer(("127.0.0.1", founder.peer_port), Founder) as server:
+        threading.Thread(target=server.serve_forever, daemon=True).start()
+        for member in others:
+            member.start()
+        eventually(lambda: all((member.data / "member/identity").exists() for member in others), START_TIMEOUT, "the votes")
+        server.shutdown()
+    shutil.rmtree(founder.data)
+    founder.start()
+    for member in others:
+        wait_for_log(member, "still waiting for the data of etcd")
+    expect(not any("the cluster has a leader" in member.output() for member in members), "an empty cluster has formed")
+
+    for member in members:
+        member.kill()
+    for member in others:
+        delete_own_files(member)
+        (member.data / "proxy").unlink()
+    expect_equal(gateway.pairs(start_etcd(ctx, others)[0], "/a"), {"/a": "b"}, "the keys after the way back")
 
 
 def way_back(ctx, old):

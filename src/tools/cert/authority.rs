@@ -55,8 +55,8 @@ impl Authority {
         Ok(params.signed_by(key, &self.issuer)?.pem())
     }
 
-    /// Signs the list of these revoked certificates, and returns it as PEM.
-    pub(super) fn revocation_list(&self, revoked: &[&Record]) -> Result<String, CertError> {
+    /// Signs the list of these revoked certificates, and returns it as DER. etcd 3.7 does not read PEM.
+    pub(super) fn revocation_list(&self, revoked: &[&Record]) -> Result<Vec<u8>, CertError> {
         let revoked_certs: Vec<_> = revoked
             .iter()
             .map(|record| RevokedCertParams {
@@ -79,7 +79,7 @@ impl Authority {
             revoked_certs,
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        Ok(list.signed_by(&self.issuer)?.pem()?)
+        Ok(list.signed_by(&self.issuer)?.der().to_vec())
     }
 }
 

@@ -189,7 +189,7 @@ fn how_to_connect(issued: &[Issued]) -> String {
     let dir = dir.display();
     format!(
         "\nExamples:\n\n  \
-         etcdctl --endpoints https://HOST:4001 --ca-file {dir}/ca.crt --cert-file {dir}/client.crt --key-file {dir}/client.key ls\n  \
+         quorate ctl --endpoints https://HOST:4001 --cacert {dir}/ca.crt --cert {dir}/client.crt --key {dir}/client.key member list\n  \
          curl --cacert {dir}/ca.crt --cert {dir}/client.crt --key {dir}/client.key https://HOST:4001/v2/keys\n"
     )
 }

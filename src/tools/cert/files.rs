@@ -18,7 +18,8 @@ pub(super) fn open_key(path: &Path) -> Result<KeyPair, CertError> {
         Ok(pem) => KeyPair::from_pem(&pem).map_err(|error| CertError::damaged(path, &error)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
-            write_new(path, 0o600, &key.serialize_pem()).map_err(|error| CertError::io(path, error))?;
+            write_new(path, 0o600, key.serialize_pem().as_bytes())
+                .map_err(|error| CertError::io(path, error))?;
             Ok(key)
         }
         Err(error) => Err(CertError::io(path, error)),
@@ -26,11 +27,11 @@ pub(super) fn open_key(path: &Path) -> Result<KeyPair, CertError> {
 }
 
 /// Writes a file that is not secret. A crash leaves either the old file or the new one.
-pub(super) fn replace(path: &Path, content: &str) -> Result<(), CertError> {
+pub(super) fn replace(path: &Path, content: &impl AsRef<[u8]>) -> Result<(), CertError> {
     let tmp = path.with_extension("tmp");
     // An interrupted run may have left it.
     let _ = fs::remove_file(&tmp);
-    write_new(&tmp, 0o644, content)
+    write_new(&tmp, 0o644, content.as_ref())
         .and_then(|()| fs::rename(&tmp, path))
         .map_err(|error| CertError::io(path, error))
 }
@@ -49,8 +50,8 @@ pub(super) fn remove(dir: &Path, names: &[&str]) -> Result<(), CertError> {
 }
 
 /// Fails if the file exists.
-fn write_new(path: &Path, mode: u32, content: &str) -> io::Result<()> {
+fn write_new(path: &Path, mode: u32, content: &[u8]) -> io::Result<()> {
     let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path)?;
-    file.write_all(content.as_bytes())?;
+    file.write_all(content)?;
     file.sync_all()
 }

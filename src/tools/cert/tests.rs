@@ -41,7 +41,7 @@ impl Connection<'_> {
     fn connect(&self) -> Result<(), rustls::Error> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let file = |dir: &Path, extension| dir.join(self.authority).with_extension(extension);
-        let list = CertificateRevocationListDer::from_pem_file(file(self.server.0, "crl")).unwrap();
+        let list = CertificateRevocationListDer::from(fs::read(file(self.server.0, "crl")).unwrap());
         let verifier =
             WebPkiClientVerifier::builder_with_provider(roots(&file(self.server.0, "crt")), provider.clone())
                 .with_crls([list])
