@@ -59,7 +59,7 @@ pub enum StartError {
     Newer(String),
     /// The running cluster does not know this member.
     #[error(
-        "the running cluster does not know a member at {urls}: add it with `etcdctl member add {name} {urls}`, then \
+        "the running cluster does not know a member at {urls}: add it with `etcdctl member add {name} --peer-urls={urls}`, then \
          start this member again"
     )]
     NotAdded {

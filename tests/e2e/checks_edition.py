@@ -54,6 +54,8 @@ def defaults(ctx):
     expect_equal(ctx.run(ctx.programs["quorate"], "launchers", ctx.dir).returncode, 1, "exit code if another etcd is in the way")
     printed = succeed(ctx, programs / "etcd", "--version")
     expect(re.match(r"etcd Version: 3\.7\.\d+\nquorate \d", printed), f"the version: {printed!r}")
+    versions = [succeed(ctx, programs / name, "version").removeprefix(name) for name in ("etcdctl", "etcdutl")]
+    expect(versions[0] == versions[1] and printed.split()[2] in versions[0] and "Quorate" in versions[0], f"the versions: {versions}")
     expect("localhost:2379" in succeed(ctx, programs / "etcd", "--help"), "the help text lacks the default port")
     expect("127.0.0.1:4001" in succeed(ctx, ctx.dir / "etcd", "--help"), "a link has another default port")
     expect("grpc-proxy is not supported" in ctx.run(programs / "etcd", "grpc-proxy", "start").stderr, "the error for grpc-proxy")
@@ -71,6 +73,9 @@ def defaults(ctx):
         status = gateway.call(member, "maintenance/status", {})
         expect_equal((status["version"][:4], status["storageVersion"], status["dbSizeQuota"]), (v3[:4], v3, "1000000"), "Status")
         token = enable_users(member)
+        tool = [programs / "etcdctl", "--endpoints", member.address, "--command-timeout=20s"]
+        expect_equal(ctx.run(*tool, "upgrade", "finish").returncode, 1, "exit code of an advised command without a user")
+        expect("No upgrade is open" in succeed(ctx, *tool, "--user=root:secret", "upgrade", "finish"), "the end of an upgrade")
         expect_equal(ctx.http("GET", f"{member.url}/metrics").status, metrics, "/metrics without a user")
         for path in ("cluster/member/list", "maintenance/alarm"):
             expect_equal(gateway.attempt(member, path, {}).status, lists, f"{path} without a user")

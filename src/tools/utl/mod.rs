@@ -18,6 +18,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+/// What `etcdutl version` and `etcdctl version` print after their name. Scripts compare the first two lines
+/// with the versions of etcd's tools.
+pub(super) const VERSION: &str =
+    concat!("version: 3.7.5\nAPI version: 3.7\nQuorate version: ", env!("CARGO_PKG_VERSION"));
+
 /// The exit codes of `etcdutl`.
 const EXIT_FAILED: u8 = 1;
 const EXIT_BAD_FORMAT: u8 = 4;
@@ -75,9 +80,7 @@ fn execute(Cli { command, write_out, timeout }: Cli) -> Result<String, Failure> 
                 failed(format!("Failed to defragment etcd data[{}] ({error})", data_dir.display()))
             })
         }
-        Command::Version => {
-            Ok(format!("etcdutl version: {} (Quorate)\nAPI version: 3.7\n", env!("CARGO_PKG_VERSION")))
-        }
+        Command::Version => Ok(format!("etcdutl {VERSION}\n")),
     }
 }
 

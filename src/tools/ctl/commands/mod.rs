@@ -15,7 +15,7 @@ mod set;
 mod top;
 mod tree;
 mod update;
-mod upgrade;
+pub(crate) mod upgrade;
 mod watch;
 
 use super::command::Command;

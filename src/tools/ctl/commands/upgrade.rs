@@ -23,27 +23,31 @@ fn failure(error: impl std::fmt::Display) -> Failure {
 
 async fn status(context: &Context<'_>) -> Result<(), Failure> {
     let versions = context.client().await?.command_versions().await.map_err(failure)?;
-    print(versions)
+    Ok(writeln!(io::stdout(), "{}", describe(versions))?)
 }
 
 async fn finish(context: &Context<'_>) -> Result<(), Failure> {
     let versions = context.client().await?.finish_upgrade().await.map_err(failure)?;
-    if versions.enabled < versions.newest {
-        return Err(failure(
-            "The upgrade is not finished: some members have not started with the new program yet. Upgrade or remove \
-             them, and repeat this command.",
-        ));
-    }
-    print(versions)
+    Ok(writeln!(io::stdout(), "{}", describe_finished(versions).map_err(failure)?)?)
 }
 
-fn print(CommandVersions { enabled, supported, newest }: CommandVersions) -> Result<(), Failure> {
-    let text = if enabled >= newest {
+/// Describes the result of an attempt to finish the upgrade.
+pub(crate) fn describe_finished(versions: CommandVersions) -> Result<&'static str, &'static str> {
+    if versions.enabled < versions.newest {
+        return Err(
+            "The upgrade is not finished: some members have not started with the new program yet. Upgrade or remove \
+             them, and repeat this command.",
+        );
+    }
+    Ok(describe(versions))
+}
+
+pub(crate) fn describe(CommandVersions { enabled, supported, newest }: CommandVersions) -> &'static str {
+    if enabled >= newest {
         "No upgrade is open. The cluster uses all features of its members."
     } else if supported < newest {
         "Some members still have the old program. All members can go back to it."
     } else {
         "All members have the new program, and can go back. Run `etcdctl upgrade finish` to use its new features."
-    };
-    Ok(writeln!(io::stdout(), "{text}")?)
+    }
 }

@@ -10,15 +10,13 @@ mod member;
 mod role;
 mod snapshot;
 mod txn;
+mod upgrade;
 mod user;
 mod watch;
 
 use super::command::{Command, MANY};
 use super::settings::GLOBAL_FLAGS;
-
-/// Scripts compare the first two lines with the versions of etcd's tool.
-const VERSION: &str =
-    concat!("etcdctl version: 3.7.5\nAPI version: 3.7\nQuorate version: ", env!("CARGO_PKG_VERSION"));
+use crate::tools::utl::VERSION;
 
 const NOTES: &str = "\
 Options may be anywhere on the line. Each of those above also has a variable: ETCDCTL_ENDPOINTS for \
@@ -51,7 +49,8 @@ const COMMANDS: &[Command] = &[
     user::COMMAND,
     role::COMMAND,
     auth::COMMAND,
+    upgrade::COMMAND,
     Command::new("version", 0..=MANY, "Print the version", |context| {
-        Box::pin(async { context.printer().say(&VERSION) })
+        Box::pin(async { context.printer().say(&format!("etcdctl {VERSION}")) })
     }),
 ];

@@ -59,7 +59,7 @@ function addMember(members, usesTls) {
     `-initial-cluster ${quote([...peers, `NAME=${url}`].join(","))}`,
   ];
   return [
-    { what: "On any machine", etcdctl: `member add NAME ${url}` },
+    { what: "On any machine", etcdctl: `member add NAME --peer-urls=${url}` },
     { what: "On the new machine", shell: start.join(" \\\n  ") },
   ];
 }

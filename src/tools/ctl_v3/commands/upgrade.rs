@@ -1,0 +1,48 @@
+//! `upgrade status` and `upgrade finish`. The v3 API has no such calls, so they use the HTTP client.
+
+use crate::tools::ctl::commands::upgrade::{describe, describe_finished};
+use crate::tools::ctl_v3::command::{Command, Context};
+use crate::tools::ctl_v3::error::{Error, FAILED, Result};
+use crate::tools::ctl_v3::settings::{COMMAND_TIMEOUT, Login};
+use crate::v2_client::Client;
+
+pub(super) const COMMAND: Command =
+    Command::group("upgrade", "Show or finish an upgrade of Quorate. etcd's tool lacks this", SUBCOMMANDS);
+
+const SUBCOMMANDS: &[Command] = &[
+    Command::new("status", 0..=0, "Show whether an upgrade can be finished", |context| {
+        Box::pin(async {
+            let versions = client(context).await?.command_versions().await.map_err(failed)?;
+            context.printer().say(&describe(versions))
+        })
+    }),
+    Command::new("finish", 0..=0, "Use the new features. Afterwards, no member can go back", |context| {
+        Box::pin(async {
+            let versions = client(context).await?.finish_upgrade().await.map_err(failed)?;
+            context.printer().say(&describe_finished(versions).map_err(failed)?)
+        })
+    }),
+];
+
+fn failed(error: impl std::fmt::Display) -> Error {
+    Error::new(FAILED, error)
+}
+
+async fn client(context: &Context<'_>) -> Result<Client> {
+    let cluster = context.cluster().await?;
+    let read = |flag| context.line.flags.text(flag).map(std::fs::read).transpose().map_err(failed);
+    let timeout = cluster.settings.command_timeout.unwrap_or(COMMAND_TIMEOUT);
+    let mut builder = Client::builder().timeout(timeout).total_timeout(timeout);
+    if let Some(authorities) = read("cacert")? {
+        builder = builder.ca_pem(authorities);
+    }
+    if let (Some(certificate), Some(key)) = (read("cert")?, read("key")?) {
+        builder = builder.identity_pem(certificate, key);
+    }
+    match &cluster.settings.login {
+        Login::None => {}
+        Login::Password { name, password } => builder = builder.credentials(name, password),
+        Login::Token(_) => return Err(Error::bad_args("this command needs --user instead of a token")),
+    }
+    builder.build(cluster.endpoints.iter().map(|endpoint| endpoint.url.as_str())).map_err(failed)
+}
