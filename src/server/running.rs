@@ -172,7 +172,8 @@ impl Server {
         let tls = TlsPorts::open(&config)?;
         let (urls, fallback) = (config.client_sockets(), config.client_listen_fallback);
         let mut client_listeners = listen(&urls, fallback, tls.clients.as_ref(), "clients").await?;
-        let sockets = listen_on_sockets(&config.listen_client_sockets, !urls.is_empty()).await?;
+        let sockets =
+            listen_on_sockets(&config.listen_client_sockets, tls.clients.as_ref(), !urls.is_empty()).await?;
         let bound = addresses_of(&client_listeners).into_iter().zip(&urls);
         let optional_tls_addresses =
             bound.filter_map(|(address, url)| config.has_both_schemes(url).then_some(address)).collect();

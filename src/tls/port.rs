@@ -96,7 +96,8 @@ impl TlsPort {
     /// # Errors
     /// The handshake failed, or took longer than 5 seconds.
     pub async fn accept(&self, socket: TcpStream) -> io::Result<SecureStream> {
-        let address = socket.peer_addr()?;
+        // A Unix socket has no address.
+        let address = socket.peer_addr().ok().map(tracing::field::display);
         let mut credentials = self.credentials.subscribe();
         let config = credentials.borrow_and_update().server.clone();
         let acceptor =
@@ -109,7 +110,7 @@ impl TlsPort {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) if self.log_limit.allows() => {
                 let port = self.settings.role.port();
-                tracing::warn!(%address, port, reason = %error, "a TLS handshake failed");
+                tracing::warn!(address, port, reason = %error, "a TLS handshake failed");
             }
             _ => {}
         }

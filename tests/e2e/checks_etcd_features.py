@@ -3,6 +3,8 @@
 import base64
 import hmac
 import json
+import pathlib
+import re
 import time
 
 import gateway
@@ -67,6 +69,11 @@ def retention(ctx):
         expect_equal(member.output().count(warning), warnings, f"the warnings for {wanted}")
 
 
+def peak_memory(member):
+    status = pathlib.Path(f"/proc/{member.process.pid}/status").read_text()
+    return int(re.search(r"VmHWM:\s*(\d+) kB", status)[1]) * 1024
+
+
 @check("features-gzip")
 def gzip(ctx):
     member = single(ctx)
@@ -79,12 +86,14 @@ def gzip(ctx):
         requests = (etcdrpc.WatchRequest(create_request=etcdrpc.WatchCreateRequest(key=key)) for key in keys)
         responses = etcdrpc.WatchStub(channel).Watch(requests, timeout=20)
         expect_equal([next(responses).created for _ in keys], [True] * 3, "the watches of one stream")
+        before = peak_memory(member)
         try:
-            kv.Put(etcdrpc.PutRequest(key=b"a", value=bytes(50_000_000)), timeout=20)
+            kv.Put(etcdrpc.PutRequest(key=b"a", value=bytes(200_000_000)), timeout=60)
         except grpc.RpcError as error:
             expect("after decompression" in error.details(), f"the error for a large request: {error}")
         else:
-            raise CheckFailed("a request of 50 MB was accepted")
+            raise CheckFailed("a request of 200 MB was accepted")
+        expect(peak_memory(member) - before < 60_000_000, f"the memory has grown from {before} to {peak_memory(member)} bytes")
 
 
 @check("features-unix-socket")
@@ -107,6 +116,34 @@ def unix_socket(ctx):
     path.write_text("other")
     ctx.expect_refusal(member.start(), "cannot listen")
     expect_equal(path.read_text(), "other", "a file that is no socket")
+
+
+@check("features-unix-socket-with-tls")
+def unix_socket_with_tls(ctx):
+    """The certificate is for the name of the socket. A socket without TLS beside it causes a warning."""
+    quorate, files = ctx.programs["quorate"], ctx.dir / "tls"
+    succeed(ctx, quorate, "cert", "member", "--dir", files, "m=127.0.0.1")
+    cert, key, ca = (files / "m" / name for name in ("server.crt", "server.key", "ca.crt"))
+    secure, plain = f"unixs://{ctx.dir}/localhost:1", f"unix://{ctx.dir}/plain"
+    tls = ["--cert-file", cert, "--key-file", key, "--trusted-ca-file", ca, "--client-crl-file", files / "m/ca.crl"]
+
+    def start(urls, *flags):
+        return ctx.member("m", "--listen-client-urls", urls, "--listen-peer-urls", "http://{peer}", *flags).start()
+
+    ctx.expect_refusal(start(secure), "needs -cert-file")
+    for urls in (secure, f"{secure},{plain}"):
+        member = start(urls, *tls)
+        wait_for_line(member, READY)
+        warnings = re.findall(r"clients need no certificate at (\S+):|do not protect", member.output())
+        expect_equal(warnings, urls.split(",")[1:], "the sockets with a warning")
+        for tool in ([v3_directory() / "etcdctl"], [quorate, "ctl"]):
+            put = [*tool, "--endpoints", secure, "--cacert", ca, "put", "a", "1"]
+            succeed(ctx, *put, "--cert", cert, "--key", key, "--command-timeout=20s", "--dial-timeout=20s")
+            expect(ctx.run(*put, "--command-timeout=500ms").returncode != 0, f"{tool} needs no certificate")
+        member.kill()
+    member = start(f"http://{{client}},{secure}")
+    wait_for_line(member, READY)
+    expect(f"{secure} has no effect" in member.output(), "no warning about a socket that lacks a certificate")
 
 
 def may_read(member, token):
@@ -163,8 +200,9 @@ def jwt_claims(ctx):
 def jwt_keys(ctx):
     """With each kind of key, Quorate and etcd accept the tokens of each other."""
     kinds = {"RS256": ["RSA"], "PS384": ["RSA"], "ES256": ["EC", "-pkeyopt", "ec_paramgen_curve:P-256"], "EdDSA": ["ED25519"]}
+    kinds["ES512"] = ["EC", "-pkeyopt", "ec_paramgen_curve:P-521"]
     for method, kind in kinds.items():
-        private, public = ctx.dir / f"{kind[0]}.key", ctx.dir / f"{kind[0]}.pub"
+        private, public = ctx.dir / f"{kind[-1]}.key", ctx.dir / f"{kind[-1]}.pub"
         if not private.exists():
             succeed(ctx, "openssl", "genpkey", "-out", private, "-algorithm", *kind, timeout=90)
             succeed(ctx, "openssl", "pkey", "-in", private, "-pubout", "-out", public)

@@ -8,7 +8,7 @@ use crate::frontend::shared::config::ServeConfig;
 use crate::frontend::shared::state::{Client, ServerState};
 use crate::limits::LogLimit;
 use crate::member::Handle;
-use crate::tls::Listener;
+use crate::tls::{Listener, TlsPort};
 use rustix::process::{Resource, getrlimit};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -43,7 +43,7 @@ pub fn serve(
 /// Where clients connect.
 enum Source {
     Tcp(Listener),
-    Unix(UnixListener),
+    Unix((UnixListener, Option<Arc<TlsPort>>)),
 }
 
 impl Source {
@@ -52,7 +52,7 @@ impl Source {
     async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         match self {
             Self::Tcp(listener) => listener.socket.accept().await,
-            Self::Unix(listener) => {
+            Self::Unix((listener, _)) => {
                 let socket = OwnedFd::from(listener.accept().await?.0.into_std()?);
                 Ok((TcpStream::from_std(socket.into())?, (Ipv4Addr::LOCALHOST, 0).into()))
             }
@@ -63,7 +63,7 @@ impl Source {
 /// Like [`serve`], also on Unix sockets.
 pub(crate) fn serve_with_sockets(
     listeners: Vec<Listener>,
-    sockets: Vec<UnixListener>,
+    sockets: Vec<(UnixListener, Option<Arc<TlsPort>>)>,
     member: Handle,
     config: ServeConfig,
     shutdown: impl Future<Output = ()>,
@@ -123,7 +123,7 @@ async fn accept(
     let log_limit = LogLimit::new(1);
     let (own, tls) = match listener {
         Source::Tcp(listener) => (listener.socket.local_addr().ok(), listener.tls.clone()),
-        Source::Unix(_) => (None, None),
+        Source::Unix((_, tls)) => (None, tls.clone()),
     };
     let is_in = |addresses: &[_]| own.is_some_and(|own| addresses.contains(&own));
     let is_monitor = is_in(&app.config.metrics_addresses);

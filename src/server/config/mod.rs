@@ -195,7 +195,7 @@ pub struct Config {
     pub strict_config: bool,
     /// Whether this is the edition for etcd 3, see `deploy/etcd3.md`.
     pub(crate) is_etcd3: bool,
-    /// The URLs with `unix:` on which to listen for clients.
+    /// The URLs with `unix:` or `unixs:` on which to listen for clients.
     pub(crate) listen_client_sockets: Vec<String>,
     /// Those to announce if `advertise_client_urls` is empty.
     pub(crate) advertise_client_sockets: Vec<String>,

@@ -13,6 +13,8 @@ pub(in crate::server) struct Port<'a> {
     auto_tls: bool,
     cert_auth: bool,
     listen: Vec<&'a HttpUrl>,
+    /// The URLs of the Unix sockets to listen on.
+    sockets: &'a [String],
     advertised: &'a [HttpUrl],
     /// `client` or `peer`.
     pub(in crate::server) name: &'static str,
@@ -31,6 +33,7 @@ impl Config {
             auto_tls: self.auto_tls,
             cert_auth: self.client_cert_auth,
             listen: self.listen_client_urls.iter().chain(&self.listen_metrics_urls).collect(),
+            sockets: &self.listen_client_sockets,
             advertised: &self.advertise_client_urls,
             name: "client",
             prefix: "",
@@ -43,6 +46,7 @@ impl Config {
             auto_tls: self.peer_auto_tls,
             cert_auth: self.peer_client_cert_auth,
             listen: self.listen_peer_urls.iter().collect(),
+            sockets: &[],
             advertised: &self.initial_advertise_peer_urls,
             name: "peer",
             prefix: "peer-",
@@ -80,8 +84,14 @@ impl Config {
 }
 
 impl Port<'_> {
-    fn https_listener(&self) -> Option<&HttpUrl> {
-        self.listen.iter().copied().find(|url| url.is_https())
+    /// A URL on which this port listens with TLS.
+    fn tls_listener(&self) -> Option<String> {
+        let https = || self.listen.iter().find(|url| url.is_https()).map(ToString::to_string);
+        self.tls_socket().cloned().or_else(https)
+    }
+
+    fn tls_socket(&self) -> Option<&String> {
+        self.sockets.iter().find(|url| url.starts_with("unixs:"))
     }
 
     fn has_settings(&self) -> bool {
@@ -99,7 +109,7 @@ impl Port<'_> {
     fn uses_tls(&self) -> bool {
         let listed = self.config.initial_cluster.iter().flat_map(|member| &member.peer_urls);
         let calls = self.has_settings() || listed.chain(self.advertised).any(HttpUrl::is_https);
-        self.https_listener().is_some() || self.role == Role::Members && calls
+        self.tls_listener().is_some() || self.role == Role::Members && calls
     }
 
     /// Whether the member creates the certificate of this port.
@@ -141,7 +151,7 @@ impl Port<'_> {
 
     fn check(&self) -> Result<(), String> {
         let (Self { name, prefix: p, .. }, files) = (self, self.files);
-        match (&files.cert, &files.key, self.https_listener()) {
+        match (&files.cert, &files.key, self.tls_listener()) {
             (Some(_), None, _) => Err(format!("-{p}cert-file needs -{p}key-file")),
             (None, Some(_), _) => Err(format!("-{p}key-file needs -{p}cert-file")),
             (None, None, Some(url)) if !self.auto_tls => {
@@ -165,7 +175,8 @@ impl Port<'_> {
     fn weakness(&self) -> Option<String> {
         let (Self { name, prefix: p, .. }, files) = (self, self.files);
         let is_metrics = |url: &HttpUrl| self.config.listen_metrics_urls.contains(url);
-        if self.https_listener().is_none_or(is_metrics) {
+        let https_listener = self.listen.iter().copied().find(|url| url.is_https());
+        if https_listener.is_none_or(is_metrics) && self.tls_socket().is_none() {
             let expects_tls =
                 files.cert.is_some() || files.key.is_some() || self.auto_tls || self.restricts_callers();
             return expects_tls.then(|| {
@@ -179,9 +190,8 @@ impl Port<'_> {
         {
             return Some(format!("clients need no certificate at {url}: remove it from -listen-client-urls"));
         }
-        if self.role == Role::Clients
-            && self.restricts_callers()
-            && let Some(url) = self.config.listen_client_sockets.first()
+        if self.restricts_callers()
+            && let Some(url) = self.sockets.iter().find(|url| url.starts_with("unix:"))
         {
             return Some(format!(
                 "clients need no certificate at {url}: only the permissions of its directory protect it"

@@ -53,17 +53,18 @@ pub(crate) async fn listen(
     Ok(listeners)
 }
 
-/// Listens for clients on URLs with `unix:`. If there are other listeners, a failure only causes a
-/// warning, because released versions ignore these URLs.
+/// Listens for clients on URLs with `unix:`, or with `unixs:` and `tls`. If there are other listeners, a
+/// failure only causes a warning, because released versions ignore these URLs.
 pub(crate) async fn listen_on_sockets(
     urls: &[String],
+    tls: Option<&Arc<TlsPort>>,
     has_others: bool,
-) -> Result<Vec<UnixListener>, StartError> {
+) -> Result<Vec<(UnixListener, Option<Arc<TlsPort>>)>, StartError> {
     let mut listeners = Vec::new();
     for url in urls {
-        let path = url.strip_prefix("unix://").or_else(|| url.strip_prefix("unix:")).unwrap_or(url);
-        match bind_socket(path).await {
-            Ok(listener) => listeners.push(listener),
+        let (scheme, path) = url.split_once(':').unwrap_or_default();
+        match bind_socket(path.strip_prefix("//").unwrap_or(path)).await {
+            Ok(listener) => listeners.push((listener, tls.filter(|_| scheme == "unixs").cloned())),
             Err(error) if has_others => tracing::warn!("cannot listen for clients on {url}: {error}"),
             Err(source) => return Err(StartError::Listen { address: url.clone(), what: "clients", source }),
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-const NO_SOCKETS: &str = "quorate has no Unix sockets except unix:// in the URLs for clients";
+const NO_SOCKETS: &str = "quorate has no Unix sockets except in the URLs for clients";
 
 /// The settings that were read so far. Settings that do not depend on others are already in
 /// `config`.
@@ -98,10 +98,12 @@ impl Draft {
         Ok(urls)
     }
 
-    /// Reads `URL[,URL...]` for clients. Returns the URLs with `unix:` separately.
+    /// Reads `URL[,URL...]` for clients. Returns the URLs with `unix:` or `unixs:` separately.
     pub(super) fn client_urls(&mut self, text: &str) -> Result<(Vec<HttpUrl>, Vec<String>), String> {
-        let is_socket =
-            |url: &&str| url.strip_prefix("unix:").is_some_and(|path| !path.trim_matches('/').is_empty());
+        let is_socket = |url: &&str| {
+            let path = url.strip_prefix("unix:").or_else(|| url.strip_prefix("unixs:"));
+            path.is_some_and(|path| !path.trim_matches('/').is_empty())
+        };
         let (sockets, others): (Vec<&str>, Vec<&str>) = text.split(',').map(str::trim).partition(is_socket);
         let (sockets, others) = (BTreeSet::from_iter(sockets), others.join(","));
         let urls = match (sockets.is_empty(), others.is_empty()) {
@@ -151,6 +153,12 @@ impl Draft {
         config.client_listen_fallback = client.fallback;
         (config.listen_client_urls, config.advertise_client_urls) = (client.listen, client.advertise);
         config.listen_client_urls.append(&mut self.http_urls);
+        // Released versions ignore such a URL, so they start without a certificate.
+        if config.client_tls.cert.is_none() && !config.auto_tls && !config.listen_client_urls.is_empty() {
+            let unusable = config.listen_client_sockets.extract_if(.., |url| url.starts_with("unixs:"));
+            self.warnings
+                .extend(unusable.map(|url| format!("{url} has no effect: set -cert-file and -key-file")));
+        }
         if config.advertise_client_sockets.is_empty() {
             config.advertise_client_sockets.clone_from(&config.listen_client_sockets);
         }

@@ -1,13 +1,15 @@
 //! `-auth-token jwt`: signed tokens with the claims of etcd, which the operator can also create.
 
+mod es512;
 mod signatures;
 
 use crate::text::parse_duration;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation};
 use openssl::bn::BigNumContext;
-use openssl::ec::PointConversionForm;
+use openssl::ec::{EcKey, PointConversionForm};
 use openssl::error::ErrorStack;
-use openssl::pkey::{PKey, Public};
+use openssl::nid::Nid;
+use openssl::pkey::{PKey, Private, Public};
 use openssl::rsa::Rsa;
 use openssl::x509::X509;
 use serde::Deserialize;
@@ -19,19 +21,23 @@ use std::time::Duration;
 /// As in etcd.
 const DEFAULT_TTL: Duration = Duration::from_secs(300);
 
+const METHODS: &str = "sign-method must be RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, ES512, EdDSA, HS256, HS384 or HS512";
+
 /// The keys that sign and verify tokens.
 pub struct Jwt {
-    algorithm: Algorithm,
-    /// `None` if only others sign tokens.
-    private: Option<EncodingKey>,
-    public: DecodingKey,
-    validation: Validation,
+    keys: Keys,
     pub(super) ttl: Duration,
+}
+
+/// `private` is `None` if only others sign tokens.
+enum Keys {
+    Library { private: Option<EncodingKey>, public: DecodingKey, validation: Box<Validation> },
+    Es512 { private: Option<EcKey<Private>>, public: EcKey<Public> },
 }
 
 impl fmt::Debug for Jwt {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Jwt").field("algorithm", &self.algorithm).finish_non_exhaustive()
+        formatter.debug_struct("Jwt").field("ttl", &self.ttl).finish_non_exhaustive()
     }
 }
 
@@ -62,17 +68,23 @@ impl Jwt {
         };
         let ttl =
             option("ttl").map_or(Some(DEFAULT_TTL), parse_duration).ok_or("ttl must be a time such as 5m")?;
-        let algorithm: Algorithm = option("sign-method").and_then(|name| name.parse().ok()).ok_or(
-            "sign-method must be RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384, EdDSA, HS256, HS384 or HS512",
-        )?;
-        let (private, public) = keys(algorithm, read("priv-key")?, read("pub-key")?)?;
-        let mut validation = Validation::new(algorithm);
-        validation.required_spec_claims.clear();
-        (validation.leeway, validation.validate_nbf, validation.validate_aud) = (0, true, false);
-        signatures::install();
-        let jwt = Self { algorithm, private, public, validation, ttl };
+        let (private, public) = (read("priv-key")?, read("pub-key")?);
+        let signs = private.is_some();
+        let keys = match option("sign-method").unwrap_or_default() {
+            "ES512" => es512_keys(private, public)?,
+            name => {
+                let algorithm: Algorithm = name.parse().map_err(|_| METHODS)?;
+                let (private, public) = keys(algorithm, private, public)?;
+                let mut validation = Box::new(Validation::new(algorithm));
+                validation.required_spec_claims.clear();
+                (validation.leeway, validation.validate_nbf, validation.validate_aud) = (0, true, false);
+                signatures::install();
+                Keys::Library { private, public, validation }
+            }
+        };
+        let jwt = Self { keys, ttl };
         let probe = jwt.encode(&json!({"username": "", "revision": 0}));
-        if jwt.private.is_some() && probe.is_none_or(|token| jwt.verify(token.as_bytes()).is_none()) {
+        if signs && probe.is_none_or(|token| jwt.verify(token.as_bytes()).is_none()) {
             return Err(
                 "the keys must fit each other and sign-method, and RSA needs 2048 to 4096 bits".to_owned()
             );
@@ -87,12 +99,22 @@ impl Jwt {
     }
 
     fn encode(&self, claims: &serde_json::Value) -> Option<String> {
-        jsonwebtoken::encode(&Header::new(self.algorithm), claims, self.private.as_ref()?).ok()
+        match &self.keys {
+            Keys::Library { private, validation, .. } => {
+                jsonwebtoken::encode(&Header::new(validation.algorithms[0]), claims, private.as_ref()?).ok()
+            }
+            Keys::Es512 { private, .. } => es512::encode(claims, private.as_ref()?),
+        }
     }
 
     /// Returns the claims if the signature is right and the token has not expired.
     pub(super) fn verify(&self, token: &[u8]) -> Option<Claims> {
-        jsonwebtoken::decode(token, &self.public, &self.validation).ok().map(|token| token.claims)
+        match &self.keys {
+            Keys::Library { public, validation, .. } => {
+                jsonwebtoken::decode(token, public, validation).ok().map(|token| token.claims)
+            }
+            Keys::Es512 { public, .. } => serde_json::from_value(es512::decode(token, public)?).ok(),
+        }
     }
 }
 
@@ -107,9 +129,32 @@ fn keys(
         let secret = private.filter(|secret| !secret.is_empty()).ok_or("priv-key is missing")?;
         return Ok((Some(EncodingKey::from_secret(&secret)), DecodingKey::from_secret(&secret)));
     };
-    let invalid = |_: ErrorStack| {
-        "priv-key and pub-key must be unencrypted keys in PEM that fit sign-method".to_owned()
-    };
+    let (private, public) = read_pem(private, public)?;
+    let public = decoding_key(family, &public).map_err(invalid)?;
+    let private = private.map(|key| key.private_key_to_pkcs8()).transpose().map_err(invalid)?;
+    let private = private.map(|der| match family {
+        AlgorithmFamily::Rsa => EncodingKey::from_rsa_der(&der),
+        AlgorithmFamily::Ec => EncodingKey::from_ec_der(&der),
+        _ => EncodingKey::from_ed_der(&der),
+    });
+    Ok((private, public))
+}
+
+fn es512_keys(private: Option<Vec<u8>>, public: Option<Vec<u8>>) -> Result<Keys, String> {
+    let (private, public) = read_pem(private, public)?;
+    let public = public.ec_key().ok().filter(|key| key.group().curve_name() == Some(Nid::SECP521R1));
+    let public = public.ok_or("ES512 needs keys with the curve P-521")?;
+    Ok(Keys::Es512 { private: private.map(|key| key.ec_key()).transpose().map_err(invalid)?, public })
+}
+
+fn invalid(_: ErrorStack) -> &'static str {
+    "priv-key and pub-key must be unencrypted keys in PEM that fit sign-method"
+}
+
+fn read_pem(
+    private: Option<Vec<u8>>,
+    public: Option<Vec<u8>>,
+) -> Result<(Option<PKey<Private>>, PKey<Public>), String> {
     // Without a passphrase, OpenSSL would ask for one at the terminal.
     let private =
         private.map(|pem| PKey::private_key_from_pem_passphrase(&pem, b"")).transpose().map_err(invalid)?;
@@ -118,14 +163,7 @@ fn keys(
         (None, Some(private)) => private.public_key_to_der().and_then(|der| PKey::public_key_from_der(&der)),
         (None, None) => return Err("priv-key or pub-key is missing".to_owned()),
     };
-    let public = public.and_then(|key| decoding_key(family, &key)).map_err(invalid)?;
-    let private = private.map(|key| key.private_key_to_pkcs8()).transpose().map_err(invalid)?;
-    let private = private.map(|der| match family {
-        AlgorithmFamily::Rsa => EncodingKey::from_rsa_der(&der),
-        AlgorithmFamily::Ec => EncodingKey::from_ec_der(&der),
-        _ => EncodingKey::from_ed_der(&der),
-    });
-    Ok((private, public))
+    Ok((private, public.map_err(invalid)?))
 }
 
 /// Accepts a certificate too, as etcd does.

@@ -41,7 +41,7 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         "URLS",
         |c| c.listen_client_urls[0].to_string(),
         "2.0",
-        "Where to listen for clients. unix://PATH is a Unix socket",
+        "Where to listen for clients. unix://PATH is a Unix socket, and unixs://PATH one with TLS",
         |d, v| {
             let (urls, sockets) = d.client_urls(v)?;
             (d.client.listen, d.config.listen_client_sockets) = (Some(urls), sockets);
