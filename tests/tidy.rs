@@ -301,8 +301,8 @@ fn requests_for_keys_pass_the_gate() {
         (".member.watch(", &["v2/keys/watch.rs"]),
         (".read_v3(", &["v3/call.rs", "v3/services/queue.rs"]),
         (".write_v3(", &["v3/call.rs", "v3/services/queue.rs"]),
-        // These create discovery tokens.
-        (".member.write(", &["shared/registry.rs", "v2/discovery.rs"]),
+        // These create discovery tokens and alarms.
+        (".member.write(", &["shared/registry.rs", "v2/discovery.rs", "v3/services/alarm.rs"]),
     ] {
         for path in source_files("frontend") {
             let code: String = read_without_tests(&path).split_whitespace().collect();

@@ -54,6 +54,9 @@ pub struct Identity {
     /// this answer.
     #[prost(string, repeated, tag = "8")]
     pub peer_urls: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether the program enforces raised alarms when it is the leader.
+    #[prost(bool, tag = "9")]
+    pub enforces_alarms: bool,
 }
 /// A member's view of the cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -170,6 +173,9 @@ pub struct LeaderStatus {
     pub received_index: u64,
     #[prost(uint64, tag = "15")]
     pub received_term: u64,
+    /// The strictest alarm that an operator has raised. 0: none; 1: NOSPACE; 2: CORRUPT.
+    #[prost(int32, tag = "16")]
+    pub raised_alarm: i32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotOffer {

@@ -103,7 +103,8 @@ impl Error {
             | BackendError::LoadingSnapshot
             | BackendError::Removed
             | BackendError::Suspended
-            | BackendError::Corrupt => Self::Unavailable(text()),
+            | BackendError::Corrupt
+            | BackendError::CorruptAlarm => Self::Unavailable(text()),
             BackendError::UnsupportedByMembers | BackendError::UpgradeNotFinished => Self::Invalid(text()),
         }
     }

@@ -104,7 +104,7 @@ impl BackendError {
             member::BackendError::Overloaded | member::BackendError::LoadingSnapshot => Self::Overloaded,
             member::BackendError::NoSpace => Self::NoSpace,
             member::BackendError::Quota => Self::Quota,
-            member::BackendError::Corrupt => Self::Corrupt,
+            member::BackendError::Corrupt | member::BackendError::CorruptAlarm => Self::Corrupt,
             member::BackendError::Removed => Self::Removed,
             // A timeout promises nothing about a write, so it is safe for all newer errors.
             _ => Self::Timeout,

@@ -2,7 +2,7 @@
 //! logs it.
 
 use crate::member::{Alarm, BackendError};
-use crate::replica::{Failure, LowSpace, RaftStatus};
+use crate::replica::{AlarmKind, Failure, LowSpace, RaftStatus, RaisedAlarm};
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio_util::sync::CancellationToken;
 
@@ -54,12 +54,28 @@ pub(crate) fn error_of(reason: Failure) -> BackendError {
         Failure::NoLeader => BackendError::NoLeader,
         Failure::Overloaded => BackendError::Overloaded,
         Failure::NoSpace(LowSpace::Disk) | Failure::RefusedByLeader(LowSpace::Disk) => BackendError::NoSpace,
-        Failure::NoSpace(LowSpace::Quota) | Failure::RefusedByLeader(LowSpace::Quota) => BackendError::Quota,
+        Failure::NoSpace(LowSpace::Quota)
+        | Failure::RefusedByLeader(LowSpace::Quota)
+        | Failure::Alarm(AlarmKind::NoSpace) => BackendError::Quota,
+        Failure::Alarm(AlarmKind::Corrupt) => BackendError::CorruptAlarm,
         Failure::Removed => BackendError::Removed,
         Failure::Diverged => BackendError::Corrupt,
         Failure::Suspended => BackendError::Suspended,
         Failure::UnsupportedByMembers => BackendError::UnsupportedByMembers,
         Failure::UpgradeNotFinished => BackendError::UpgradeNotFinished,
+    }
+}
+
+/// Logs the alarms that an operator has raised or disarmed.
+pub(crate) fn log_raised(before: &[RaisedAlarm], now: &[RaisedAlarm]) {
+    for alarm in now.iter().filter(|alarm| !before.contains(alarm)) {
+        tracing::warn!(
+            alarm = alarm.kind.name(),
+            "ALARM: an operator has raised an alarm. The cluster refuses writes until `etcdctl alarm disarm`"
+        );
+    }
+    for alarm in before.iter().filter(|alarm| !now.contains(alarm)) {
+        tracing::info!(alarm = alarm.kind.name(), "an operator has disarmed an alarm");
     }
 }
 

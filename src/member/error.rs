@@ -25,13 +25,16 @@ pub enum BackendError {
     /// still work.
     #[error("etcdserver: no space: the disks of the members are nearly full")]
     NoSpace,
-    /// The keyspace has reached its quota. The write was not applied. Reads, deletes and
-    /// writes that do not make the keyspace larger still work.
+    /// The keyspace has reached its quota, or an operator has raised the alarm `NOSPACE`. The write was not
+    /// applied. Reads, deletes and renewals still work.
     #[error("etcdserver: mvcc: database space exceeded")]
     Quota,
     /// The state of the member differs from the state of the other members, so it serves no keys.
     #[error("etcdserver: corrupt cluster: the state of this member differs from its leader's, ask another")]
     Corrupt,
+    /// An operator has raised the alarm `CORRUPT`. The write was not applied.
+    #[error("etcdserver: corrupt cluster")]
+    CorruptAlarm,
     /// The member was removed from its cluster. A write may still be applied.
     #[error("etcdserver: the member has been permanently removed from the cluster")]
     Removed,
@@ -53,7 +56,7 @@ pub enum BackendError {
 impl BackendError {
     /// Returns the error with this text, as a client gets it. Returns `None` for an unknown text.
     pub(crate) fn from_text(text: &str) -> Option<Self> {
-        const ALL: [BackendError; 12] = [
+        const ALL: [BackendError; 13] = [
             BackendError::Timeout,
             BackendError::NoLeader,
             BackendError::Stopped,
@@ -61,6 +64,7 @@ impl BackendError {
             BackendError::NoSpace,
             BackendError::Quota,
             BackendError::Corrupt,
+            BackendError::CorruptAlarm,
             BackendError::Removed,
             BackendError::Suspended,
             BackendError::LoadingSnapshot,

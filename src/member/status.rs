@@ -1,7 +1,7 @@
 //! The state of a member, for health checks, statistics and metrics.
 
 use super::metrics::DurationCounts;
-use crate::replica::DiskHealth;
+use crate::replica::{AlarmKind, DiskHealth, RaisedAlarm};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -42,6 +42,8 @@ pub struct Status {
     pub healthy: bool,
     /// The active alarms.
     pub alarms: Vec<Alarm>,
+    /// The alarms behind [`Alarm::Raised`].
+    pub raised: Vec<RaisedAlarm>,
     /// Free space of the data directory's file system, in bytes.
     pub free_disk_bytes: Option<u64>,
 }
@@ -70,9 +72,15 @@ pub enum Alarm {
     Outdated,
     /// There seem to be two clusters with the id of this one. This alarm alone stops nothing.
     Split,
+    /// An operator has raised an alarm, so the cluster refuses writes.
+    Raised,
 }
 
 impl Status {
+    pub(crate) fn has_raised(&self, kind: AlarmKind) -> bool {
+        self.raised.iter().any(|alarm| alarm.kind == kind)
+    }
+
     /// Whether writes are refused for a reason that etcd calls `NOSPACE`.
     pub(crate) fn lacks_space(&self) -> bool {
         [Alarm::WritesRefused, Alarm::Quota, Alarm::DiskFull].iter().any(|alarm| self.alarms.contains(alarm))
@@ -93,6 +101,7 @@ impl Alarm {
             Self::Suspended => "SUSPENDED",
             Self::Outdated => "OUTDATED",
             Self::Split => "SPLIT",
+            Self::Raised => "RAISED",
         }
     }
 }
@@ -113,6 +122,8 @@ pub struct Traffic {
 pub struct PeerTraffic {
     /// Whether there is a connection to the member.
     pub connected: bool,
+    /// Whether its program enforces raised alarms; `None` if it has not answered since this member started.
+    pub enforces_alarms: Option<bool>,
     /// Number of acknowledged messages whose latency was measured.
     pub receipts: u64,
     /// Latency of these messages.

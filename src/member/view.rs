@@ -1,7 +1,7 @@
 //! The parameters of reads and watches, and the state that they read.
 
 use crate::auth::{Auth, Tokens};
-use crate::replica::Migration;
+use crate::replica::{Migration, RaisedAlarm};
 use crate::store::{ClusterTime, Event, Key, Store};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -77,6 +77,8 @@ pub struct Summary {
     pub tokens: Option<Arc<Tokens>>,
     /// The migration from an etcd, if there ever was one.
     pub migration: Option<Arc<Migration>>,
+    /// The alarms that an operator has raised.
+    pub raised_alarms: Vec<RaisedAlarm>,
     /// The newest command version that the cluster may use.
     pub enabled_version: u32,
     /// The newest command version that all members support.
@@ -111,6 +113,7 @@ impl Summary {
             auth: Arc::default(),
             tokens: None,
             migration: None,
+            raised_alarms: RaisedAlarm::all(store),
             enabled_version: 1,
             supported_version: 1,
             newest_version: 1,

@@ -1,6 +1,7 @@
 //! Why a request of a client fails.
 
 use crate::replica::requests::capacity::LowSpace;
+use crate::replica::state::alarms::AlarmKind;
 
 /// Why a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,4 +28,6 @@ pub enum Failure {
     NoSpace(LowSpace),
     /// The leader refused it for lack of space. It will not be applied.
     RefusedByLeader(LowSpace),
+    /// The leader refused it, because an operator has raised an alarm. It will not be applied.
+    Alarm(AlarmKind),
 }

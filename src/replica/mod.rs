@@ -60,6 +60,7 @@ pub use peers::snapshot::DroppedKeys;
 pub use requests::batcher::is_renewal;
 pub use requests::capacity::LowSpace;
 pub use state::State;
+pub use state::alarms::{AlarmKind, RaisedAlarm};
 pub(crate) use state::auth::encode as auth_record;
 pub use state::members::{ChangeError, MemberChange, MemberInfo, Refused, Roster};
 pub(crate) use state::records::{membership as membership_record, node_pages};

@@ -238,6 +238,7 @@ impl peer_server::Peer for Service {
             connection: connection.challenge.to_vec().into(),
             report,
             peer_urls: identity.peer_urls.clone(),
+            enforces_alarms: true,
         })))
     }
 }

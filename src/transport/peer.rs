@@ -211,6 +211,7 @@ impl Peer {
             Err(reason) => return ConnectionEnd::failed(reason),
         };
         let mut client = PeerClient::new(member.channel.clone()).max_decoding_message_size(RECEIPT_BYTES_MAX);
+        self.counters.identified(member.identity.enforces_alarms);
         let connection = {
             let mut outbox = lock(&self.outbox);
             outbox.connection += 1;

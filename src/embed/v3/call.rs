@@ -134,6 +134,7 @@ pub(super) fn error(status: &Status, is_write: bool) -> Error {
             Error::PermissionDenied(text)
         }
         _ if needs_login(status) || status.code() == Code::PermissionDenied => Error::PermissionDenied(text),
+        "corrupt cluster" => Error::Unavailable(text),
         // Quorate has not started this API yet.
         _ if text.contains("the v3 API") => Error::Unavailable(text),
         _ if is_refusal && !(is_write && was_served) => Error::Invalid(text),

@@ -6,7 +6,8 @@ use crate::frontend::http::response::{self, Response};
 use crate::frontend::http::route::Rejection;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::readiness::{Check, needs_cluster, readiness};
-use crate::member::{Alarm, BackendError};
+use crate::member::{Alarm, BackendError, Status};
+use crate::replica::AlarmKind;
 use hyper::{Method, StatusCode};
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -44,16 +45,14 @@ impl Query {
 /// It names all alarms. With `exclude=NOSPACE`, as in etcd, a member that only lacks space is healthy:
 /// it still serves reads. With `serializable=true`, so is one without a leader.
 pub(crate) fn health(app: &App, query: Option<&str>) -> Response {
-    let (status, query) = (app.member.status(), Query::parse(query));
+    let (mut status, query) = (app.member.status(), Query::parse(query));
+    status.raised.retain(|alarm| !query.excludes(alarm.kind.name()));
     let mut checks = readiness(app, &status);
-    checks.retain(|(name, _)| !query.excludes("NOSPACE") || *name != "writes");
+    checks.retain(|(name, _)| !query.excludes("NOSPACE") || !status.raised.is_empty() || *name != "writes");
     checks.retain(|(name, _)| !query.is_serializable || !needs_cluster(name));
     let healthy = checks.iter().all(|(_, problem)| problem.is_none());
     let mut body = format!(r#"{{"health":"{healthy}""#);
-    let mut alarms: Vec<_> = status.alarms.iter().map(|alarm| alarm.name()).collect();
-    if app.config.is_etcd3 && status.lacks_space() {
-        alarms.insert(0, "NOSPACE");
-    }
+    let alarms = alarm_names(&status, app.config.is_etcd3);
     if !alarms.is_empty() {
         _ = write!(body, r#","reason":"ALARM {}""#, alarms.join(" "));
     } else if app.config.is_etcd3 && healthy {
@@ -67,6 +66,17 @@ pub(crate) fn health(app: &App, query: Option<&str>) -> Response {
     response::plain_error(StatusCode::SERVICE_UNAVAILABLE, body)
 }
 
+/// A raised alarm has etcd's name. Outside the edition for etcd 3, `RAISED` tells it from one with a cause.
+fn alarm_names(status: &Status, is_etcd3: bool) -> Vec<&'static str> {
+    let no_space = status.has_raised(AlarmKind::NoSpace) || (is_etcd3 && status.lacks_space());
+    let of_etcd = [(Alarm::NoSpace, no_space), (Alarm::Corrupt, status.has_raised(AlarmKind::Corrupt))];
+    let of_etcd =
+        of_etcd.into_iter().filter(|(alarm, is_active)| *is_active && !status.alarms.contains(alarm));
+    let shows_raised = !is_etcd3 && !status.raised.is_empty();
+    let own = status.alarms.iter().copied().filter(|alarm| *alarm != Alarm::Raised || shows_raised);
+    of_etcd.map(|(alarm, _)| alarm).chain(own).map(Alarm::name).collect()
+}
+
 /// `/readyz` and `/readyz/CHECK`: whether clients should use this member.
 ///
 /// A lack of space does not count, as in etcd. It concerns all members at once, and a load balancer
@@ -78,7 +88,7 @@ pub(crate) fn ready(app: &App, only: Option<&[u8]>, query: Option<&str>) -> Resp
     let first_problem = |is_part: fn(&str) -> bool| {
         checks.iter().filter(|(name, _)| is_part(name)).find_map(|(_, problem)| problem.clone())
     };
-    let is_corrupt = status.alarms.contains(&Alarm::Corrupt);
+    let is_corrupt = status.alarms.contains(&Alarm::Corrupt) || status.has_raised(AlarmKind::Corrupt);
     let is_learner = app.member.summary().members.get(&status.id).is_some_and(|member| member.learner);
     let checks_of_etcd = [
         ("data_corruption", is_corrupt.then(|| "alarm activated: CORRUPT".to_owned())),

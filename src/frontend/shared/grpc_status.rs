@@ -12,6 +12,7 @@ impl From<BackendError> for Status {
             BackendError::NoSpace | BackendError::Quota => {
                 Self::resource_exhausted(BackendError::Quota.to_string())
             }
+            BackendError::CorruptAlarm => Self::data_loss(error.to_string()),
             // Clients repeat reads on another member, but no writes. So a member that cannot serve
             // also refuses their connections.
             BackendError::Timeout

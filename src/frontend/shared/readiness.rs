@@ -29,6 +29,8 @@ pub(crate) fn readiness(app: &App, status: &Status) -> Vec<Check> {
         Some("the keys have reached the quota; delete some, or increase -quota-backend-bytes")
     } else if has_alarm(Alarm::WritesRefused) {
         Some("the cluster refuses writes, because the disks of too many members are nearly full")
+    } else if !status.raised.is_empty() {
+        Some("an operator has raised an alarm; `etcdctl alarm disarm` ends it")
     } else {
         None
     };

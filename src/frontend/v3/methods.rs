@@ -4,7 +4,9 @@
 use super::call::Call;
 use super::error::{self, Result};
 use super::messages::{Encoded, Messages, Reply, decode};
-use super::services::{auth, cluster, election, health, kv, lease, lock, maintenance, snapshot, watch};
+use super::services::{
+    alarm, auth, cluster, election, health, kv, lease, lock, maintenance, snapshot, watch,
+};
 use super::validate;
 use crate::frontend::shared::statistics::calls::CallType;
 use crate::member::shares::Share;
@@ -81,7 +83,7 @@ methods! {
     "/etcdserverpb.Cluster/MemberRemove" => unary(cluster::member_remove),
     "/etcdserverpb.Cluster/MemberUpdate" => unary(cluster::member_update),
     "/etcdserverpb.Cluster/MemberPromote" => unary(cluster::member_promote),
-    "/etcdserverpb.Maintenance/Alarm" => unary(maintenance::alarm),
+    "/etcdserverpb.Maintenance/Alarm" => unary(alarm::alarm),
     "/etcdserverpb.Maintenance/Status" => unary(maintenance::status),
     "/etcdserverpb.Maintenance/Defragment" => unary(maintenance::defragment),
     "/etcdserverpb.Maintenance/Hash" => unary(maintenance::hash),

@@ -4,7 +4,7 @@ use super::context::{DriverContext, KnownStatus};
 use super::view::{log_members, log_promotions, members_of, summary_of};
 use super::waiters::ReadReply;
 use crate::logging::set_names;
-use crate::member::alarms::log_refusal;
+use crate::member::alarms::{log_raised, log_refusal};
 use crate::member::{Alarm, BackendError, Member, Status, Summary, View};
 use crate::replica::{DiskHealth, LowSpace, MemberInfo, RaftStatus, Replica, Roster};
 use std::collections::BTreeMap;
@@ -101,7 +101,8 @@ impl Publisher {
         let has_client_urls = own.is_some_and(|member| !member.client_urls.is_empty());
         let term = replica.status().term;
         let members = Arc::clone(&self.members);
-        self.summary = Arc::new(summary_of(state, term, members));
+        let before = std::mem::replace(&mut self.summary, Arc::new(summary_of(state, term, members)));
+        log_raised(&before.raised_alarms, &self.summary.raised_alarms);
         let view = Arc::new(View { store: state.store.clone(), summary: Arc::clone(&self.summary) });
         context.published.publish(Arc::clone(&view));
         self.view = Some(view);

@@ -50,9 +50,11 @@ impl Handle {
             free_disk_bytes: Some(running.space.free_bytes()),
             leader_contact: running.clock.since_leader_contact(),
             core_delay: running.clock.driver_delay(),
+            raised: running.published.summary().raised_alarms.clone(),
             ..known.status.clone()
         };
         status.alarms.extend(running.alarms.all().filter_map(|(alarm, active)| active.then_some(alarm)));
+        status.alarms.extend((!status.raised.is_empty()).then_some(Alarm::Raised));
         status
     }
 
@@ -109,6 +111,8 @@ impl Handle {
         let known = running.status.load();
         write_disk_state(metrics, known.status.disk);
         let refused = known.status.alarms.contains(&Alarm::WritesRefused);
-        write_alarms(metrics, running.alarms.all().chain([(Alarm::WritesRefused, refused)]));
+        let raised = !self.summary().raised_alarms.is_empty();
+        let of_cluster = [(Alarm::WritesRefused, refused), (Alarm::Raised, raised)];
+        write_alarms(metrics, running.alarms.all().chain(of_cluster));
     }
 }

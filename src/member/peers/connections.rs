@@ -146,6 +146,7 @@ fn traffic_of(stats: &PeerStats) -> PeerTraffic {
     let RoundTrips { count, last, mean, deviation, min, max, sum, buckets } = stats.round_trips;
     PeerTraffic {
         connected: stats.connected_since.is_some(),
+        enforces_alarms: stats.enforces_alarms,
         receipts: count,
         latency: Latency { last, mean, deviation, min, max },
         round_trips: DurationCounts { buckets: buckets.to_vec(), sum },

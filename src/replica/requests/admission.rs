@@ -7,6 +7,7 @@ use crate::proto::peer::LeaderStatus;
 use crate::replica::core::Replica;
 use crate::replica::failure::Failure;
 use crate::replica::requests::capacity::{LowSpace, is_allowed};
+use crate::replica::state::alarms::AlarmKind;
 use std::time::Duration;
 
 /// Number of election timeouts between two attempts to transfer leadership to a member with space.
@@ -50,14 +51,18 @@ impl Replica {
         (!is_allowed(body, low_space, &self.state.store)).then_some(Failure::NoSpace(low_space))
     }
 
-    /// Removes the writes of a forwarded batch for which there is no space, and reports their
-    /// numbers to `from`. If the report is lost, `from` sends the writes again.
+    /// Removes the writes of a forwarded batch for which there is no space or which an alarm
+    /// refuses, and reports their numbers to `from`. If the report is lost, `from` sends them again.
     pub(crate) fn drop_refused(&mut self, now: Duration, from: u64, mut batch: Batch) -> Option<Batch> {
-        if let Some(low_space) = self.low_space() {
+        let (low_space, alarm) = (self.low_space(), self.raised_alarm());
+        if low_space.is_some() || alarm.is_some() {
             let (sessions, store) = (&self.state.sessions, &self.state.store);
             let mut refused = Vec::new();
             batch.requests.retain(|request| {
-                let fits = request.body.as_ref().is_none_or(|body| is_allowed(body, low_space, store));
+                let fits = request.body.as_ref().is_none_or(|body| {
+                    low_space.is_none_or(|low_space| is_allowed(body, low_space, store))
+                        && !alarm.is_some_and(|alarm| alarm.refuses(body))
+                });
                 if !fits && !sessions.has_applied(batch.session, request.number) {
                     refused.push(request.number);
                 }
@@ -94,12 +99,13 @@ impl Replica {
                 2 => Some(LowSpace::Quota),
                 _ => Some(LowSpace::Disk),
             };
-            if let Some(low_space) = self.capacity.leader_low_space
+            let alarm = AlarmKind::from_number(leader_status.raised_alarm).map(Failure::Alarm);
+            if let Some(reason) = alarm.or(self.capacity.leader_low_space.map(Failure::RefusedByLeader))
                 && leader_status.session == self.pending.session()
             {
                 for number in &leader_status.refused_requests {
                     if let Some(token) = self.pending.refused_by_leader(*number) {
-                        self.fail(token, Failure::RefusedByLeader(low_space));
+                        self.fail(token, reason);
                     }
                 }
             }
@@ -109,6 +115,7 @@ impl Replica {
     /// Adds the free space of this member to its status.
     pub(crate) fn report_capacity(&self, leader_status: &mut LeaderStatus) {
         leader_status.low_space = self.capacity.own_disk_low;
+        leader_status.raised_alarm = self.raised_alarm().map_or(0, |alarm| alarm as i32);
         leader_status.refuses_writes = match self.low_space() {
             None => 0,
             Some(LowSpace::Disk) => 1,

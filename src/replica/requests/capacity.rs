@@ -23,9 +23,11 @@
 use crate::proto::command::migration_step::Step;
 use crate::proto::command::request::Body;
 use crate::proto::command::{MigrationStep, Operation};
+use crate::replica::state::alarms::{AlarmKind, RaisedAlarm};
 use crate::replica::state::{codec, codec_v3};
 use crate::store::Store;
 use crate::store::v3::{Command, Op};
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 /// Why the leader refuses writes that need space.
@@ -48,6 +50,8 @@ pub(crate) struct Capacity {
     pub(crate) leader_low_space: Option<LowSpace>,
     /// Ticks until this leader may try to transfer leadership to a member with space.
     pub(crate) ticks_to_transfer: u32,
+    /// An applied index, and the strictest raised alarm in that state.
+    pub(crate) raised_alarm: Cell<(u64, Option<AlarmKind>)>,
 }
 
 /// Whether a request may be proposed although space is low. `store` is the applied state.
@@ -67,9 +71,11 @@ pub(crate) fn is_allowed(body: &Body, low_space: LowSpace, store: &Store) -> boo
         | Body::EnableVersion(_)
         | Body::Migration(_) => return true,
     };
+    let Some(command) = codec::decode(write) else { return true };
     match low_space {
+        _ if RaisedAlarm::owns(command.key()) => true,
         LowSpace::Disk => matches!(write.operation(), Operation::Delete | Operation::CompareAndDelete),
-        LowSpace::Quota => codec::decode(write).is_none_or(|command| !store.is_increased_by(&command)),
+        LowSpace::Quota => !store.is_increased_by(&command),
     }
 }
 

@@ -5,6 +5,7 @@
 //! there is not enough space (`capacity`). `reads` implements the ReadIndex protocol.
 
 pub(crate) mod admission;
+mod alarms;
 pub(crate) mod batcher;
 pub(crate) mod capacity;
 pub(crate) mod older_members;

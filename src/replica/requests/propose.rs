@@ -8,6 +8,7 @@ use crate::proto::command::{Batch, Entry as CommandEntry};
 use crate::replica::core::Replica;
 use crate::replica::effects::Token;
 use crate::replica::requests::proposal_queue::{ENTRY_BYTES_MAX, QUEUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
+use crate::replica::state::alarms::AlarmKind;
 use crate::replica::state::v3::V3_VERSION;
 use prost::Message as _;
 use std::collections::BTreeSet;
@@ -86,6 +87,9 @@ impl Replica {
     pub(crate) fn next_expiry(&self) -> Option<Duration> {
         let deadline =
             self.state.next_deadline().filter(|_| self.expiry_index <= self.state.applied.index)?;
+        if self.raised_alarm() == Some(AlarmKind::Corrupt) {
+            return None;
+        }
         Some(self.clock.when(deadline.plus(1))?.max(self.expiry_not_before))
     }
 
@@ -112,7 +116,11 @@ impl Replica {
             }
         }
         while !self.queue.is_empty() {
-            let batches = self.queue.take(ENTRY_BYTES_MAX);
+            let mut batches = self.queue.take(ENTRY_BYTES_MAX);
+            self.drop_refused_by_alarm(&mut batches);
+            if batches.is_empty() {
+                continue;
+            }
             // Under constant overload, an expiry would otherwise never get its turn. The queue is limited.
             if !self.propose_entry(now, batches, 0) || (self.too_much_uncommitted() && !expires) {
                 return;

@@ -3,6 +3,7 @@
 //! The result of [`State::apply`] depends only on the state and the entry. Cloning a state is
 //! cheap, so checkpoints and snapshots are written from a clone in the background.
 
+pub(crate) mod alarms;
 pub(crate) mod auth;
 pub(crate) mod changes;
 pub(crate) mod codec;

@@ -49,6 +49,7 @@ async fn frames_arrive_in_order_and_unchanged() {
         refused_requests: vec![8, 9],
         commit: 10,
         matched: 11,
+        raised_alarm: 2,
     };
     let outgoing =
         Outgoing { raft: vec![], forwarded: vec![batch.clone()], leader_status: Some(leader_status.clone()) };

@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | the client has the right (`access`) | by its password or certificate | by its token or certificate |
 //! | discovery tokens are secret | `registry` decides | the store has no `/_etcd` for v3 |
+//! | only `Maintenance.Alarm` changes alarms | refused | the same |
 //! | an unfinished copy of an etcd answers no request | [`is_forwarded`] | refused |
 //!
 //! The limits come first: `port` counts connections and streams, and `client_memory` what they need.

@@ -5,6 +5,7 @@ use crate::frontend::shared::access::{Caller, Permit, Refusal, WatchGuard, path}
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::registry;
 use crate::member::{BackendError, Consistency, View, WatchRequest, Written};
+use crate::replica::RaisedAlarm;
 use crate::store::{Command, Compare, ErrorCode, Key, Node, Store, StoreError};
 use std::sync::Arc;
 
@@ -246,6 +247,9 @@ impl Previous {
 
 /// Replicates a command if the client has the right to it.
 pub(crate) async fn write(app: &App, caller: &Caller, mut command: Command) -> Result<Write, Refusal> {
+    if RaisedAlarm::owns(command.key()) {
+        return Err(Refusal::Forbidden("alarms can only be changed through the v3 API"));
+    }
     if registry::contains(command.key()) {
         command = Box::pin(check_registration(app, caller, command)).await?;
     }

@@ -84,6 +84,7 @@ pub(crate) fn backend_error(failure: &BackendError) -> Response {
             error_with(StatusCode::INSUFFICIENT_STORAGE, &internal())
         }
         BackendError::Corrupt
+        | BackendError::CorruptAlarm
         | BackendError::Removed
         | BackendError::Suspended
         | BackendError::LoadingSnapshot

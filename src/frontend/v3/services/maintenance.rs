@@ -1,4 +1,4 @@
-//! The service Maintenance, except for snapshots.
+//! The service Maintenance, except for alarms and snapshots.
 
 use super::cluster::wait_until;
 use crate::frontend::shared::access::Permit;
@@ -6,49 +6,20 @@ use crate::frontend::shared::gate;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
 use crate::member::long_work::Work;
-use crate::member::{self, Alarm, BackendError, Consistency};
+use crate::member::{BackendError, Consistency};
 use crate::proto::v3::etcdserverpb as pb;
-use crate::proto::v3::etcdserverpb::alarm_request::AlarmAction;
 use crate::store::v3::{KeyRange, Range};
-use tonic::Code;
 use xxhash_rust::xxh3::Xxh3;
-
-/// The alarms of this member that etcd knows. A disk that is only nearly full is none, because
-/// clients take a member with an alarm for unhealthy.
-fn alarms(status: &member::Status) -> impl Iterator<Item = pb::AlarmType> {
-    status
-        .lacks_space()
-        .then_some(pb::AlarmType::Nospace)
-        .into_iter()
-        .chain(status.alarms.contains(&Alarm::Corrupt).then_some(pb::AlarmType::Corrupt))
-}
-
-/// Lists the alarms, which begin and end with their cause. Only the edition for etcd 3 asks for a user.
-pub(crate) async fn alarm(call: Call, request: pb::AlarmRequest) -> Result<pb::AlarmResponse> {
-    if call.app.config.is_etcd3 {
-        call.permit(Permit::is_user).await?;
-    }
-    let status = call.app.member.status();
-    let alarms = match request.action() {
-        AlarmAction::Get => alarms(&status)
-            .filter(|alarm| [pb::AlarmType::None, *alarm].contains(&request.alarm()))
-            .map(|alarm| pb::AlarmMember { member_id: status.id, alarm: alarm.into() })
-            .collect(),
-        AlarmAction::Deactivate => call.permit(Permit::is_root).await.map(|_| Vec::new())?,
-        AlarmAction::Activate => {
-            return Err(error::etcd(Code::Unimplemented, "alarms cannot be raised by hand"));
-        }
-    };
-    Ok(pb::AlarmResponse { header: call.current_header(), alarms })
-}
 
 pub(crate) async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::StatusResponse> {
     call.permit(Permit::is_user).await?;
     let (status, summary) = (call.app.member.status(), call.app.member.summary());
     let problems =
         (status.leader == 0).then_some(BackendError::NoLeader).into_iter().chain(call.app.member.refusal());
-    let alarms =
-        alarms(&status).map(|alarm| format!("memberID:{} alarm:{} ", status.id, alarm.as_str_name()));
+    let alarms = super::alarm::active(&status).into_iter().map(|alarm| match alarm.member_id {
+        0 => format!("alarm:{} ", alarm.alarm().as_str_name()),
+        id => format!("memberID:{id} alarm:{} ", alarm.alarm().as_str_name()),
+    });
     // etcdctl divides by the size.
     let size = summary.memory_bytes.max(1).cast_signed();
     let version = call.app.config.v3_version();

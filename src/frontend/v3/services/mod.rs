@@ -1,5 +1,6 @@
 //! The gRPC services, each as a file with one function for each method.
 
+pub(super) mod alarm;
 pub(super) mod auth;
 pub(super) mod cluster;
 pub(super) mod election;
