@@ -107,6 +107,13 @@ def many_uploads_wait(ctx):
 
     with concurrent.futures.ThreadPoolExecutor(len(requests)) as threads:
         expect_equal(set(threads.map(send, *zip(*requests, strict=True))) - {200, 201}, set(), "the errors of HTTP/1.1")
+    for method, path, body in requests[:2]:
+        with Frames(member.client_port) as client:
+            streams = [client.upload(method, path, body, only=20_000) for _ in range(100)]
+            client.write(streams, body[20_000:], END_STREAM)
+            for stream in streams:
+                client.finish(stream)
+            expect_equal(len(set(streams) - client.ok), 0, f"the number of refused requests for {path} over HTTP/2")
     expect_within_memory(ctx, member)
 
 

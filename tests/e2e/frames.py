@@ -1,4 +1,4 @@
-"""A client of gRPC that decides when the member may send, and can leave a request unfinished."""
+"""A client of HTTP/2 and gRPC that decides when the member may send, and can leave a request unfinished."""
 
 import socket
 import struct
@@ -6,6 +6,7 @@ import struct
 DATA, HEADERS, RST_STREAM, SETTINGS, WINDOW_UPDATE = 0, 1, 3, 4, 8
 END_STREAM, ACK, END_HEADERS = 1, 1, 4
 FRAME_BYTES = 16 << 10
+STATUS_200 = b"\x88"  # from the static table of HPACK
 
 
 def message(request):
@@ -22,6 +23,7 @@ class Frames:
         self.last = -1
         self.sent, self.granted, self.initial = {0: 0}, {0: 0}, 65535
         self.received, self.begun, self.ended = {}, set(), set()
+        self.ok = set()
         self.socket.sendall(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
         self.send(SETTINGS, 0, 0, struct.pack(">HI", 4, 0))
         self.grant(0, 1 << 30)
@@ -41,11 +43,20 @@ class Frames:
 
     def call(self, method, request, only=None):
         """Sends a request to the service KV, or `only` its first bytes. Returns the stream."""
+        head = {":method": "POST", ":path": f"/etcdserverpb.KV/{method}", "content-type": "application/grpc"}
+        return self.open(head, message(request), only)
+
+    def upload(self, method, path, body, only=None):
+        """Like `call`, for another route."""
+        head = {":method": method, ":path": path, "content-type": "application/x-www-form-urlencoded", "content-length": str(len(body))}
+        return self.open(head, body, only)
+
+    def open(self, head, body, only):
         stream = self.last = self.last + 2
         self.sent[stream], self.granted[stream], self.received[stream] = 0, 0, 0
-        head = {":method": "POST", ":scheme": "http", ":path": f"/etcdserverpb.KV/{method}", "content-type": "application/grpc"}
+        head = {":scheme": "http"} | head
         self.send(HEADERS, END_HEADERS, stream, "".join(f"\0{len(name):c}{name}{len(text):c}{text}" for name, text in head.items()).encode())
-        self.write([stream], message(request)[:only], END_STREAM if only is None else 0)
+        self.write([stream], body[:only], END_STREAM if only is None else 0)
         return stream
 
     def write(self, streams, data, flags=0):
@@ -81,6 +92,8 @@ class Frames:
             self.received[stream] += len(payload)
         elif kind == HEADERS:
             self.begun.add(stream)
+            if payload.startswith(STATUS_200):
+                self.ok.add(stream)
         if kind == RST_STREAM or (kind in (DATA, HEADERS) and flags & END_STREAM):
             self.ended.add(stream)
 

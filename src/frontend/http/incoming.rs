@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use http_body_util::combinators::BoxBody;
 use hyper::body::{Body, Frame, SizeHint};
+use std::fmt::Debug;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use tonic::Status;
 
@@ -11,7 +13,26 @@ use tonic::Status;
 #[derive(Debug)]
 pub(crate) enum Incoming {
     Http1(hyper::body::Incoming),
-    Http2(BoxBody<Bytes, Status>),
+    Http2(BoxBody<Bytes, Status>, Arc<dyn StreamWindow>),
+}
+
+/// The flow control of a stream of HTTP/2.
+pub(crate) trait StreamWindow: Debug + Send + Sync {
+    /// How much the client may send before the body is read, in bytes.
+    fn bytes(&self) -> usize;
+
+    /// Keeps these bytes from blocking the other streams of the connection, until the result is dropped.
+    fn set_aside(&self) -> Box<dyn Send + '_>;
+}
+
+impl Incoming {
+    /// `None` for HTTP/1.1, where the socket holds the client back.
+    pub(crate) fn window(&self) -> Option<&dyn StreamWindow> {
+        match self {
+            Self::Http1(_) => None,
+            Self::Http2(_, window) => Some(&**window),
+        }
+    }
 }
 
 /// The client has disconnected or reset the stream, or has sent invalid HTTP.
@@ -28,21 +49,21 @@ impl Body for Incoming {
     ) -> Poll<Option<Result<Frame<Bytes>, Broken>>> {
         match self.get_mut() {
             Self::Http1(body) => Pin::new(body).poll_frame(context).map_err(|_| Broken),
-            Self::Http2(body) => Pin::new(body).poll_frame(context).map_err(|_| Broken),
+            Self::Http2(body, _) => Pin::new(body).poll_frame(context).map_err(|_| Broken),
         }
     }
 
     fn is_end_stream(&self) -> bool {
         match self {
             Self::Http1(body) => body.is_end_stream(),
-            Self::Http2(body) => body.is_end_stream(),
+            Self::Http2(body, _) => body.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match self {
             Self::Http1(body) => body.size_hint(),
-            Self::Http2(body) => body.size_hint(),
+            Self::Http2(body, _) => body.size_hint(),
         }
     }
 }

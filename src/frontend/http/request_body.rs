@@ -1,6 +1,6 @@
 //! Reads request bodies, with limits on size, time and memory.
 
-use super::incoming::Incoming;
+use super::incoming::{Incoming, StreamWindow};
 use super::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::client_memory::ClientMemory;
@@ -14,8 +14,7 @@ use hyper::{Request, StatusCode};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// About this much of a body of HTTP/1.1 is in memory while it waits for its share, in bytes. A smaller
-/// body needs no share.
+/// About this much of a body of HTTP/1.1 is in memory while it waits for its share, in bytes.
 const BUFFERED_BYTES: usize = 64 << 10;
 
 /// A body gets its share when this much of it has arrived, in bytes. So a head alone takes nothing.
@@ -76,8 +75,8 @@ pub(crate) async fn read(
     collected.await.unwrap_or(Err(BodyError::TooSlow(timeout)))
 }
 
-/// Like [`read`], for the routes that get large values. With HTTP/1.1, a large body waits for memory while
-/// most of it is still at the client. The request keeps that memory until it is dropped.
+/// Like [`read`], for the routes that get large values. A large body waits for memory while most of it is
+/// still at the client. The request keeps that memory until it is dropped.
 pub(crate) async fn read_in_turn(
     app: &App,
     request: &mut Request<Incoming>,
@@ -85,7 +84,7 @@ pub(crate) async fn read_in_turn(
     client: ClientId,
 ) -> Result<Bytes, BodyError> {
     let length = request.body().size_hint().exact().map_or(Ok(limit), usize::try_from).unwrap_or(usize::MAX);
-    if !(BUFFERED_BYTES..=limit).contains(&length) || !matches!(request.body(), Incoming::Http1(_)) {
+    if !(buffered_bytes(request.body())..=limit).contains(&length) {
         return read(app, request, limit).await;
     }
     let timeout = app.config.body_timeout;
@@ -100,6 +99,11 @@ pub(crate) fn release(request: &mut Request<Incoming>) {
     request.extensions_mut().remove::<Arc<Share>>();
 }
 
+/// How much of a body is in memory while it waits for its share, in bytes. A smaller body needs no share.
+fn buffered_bytes(body: &Incoming) -> usize {
+    body.window().map_or(BUFFERED_BYTES, |window| BEGINNING_BYTES + window.bytes())
+}
+
 /// Reads a body of at most `limit` bytes, and stores its share in the request.
 async fn upload(
     memory: &Arc<ClientMemory>,
@@ -107,7 +111,7 @@ async fn upload(
     limit: usize,
     client: ClientId,
 ) -> Result<Bytes, BodyError> {
-    let (buffered, mut whole) = (head_bytes(request) + BUFFERED_BYTES, BytesMut::new());
+    let (buffered, mut whole) = (head_bytes(request) + buffered_bytes(request.body()), BytesMut::new());
     let body = request.body_mut();
     let mut waits = memory.wait(buffered);
     while whole.len() < BEGINNING_BYTES {
@@ -119,7 +123,9 @@ async fn upload(
         whole.extend_from_slice(&data);
     }
     drop(waits);
+    let set_aside = body.window().map(StreamWindow::set_aside);
     let (share, mut pace) = memory.for_upload(client, limit, buffered).await.ok_or(BodyError::Overloaded)?;
+    drop(set_aside);
     whole.reserve(body.size_hint().lower() as usize);
     loop {
         let data = pace.next(next_frame(body, whole.len(), limit)).await.ok_or(BodyError::Overloaded)?;

@@ -247,8 +247,9 @@ fn start_call(
     if !stream.is_grpc {
         let (app, state, request) = (Arc::clone(app), state.clone(), Request::from_parts(head, body));
         return spawner.spawn(false, async move {
-            let unsent = &stream.streams.unsent;
-            let result = routes::serve(&app, &state, request, reply, stream.is_admitted, unsent).await;
+            let (unsent, window) = (&stream.streams.unsent, Arc::clone(&stream.streams.window));
+            let result =
+                routes::serve(&app, &state, request, reply, stream.is_admitted, unsent, window).await;
             stream.end(result);
         });
     }

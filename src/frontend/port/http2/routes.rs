@@ -2,6 +2,7 @@
 
 use super::request::RequestBody;
 use super::unsent::{Message, STALL, Unsent};
+use super::window::Window;
 use super::{authority, response};
 use crate::frontend::http::incoming::Incoming;
 use crate::frontend::http::response::{Response, message};
@@ -30,6 +31,7 @@ pub(super) async fn serve(
     mut reply: SendResponse<Message>,
     is_admitted: bool,
     unsent: &Unsent,
+    window: Arc<Window>,
 ) -> Result<(), h2::Error> {
     let state = connection.for_stream();
     let _observed = app.activity.observe(state.clone());
@@ -39,7 +41,7 @@ pub(super) async fn serve(
         *head.status_mut() = StatusCode::CONTINUE;
         reply.send_informational(head)?;
     }
-    let mut request = as_http1(request);
+    let mut request = as_http1(request, window);
     // Boxed, so that a watch does not keep the memory of this future.
     let response = Box::pin(async {
         let (in_flight, is_head) = (state.begin_request(), request.method() == Method::HEAD);
@@ -68,7 +70,7 @@ pub(super) async fn serve(
 }
 
 /// Moves the authority of a request to the header `Host`, where the handlers expect it.
-fn as_http1(request: Request<RequestBody>) -> Request<Incoming> {
+fn as_http1(request: Request<RequestBody>, window: Arc<Window>) -> Request<Incoming> {
     let (mut head, body) = request.into_parts();
     let target = std::mem::take(&mut head.uri).into_parts();
     if let Some(host) = target.authority.filter(|host| host != authority::UNKNOWN)
@@ -77,7 +79,7 @@ fn as_http1(request: Request<RequestBody>) -> Request<Incoming> {
         head.headers.insert(HOST, host);
     }
     head.uri = target.path_and_query.map(Uri::from).unwrap_or_default();
-    Request::from_parts(head, Incoming::Http2(body.boxed()))
+    Request::from_parts(head, Incoming::Http2(body.boxed(), window))
 }
 
 /// Does with a response what hyper does for HTTP/1.1.

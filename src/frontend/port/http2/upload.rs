@@ -2,6 +2,7 @@
 
 use super::request::RequestBody;
 use super::window::Window;
+use crate::frontend::http::incoming::StreamWindow as _;
 use crate::frontend::shared::client_memory::{ClientMemory, Pace};
 use crate::member::BackendError;
 use crate::member::shares::{ClientId, Share};
@@ -34,7 +35,7 @@ pub(super) fn wait_for_memory(
         let length = first.as_ref().and_then(|frame| Some(frame.data_ref()?.get(1..5)?.get_u32()));
         let mut pace = None;
         if let Some(length) = length.filter(|length| *length > window.stream_bytes) {
-            let _window = window.extend_for_stream();
+            let _window = window.set_aside();
             let granted = memory.for_upload(client, length as usize, window.stream_bytes as usize);
             let granted = granted.await.ok_or(BackendError::Overloaded)?;
             _ = share.set(granted.0);

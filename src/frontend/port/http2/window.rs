@@ -7,6 +7,7 @@
 
 use super::request::Unread;
 use super::unsent::Unsent;
+use crate::frontend::http::incoming::StreamWindow;
 use futures_util::task::AtomicWaker;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Context;
@@ -25,6 +26,7 @@ const WAITING_UPLOADS: usize = 1024;
 const BYTES_MAX: usize = i32::MAX as usize;
 
 /// The window for the requests of a connection.
+#[derive(Debug)]
 pub(super) struct Window {
     /// The window of each stream.
     pub(super) stream_bytes: u32,
@@ -46,14 +48,6 @@ impl Window {
         (CONNECTION_BYTES as usize + self.extra.load(Ordering::Acquire)).min(BYTES_MAX) as u32
     }
 
-    /// Extends the window by all that one stream can receive, until the result is dropped.
-    pub(super) fn extend_for_stream(&self) -> impl Sized {
-        let bytes = self.stream_bytes as usize;
-        self.extra.fetch_add(bytes, Ordering::Release);
-        self.connection.wake();
-        Extension { window: self, bytes }
-    }
-
     /// Extends the window by the unread requests of a stream, until this future is dropped.
     pub(super) async fn extend(&self, unread: &Unread, unsent: &Unsent) {
         let (mut extension, mut charge) = (Extension { window: self, bytes: 0 }, None);
@@ -65,6 +59,18 @@ impl Window {
             extension.bytes = bytes;
             self.connection.wake();
         }
+    }
+}
+
+impl StreamWindow for Window {
+    fn bytes(&self) -> usize {
+        self.stream_bytes as usize
+    }
+
+    fn set_aside(&self) -> Box<dyn Send + '_> {
+        self.extra.fetch_add(self.bytes(), Ordering::Release);
+        self.connection.wake();
+        Box::new(Extension { window: self, bytes: self.bytes() })
     }
 }
 
