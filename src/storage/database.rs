@@ -21,6 +21,7 @@ use super::checksum::Checksum;
 use super::error::{IoContext, StorageError};
 use super::files;
 use super::manifest::ADVICE_CHECKPOINT;
+use super::read_ahead::read_ahead;
 use crate::proto::state::{Record, record::Body};
 
 /// Size of an item, in bytes. sled keeps a leaf in each of the 256 shards of its cache, which is
@@ -138,18 +139,28 @@ fn evict_older(tree: &sled::Tree, item: u64) -> sled::Result<()> {
 }
 
 /// Passes the records of a database without the tail to `build`. Returns its result if all records
-/// match the tail, including those that `build` has not taken. sled writes to `dir`.
+/// match the tail, including those that `build` has not taken.
+///
+/// `dir` must be a copy. sled writes to it, and removes it at the end.
 pub(crate) fn read<T>(dir: &Path, build: impl FnOnce(Records) -> T) -> Result<T, StorageError> {
     let mut reader = RecordReader::open(dir)?;
-    let mut verified = Ok(());
-    let next = || reader.next_record().map_err(|error| verified = Err(error)).ok().flatten();
-    let mut records = std::iter::from_fn(next).fuse();
-    let built = build(&mut records);
-    records.for_each(drop);
-    drop(reader);
-    verified?;
-    wait_until_closed(dir)?;
-    Ok(built)
+    let mut has_failed = false;
+    let records = std::iter::from_fn(move || match (!has_failed).then(|| reader.next_record())? {
+        Ok(record) => record.map(|(record, bytes)| (Ok(record), bytes)),
+        Err(error) => {
+            has_failed = true;
+            Some((Err(error), 0))
+        }
+    });
+    let built = read_ahead(records, |records| {
+        let mut verified = Ok(());
+        let mut records =
+            records.map_while(|record| record.map_err(|error| verified = Err(error)).ok()).fuse();
+        let built = build(&mut records);
+        records.for_each(drop);
+        verified.map(|()| built)
+    });
+    built.context("starting a thread to read", dir)?
 }
 
 /// Decodes the records in the items of a database.
@@ -168,7 +179,8 @@ struct RecordReader<'a> {
 impl<'a> RecordReader<'a> {
     fn open(dir: &'a Path) -> Result<Self, StorageError> {
         let failed = |e| sled_error("reading", dir, e);
-        let db = config(dir).open().map_err(failed)?;
+        // Otherwise sled would fsync the whole copy.
+        let db = config(dir).temporary(true).open().map_err(failed)?;
         // Skip sled's default tree, which is empty.
         let mut names: Vec<sled::IVec> = db.tree_names().into_iter().filter(|name| name.len() == 8).collect();
         names.sort_unstable();
@@ -177,8 +189,8 @@ impl<'a> RecordReader<'a> {
         Ok(Self { dir, trees, next: 0, stream: BytesMut::new(), checksum: Checksum::default(), _db: db })
     }
 
-    /// Returns the next record, or `None` after it has verified the tail.
-    fn next_record(&mut self) -> Result<Option<Record>, StorageError> {
+    /// Returns the next record with its size in bytes, or `None` after it has verified the tail.
+    fn next_record(&mut self) -> Result<Option<(Record, usize)>, StorageError> {
         let bytes = loop {
             if let Some(bytes) = take_record(&mut self.stream) {
                 break bytes;
@@ -190,7 +202,7 @@ impl<'a> RecordReader<'a> {
         let record = Record::decode(bytes.clone()).map_err(|_| self.damaged("a record cannot be decoded"))?;
         let Some(Body::Tail(tail)) = &record.body else {
             self.checksum.add(&bytes);
-            return Ok(Some(record));
+            return Ok(Some((record, bytes.len())));
         };
         while self.stream.is_empty() && self.read_item()? {}
         if *tail != self.checksum.tail() || !self.stream.is_empty() {

@@ -15,6 +15,7 @@ use super::files;
 use super::log_damage::{engine_error, files_with_suffix, log_files, missing_batches, open_error};
 use super::log_file_system::{CUT_SUFFIX, Health, LogFileSystem};
 use super::log_meta::{LogMeta, SyncedBatch};
+use super::read_ahead::read_ahead;
 use crate::replica::LogPosition;
 
 /// raft-engine can store many logs, which it calls regions. Quorate uses one.
@@ -126,8 +127,29 @@ impl Log {
     ///
     /// The log must not be written meanwhile.
     pub fn entries(&self) -> impl Iterator<Item = Result<Entry, StorageError>> {
-        let LogSummary { base, last, .. } = self.summary();
-        let mut previous = Some(base);
+        self.entries_following(self.summary().base)
+    }
+
+    /// Passes the entries after a position of the log to `apply`, while another thread reads the next ones.
+    ///
+    /// # Errors
+    ///
+    /// The first error of the log or of `apply`.
+    pub(crate) fn replay<E: From<StorageError>>(
+        &self,
+        after: LogPosition,
+        mut apply: impl FnMut(Entry) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let entries = self.entries_following(after).map(|entry| {
+            let bytes = entry.as_ref().map_or(0, |entry| entry.data.len());
+            (entry, bytes)
+        });
+        let applied = read_ahead(entries, |mut entries| (&mut entries).try_for_each(|entry| apply(entry?)));
+        applied.context("starting a thread to read", &self.dir)?
+    }
+
+    fn entries_following(&self, position: LogPosition) -> impl Iterator<Item = Result<Entry, StorageError>> {
+        let (mut previous, last) = (Some(position), self.summary().last);
         let chunks = std::iter::from_fn(move || {
             let after = previous.take().filter(|previous| *previous != last)?;
             Some(match self.read_after(after, last) {

@@ -50,6 +50,7 @@ mod log_file_system;
 mod log_meta;
 mod manifest;
 mod owner;
+mod read_ahead;
 mod recovery;
 mod spool;
 #[cfg(test)]

@@ -34,13 +34,13 @@ pub(super) fn resume(
     if was_keyless {
         keyless::convert_state(&mut state);
     }
-    let base = storage.log.summary().base;
+    // Followers get earlier entries from the disk. Those of a keyless directory must be converted first.
+    let base = if was_keyless { storage.log.summary().base } else { found.checkpoint.at };
     let mut replay = Replay::new(identity.member_id, state, base, found.hard_state, LOG_HELD_BYTES);
     let mut new_log_bytes = 0;
     let progress = Progress::start("reading the log", "entries");
-    for entry in storage.log.entries() {
+    storage.log.replay(base, |mut entry| {
         progress.add(1);
-        let mut entry = entry?;
         if entry.index > found.checkpoint.at.index {
             new_log_bytes += entry.data.len() as u64;
         }
@@ -53,8 +53,8 @@ pub(super) fn resume(
         if was_keyless {
             keyless::convert_entry(&mut entry);
         }
-        replay.push(entry).map_err(StartError::Damaged)?;
-    }
+        replay.push(entry).map_err(StartError::Damaged)
+    })?;
     let mut recovered = Recovered {
         clock: dir.load_clock().map(|(term, ms)| (term, ClusterTime(ms))),
         lost_entries: notes::are_entries_missing(dir)?,
