@@ -77,8 +77,10 @@ impl Replica {
     }
 
     /// Drops the oldest applied entries from memory. Followers then get them from the disk, see `backlog`.
+    /// The only member of a cluster keeps none.
     pub(crate) fn trim_log(&mut self) {
-        self.raw.mut_store().trim(self.state.applied.index, self.config.log_held_bytes);
+        let held_bytes = if self.state.members.len() > 1 { self.config.log_held_bytes } else { 0 };
+        self.raw.mut_store().trim(self.state.applied.index, held_bytes);
     }
 
     /// The entries of the log in memory, for tests that compare logs.

@@ -420,8 +420,9 @@ fn a_replay_results_in_the_same_state() {
     net.run(20);
     net.change(1, MemberChange::Remove { id: 2 }).unwrap();
     assert!(net.write(1, "v"));
+    assert_eq!(net.members[&1].log_entries(), [], "no other member can need them");
     let mut replayed = State::founding(7, BTreeMap::from([(1, info(1))]), LIMITS);
-    replayed.replay(&net.members[&1].log_entries()).unwrap();
+    replayed.replay(&net.written(1)).unwrap();
     let state = net.members[&1].state();
     assert_eq!((&replayed.members, &replayed.removed), (&state.members, &state.removed));
     assert_eq!((replayed.applied, replayed.store.digest()), (state.applied, state.store.digest()));

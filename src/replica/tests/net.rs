@@ -103,6 +103,11 @@ impl Net {
         );
     }
 
+    /// All entries that a member has written, also those that it no longer holds in memory.
+    pub(super) fn written(&self, id: u64) -> Vec<Entry> {
+        self.logs.range((id, 0)..=(id, u64::MAX)).map(|(_, entry)| entry.clone()).collect()
+    }
+
     /// Restarts a member with these contents of its disk. Pending writes are lost.
     pub(super) fn restart(&mut self, id: u64, recovered: Recovered) {
         self.queued.retain(|(of, _)| *of != id);

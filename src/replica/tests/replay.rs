@@ -31,7 +31,7 @@ fn committed_entries_are_applied_and_only_applied_ones_are_dropped() {
         assert!(net.write(5, "v"));
         states.push(net.members[&5].state().clone());
     }
-    let log = net.members[&5].log_entries();
+    let log = net.written(5);
     let records = |state: State| state.into_records().collect::<Vec<_>>();
     for state in states {
         let at = state.applied;

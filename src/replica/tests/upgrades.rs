@@ -91,7 +91,7 @@ fn a_program_does_not_start_with_a_newer_state_or_log() {
 
     newer = Recovered { state: State::founding(7, BTreeMap::from([(1, info(1))]), LIMITS), ..copy(&net, 1) };
     newer.base = LogPosition::FOUNDING;
-    newer.entries = net.members[&1].log_entries();
+    newer.entries = net.written(1);
     let refused = Replica::new(config, newer, TICK).err().expect("its log is newer");
     assert!(refused.contains("cannot read entry"), "{refused}");
 }
