@@ -4,6 +4,7 @@
 Each removal runs on three new members, while one client writes other keys. It fails if the term changes.
 `memory` writes the keys to one member with v2, so it also works with a release without v3.
 `small` writes scattered keys of 40 bytes with values of 100 to one member with v3, and restarts it.
+`large` does the same with a fifth of the keys and values of 4 KiB.
 
     cargo build --release
     python3 benches/million.py --quorate target/release/quorate
@@ -119,10 +120,12 @@ def measure_memory(program: str, port: int, keys: int) -> None:
         print(f"memory: {int(status.split('RssAnon:')[1].split()[0]) / 1024:.0f} MiB", flush=True)
 
 
-def measure_small_keys(program: str, port: int, keys: int) -> None:
+def measure_restart(program: str, port: int, name: str, keys: int, value_bytes: int) -> None:
+    value = encoded("v" * value_bytes)
+
     def put(first: int) -> None:
-        names = (f"/small/{hashlib.sha1(str(at).encode()).hexdigest()[:33]}" for at in range(first, min(first + PUTS_PER_TXN, keys)))
-        puts = [{"request_put": {"key": encoded(name), "value": encoded(VALUE[:100])}} for name in names]
+        paths = (f"/small/{hashlib.sha1(str(at).encode()).hexdigest()[:33]}" for at in range(first, min(first + PUTS_PER_TXN, keys)))
+        puts = [{"request_put": {"key": encoded(path), "value": value}} for path in paths]
         send(port, "POST", "/v3/kv/txn", json.dumps({"success": puts}))
 
     with cluster(program, 1, port) as (member,):
@@ -135,12 +138,12 @@ def measure_small_keys(program: str, port: int, keys: int) -> None:
         member.start()
         member.await_health()
         took, processor = time.monotonic() - started, member.processor_seconds()
-        print(f"small: {loaded >> 20} MiB; restart in {took:.1f} s with {processor:.1f} s of processor time,"
+        print(f"{name}: {loaded >> 20} MiB; restart in {took:.1f} s with {processor:.1f} s of processor time,"
               f" then {member.memory() >> 20} MiB", flush=True)
 
 
 def main() -> None:
-    names = [*REMOVALS, "memory", "small"]
+    names = [*REMOVALS, "memory", "small", "large"]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", required=True, metavar="PATH")
     parser.add_argument("--keys", type=int, default=1_000_000)
@@ -151,7 +154,9 @@ def main() -> None:
         if name == "memory":
             measure_memory(arguments.quorate, arguments.port, arguments.keys)
         elif name == "small":
-            measure_small_keys(arguments.quorate, arguments.port, arguments.keys)
+            measure_restart(arguments.quorate, arguments.port, name, arguments.keys, 100)
+        elif name == "large":
+            measure_restart(arguments.quorate, arguments.port, name, arguments.keys // 5, 4096)
         else:
             measure_removal(arguments.quorate, arguments.port, arguments.keys, name)
 

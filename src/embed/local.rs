@@ -16,7 +16,7 @@ pub(super) async fn read(handle: &Handle, key: &str, stale: bool, depth: Depth) 
     let key = Key::parse(key.as_bytes());
     let node = view.store.get(&key).map_err(|error| Error::from(&error))?;
     let clock = handle.clock();
-    let visible = |child: store::Node| (!child.key.hidden_below(&key)).then(|| convert(&child, clock));
+    let visible = |child: store::Node| (!child.path().hidden_below(&key)).then(|| convert(&child, clock));
     let nodes = match depth {
         Depth::Node => Vec::new(),
         Depth::Children => view.store.children(&key).filter_map(visible).collect(),
@@ -137,11 +137,13 @@ fn event(event: &store::Event, clock: ClockReading) -> Event {
 fn convert(node: &store::Node, clock: ClockReading) -> Node {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     Node {
-        key: text(node.key.as_bytes()),
-        value: node.value.as_deref().map(text).unwrap_or_default(),
-        dir: node.dir,
-        ttl: node.deadline.map(|deadline| Duration::from_millis(deadline.0.saturating_sub(clock.cluster.0))),
-        created_index: node.created,
-        modified_index: node.modified,
+        key: text(node.key()),
+        value: node.value().map(text).unwrap_or_default(),
+        dir: node.is_dir(),
+        ttl: node
+            .deadline()
+            .map(|deadline| Duration::from_millis(deadline.0.saturating_sub(clock.cluster.0))),
+        created_index: node.created(),
+        modified_index: node.modified(),
     }
 }

@@ -125,7 +125,7 @@ fn serve(store: &mut Store, key: &Key, request: KeysRequest, clock: ClockReading
 
 fn check_read(store: &Store, node: &Node, read: &ReadRequest, clock: ClockReading) {
     let renderer = NodeRenderer::at(clock);
-    if !node.dir {
+    if !node.is_dir() {
         let response = json(&render::read(renderer, node, read.keys_only).into_bytes());
         return check_node(node, &response["node"], read.keys_only);
     }
@@ -140,16 +140,17 @@ fn check_read(store: &Store, node: &Node, read: &ReadRequest, clock: ClockReadin
     let mut shown = Vec::new();
     flatten(&whole["node"], &mut shown);
     if let Some(page) = &read.page {
-        assert!(listing.next_page().is_none_or(|next| node.key.contains(next) && page.start < *next));
-        let parents = page.start.depth().saturating_sub(node.key.depth());
+        assert!(listing.next_page().is_none_or(|next| node.to_key().contains(next) && page.start < *next));
+        let parents = page.start.depth().saturating_sub(node.to_key().depth());
         assert!(shown.len() <= 1 + page.limit + parents);
         return;
     }
     let in_listing = |below: &Node| {
-        !below.key.hidden_below(&node.key) && (read.recursive || below.key.depth() == node.key.depth() + 1)
+        !below.to_key().hidden_below(&node.to_key())
+            && (read.recursive || below.to_key().depth() == node.to_key().depth() + 1)
     };
     let expected: Vec<Node> =
-        [node.clone()].into_iter().chain(store.descendants(&node.key).filter(in_listing)).collect();
+        [node.clone()].into_iter().chain(store.descendants(&node.to_key()).filter(in_listing)).collect();
     assert_eq!(shown.len(), expected.len(), "{whole}");
     for (node, shown) in expected.iter().zip(shown) {
         check_node(node, shown, read.keys_only);
@@ -176,14 +177,14 @@ fn check_event(event: &Event, rendered: &[u8]) {
 }
 
 fn check_node(node: &Node, shown: &Value, keys_only: bool) {
-    let key = (!node.key.is_root()).then(|| text(node.key.as_bytes()));
+    let key = (!node.to_key().is_root()).then(|| text(node.key()));
     assert_eq!(shown["key"].as_str(), key.as_deref());
-    let value = node.value.as_ref().filter(|_| !keys_only).map(|value| text(value));
+    let value = node.value().filter(|_| !keys_only).map(text);
     assert_eq!(shown["value"].as_str(), value.as_deref());
-    assert_eq!(shown["dir"].as_bool(), node.dir.then_some(true));
-    assert_eq!(shown["modifiedIndex"].as_u64().unwrap_or(0), node.modified);
-    assert_eq!(shown["createdIndex"].as_u64().unwrap_or(0), node.created);
-    assert_eq!(shown.get("expiration").is_some(), node.deadline.is_some());
+    assert_eq!(shown["dir"].as_bool(), node.is_dir().then_some(true));
+    assert_eq!(shown["modifiedIndex"].as_u64().unwrap_or(0), node.modified());
+    assert_eq!(shown["createdIndex"].as_u64().unwrap_or(0), node.created());
+    assert_eq!(shown.get("expiration").is_some(), node.expires());
 }
 
 fn check_error(error: &StoreError) {

@@ -1,9 +1,10 @@
 //! Requests to a member in the same process.
 
+use super::stored_node::Node;
 use super::watch::{Event, NodeWatch, Watch, WatchRequest};
 use crate::member::{self, ClockReading, Member, Status, Summary, Traffic, View};
 use crate::replica::{ChangeError, MemberChange};
-use crate::store::{self, Command, Key, StoreError};
+use crate::store::{Command, Key, StoreError};
 use bytes::Bytes;
 use std::sync::Arc;
 use std::time::Duration;
@@ -139,8 +140,8 @@ impl Handle {
     }
 
     /// Reads a key. The read is linearizable.
-    pub async fn get(&self, key: &str) -> Result<store::Node, BackendError> {
-        self.0.get(key).await.map_err(BackendError::of)
+    pub async fn get(&self, key: &str) -> Result<Node, BackendError> {
+        self.0.get(key).await.map(|node| Node::of(&node)).map_err(BackendError::of)
     }
 
     /// Deletes a key.

@@ -20,6 +20,7 @@ mod backend;
 pub mod client;
 mod config;
 mod node;
+mod stored_node;
 mod watch;
 
 pub use crate::store::{Action, Command, Key, StoreError};
@@ -36,8 +37,11 @@ pub mod unstable {
         member::{Alarm, ClockReading, Status, Summary, Traffic, View},
         replica::{ChangeError, MemberChange},
         server::config::Bootstrap,
-        store::{ClusterTime, Compare, ErrorCode, Node},
+        store::{ClusterTime, Compare, ErrorCode},
     };
+
+    #[doc(hidden)]
+    pub use super::stored_node::Node;
 }
 
 impl Key {

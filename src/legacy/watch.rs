@@ -1,5 +1,6 @@
 //! Events and watches of a member in the same process.
 
+use super::stored_node::Node;
 use crate::member::{self, ClockReading};
 use crate::store::{self, Action, ClusterTime, Key};
 use bytes::Bytes;
@@ -13,9 +14,9 @@ pub struct Event {
     /// The kind of change.
     pub action: Action,
     /// The node after the change.
-    pub node: Arc<store::Node>,
+    pub node: Arc<Node>,
     /// The node before the change, if it existed.
-    pub prev_node: Option<Arc<store::Node>>,
+    pub prev_node: Option<Arc<Node>>,
     /// Whether only the time to live was renewed.
     pub refresh: bool,
     /// The cluster time of the change.
@@ -25,12 +26,14 @@ pub struct Event {
 impl Event {
     pub(super) fn of(event: &store::Event) -> Arc<Self> {
         let store::Event { index, action, node, prev_node, refresh, time } = event.clone();
+        let (node, prev_node) = (Arc::new(Node::of(&node)), prev_node.map(|node| Arc::new(Node::of(&node))));
         Arc::new(Self { index, action, node, prev_node, refresh, time })
     }
 
     /// Whether this event concerns a watcher of `key`.
     pub fn matches(&self, key: &Key, recursive: bool) -> bool {
         let Self { index, action, node, prev_node, refresh, time } = self.clone();
+        let (node, prev_node) = (node.packed(), prev_node.map(|node| node.packed()));
         store::Event { index, action, node, prev_node, refresh, time }.matches(key, recursive)
     }
 }

@@ -1,10 +1,11 @@
 //! Builds a store from the nodes and events of a checkpoint or snapshot.
 
-use super::event::{Event, Node};
-use super::key::Key;
+use super::event::Event;
+use super::key;
 use super::key_range::KeyRange;
 use super::keyspace::Keyspace;
 use super::leases::{Lease, Leases};
+use super::node::{Node, Parts};
 use super::revisions::Counters;
 use super::revisions_builder::RevisionsBuilder;
 use super::state_machine::Store;
@@ -13,16 +14,22 @@ use super::v2::history::{EventHistory, HistoryLimits};
 use bytes::Bytes;
 use std::sync::Arc;
 
-/// Builds a [`Store`]. Add the leases, all nodes in key order and the flat keys, then the events in
+/// This many nodes are added to a tree with one descent.
+const PENDING_MAX: usize = 1024;
+
+/// Builds a [`Store`]. Add the leases, all nodes in key order and the flat keys in byte order, then the events in
 /// index order, and then the changes.
 #[derive(Debug)]
 pub struct StoreBuilder {
     index: u64,
     digest: u64,
     nodes: Keyspace,
-    /// The last nodes, each of them the parent of the next one. They are not in `nodes` yet.
+    /// Nodes of one tree that are not in `nodes` yet.
+    pending: Vec<Node>,
+    /// Directories after `pending`, each of them the parent of the next one.
     chain: Vec<Node>,
-    last_key: Key,
+    last: Node,
+    last_flat: Option<Node>,
     history: EventHistory,
     leases: Leases,
     revisions: RevisionsBuilder,
@@ -39,8 +46,10 @@ impl StoreBuilder {
             index,
             digest,
             nodes: Keyspace::default(),
+            pending: Vec::new(),
             chain: Vec::new(),
-            last_key: Key::root(),
+            last: Node::new(Parts::directory(b"/", 0)),
+            last_flat: None,
             history: EventHistory::new(limits, first_event),
             leases: Leases::default(),
             revisions: RevisionsBuilder::new(Counters::default(), limits),
@@ -91,21 +100,27 @@ impl StoreBuilder {
     ///
     /// Returns a description of the invariant that the key breaks.
     pub fn add_flat(&mut self, node: Node) -> Result<(), String> {
-        let name = node.key.as_bytes();
-        let is_valid = node.is_flat() && node.is_pair() && node.v3.by_v3 && node.deadline.is_none();
+        let name = node.key();
+        let is_valid = node.is_flat() && node.is_pair() && node.is_by_v3() && node.deadline().is_none();
         if !is_valid || name.is_empty() || self.revisions.stored.current == 0 {
-            return Err(format!("flat key {} is invalid", node.key));
+            return Err(format!("flat key {} is invalid", node.path()));
+        }
+        if self.last_flat.as_ref().is_some_and(|last| name <= last.key()) {
+            return Err(format!("flat key {} is out of order", node.path()));
         }
         self.check_fields(&node)?;
+        if self.pending.last().is_none_or(|last| !last.is_flat()) || self.pending.len() >= PENDING_MAX {
+            self.flush();
+        }
         let older = self.older.as_ref().and_then(|older| older.nodes.get_flat(name));
-        self.nodes.insert(older.filter(|older| ***older == node).map_or_else(|| Arc::new(node), Arc::clone));
+        self.pending.push(older.filter(|older| **older == node).unwrap_or(&node).clone());
+        self.last_flat = Some(node);
         Ok(())
     }
 
     fn check_fields(&self, node: &Node) -> Result<(), String> {
-        let (key, revision) = (&node.key, self.revisions.stored.current);
-        if node.lease() != 0
-            && (self.leases.get(node.lease()).is_none() || node.deadline.is_some() || !node.is_pair())
+        let (key, revision) = (node.path(), self.revisions.stored.current);
+        if node.is_leased() && (self.leases.get(node.lease()).is_none() || node.expires() || !node.is_pair())
         {
             return Err(format!("node {key} cannot have lease {:x}", node.lease()));
         }
@@ -130,82 +145,93 @@ impl StoreBuilder {
         &mut self,
         at: (i64, ClusterTime),
         key: &[u8],
-        before: Option<Arc<Node>>,
+        before: Option<Node>,
     ) -> Result<(), String> {
-        self.insert_chain();
+        self.flush();
         let before = before.map(|node| self.older_version(at.0, &node).unwrap_or(node));
         self.revisions.add(&self.nodes, at, key, before)
     }
 
     /// Finds a node that `revision` has replaced in the older store.
-    fn older_version(&self, revision: i64, node: &Node) -> Option<Arc<Node>> {
+    fn older_version(&self, revision: i64, node: &Node) -> Option<Node> {
         let older = self.older.as_ref()?;
-        let key = KeyRange::single(Bytes::copy_from_slice(node.key.as_bytes()));
+        let key = KeyRange::single(Bytes::copy_from_slice(node.key()));
         let found = match older.revisions.get(revision) {
             Some(revision) => revision.events(&key).next()?.before,
             None => older.nodes.pair(key.start()),
         };
-        found.filter(|found| ***found == *node).cloned()
+        found.filter(|found| **found == *node).cloned()
     }
 
-    /// Adds a copy of the next node, or the equal node of the older store.
+    /// Adds the next node, or the equal node of the older store.
     ///
     /// # Errors
     ///
     /// Returns a description of the invariant that the node breaks.
-    pub fn add_node(&mut self, node: &Node) -> Result<(), String> {
-        let (key, index) = (&node.key, self.index);
-        if *key <= self.last_key {
+    pub fn add_node(&mut self, node: Node) -> Result<(), String> {
+        let (key, index) = (node.path(), self.index);
+        let (order, common) = key::compare(node.key(), self.last.key());
+        if order.is_le() {
             return Err(format!("node {key} is out of order"));
         }
-        if node.dir == node.value.is_some() {
+        if node.is_dir() == node.value().is_some() {
             return Err(format!("node {key} must be a file with a value or a directory without a value"));
         }
-        if node.created == 0 || node.created > node.modified || node.modified > index {
-            let (created, modified) = (node.created, node.modified);
+        if node.created() == 0 || node.created() > node.modified() || node.modified() > index {
+            let (created, modified) = (node.created(), node.modified());
             return Err(format!(
                 "node {key} was created at {created} and modified at {modified}, but the store is at {index}"
             ));
         }
-        self.check_fields(node)?;
-        let parent = key.parent().unwrap_or_else(Key::root);
-        if self.chain.last().is_none_or(|last| last.key != parent) {
-            self.insert_chain();
-        }
-        let is_below_dir = match self.chain.last() {
-            Some(parent) => parent.dir,
-            None => parent.is_root() || self.nodes.get(&parent).is_some_and(|parent| parent.dir),
-        };
-        if !is_below_dir {
+        self.check_fields(&node)?;
+        // The nodes are in order, so the parent is the last node or one of the directories above it.
+        let parent_len = node.key().len() - key.name().len() - 1;
+        let is_child_of_last = parent_len == common && common == self.last.key().len();
+        if !(parent_len < common || (is_child_of_last && self.last.is_dir())) {
             return Err(format!("the parent of node {key} is not a directory"));
         }
-        self.last_key = node.key.clone();
-        self.chain.push(node.clone());
+        if self.pending.len() >= PENDING_MAX || self.pending.last().is_some_and(Node::is_flat) {
+            self.flush();
+        }
+        if !is_child_of_last || !node.is_dir() {
+            self.end_chain();
+        }
+        self.last = node.clone();
+        if node.is_dir() {
+            self.chain.push(node);
+        } else {
+            let node = self.reused(node);
+            self.pending.push(node);
+        }
         Ok(())
     }
 
-    /// Inserts the nodes of the chain. Their keys share the bytes of the last one, as after a write
-    /// that creates them all. Otherwise, a deep path would need much more memory after a restart.
-    fn insert_chain(&mut self) {
-        let mut deepest: Option<Key> = None;
-        while let Some(node) = self.chain.pop() {
-            let older = self.older.as_ref().and_then(|older| older.nodes.get(&node.key));
-            let node = match older.filter(|older| ***older == node) {
-                Some(older) => Arc::clone(older),
-                None => Arc::new(node.compact(deepest.as_ref())),
-            };
-            // Sharing a key costs memory, so a lone node does not do it.
-            if !self.chain.is_empty() {
-                deepest.get_or_insert_with(|| node.key.clone());
-            }
-            self.nodes.insert(node);
+    /// Returns the equal node of the older store, if there is one.
+    fn reused(&self, node: Node) -> Node {
+        let older = self.older.as_ref().and_then(|older| older.nodes.get(node.key()));
+        older.filter(|older| **older == node).cloned().unwrap_or(node)
+    }
+
+    /// Lets the directories of the chain share the path of the last one, as after a write that creates
+    /// them all. Otherwise, a deep path would need much more memory after a restart.
+    fn end_chain(&mut self) {
+        let Some(deepest) = self.chain.last().cloned() else { return };
+        for dir in std::mem::take(&mut self.chain) {
+            let dir = deepest.derive(Parts { key: &deepest.key()[..dir.key().len()], ..dir.parts() });
+            let dir = self.reused(dir);
+            self.pending.push(dir);
         }
+    }
+
+    fn flush(&mut self) {
+        self.end_chain();
+        self.nodes.append(std::mem::take(&mut self.pending));
     }
 
     /// Returns a node that was added.
     #[must_use]
-    pub fn node(&mut self, key: &Key) -> Option<&Arc<Node>> {
-        self.insert_chain();
+    pub fn node(&mut self, key: &[u8]) -> Option<&Node> {
+        self.flush();
         self.nodes.get(key)
     }
 
@@ -233,10 +259,11 @@ impl StoreBuilder {
                 "event {found} is not between event {previous} and the store's index {last}"
             ));
         }
-        if event.node.modified != event.index {
+        if event.node.modified() != event.index {
             return Err(format!(
                 "event {} contains a node that was modified at {}",
-                event.index, event.node.modified
+                event.index,
+                event.node.modified()
             ));
         }
         self.history.push(event);
@@ -249,15 +276,15 @@ impl StoreBuilder {
     ///
     /// Fails if the history begins after the next event.
     pub fn build(mut self) -> Result<Store, String> {
-        self.insert_chain();
+        self.flush();
         if let Some(older) = &self.older {
             self.nodes.count_replaced(&older.nodes);
         }
         let Self { index, digest, nodes, mut history, leases, revisions, .. } = self;
         if let Some(flat) =
-            nodes.flat_after(&[]).find(|flat| nodes.get(&flat.key).is_some_and(|node| !node.dir))
+            nodes.flat_after(&[]).find(|flat| nodes.get(flat.key()).is_some_and(|node| !node.is_dir()))
         {
-            return Err(format!("{} is a file and a flat key", flat.key));
+            return Err(format!("{} is a file and a flat key", flat.path()));
         }
         history.advance_to(index);
         if history.last_index() != index {

@@ -11,11 +11,10 @@
 //! cursor postpones the content of a directory until it has returned them.
 
 use super::btree::{Iter, Totals, Tree};
-use super::event::Node;
 use super::key;
+use super::node::Node;
 use super::orders::ByKey;
 use std::ops::Bound;
-use std::sync::Arc;
 
 /// A part of the tree: its first key and its exclusive end, in the order of the tree.
 type Part = (Vec<u8>, Vec<u8>);
@@ -32,7 +31,7 @@ fn neighbours(dir: &[u8]) -> Part {
 }
 
 fn is_before(node: &Node, end: &[u8]) -> bool {
-    key::compare(node.key.as_bytes(), end).0.is_lt()
+    key::compare(node.key(), end).0.is_lt()
 }
 
 /// The parts that contain the nodes from `start` on in byte order. The last part comes first in
@@ -49,11 +48,11 @@ fn parts_from(tree: &Tree<ByKey>, start: &[u8]) -> Vec<Part> {
     while let Some(at) = (len..start.len()).find(|at| start[*at] <= b'/') {
         let dir = &start[..at];
         let Some(next) = tree.range(Bound::Included(dir)).next() else { break };
-        let common = key::common_prefix_len(next.key.as_bytes(), &start);
+        let common = key::common_prefix_len(next.key(), &start);
         if common < at {
             break;
         }
-        if next.dir && next.key.as_bytes() == dir {
+        if next.is_dir() && next.key() == dir {
             let (after_content, after_neighbours) = neighbours(dir);
             parts.push((after_neighbours.clone(), end));
             end = if start[at] == b'/' {
@@ -73,7 +72,7 @@ fn parts_from(tree: &Tree<ByKey>, start: &[u8]) -> Vec<Part> {
 /// If `start` is below a directory that does not exist, returns the first name after it.
 fn skip_missing_directory(tree: &Tree<ByKey>, start: &[u8]) -> Vec<u8> {
     let mut dirs = (1..start.len()).filter(|at| start[*at] == b'/').map(|at| &start[..at]);
-    let missing = dirs.find(|dir| !tree.get(dir).is_some_and(|node| node.dir));
+    let missing = dirs.find(|dir| !tree.get(dir).is_some_and(Node::is_dir));
     missing.map_or_else(|| start.to_vec(), |dir| neighbours(dir).1)
 }
 
@@ -94,7 +93,7 @@ pub(super) struct Cursor<'a> {
     current: Option<(Iter<'a, ByKey>, Vec<u8>)>,
     postponed: Vec<Part>,
     /// The last node within the directory of the last search, and the node after it.
-    boundary: Option<(&'a Arc<Node>, Option<&'a Arc<Node>>)>,
+    boundary: Option<(&'a Node, Option<&'a Node>)>,
 }
 
 impl<'a> Cursor<'a> {
@@ -104,11 +103,11 @@ impl<'a> Cursor<'a> {
 
     /// Whether the directory that was returned last has neighbours.
     fn has_neighbours(&mut self, dir: &[u8]) -> bool {
-        let next_byte = |node: &Arc<Node>| {
-            let path = node.key.as_bytes();
+        let next_byte = |node: &Node| {
+            let path = node.key();
             path.get(dir.len()).copied().filter(|_| key::common_prefix_len(dir, path) == dir.len())
         };
-        let is_outside = |node: &&Arc<Node>| next_byte(node) != Some(b'/');
+        let is_outside = |node: &&Node| next_byte(node) != Some(b'/');
         let near = self.current.as_ref().map_or(&[][..], |(nodes, _)| nodes.rest_of_leaf());
         let after_content = match self.boundary {
             // Nested directories often end together.
@@ -135,15 +134,15 @@ impl<'a> Cursor<'a> {
 }
 
 impl<'a> Iterator for Cursor<'a> {
-    type Item = &'a Arc<Node>;
+    type Item = &'a Node;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             if let Some((nodes, end)) = &mut self.current
                 && let Some(node) = nodes.next().filter(|node| is_before(node, end))
             {
-                if node.dir {
-                    self.visit_neighbours_first(node.key.as_bytes());
+                if node.is_dir() {
+                    self.visit_neighbours_first(node.key());
                 }
                 return Some(node);
             }
@@ -155,13 +154,12 @@ impl<'a> Iterator for Cursor<'a> {
 
 /// Merges two sequences that are in byte order.
 pub(super) fn merge<'a>(
-    left: impl Iterator<Item = &'a Arc<Node>>,
-    right: impl Iterator<Item = &'a Arc<Node>>,
-) -> impl Iterator<Item = &'a Arc<Node>> {
+    left: impl Iterator<Item = &'a Node>,
+    right: impl Iterator<Item = &'a Node>,
+) -> impl Iterator<Item = &'a Node> {
     let (mut left, mut right) = (left.peekable(), right.peekable());
     std::iter::from_fn(move || {
         let other = right.peek();
-        left.next_if(|node| other.is_none_or(|other| node.key.as_bytes() <= other.key.as_bytes()))
-            .or_else(|| right.next())
+        left.next_if(|node| other.is_none_or(|other| node.key() <= other.key())).or_else(|| right.next())
     })
 }

@@ -1,6 +1,7 @@
 //! The rolling digest: members that applied the same events have the same digest.
 
-use super::event::{Event, Fields};
+use super::event::Event;
+use super::node::{Fields, Node};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 /// Returns the digest after a change outside the keyspace, given the digest before it.
@@ -27,23 +28,23 @@ pub(super) fn after_fields(digest: u64, fields: &Fields) -> u64 {
 pub(super) fn after(digest: u64, event: &Event) -> u64 {
     let node = &event.node;
     // The first number distinguishes `None` from an empty value or a deadline of 0.
-    let value = node.value.as_ref().map_or((0, 0), |value| (1, xxh3_64(value)));
-    let deadline = node.deadline.map_or((0, 0), |deadline| (1, deadline.0));
-    let prev_modified = event.prev_node.as_ref().map_or(0, |node| node.modified);
+    let value = node.value().map_or((0, 0), |value| (1, xxh3_64(value)));
+    let deadline = node.deadline().map_or((0, 0), |deadline| (1, deadline.0));
+    let prev_modified = event.prev_node.as_ref().map_or(0, Node::modified);
     let fields = [
         digest,
         event.index,
         event.time.0,
         event.action as u64,
         u64::from(event.refresh),
-        xxh3_64(node.key.as_bytes()),
+        xxh3_64(node.key()),
         value.0,
         value.1,
-        u64::from(node.dir),
+        u64::from(node.is_dir()),
         deadline.0,
         deadline.1,
-        node.created,
-        node.modified,
+        node.created(),
+        node.modified(),
         prev_modified,
     ];
     let mut bytes = [0; 14 * size_of::<u64>()];

@@ -16,7 +16,7 @@ impl Store {
             && let Some(deadline) = self.next_deadline().filter(|deadline| *deadline <= time)
         {
             if let Some(node) =
-                self.nodes.next_to_expire().filter(|node| node.deadline == Some(deadline)).cloned()
+                self.nodes.next_to_expire().filter(|node| node.deadline() == Some(deadline)).cloned()
             {
                 changes.push(self.remove(time, &node, Action::Expire));
                 count += 1;

@@ -6,13 +6,13 @@
 //! The data comes from another program. Whatever it contains, the invariants of the store hold.
 
 use super::digest;
-use super::event::{Action, Event, Node};
+use super::event::{Action, Event};
 use super::key::Key;
+use super::node::{Node, Parts};
 use super::state_machine::{Outcome, Store};
 use super::time::ClusterTime;
 use super::v2::apply::Timing;
 use super::v2::history::EventHistory;
-use std::sync::Arc;
 
 impl Store {
     /// Applies an event of the other store. Its index is that of the last change of `node`.
@@ -23,39 +23,39 @@ impl Store {
         &mut self,
         time: ClusterTime,
         action: Action,
-        node: Node,
-        prev_node: Option<Node>,
+        node: &Node,
+        prev_node: Option<&Node>,
     ) -> Option<Outcome> {
-        if node.modified <= self.index || node.key.is_root() {
+        if node.modified() <= self.index || node.path().is_root() {
             return None;
         }
-        self.advance_to(node.modified - 1);
+        self.advance_to(node.modified() - 1);
         let mut before_removal = None;
         if action.removes() {
-            if !self.nodes.is_empty_dir(&node.key) {
+            if !self.nodes.is_empty_dir(node.key()) {
                 before_removal = Some(Box::new(self.clone()));
             }
-            self.remove_subtree(&node.key);
+            self.remove_subtree(&node.to_key());
         } else {
             // As in etcd, the update of a directory does not change its index.
-            let old = self.nodes.get(&node.key).filter(|old| old.dir && action == Action::Update);
-            let modified = old.map_or(node.modified, |old| old.modified);
-            self.put_imported(&Node { modified, ..node.clone() });
+            let old = self.nodes.get(node.key()).filter(|old| old.is_dir() && action == Action::Update);
+            let modified = old.map_or(node.modified(), Node::modified);
+            self.put_imported(&node.derive(Parts { modified, ..node.parts() }));
         }
         // Watchers need the real deadline.
-        let shown = |node: Node| {
-            let deadline = node.deadline.map(|ttl| time.plus(ttl.0));
-            Arc::new(Node { deadline, ..node.compact(None) })
+        let shown = |node: &Node, has_value: bool| {
+            let deadline = node.deadline().map(|ttl| time.plus(ttl.0));
+            node.derive(Parts { deadline, value: node.value().filter(|_| has_value), ..node.parts() })
         };
-        let node = shown(Node { value: node.value.filter(|_| !action.removes()), ..node });
-        let outcome = self.record(action, node, prev_node.map(shown), Timing::new(time, None, false));
+        let (node, prev_node) = (shown(node, !action.removes()), prev_node.map(|node| shown(node, true)));
+        let outcome = self.record(action, node, prev_node, Timing::new(time, None, false));
         Some(Outcome { before_removal, ..outcome })
     }
 
     /// Adds or replaces a node without an event.
     pub fn import_node(&mut self, node: &Node) {
-        if !node.key.is_root() {
-            self.advance_to(node.modified.max(1));
+        if !node.path().is_root() {
+            self.advance_to(node.modified().max(1));
             self.put_imported(node);
             self.update_digest(Action::Set, node.clone());
         }
@@ -63,9 +63,9 @@ impl Store {
 
     /// Removes a node and everything below it without an event.
     pub fn remove_imported(&mut self, key: &Key) {
-        if let Some(node) = self.nodes.get(key).cloned() {
+        if let Some(node) = self.nodes.get(key.as_bytes()).cloned() {
             self.remove_subtree(key);
-            self.update_digest(Action::Delete, Node::clone(&node));
+            self.update_digest(Action::Delete, node);
         }
     }
 
@@ -80,40 +80,37 @@ impl Store {
     /// Lets the TTLs of all nodes begin at `time`. Each is at least `ttl_min_ms` long.
     pub fn start_ttls(&mut self, time: ClusterTime, ttl_min_ms: u64) {
         for node in self.nodes.expiring().cloned().collect::<Vec<_>>() {
-            let deadline = node.deadline.map(|ttl| time.plus(ttl.0.max(ttl_min_ms)));
-            self.nodes.insert(Arc::new(Node { deadline, ..Node::clone(&node) }));
+            let deadline = node.deadline().map(|ttl| time.plus(ttl.0.max(ttl_min_ms)));
+            self.nodes.insert(node.derive(Parts { deadline, ..node.parts() }));
         }
     }
 
     fn remove_subtree(&mut self, key: &Key) {
         self.nodes.remove_below(key);
-        self.nodes.remove(key);
+        self.nodes.remove(key.as_bytes());
     }
 
     /// Stores a node, and makes sure that its parents are directories and that its indexes are in
     /// order.
     fn put_imported(&mut self, node: &Node) {
-        let is_dir = |key: &Key| self.nodes.get(key).is_some_and(|node| node.dir);
+        let is_dir = |key: &Key| self.nodes.get(key.as_bytes()).is_some_and(Node::is_dir);
         let missing: Vec<Key> =
-            node.key.ancestors().filter(|ancestor| !ancestor.is_root() && !is_dir(ancestor)).collect();
-        let modified = node.modified.max(1);
-        let created = node.created.clamp(1, modified);
+            node.to_key().ancestors().filter(|ancestor| !ancestor.is_root() && !is_dir(ancestor)).collect();
+        let modified = node.modified().max(1);
+        let created = node.created().clamp(1, modified);
         for key in missing {
-            let key = key.compact();
-            let dir = Node::directory(key, created);
-            self.nodes.insert(Arc::new(dir));
+            self.nodes.insert(Node::new(Parts::directory(key.as_bytes(), created)));
         }
-        if !node.dir {
-            self.nodes.remove_below(&node.key);
+        if !node.is_dir() {
+            self.nodes.remove_below(&node.to_key());
         }
-        let value = if node.dir { None } else { Some(node.value.clone().unwrap_or_default()) };
-        let node = Node { value, created, modified, ..node.clone() };
-        self.nodes.insert(Arc::new(node.compact(None)));
+        let value = (!node.is_dir()).then(|| node.value().unwrap_or_default());
+        self.nodes.insert(node.derive(Parts { value, created, modified, ..node.parts() }));
     }
 
     /// Members compare their digests, which must contain changes without an event, too.
     fn update_digest(&mut self, action: Action, node: Node) {
-        let (index, node, time) = (self.index, Arc::new(node), ClusterTime::default());
+        let (index, time) = (self.index, ClusterTime::default());
         let event = Event { index, action, node, prev_node: None, refresh: false, time };
         self.digest = digest::after(self.digest, &event);
     }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use std::cmp::Ordering;
 use std::fmt;
+use std::ops::Deref;
 
 /// An absolute path without a trailing slash: `/`, `/a`, `/a/b`. Clients may use any bytes.
 ///
@@ -14,7 +15,10 @@ use std::fmt;
 /// a node that stores its whole path, so the size of these nodes grows with the square of the
 /// depth.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub struct Key(Bytes);
+pub struct Key<B = Bytes>(B);
+
+/// A key that borrows its bytes.
+pub type KeyRef<'a> = Key<&'a [u8]>;
 
 impl Key {
     /// Cleans a path as Go's `path.Clean("/" + raw)` does: the result is absolute, without empty
@@ -38,10 +42,14 @@ impl Key {
     /// Uses `path` without copying it. Returns `None` if [`Self::parse`] would change it.
     #[must_use]
     pub fn from_clean(path: Bytes) -> Option<Self> {
-        let relative = path.strip_prefix(b"/")?;
-        let clean = relative.is_empty()
-            || relative.split(|byte| *byte == b'/').all(|segment| !matches!(segment, b"" | b"." | b".."));
-        clean.then_some(Self(path))
+        Self::is_clean(&path).then_some(Self(path))
+    }
+
+    /// Whether [`Self::parse`] would not change a path.
+    pub(crate) fn is_clean(path: &[u8]) -> bool {
+        let is_name = |segment: &[u8]| !matches!(segment, b"" | b"." | b"..");
+        path.strip_prefix(b"/")
+            .is_some_and(|rest| rest.is_empty() || rest.split(|byte| *byte == b'/').all(is_name))
     }
 
     /// The name of a flat key, which need not be a path. Only its bytes have a meaning.
@@ -55,34 +63,16 @@ impl Key {
         Self(Bytes::from_static(b"/"))
     }
 
-    /// The path.
-    #[must_use]
-    pub fn as_bytes(&self) -> &[u8] {
-        &self.0
-    }
-
     /// The path. Shares the bytes of this key.
     #[must_use]
     pub fn to_bytes(&self) -> Bytes {
         self.0.clone()
     }
 
-    /// Whether this is the root, `/`.
-    #[must_use]
-    pub fn is_root(&self) -> bool {
-        self.0.len() == 1
-    }
-
     /// The directory that contains this key; `None` for the root.
     #[must_use]
     pub fn parent(&self) -> Option<Self> {
         if self.is_root() { None } else { Some(self.prefix(self.last_slash())) }
-    }
-
-    /// The last segment; empty for the root.
-    #[must_use]
-    pub fn name(&self) -> &[u8] {
-        &self.0[self.last_slash() + 1..]
     }
 
     /// The key `name` in this directory. A `name` with slashes or dots is joined and cleaned like a
@@ -98,42 +88,14 @@ impl Key {
         ends.filter(|end| self.0[*end] == b'/' && !self.is_root()).map(|end| self.prefix(end))
     }
 
-    /// Whether `other` is this key or below it. `/a` does not contain `/ab`.
-    #[must_use]
-    pub fn contains(&self, other: &Self) -> bool {
-        let stem = self.stem();
-        other.0.starts_with(stem) && matches!(other.0.get(stem.len()), None | Some(b'/'))
-    }
-
-    /// Whether a segment of this key below `watched` starts with `_`. `watched` must contain this
-    /// key.
-    #[must_use]
-    pub fn hidden_below(&self, watched: &Self) -> bool {
-        let from = watched.stem().len();
-        self.0.get(from..).is_some_and(|rest| rest.windows(2).any(|pair| pair == b"/_"))
-    }
-
     /// The number of segments; 0 for the root.
     #[must_use]
     pub fn depth(&self) -> usize {
         self.ancestors().count()
     }
 
-    /// Copies the bytes, because a slice of a message keeps the whole message in memory.
-    pub(super) fn compact(&self) -> Self {
-        if self.is_root() { Self::root() } else { Self(Bytes::copy_from_slice(&self.0)) }
-    }
-
-    /// The smallest key that is greater than this key and all its descendants.
-    ///
-    /// It ends in a zero byte, which sorts directly after `/`. No key sorts between `/a/...` and
-    /// `/a\0`.
-    pub(crate) fn after_subtree(&self) -> Self {
-        Self(Bytes::from([self.stem(), b"\0"].concat()))
-    }
-
     /// Whether `other` is a direct child of this directory. This directory must contain it.
-    pub(super) fn is_parent_of(&self, other: &Self) -> bool {
+    pub(super) fn is_parent_of(&self, other: &KeyRef<'_>) -> bool {
         let relative = other.0.get(self.stem().len() + 1..);
         relative.is_some_and(|relative| !relative.is_empty() && !relative.contains(&b'/'))
     }
@@ -147,11 +109,6 @@ impl Key {
             Some(slash) => descendant.prefix(start + slash),
             None => descendant.clone(),
         }
-    }
-
-    /// The path, or an empty slice for the root. The path of a child is the stem, `/` and the name.
-    pub(super) fn stem(&self) -> &[u8] {
-        if self.is_root() { b"" } else { &self.0 }
     }
 
     /// The size of the paths of all directories above this key, in bytes.
@@ -170,33 +127,87 @@ impl Key {
     fn prefix(&self, end: usize) -> Self {
         if end == 0 { Self::root() } else { Self(self.0.slice(..end)) }
     }
+}
+
+impl<'a> KeyRef<'a> {
+    pub(super) fn borrowed(path: &'a [u8]) -> Self {
+        Self(path)
+    }
+}
+
+impl<B: Deref<Target = [u8]>> Key<B> {
+    /// The path.
+    #[must_use]
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// Whether this is the root, `/`.
+    #[must_use]
+    pub fn is_root(&self) -> bool {
+        self.0.len() == 1
+    }
+
+    /// The last segment; empty for the root.
+    #[must_use]
+    pub fn name(&self) -> &[u8] {
+        &self.0[self.last_slash() + 1..]
+    }
+
+    /// Whether `other` is this key or below it. `/a` does not contain `/ab`.
+    #[must_use]
+    pub fn contains(&self, other: &Key<impl Deref<Target = [u8]>>) -> bool {
+        let stem = self.stem();
+        other.0.starts_with(stem) && matches!(other.0.get(stem.len()), None | Some(b'/'))
+    }
+
+    /// Whether a segment of this key below `watched` starts with `_`. `watched` must contain this
+    /// key.
+    #[must_use]
+    pub fn hidden_below(&self, watched: &Key<impl Deref<Target = [u8]>>) -> bool {
+        let from = watched.stem().len();
+        self.0.get(from..).is_some_and(|rest| rest.windows(2).any(|pair| pair == b"/_"))
+    }
+
+    /// The smallest key that is greater than this key and all its descendants.
+    ///
+    /// It ends in a zero byte, which sorts directly after `/`. No key sorts between `/a/...` and
+    /// `/a\0`.
+    pub(crate) fn after_subtree(&self) -> Key {
+        Key(Bytes::from([self.stem(), b"\0"].concat()))
+    }
+
+    /// The path, or an empty slice for the root. The path of a child is the stem, `/` and the name.
+    pub(super) fn stem(&self) -> &[u8] {
+        if self.is_root() { b"" } else { &self.0 }
+    }
 
     fn last_slash(&self) -> usize {
         self.0.iter().rposition(|byte| *byte == b'/').unwrap_or(0)
     }
 }
 
-impl Ord for Key {
+impl<B: Deref<Target = [u8]> + Eq> Ord for Key<B> {
     fn cmp(&self, other: &Self) -> Ordering {
         compare(self.as_bytes(), other.as_bytes()).0
     }
 }
 
-impl PartialOrd for Key {
+impl<B: Deref<Target = [u8]> + Eq> PartialOrd for Key<B> {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl fmt::Display for Key {
+impl<B: Deref<Target = [u8]>> fmt::Display for Key<B> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&String::from_utf8_lossy(&self.0))
     }
 }
 
-impl fmt::Debug for Key {
+impl<B: Deref<Target = [u8]>> fmt::Debug for Key<B> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Key({:?})", self.0)
+        write!(f, "Key({:?})", Bytes::copy_from_slice(&self.0))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Ranges of keys in byte order, and which nodes a v3 client sees in them.
 
-use super::event::Node;
 use super::key::common_prefix_len;
+use super::node::Node;
 use bytes::Bytes;
 
 /// The keys from a first one up to an exclusive end. The default contains all keys.
@@ -117,7 +117,7 @@ impl KeyRange {
     /// cannot find the name by counting smaller and smaller ranges.
     #[must_use]
     pub fn shows(&self, node: &Node) -> bool {
-        node.is_pair() && self.contains(node.key.as_bytes()) && node.secret_len() <= self.prefix_len
+        node.is_pair() && self.contains(node.key()) && node.secret_len() <= self.prefix_len
     }
 
     pub(super) fn may_show_hidden(&self) -> bool {

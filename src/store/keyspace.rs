@@ -7,13 +7,12 @@
 use super::btree::{Iter, Order, Run, Span, Totals, Tree};
 use super::byte_order;
 use super::emptied::{Emptied, directories_within};
-use super::event::{Fields, NODE_BYTES, Node};
-use super::key::{self, Key};
+use super::key::{self, Key, KeyRef};
 use super::key_range::KeyRange;
+use super::node::{Fields, NODE_BYTES, Node, Parts};
 use super::orders::{ByBytes, ByDeadline, ByKey, ByLease};
 use super::removed::Removed;
 use std::ops::Bound;
-use std::sync::Arc;
 
 /// A walk visits about this many nodes in the time of one search.
 const VISITS_PER_SEARCH: usize = 32;
@@ -72,55 +71,56 @@ impl Keyspace {
     }
 
     /// The node that expires next.
-    pub(super) fn next_to_expire(&self) -> Option<&Arc<Node>> {
+    pub(super) fn next_to_expire(&self) -> Option<&Node> {
         self.expiring.first()
     }
 
     /// The nodes that have a deadline, in the order of expiry.
-    pub(super) fn expiring(&self) -> impl Iterator<Item = &Arc<Node>> {
+    pub(super) fn expiring(&self) -> impl Iterator<Item = &Node> {
         self.expiring.iter()
     }
 
     /// The node at a key; `None` for the root.
-    pub(super) fn get(&self, key: &Key) -> Option<&Arc<Node>> {
-        self.nodes.get(key.as_bytes())
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Node> {
+        self.nodes.get(key)
     }
 
     /// The node at `key`, which must not be the root, or the reason why it does not exist.
-    pub(super) fn find(&self, key: &Key) -> Result<&Arc<Node>, Missing> {
-        self.get(key).ok_or_else(|| self.missing(key))
+    pub(super) fn find(&self, key: &Key) -> Result<&Node, Missing> {
+        self.get(key.as_bytes()).ok_or_else(|| self.missing(key))
     }
 
     /// Returns the reason why there is no node at `key`.
     fn missing(&self, key: &Key) -> Missing {
-        match self.existing_part(key) {
-            (_, Some(file)) => Missing::BelowFile(file.key.clone()),
+        match self.existing_part(key.as_bytes()) {
+            (_, Some(file)) => Missing::BelowFile(file.to_key()),
             (length, None) => Missing::At(key.ancestor(length).child_towards(key)),
         }
     }
 
-    /// The length of the last ancestor of `key` that exists, and its node if it is a file.
+    /// The length of the last ancestor of `path` that exists, and its node if it is a file.
     ///
-    /// The parent of every node exists, so this ancestor contains the node before `key`.
-    fn existing_part(&self, key: &Key) -> (usize, Option<&Arc<Node>>) {
-        let path = key.as_bytes();
+    /// The parent of every node exists, so this ancestor contains the node before `path`.
+    fn existing_part(&self, path: &[u8]) -> (usize, Option<&Node>) {
         let Some(before) = self.nodes.before(path) else { return (0, None) };
-        let common = key::common_prefix_len(before.key.as_bytes(), path);
-        if common == before.key.as_bytes().len() && path[common] == b'/' {
-            return (common, Some(before).filter(|node| !node.dir));
+        let common = key::common_prefix_len(before.key(), path);
+        if common == before.key().len() && path[common] == b'/' {
+            return (common, Some(before).filter(|node| !node.is_dir()));
         }
         (path[..common].iter().rposition(|byte| *byte == b'/').unwrap_or(0), None)
     }
 
     /// Creates the missing directories above a key.
-    pub(super) fn create_parents(&mut self, key: &Key, index: u64, by_v3: bool) {
+    pub(super) fn create_parents(&mut self, path: &[u8], index: u64, by_v3: bool) {
         /// Inserting a chain of directories takes about as long as inserting this many.
         const SHORT_CHAIN: usize = 3;
-        let path = key.as_bytes();
-        let ends = (self.existing_part(key).0 + 1..path.len()).filter(|end| path[*end] == b'/');
-        let v3 = Fields { by_v3, ..Fields::default() };
-        let dirs = ends.map(|end| Arc::new(Node { v3, ..Node::directory(key.ancestor(end), index) }));
-        let dirs: Vec<_> = dirs.collect();
+        let mut ends = (self.existing_part(path).0 + 1..path.len()).filter(|end| path[*end] == b'/');
+        let Some(last) = ends.next_back() else { return };
+        let parts =
+            Parts { v3: Fields { by_v3, ..Fields::default() }, ..Parts::directory(&path[..last], index) };
+        let deepest = Node::new(parts);
+        let above = ends.map(|end| deepest.derive(Parts { key: &deepest.key()[..end], ..parts }));
+        let dirs: Vec<_> = above.chain([deepest.clone()]).collect();
         if dirs.len() <= SHORT_CHAIN {
             return dirs.into_iter().for_each(|dir| self.insert(dir));
         }
@@ -129,28 +129,39 @@ impl Keyspace {
     }
 
     /// Inserts a node, or replaces the one with its key in the same tree.
-    pub(super) fn insert(&mut self, node: Arc<Node>) {
-        let new = Arc::clone(&node);
-        if let Some(old) = if node.is_flat() { self.flat.insert(new) } else { self.nodes.insert(new) } {
+    pub(super) fn insert(&mut self, node: Node) {
+        let indexed = (node.expires() || node.is_leased()).then(|| node.clone());
+        self.bytes += node.size();
+        if let Some(old) = if node.is_flat() { self.flat.insert(node) } else { self.nodes.insert(node) } {
             self.on_removed(&old);
         }
-        self.bytes += node.size();
-        if node.deadline.is_some() {
-            self.expiring.insert(node);
-        } else if node.lease() != 0 {
-            self.leased.insert(node);
+        if let Some(node) = indexed {
+            self.index(&node);
+        }
+    }
+
+    /// Adds nodes of the tree of paths, or flat keys, that follow all others. They must be in order.
+    pub(super) fn append(&mut self, nodes: Vec<Node>) {
+        for node in &nodes {
+            self.bytes += node.size();
+            self.index(node);
+        }
+        if nodes.first().is_some_and(Node::is_flat) {
+            self.flat.splice(nodes);
+        } else {
+            self.nodes.splice(nodes);
         }
     }
 
     /// Removes one node, which must have no children.
-    pub(super) fn remove(&mut self, key: &Key) {
-        if let Some(old) = self.nodes.remove(key.as_bytes()) {
+    pub(super) fn remove(&mut self, key: &[u8]) {
+        if let Some(old) = self.nodes.remove(key) {
             self.on_removed(&old);
         }
     }
 
     /// Removes a flat key and returns it.
-    pub(super) fn remove_flat(&mut self, key: &[u8]) -> Option<Arc<Node>> {
+    pub(super) fn remove_flat(&mut self, key: &[u8]) -> Option<Node> {
         self.flat.remove(key).inspect(|old| self.on_removed(old))
     }
 
@@ -158,7 +169,7 @@ impl Keyspace {
     pub(super) fn remove_below(&mut self, dir: &Key) -> Removed {
         let (start, end) = ([dir.stem(), b"/"].concat(), dir.after_subtree());
         let runs = self.nodes.cut((Some(&start), Some(end.as_bytes())));
-        self.on_pruned(runs, |node| !node.is_flat() && node.key.as_bytes().starts_with(&start))
+        self.on_pruned(runs, |node| !node.is_flat() && node.key().starts_with(&start))
     }
 
     /// Removes the pairs within `keys` that `select` chooses, and the directories that only existed
@@ -168,13 +179,13 @@ impl Keyspace {
         let end = key::after_prefix(prefix);
         let span = (Some(prefix), end.as_deref());
         let (mut runs, first) = if let Some(runs) = self.cut_if_all_go(span, &select) {
-            let first = runs.iter().flat_map(|run| run.nodes()).next().map(|node| node.key.clone());
+            let first = runs.iter().flat_map(|run| run.nodes()).next().map(Node::to_key);
             (runs, first)
         } else {
             let mut emptied = Emptied::new(&select);
             let (rest, runs) = tree.without(span, &mut emptied);
             self.nodes = rest;
-            (runs, emptied.removed.map(|node| node.key.clone()))
+            (runs, emptied.removed.map(Node::to_key))
         };
         if let Some(first) = first {
             self.remove_empty_parents(&first);
@@ -204,8 +215,7 @@ impl Keyspace {
         }
         let prefix_len = span.0.map_or(0, <[u8]>::len);
         // Any further directory is empty, or contains only empty ones. Those stay.
-        if !pairs.iter().all(|pair| select(pair)) || directories_within(&pairs, prefix_len) != totals.v3_dirs
-        {
+        if !pairs.iter().all(select) || directories_within(&pairs, prefix_len) != totals.v3_dirs {
             return None;
         }
         self.nodes = rest;
@@ -217,13 +227,13 @@ impl Keyspace {
         /// Cutting a chain of directories takes about as long as removing this many.
         const SHORT_CHAIN: usize = 8;
         for (removed, dir) in key.ancestors().rev().enumerate() {
-            if !self.get(&dir).is_some_and(|node| node.v3.by_v3) || !self.is_empty_dir(&dir) {
+            if !self.get(dir.as_bytes()).is_some_and(Node::is_by_v3) || !self.is_empty_dir(dir.as_bytes()) {
                 break;
             }
             if removed > 0 && dir.depth() > SHORT_CHAIN {
                 return self.remove_chain(&dir);
             }
-            self.remove(&dir);
+            self.remove(dir.as_bytes());
         }
     }
 
@@ -236,10 +246,10 @@ impl Keyspace {
         };
         let chain = &path[path.partition_point(has_others)..];
         let nodes = self.nodes.range(Bound::Included(chain[0].1.as_bytes())).take(chain.len());
-        let kept = nodes.enumerate().filter(|(_, node)| !node.v3.by_v3).last().map_or(0, |(at, _)| at + 1);
+        let kept = nodes.enumerate().filter(|(_, node)| !node.is_by_v3()).last().map_or(0, |(at, _)| at + 1);
         let (_, top) = &chain[kept];
         let runs = self.nodes.cut((Some(top.as_bytes()), Some(top.after_subtree().as_bytes())));
-        self.on_pruned(runs, |node| node.dir && top.contains(&node.key));
+        self.on_pruned(runs, |node| node.is_dir() && top.contains(&node.path()));
     }
 
     /// Whether [`Self::remove_pairs`] is faster than removing this many directories one by one.
@@ -272,15 +282,15 @@ impl Keyspace {
         let nodes = |count: fn(Totals) -> usize| {
             runs.iter().filter(move |run| count(run.totals()) > 0).flat_map(|run| run.nodes())
         };
-        let expiring = nodes(|totals| totals.expiring).filter(|node| node.deadline.is_some());
+        let expiring = nodes(|totals| totals.expiring).filter(|node| node.expires());
         let mut pages = remove_from_index(&mut self.expiring, totals.expiring, expiring, &is_removed);
-        let leased = nodes(|totals| totals.leased).filter(|node| node.lease() != 0);
+        let leased = nodes(|totals| totals.leased).filter(|node| node.is_leased());
         pages.extend(remove_from_index(&mut self.leased, totals.leased, leased, &is_removed));
         Removed::new(runs, pages, totals)
     }
 
     /// The flat key with this name.
-    pub(super) fn get_flat(&self, key: &[u8]) -> Option<&Arc<Node>> {
+    pub(super) fn get_flat(&self, key: &[u8]) -> Option<&Node> {
         self.flat.get(key)
     }
 
@@ -289,20 +299,17 @@ impl Keyspace {
     }
 
     /// The flat keys after `key`, in byte order.
-    pub(super) fn flat_after(&self, key: &[u8]) -> impl Iterator<Item = &Arc<Node>> + use<'_> {
+    pub(super) fn flat_after(&self, key: &[u8]) -> impl Iterator<Item = &Node> + use<'_> {
         self.flat.range(Bound::Excluded(key))
     }
 
     /// The file or flat key that a v3 client finds under this name.
-    pub(super) fn pair(&self, key: &[u8]) -> Option<&Arc<Node>> {
+    pub(super) fn pair(&self, key: &[u8]) -> Option<&Node> {
         self.nodes.get(key).filter(|node| node.is_pair()).or_else(|| self.flat.get(key))
     }
 
     /// The pairs that a range shows, in byte order.
-    pub(super) fn pairs<'a>(
-        &'a self,
-        keys: &'a KeyRange,
-    ) -> Box<dyn Iterator<Item = &'a Arc<Node>> + Send + 'a> {
+    pub(super) fn pairs<'a>(&'a self, keys: &'a KeyRange) -> Box<dyn Iterator<Item = &'a Node> + Send + 'a> {
         if keys.is_single() {
             return Box::new(self.pair(keys.start()).into_iter());
         }
@@ -310,10 +317,10 @@ impl Keyspace {
     }
 
     /// The nodes that a search for [`Self::pairs`] visits. They include directories and hidden keys.
-    pub(super) fn walk<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = &'a Arc<Node>> {
+    pub(super) fn walk<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = &'a Node> {
         let tree = byte_order::Cursor::new(&self.nodes, keys.start());
         let all = byte_order::merge(tree, self.flat.range(Bound::Included(keys.start())));
-        all.take_while(|node| keys.ends_after(node.key.as_bytes()))
+        all.take_while(|node| keys.ends_after(node.key()))
     }
 
     /// The number of [`Self::pairs`]. Visits them only if they are below a hidden segment.
@@ -333,7 +340,7 @@ impl Keyspace {
     }
 
     /// The keys of a lease from `start` on, in byte order.
-    pub(super) fn leased(&self, lease: i64, start: &[u8]) -> impl Iterator<Item = &Arc<Node>> + use<'_> {
+    pub(super) fn leased(&self, lease: i64, start: &[u8]) -> impl Iterator<Item = &Node> + use<'_> {
         self.leased.range(Bound::Included((lease, start))).take_while(move |node| node.lease() == lease)
     }
 
@@ -344,24 +351,25 @@ impl Keyspace {
     }
 
     /// Whether a directory has no children, not even hidden ones.
-    pub(super) fn is_empty_dir(&self, dir: &Key) -> bool {
-        self.descendants(dir).next().is_none()
+    pub(super) fn is_empty_dir(&self, dir: &[u8]) -> bool {
+        let next = self.nodes.range(Bound::Excluded(dir)).next();
+        !next.is_some_and(|node| KeyRef::borrowed(dir).contains(&node.path()))
     }
 
     /// All nodes, in key order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Node>> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Node> {
         self.nodes.iter()
     }
 
     /// All nodes after `key`, in key order. `key` itself need not exist.
-    pub(super) fn after(&self, key: &Key) -> impl Iterator<Item = &Arc<Node>> + use<'_> {
+    pub(super) fn after(&self, key: &Key) -> impl Iterator<Item = &Node> + use<'_> {
         self.nodes.range(Bound::Excluded(key.as_bytes()))
     }
 
     /// The nodes below a directory, in key order.
-    pub(super) fn descendants<'a>(&'a self, dir: &Key) -> impl Iterator<Item = &'a Arc<Node>> + use<'a> {
+    pub(super) fn descendants<'a>(&'a self, dir: &Key) -> impl Iterator<Item = &'a Node> + use<'a> {
         let dir = dir.clone();
-        self.after(&dir).take_while(move |node| dir.contains(&node.key))
+        self.after(&dir).take_while(move |node| dir.contains(&node.path()))
     }
 
     /// The nodes below a directory from the key `start` on, in key order.
@@ -369,11 +377,11 @@ impl Keyspace {
         &'a self,
         dir: &Key,
         start: &Key,
-    ) -> impl Iterator<Item = &'a Arc<Node>> + use<'a> {
+    ) -> impl Iterator<Item = &'a Node> + use<'a> {
         let dir = dir.clone();
         let start =
             if *start <= dir { Bound::Excluded(dir.as_bytes()) } else { Bound::Included(start.as_bytes()) };
-        self.nodes.range(start).take_while(move |node| dir.contains(&node.key))
+        self.nodes.range(start).take_while(move |node| dir.contains(&node.path()))
     }
 
     /// The direct children of a directory, in key order.
@@ -382,13 +390,22 @@ impl Keyspace {
         Children { nodes: &self.nodes, dir: dir.clone(), rest: Some(rest) }
     }
 
+    /// Adds a new node to the index of deadlines or to that of leases.
+    fn index(&mut self, node: &Node) {
+        if node.expires() {
+            self.expiring.insert(node.clone());
+        } else if node.is_leased() {
+            self.leased.insert(node.clone());
+        }
+    }
+
     /// Updates the size and the indexes after `node` was removed from its tree.
     fn on_removed(&mut self, node: &Node) {
         self.bytes -= node.size();
         self.replaced_bytes += node.size() + NODE_BYTES;
-        if node.deadline.is_some() {
+        if node.expires() {
             self.expiring.remove(ByDeadline::key(node));
-        } else if node.lease() != 0 {
+        } else if node.is_leased() {
             self.leased.remove(ByLease::key(node));
         }
     }
@@ -400,15 +417,15 @@ impl Keyspace {
         self.expiring.check();
         self.flat.check();
         self.leased.check();
-        let leased = self.nodes.iter().chain(self.flat.iter()).filter(|node| node.lease() != 0);
+        let leased = self.nodes.iter().chain(self.flat.iter()).filter(|node| node.is_leased());
         let leased = leased.inspect(|node| assert_eq!(self.leased.get(ByLease::key(node)), Some(*node)));
         assert_eq!(leased.count(), self.leased.len());
     }
 
     /// Deadlines and keys of the expiring nodes, in the order of expiry.
     #[cfg(test)]
-    pub(super) fn deadlines(&self) -> impl Iterator<Item = (super::time::ClusterTime, &Key)> {
-        self.expiring.iter().map(|node| (node.deadline.expect("an expiring node"), &node.key))
+    pub(super) fn deadlines(&self) -> impl Iterator<Item = (super::time::ClusterTime, Key)> {
+        self.expiring.iter().map(|node| (node.deadline().expect("an expiring node"), node.to_key()))
     }
 }
 
@@ -416,7 +433,7 @@ impl Keyspace {
 fn remove_from_index<'a, O: Order>(
     index: &mut Tree<O>,
     count: usize,
-    nodes: impl Iterator<Item = &'a Arc<Node>>,
+    nodes: impl Iterator<Item = &'a Node>,
     is_removed: impl Fn(&Node) -> bool,
 ) -> Vec<Run> {
     if count * VISITS_PER_SEARCH > index.len() {
@@ -438,20 +455,20 @@ pub(super) struct Children<'a> {
 }
 
 impl<'a> Iterator for Children<'a> {
-    type Item = &'a Arc<Node>;
+    type Item = &'a Node;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
             let node = self.rest.as_mut()?.next();
-            let Some(node) = node.filter(|node| self.dir.contains(&node.key)) else {
+            let Some(node) = node.filter(|node| self.dir.contains(&node.path())) else {
                 self.rest = None;
                 return None;
             };
-            if self.dir.is_parent_of(&node.key) {
+            if self.dir.is_parent_of(&node.path()) {
                 return Some(node);
             }
             // This node is below the child returned last. Continue after that child's subtree.
-            let next = self.dir.child_towards(&node.key).after_subtree();
+            let next = self.dir.child_towards(&node.to_key()).after_subtree();
             self.rest = Some(self.nodes.range(Bound::Included(next.as_bytes())));
         }
     }

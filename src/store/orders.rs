@@ -1,8 +1,8 @@
 //! The sort orders of the trees of the keyspace.
 
 use super::btree::Order;
-use super::event::Node;
 use super::key;
+use super::node::Node;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -16,15 +16,15 @@ impl Order for ByKey {
 
     /// The files that every v3 range shows. The reserved ones are hidden too.
     fn counts(node: &Node) -> bool {
-        !node.dir && !node.is_hidden()
+        !node.is_dir() && !node.is_hidden()
     }
 
     fn may_count_differently(old: &Node, new: &Node) -> bool {
-        (old.dir, old.v3.by_v3) != (new.dir, new.v3.by_v3)
+        (old.is_dir(), old.is_by_v3()) != (new.is_dir(), new.is_by_v3())
     }
 
     fn key(node: &Node) -> &[u8] {
-        node.key.as_bytes()
+        node.key()
     }
 
     fn separator_key(separator: &Arc<[u8]>) -> &[u8] {
@@ -60,8 +60,8 @@ impl Order for ByDeadline {
     type Separator = (u64, u64, Arc<[u8]>);
 
     fn key(node: &Node) -> Self::Key<'_> {
-        let deadline = node.deadline.expect("only nodes with a deadline are in this tree");
-        (deadline.0, node.modified, node.key.as_bytes())
+        let deadline = node.deadline().expect("only nodes with a deadline are in this tree");
+        (deadline.0, node.modified(), node.key())
     }
 
     fn separator_key((deadline, modified, key): &Self::Separator) -> Self::Key<'_> {
@@ -95,7 +95,7 @@ impl Order for ByBytes {
     type Separator = Arc<[u8]>;
 
     fn key(node: &Node) -> &[u8] {
-        node.key.as_bytes()
+        node.key()
     }
 
     fn separator_key(separator: &Arc<[u8]>) -> &[u8] {
@@ -129,7 +129,7 @@ impl Order for ByLease {
     type Separator = (i64, Arc<[u8]>);
 
     fn key(node: &Node) -> Self::Key<'_> {
-        (node.lease(), node.key.as_bytes())
+        (node.lease(), node.key())
     }
 
     fn separator_key((lease, key): &Self::Separator) -> Self::Key<'_> {

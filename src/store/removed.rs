@@ -3,9 +3,9 @@
 //! There may be millions. The thread that applies the log neither sorts nor frees them.
 
 use super::btree::{Run, Totals};
-use super::event::Node;
 use super::key_range::KeyRange;
-use std::sync::{Arc, OnceLock};
+use super::node::Node;
+use std::sync::OnceLock;
 
 /// More nodes are freed by another thread. This many take a few milliseconds.
 pub(super) const FREE_INLINE_MAX: usize = 10_000;
@@ -16,7 +16,7 @@ pub struct Removed {
     runs: Vec<Run>,
     /// Detached pages of the indexes, which refer to the same nodes.
     index_pages: Vec<Run>,
-    sorted: OnceLock<Vec<Arc<Node>>>,
+    sorted: OnceLock<Vec<Node>>,
     pub(super) totals: Totals,
 }
 
@@ -26,7 +26,7 @@ impl Removed {
     }
 
     /// `pairs` must be in byte order.
-    pub(super) fn from_sorted(pairs: Vec<Arc<Node>>) -> Self {
+    pub(super) fn from_sorted(pairs: Vec<Node>) -> Self {
         let totals = Totals::of_all(&pairs);
         Self { runs: Vec::new(), index_pages: Vec::new(), sorted: pairs.into(), totals }
     }
@@ -44,20 +44,20 @@ impl Removed {
     }
 
     /// The keys in byte order. The first call may have to sort them.
-    pub fn pairs(&self) -> &[Arc<Node>] {
+    pub fn pairs(&self) -> &[Node] {
         self.sorted.get_or_init(|| {
             let mut pairs = Vec::with_capacity(self.len());
             self.runs.iter().for_each(|run| run.add_pairs_to(&mut pairs));
-            pairs.sort_by(|left, right| left.key.as_bytes().cmp(right.key.as_bytes()));
+            pairs.sort_by(|left, right| left.key().cmp(right.key()));
             pairs
         })
     }
 
     /// The part of [`Self::pairs`] that is within a range.
-    pub(super) fn within(&self, keys: &KeyRange) -> &[Arc<Node>] {
+    pub(super) fn within(&self, keys: &KeyRange) -> &[Node] {
         let pairs = self.pairs();
-        let rest = &pairs[pairs.partition_point(|node| *node.key.as_bytes() < keys.start()[..])..];
-        &rest[..rest.partition_point(|node| keys.ends_after(node.key.as_bytes()))]
+        let rest = &pairs[pairs.partition_point(|node| *node.key() < keys.start()[..])..];
+        &rest[..rest.partition_point(|node| keys.ends_after(node.key()))]
     }
 }
 

@@ -3,8 +3,8 @@
 //! The counter and the compacted revision are replicated. How many revisions a member keeps is its
 //! own decision, so the result of a command must never depend on them.
 
-use super::event::{NODE_BYTES, Node};
 use super::key_range::KeyRange;
+use super::node::{NODE_BYTES, Node};
 use super::removed::{FREE_INLINE_MAX, Removed, free_elsewhere};
 use super::revision_index::{BLOCK_REVISIONS, BlockIndex, Place};
 use super::time::ClusterTime;
@@ -26,15 +26,15 @@ pub struct Event<'a> {
     /// The revision of the change.
     pub revision: i64,
     /// `None` if the key was created.
-    pub before: Option<&'a Arc<Node>>,
+    pub before: Option<&'a Node>,
     /// `None` if the key was deleted.
-    pub after: Option<&'a Arc<Node>>,
+    pub after: Option<&'a Node>,
 }
 
 impl<'a> Event<'a> {
     /// The key after the change, or before it if it was deleted.
     #[must_use]
-    pub fn node(&self) -> &'a Arc<Node> {
+    pub fn node(&self) -> &'a Node {
         self.after.or(self.before).expect("a change has a node")
     }
 }
@@ -42,8 +42,8 @@ impl<'a> Event<'a> {
 /// What one operation did.
 #[derive(Debug)]
 pub(super) enum Change {
-    Put { before: Option<Arc<Node>>, after: Arc<Node> },
-    Delete(Arc<Node>),
+    Put { before: Option<Node>, after: Node },
+    Delete(Node),
     DeleteMany(Arc<Removed>),
 }
 
@@ -114,7 +114,7 @@ impl Revision {
 
     fn select<'a>(
         &'a self,
-        part: impl Fn(&'a Removed) -> &'a [Arc<Node>],
+        part: impl Fn(&'a Removed) -> &'a [Node],
     ) -> impl DoubleEndedIterator<Item = Event<'a>> {
         let revision = self.number;
         self.changes.as_slice().iter().flat_map(move |change| {
@@ -251,7 +251,7 @@ impl Revisions {
         let offsets =
             index.get_or_init(|| self.index_block(first)).find(keys, |Place(offset, change, pair)| {
                 let event = at(offset).event(usize::from(change), usize::from(pair));
-                event.expect("the index belongs to this block").node().key.as_bytes()
+                event.expect("the index belongs to this block").node().key()
             });
         (offsets.into_iter().map(at).filter(|revision| revision.number >= number).collect(), end)
     }
@@ -267,7 +267,7 @@ impl Revisions {
                 let events =
                     (0..=u8::MAX).map_while(|at| Some((revision.event(change, usize::from(at))?, at)));
                 let place = |at| Place(offset, change as u8, at);
-                places.extend(events.map(|(event, at)| (event.node().key.as_bytes(), place(at))));
+                places.extend(events.map(|(event, at)| (event.node().key(), place(at))));
             }
         }
         BlockIndex::new(places, large)

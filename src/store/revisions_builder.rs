@@ -3,8 +3,8 @@
 //! These store only the key before each change, newest change first. The key after a change is the
 //! one before its next change, or else the present one.
 
-use super::event::Node;
 use super::keyspace::Keyspace;
+use super::node::Node;
 use super::removed::Removed;
 use super::revisions::{Change, Counters, Revision, Revisions};
 use super::time::ClusterTime;
@@ -18,13 +18,14 @@ pub(super) struct RevisionsBuilder {
     pub(super) stored: Counters,
     limits: HistoryLimits,
     revisions: Revisions,
-    /// The changed keys, as they were before all changes that were added so far.
-    earlier: HashMap<Box<[u8]>, Option<Arc<Node>>>,
+    /// The changed keys, as they were before all changes that were added so far. Keys that were only
+    /// created are left out, because there may be millions.
+    earlier: HashMap<Box<[u8]>, Option<Node>>,
     /// The time and the changes of the unfinished revision, last change first.
     time: ClusterTime,
     changes: Vec<Change>,
     /// Deleted keys that precede `changes`, in descending order.
-    deleted: Vec<Arc<Node>>,
+    deleted: Vec<Node>,
     /// The limits are reached, so older changes are ignored.
     is_full: bool,
 }
@@ -52,7 +53,7 @@ impl RevisionsBuilder {
         present: &Keyspace,
         (revision, time): (i64, ClusterTime),
         key: &[u8],
-        before: Option<Arc<Node>>,
+        before: Option<Node>,
     ) -> Result<(), String> {
         if revision != self.unfinished() {
             self.finish_revision();
@@ -64,15 +65,21 @@ impl RevisionsBuilder {
             return Err(format!("revision {revision} is out of order"));
         }
         self.time = time;
-        let after =
-            self.earlier.insert(key.into(), before.clone()).unwrap_or_else(|| present.pair(key).cloned());
+        let after = match (self.earlier.get_mut(key), &before) {
+            (Some(earlier), _) => std::mem::replace(earlier, before.clone()),
+            (None, None) => present.pair(key).cloned(),
+            (None, Some(_)) => {
+                self.earlier.insert(key.into(), before.clone());
+                present.pair(key).filter(|node| !self.has_creation_of(node, revision)).cloned()
+            }
+        };
         match (before, after) {
             (before, Some(after)) if after.mod_revision() == revision => {
                 self.finish_deletion();
                 self.changes.push(Change::Put { before, after });
             }
             (Some(before), None) => {
-                if self.deleted.last().is_some_and(|later| later.key.as_bytes() <= key) {
+                if self.deleted.last().is_some_and(|later| later.key() <= key) {
                     self.finish_deletion();
                 }
                 self.deleted.push(before);
@@ -80,6 +87,14 @@ impl RevisionsBuilder {
             _ => return Err(format!("revision {revision} does not fit the later ones")),
         }
         Ok(())
+    }
+
+    /// Whether the change that has created a present key was added, in `revision` or a later one.
+    fn has_creation_of(&self, node: &Node, revision: i64) -> bool {
+        let is_creation =
+            |change: &Change| matches!(change, Change::Put { before: None, after } if after.is(node));
+        node.create_revision() > revision
+            || (node.create_revision() == revision && self.changes.iter().any(is_creation))
     }
 
     fn finish_deletion(&mut self) {

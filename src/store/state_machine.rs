@@ -1,10 +1,11 @@
 //! The store and its read operations. See [`apply`](super::v2::apply) for the write operations.
 
 use super::digest;
-use super::event::{Event, Node};
+use super::event::Event;
 use super::key::Key;
 use super::keyspace::{Keyspace, Missing};
 use super::leases::Leases;
+use super::node::{Node, Parts};
 use super::removed::Removed;
 use super::revisions::{Revision, Revisions};
 use super::time::ClusterTime;
@@ -88,13 +89,13 @@ impl Store {
     /// The earliest deadline of any node or lease.
     #[must_use]
     pub fn next_deadline(&self) -> Option<ClusterTime> {
-        let node = self.nodes.next_to_expire().and_then(|node| node.deadline);
+        let node = self.nodes.next_to_expire().and_then(Node::deadline);
         let Some((lease, _)) = self.leases.next_to_expire() else { return node };
         Some(node.map_or(lease, |node| node.min(lease)))
     }
 
     /// The nodes that have a deadline, in the order in which they expire.
-    pub fn expiring(&self) -> impl Iterator<Item = &Arc<Node>> {
+    pub fn expiring(&self) -> impl Iterator<Item = &Node> {
         self.nodes.expiring()
     }
 
@@ -127,33 +128,28 @@ impl Store {
     ///
     /// [`ErrorCode::NotDir`] if an ancestor is a file; the cause is this file. Otherwise
     /// [`ErrorCode::KeyNotFound`]; the cause is the first key on the path that does not exist.
-    pub fn get(&self, key: &Key) -> Result<Arc<Node>, StoreError> {
+    pub fn get(&self, key: &Key) -> Result<Node, StoreError> {
         if key.is_root() {
-            return Ok(Arc::new(Node::directory(Key::root(), 0)));
+            return Ok(Node::new(Parts::directory(b"/", 0)));
         }
-        self.find(key).map(|node| self.shared_for_v2(Arc::clone(node)))
+        self.find(key).map(|node| self.for_v2(node.clone()))
     }
 
     /// A node as v2 clients see it: with the deadline of its lease.
-    fn for_v2<'a>(&self, node: &'a Node) -> Cow<'a, Node> {
-        if node.lease() == 0 {
-            return Cow::Borrowed(node);
+    pub(super) fn for_v2(&self, node: Node) -> Node {
+        if !node.is_leased() {
+            return node;
         }
-        Cow::Owned(Node {
+        node.derive(Parts {
             deadline: self.leases.get(node.lease()).map(|lease| lease.deadline),
-            ..node.clone()
+            ..node.parts()
         })
-    }
-
-    /// See [`Self::for_v2`].
-    pub(super) fn shared_for_v2(&self, node: Arc<Node>) -> Arc<Node> {
-        if node.lease() == 0 { node } else { Arc::new(self.for_v2(&node).into_owned()) }
     }
 
     /// Whether there is a node at `key`.
     #[must_use]
     pub fn contains(&self, key: &Key) -> bool {
-        key.is_root() || self.nodes.get(key).is_some()
+        key.is_root() || self.nodes.get(key.as_bytes()).is_some()
     }
 
     /// The direct children of a directory in key order, including hidden ones.
@@ -161,12 +157,12 @@ impl Store {
     /// Empty if `dir` is not a directory. The cost does not depend on the number of nodes below the
     /// children.
     pub fn children<'a>(&'a self, dir: &Key) -> impl Iterator<Item = Node> + use<'a> {
-        self.nodes.children(dir).map(|node| self.for_v2(node).into_owned())
+        self.nodes.children(dir).map(|node| self.for_v2(node.clone()))
     }
 
     /// All nodes below a directory in key order, including hidden ones.
     pub fn descendants<'a>(&'a self, dir: &Key) -> impl Iterator<Item = Node> + use<'a> {
-        self.nodes.descendants(dir).map(|node| self.for_v2(node).into_owned())
+        self.nodes.descendants(dir).map(|node| self.for_v2(node.clone()))
     }
 
     /// The nodes below a directory whose keys are at or after `start`, in key order.
@@ -175,23 +171,26 @@ impl Store {
         dir: &Key,
         start: &Key,
     ) -> impl Iterator<Item = Cow<'a, Node>> + use<'a> {
-        self.nodes.descendants_from(dir, start).map(|node| self.for_v2(node))
+        let for_v2 = |node: &'a Node| {
+            if node.is_leased() { Cow::Owned(self.for_v2(node.clone())) } else { Cow::Borrowed(node) }
+        };
+        self.nodes.descendants_from(dir, start).map(for_v2)
     }
 
     /// All nodes except the root, in key order.
     pub fn nodes(&self) -> impl Iterator<Item = Node> {
-        self.nodes.iter().map(|node| Node::clone(node))
+        self.nodes.iter().cloned()
     }
 
     /// All nodes after `key`, in key order.
-    pub fn nodes_after(&self, key: &Key) -> impl Iterator<Item = &Arc<Node>> {
+    pub fn nodes_after(&self, key: &Key) -> impl Iterator<Item = &Node> {
         self.nodes.after(key)
     }
 
     /// The node at `key`; `None` for the root.
     #[must_use]
-    pub fn node(&self, key: &Key) -> Option<&Arc<Node>> {
-        self.nodes.get(key)
+    pub fn node(&self, key: &Key) -> Option<&Node> {
+        self.nodes.get(key.as_bytes())
     }
 
     /// The number of nodes, without the root.
@@ -225,7 +224,7 @@ impl Store {
     #[must_use]
     pub fn is_increased_by(&self, command: &Command) -> bool {
         let is_longer = |key: &Key, value: &Bytes| {
-            let old = self.nodes.get(key).map(|node| node.value.as_ref().map_or(0, Bytes::len));
+            let old = self.nodes.get(key.as_bytes()).map(Node::value_len);
             old.map(|old| value.len() > old)
         };
         match command {
@@ -250,7 +249,7 @@ impl Store {
     }
 
     /// The node at `key`, which must not be the root, or the error for the client.
-    pub(super) fn find(&self, key: &Key) -> Result<&Arc<Node>, StoreError> {
+    pub(super) fn find(&self, key: &Key) -> Result<&Node, StoreError> {
         self.nodes.find(key).map_err(|missing| self.missing_error(&missing))
     }
 

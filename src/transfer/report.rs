@@ -1,6 +1,6 @@
 //! Counts and names what an import or a backup leaves behind.
 
-use crate::store::{Key, Store};
+use crate::store::{Key, Node, Store};
 use crate::text::printable;
 
 /// Maximum number of names in a message.
@@ -42,10 +42,10 @@ pub(super) fn replaced_bytes(store: &Store) -> Option<String> {
     let root = Key::root();
     let nodes = store
         .nodes_after(&root)
-        .filter(|node| is_replaced(node.key.name()) || node.value.as_deref().is_some_and(is_replaced));
+        .filter(|node| is_replaced(node.path().name()) || node.value().is_some_and(is_replaced));
     list(
         "keys whose name or value contains U+FFFD, which etcd writes instead of bytes that are not UTF-8",
-        nodes.map(|node| node.key.as_bytes()),
+        nodes.map(Node::key),
     )
 }
 

@@ -54,7 +54,7 @@ pub(crate) struct Snapshot {
 
 /// The keys with their leases in the order of their revisions, and the leases in the order of their IDs.
 struct Plan<'a> {
-    keys: Vec<(&'a Arc<Node>, i64)>,
+    keys: Vec<(&'a Node, i64)>,
     leases: BTreeMap<u64, Lease>,
 }
 
@@ -94,11 +94,11 @@ impl Snapshot {
         let mut free_ids = (1..i64::MAX).filter(|id| store.lease(*id).is_none());
         let (mut by_ttl, mut keys) = (BTreeMap::new(), Vec::new());
         // The ancestors of the present node that expire, and this node if it does.
-        let mut expiring: Vec<&Arc<Node>> = Vec::new();
+        let mut expiring: Vec<&Node> = Vec::new();
         for node in store.nodes_after(root) {
-            expiring.retain(|dir| dir.key.contains(&node.key));
-            expiring.extend(node.deadline.map(|_| node));
-            let lease = match expiring.iter().filter_map(|node| node.deadline).min() {
+            expiring.retain(|dir| dir.path().contains(&node.path()));
+            expiring.extend(node.deadline().map(|_| node));
+            let lease = match expiring.iter().filter_map(|node| node.deadline()).min() {
                 _ if !node.is_pair() => continue,
                 Some(deadline) if node.lease() == 0 => {
                     *by_ttl.entry(seconds(deadline)).or_insert_with(|| free_ids.next().unwrap_or_default())
@@ -154,17 +154,18 @@ impl Snapshot {
         let revision = self.store.revision();
         let puts = plan.keys.iter().map(|(node, lease)| {
             let pair = KeyValue {
-                key: node.key.to_bytes(),
+                key: node.to_key().to_bytes(),
                 create_revision: node.create_revision().cast_unsigned(),
                 mod_revision: node.mod_revision().cast_unsigned(),
                 version: node.version().cast_unsigned(),
-                value: node.value.clone().unwrap_or_default(),
+                value: node.to_value(),
                 lease: *lease,
             };
             (node.mod_revision(), pair)
         });
         let changed = self.store.revisions().get(revision).into_iter().flat_map(|last| last.all_events());
-        let deleted = changed.filter(|event| event.after.is_none()).map(|event| event.node().key.to_bytes());
+        let deleted =
+            changed.filter(|event| event.after.is_none()).map(|event| event.node().to_key().to_bytes());
         let mut deleted: Vec<_> = deleted.filter(|key| self.store.pair(key).is_none()).collect();
         if deleted.is_empty() && plan.keys.last().map_or(1, |(node, _)| node.mod_revision()) < revision {
             // After a restore, no change has this revision. No v3 client can have used this key.

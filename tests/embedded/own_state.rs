@@ -15,7 +15,7 @@ async fn read_local(handle: &Handle, key: &str) -> (u64, String) {
     let view = read.await.expect("the read must not block").unwrap();
     assert_eq!(view.store.index(), view.summary.index);
     let node = view.store.get(&Key::parse(key.as_bytes())).unwrap();
-    (view.summary.index, String::from_utf8(node.value.as_ref().unwrap().to_vec()).unwrap())
+    (view.summary.index, String::from_utf8(node.value().unwrap().to_vec()).unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]

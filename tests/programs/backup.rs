@@ -37,7 +37,7 @@ async fn restore(file: &str, config: &Config, members: &[Config]) -> Result<Stri
 
 async fn value(handle: &Handle, key: &str) -> Option<Vec<u8>> {
     let node = handle.get(key).await.ok()?;
-    node.value.as_ref().map(|value| value.to_vec())
+    node.value().map(<[u8]>::to_vec)
 }
 
 /// Sets `/pair/a` and then `/pair/b` to the same number, again and again.

@@ -186,15 +186,16 @@ impl Clients {
                 invariants.linearizable.written(observed, event.index);
                 invariants.history.answered(&event);
                 assert!(
-                    key.contains(&event.node.key) || key == event.node.key,
+                    key.contains(&event.node.to_key()) || key == event.node.to_key(),
                     "the answer to a write of {key:?} is {event:?}"
                 );
                 assert_eq!(
-                    event.node.value.as_ref(),
-                    Some(&value),
+                    event.node.value(),
+                    Some(&value[..]),
                     "the answer contains the event of another write"
                 );
-                let before = event.prev_node.as_ref().and_then(|node| node.value.clone());
+                let before =
+                    event.prev_node.as_ref().and_then(|node| node.value().map(Bytes::copy_from_slice));
                 assert!(
                     compared.is_none() || compared == before,
                     "compared with {compared:?}, but replaced {before:?}"
@@ -347,9 +348,9 @@ impl Client {
             let key = key(&format!("/shared/{number}"));
             invariants.history.read(store, &key);
             if let Ok(node) = store.get(&key)
-                && node.modified % SHARED_KEYS == number
+                && node.modified() % SHARED_KEYS == number
             {
-                self.seen = node.value.clone().map(|value| (key, value));
+                self.seen = node.value().map(Bytes::copy_from_slice).map(|value| (key, value));
             }
         }
         if let Some(key) = &self.ttl_key {

@@ -105,7 +105,11 @@ impl ClientV3 {
         }
         for key in (0..self.seen.len()).map(shared_key) {
             let v2 = invariants.history.value_at(&Key::parse(&key), store.index());
-            assert_eq!(store.pair(&key).and_then(|node| node.value.clone()), v2, "the two APIs differ");
+            assert_eq!(
+                store.pair(&key).and_then(|node| node.value().map(Bytes::copy_from_slice)),
+                v2,
+                "the two APIs differ"
+            );
         }
     }
 

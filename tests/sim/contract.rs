@@ -355,7 +355,12 @@ fn matches(reference: &Reference, found: &Recovered) -> bool {
         entries.iter().filter(|entry| entry.index > at.index).cloned().collect()
     };
     let commit_matches = found.hard_state.commit == reference.hard_state.commit.max(at.index);
-    let text = found.state.store.get(&Key::parse(b"/at")).ok().and_then(|node| node.value.clone());
+    let text = found
+        .state
+        .store
+        .get(&Key::parse(b"/at"))
+        .ok()
+        .and_then(|node| node.value().map(bytes::Bytes::copy_from_slice));
     found.state.applied == at
         && text.is_some_and(|text| *text == *at.to_string().as_bytes())
         && reaches_checkpoint(found.base, &found.entries)

@@ -127,7 +127,7 @@ impl Cluster {
         for (at, other) in running.iter().copied().zip(running.iter().cycle().skip(1)) {
             let key = format!("/check/{other}");
             let found = self.handle(at).get(&key).await.unwrap();
-            assert_eq!(found.value.as_deref(), Some(after.as_bytes()), "{key} on member {at}");
+            assert_eq!(found.value(), Some(after.as_bytes()), "{key} on member {at}");
         }
     }
 
@@ -137,8 +137,8 @@ impl Cluster {
         let mut values = Vec::new();
         for at in 0..self.members.len() {
             let found = self.handle(at).get(key).await.ok();
-            let value = found.and_then(|node| node.value);
-            values.push(value.map(|value| String::from_utf8_lossy(&value).into_owned()));
+            let value = found.as_ref().and_then(|node| node.value());
+            values.push(value.map(|value| String::from_utf8_lossy(value).into_owned()));
         }
         values
     }

@@ -188,7 +188,7 @@ async fn status(app: &App, parameters: &Parameters) -> Response {
             status["observedSeconds"] = observed.map_or(0, |(_, period)| period.as_secs()).into();
         }
         let since = app.member.clock().cluster.0.saturating_sub(seconds.saturating_mul(1000));
-        let show = |event: &Event| json!({ "index": event.index, "action": event.action.name(), "key": event.node.key.to_string() });
+        let show = |event: &Event| json!({ "index": event.index, "action": event.action.name(), "key": event.node.path().to_string() });
         let recent = view.store.history().iter_from(0).filter(|event| event.time.0 >= since);
         status["events"] = recent.map(|event| show(event)).collect();
         status["forwarded"] = app.forwarder.recent_writes(Duration::from_secs(seconds)).into();

@@ -62,7 +62,7 @@ pub(super) async fn check_write(app: &App, command: Command) -> Result<Command, 
         Command::Update { key, value, ttl, refresh: false } if is_registration(&key) => {
             let view = app.member.read(Consistency::Linearizable).await?;
             let found = view.store.get(&key).map_err(BackendError::Store)?;
-            if !found.value.as_ref().is_some_and(|found| is_same_machine(found, &value)) {
+            if !found.value().is_some_and(|found| is_same_machine(found, &value)) {
                 return Err(UNCHANGEABLE);
             }
             return Ok(Command::Update { key, value, ttl: renewed_ttl(&found, ttl), refresh: false });
@@ -72,7 +72,8 @@ pub(super) async fn check_write(app: &App, command: Command) -> Result<Command, 
         {
             let view = app.member.read(Consistency::Linearizable).await?;
             let size = view.store.get(&key.child(b"_config").child(b"size"));
-            let is_probe = size.is_ok_and(|size| size.value.as_ref().is_some_and(|size| size == PROBE_SIZE));
+            let is_probe =
+                size.is_ok_and(|size| size.value().is_some_and(|size| size == PROBE_SIZE.as_bytes()));
             let is_unused = view.store.children(key).count() == 1;
             return if is_probe && is_unused { Ok(command) } else { Err(UNCHANGEABLE) };
         }
@@ -110,8 +111,8 @@ fn is_registration(key: &Key) -> bool {
 
 /// Returns whether two registrations are equal, or differ only in the URLs. Their form is
 /// `name=URL,name=URL`.
-fn is_same_machine(one: &Bytes, other: &Bytes) -> bool {
-    let name = |registration: &Bytes| match &parse_members(&String::from_utf8_lossy(registration)).ok()?[..] {
+fn is_same_machine(one: &[u8], other: &[u8]) -> bool {
+    let name = |registration: &[u8]| match &parse_members(&String::from_utf8_lossy(registration)).ok()?[..] {
         [(name, _)] => Some(name.clone()),
         _ => None,
     };
@@ -156,15 +157,15 @@ struct Registration {
 async fn register(app: &App, token: &Key, registration: Registration) -> Result<Command, BackendError> {
     let Registration { key, value, ttl, can_renew } = registration;
     let view = app.member.read(Consistency::Linearizable).await?;
-    if view.store.get(token).is_ok_and(|token| token.deadline.is_some()) {
+    if view.store.get(token).is_ok_and(|token| token.expires()) {
         // With `refresh`, watchers do not get this event. etcd would take it for a registration.
         let keep = Command::Update { key: token.clone(), value: Bytes::new(), ttl: None, refresh: true };
         app.member.write(keep).await?;
     }
-    let found = view.store.get(&key).ok().filter(|found| can_renew && found.value.as_ref() == Some(&value));
+    let found = view.store.get(&key).ok().filter(|found| can_renew && found.value() == Some(&value));
     Ok(match found {
         Some(found) => {
-            let compare = Compare { prev_value: Bytes::new(), prev_index: found.modified };
+            let compare = Compare { prev_value: Bytes::new(), prev_index: found.modified() };
             let ttl = renewed_ttl(&found, ttl);
             Command::CompareAndSwap { key, compare, value, ttl, refresh: true }
         }
@@ -174,7 +175,7 @@ async fn register(app: &App, token: &Key, registration: Registration) -> Result<
 
 /// Returns the TTL of a registration after a renewal. One without a TTL never expires.
 fn renewed_ttl(found: &Node, ttl: Option<u64>) -> Option<u64> {
-    found.deadline.and(ttl).map(at_least_a_day)
+    found.deadline().and(ttl).map(at_least_a_day)
 }
 
 fn at_least_a_day(ttl: u64) -> u64 {

@@ -242,7 +242,7 @@ pub(crate) async fn is_unchanged(view: &View, dir: &Key, since: u64) -> bool {
     while from <= last {
         let until = last.min(from + SCAN_EVENTS);
         let mut events = view.store.history().iter_from(from).take_while(|event| event.index <= until);
-        if events.any(|event| dir.contains(&event.node.key) || event.node.key.contains(dir)) {
+        if events.any(|event| dir.contains(&event.node.path()) || event.node.path().contains(dir)) {
             return false;
         }
         from = until + 1;

@@ -51,7 +51,7 @@ pub(super) fn needed_for(
 ) -> Result<Vec<auth::KeyRange>, Error> {
     let (mut needed, mut unchecked) = (Vec::new(), Some(&[][..]));
     while let Some(node) = unchecked.and_then(|start| store.lease_keys_from(lease, start).next()) {
-        let key = node.key.as_bytes();
+        let key = node.key();
         let right = rights[..rights.partition_point(|right| *right.start <= *key)].last();
         let right = right.filter(|right| right.contains(key)).ok_or(Error::PermissionDenied)?;
         unchecked = right.end.as_deref();

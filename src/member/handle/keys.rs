@@ -112,7 +112,7 @@ impl Handle {
     /// Reads a key. The read is linearizable: it sees every write that was acknowledged before.
     pub async fn get(&self, key: &str) -> Result<Node, BackendError> {
         let view = self.read(Consistency::Linearizable).await?;
-        Ok(Node::clone(&*view.store.get(&Key::parse(key.as_bytes()))?))
+        Ok(view.store.get(&Key::parse(key.as_bytes()))?)
     }
 
     /// Like [`Self::read`], but fails while the v3 API is off.

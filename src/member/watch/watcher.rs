@@ -151,7 +151,7 @@ impl Watch {
     /// As in etcd, a watch returns events of hidden keys only if they are older than the watch.
     fn matches(&self, event: &Event) -> bool {
         let past = event.index <= self.registered_index;
-        event.matches(&self.key, self.recursive) && (past || !event.node.key.hidden_below(&self.key))
+        event.matches(&self.key, self.recursive) && (past || !event.node.path().hidden_below(&self.key))
     }
 
     fn found(&mut self, event: Arc<WatchEvent>) -> WatchItem {

@@ -86,7 +86,7 @@ impl RaisedAlarm {
         if store.node(&DIRECTORY).is_none() {
             return Vec::new();
         }
-        store.children(&DIRECTORY).filter_map(|node| Self::of(&node.key)).collect()
+        store.children(&DIRECTORY).filter_map(|node| Self::of(&node.to_key())).collect()
     }
 
     /// Whether a key is reserved for alarms. Clients must not write it.

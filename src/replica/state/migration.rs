@@ -18,7 +18,7 @@ use crate::proto::command::migration_step::Step;
 use crate::proto::command::{Import, ImportedEvent, ImportedNode, MigrationSource, MigrationStep};
 use crate::proto::state::{Migration, MigrationPhase};
 use crate::store::v3::Fields;
-use crate::store::{Action, ClusterTime, ErrorCode, Key, Node, Outcome, Store, StoreError};
+use crate::store::{Action, ClusterTime, ErrorCode, Key, Node, Outcome, Parts, Store, StoreError};
 use std::fmt;
 use std::sync::Arc;
 
@@ -162,21 +162,21 @@ impl State {
     fn import_event(&mut self, event: &ImportedEvent) -> Option<Outcome> {
         let action = ACTIONS.into_iter().find(|action| action.name() == event.action)?;
         let prev_node = event.prev_node.as_ref().map(node_from);
-        self.store.import_event(self.time, action, node_from(event.node.as_ref()?), prev_node)
+        self.store.import_event(self.time, action, &node_from(event.node.as_ref()?), prev_node.as_ref())
     }
 }
 
 /// The deadline of an imported node is its TTL, see `store::import`.
 fn node_from(node: &ImportedNode) -> Node {
-    Node {
-        key: Key::parse(&node.key),
-        value: (!node.directory).then(|| node.value.clone()),
+    Node::new(Parts {
+        key: Key::parse(&node.key).as_bytes(),
+        value: (!node.directory).then_some(&node.value),
         dir: node.directory,
         deadline: node.ttl_plus_one.checked_sub(1).map(ClusterTime),
         created: node.created_index,
         modified: node.modified_index.min(INDEX_MAX),
         v3: Fields::default(),
-    }
+    })
 }
 
 #[cfg(test)]
@@ -230,7 +230,7 @@ mod tests {
         let import = Import { copier: 5, first_event: 40, events, index: 50, ..Import::default() };
         let results = step(&mut state, Step::Import(import.clone()));
         assert_eq!((results.changes.events.len(), results.changes.cleared), (3, true));
-        assert_eq!(results.changes.events[0].event.node.deadline, Some(ClusterTime(1500)), "for watchers");
+        assert_eq!(results.changes.events[0].event.node.deadline(), Some(ClusterTime(1500)), "for watchers");
         let history = state.store.history();
         assert_eq!((state.store.index(), history.first_index(), history.len()), (50, 40, 3));
         assert_eq!(state.next_deadline(), None);
@@ -259,8 +259,8 @@ mod tests {
         step(&mut state, Step::Finish(finish(5)));
         assert!(!state.is_migrating());
         let kept = state.store.get(&Key::parse(b"/a/b")).unwrap();
-        assert_eq!((kept.created, kept.modified, kept.deadline), (42, 49, Some(ClusterTime(9300))));
-        assert_eq!(state.next_deadline(), kept.deadline);
+        assert_eq!((kept.created(), kept.modified(), kept.deadline()), (42, 49, Some(ClusterTime(9300))));
+        assert_eq!(state.next_deadline(), kept.deadline());
         assert_eq!(state.store.node_count(), 2);
     }
 
@@ -277,7 +277,7 @@ mod tests {
             ..MigrationFinish::default()
         };
         assert!(step(&mut state, Step::Finish(finish)).changes.cleared);
-        let deadline = |key: &[u8]| state.store.get(&Key::parse(key)).unwrap().deadline;
+        let deadline = |key: &[u8]| state.store.get(&Key::parse(key)).unwrap().deadline();
         assert_eq!(deadline(b"/refreshed"), Some(ClusterTime(61_000)));
         assert_eq!(deadline(b"/long"), Some(ClusterTime(91_000)));
         assert_eq!(state.store.index(), 1999);

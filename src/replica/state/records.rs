@@ -10,11 +10,10 @@ use crate::replica::log::position::LogPosition;
 use crate::replica::state::State;
 use crate::replica::state::auth;
 use crate::replica::state::members::MemberInfo;
-use crate::replica::state::node_record::{PAGE_BYTES, node_from, node_record};
+use crate::replica::state::node_record::{PAGE_BYTES, node_from, node_record, with_value_of};
 use crate::replica::state::records_v3;
 use crate::replica::state::sessions::Sessions;
-use crate::store::{Action, ClusterTime, Event, HistoryLimits, Key, Node, Store, StoreBuilder};
-use bytes::Bytes;
+use crate::store::{Action, ClusterTime, Event, HistoryLimits, Key, Node, Parts, Store, StoreBuilder};
 use raft::eraftpb::ConfState;
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -37,7 +36,7 @@ fn tree_pages(store: Store) -> impl Iterator<Item = Record> + Send {
                 next_key = page.nodes.last().map(|last| Key::parse(&last.key));
                 break;
             }
-            bytes += node.key.as_bytes().len() + node.value.as_ref().map_or(0, Bytes::len) + 32;
+            bytes += node.key().len() + node.value_len() + 32;
             page.nodes.push(node_record(node, true));
         }
         (!page.nodes.is_empty()).then_some(Record { body: Some(Body::Page(page)) })
@@ -106,7 +105,7 @@ impl State {
             match &record?.borrow().body {
                 Some(Body::Page(page)) => {
                     for node in &page.nodes {
-                        store.add_node(&node_from(node))?;
+                        store.add_node(node_from(node))?;
                     }
                 }
                 Some(Body::History(page)) => {
@@ -233,18 +232,18 @@ const ACTIONS: [(Action, state::Action); 7] = [
 
 /// Converts an event to a record. Omits values that are stored elsewhere, see `state.proto`.
 fn event_record(event: &Event, store: &Store) -> state::Event {
-    let has_value = |node: &Node| node.value.as_ref().is_some_and(|value| !value.is_empty());
-    let same = |one: &Arc<Node>, other: &Arc<Node>| {
-        Arc::ptr_eq(one, other) || (one.key == other.key && one.value == other.value)
+    let has_value = |node: &Node| node.value().is_some_and(|value| !value.is_empty());
+    let same = |one: &Node, other: &Node| {
+        one.is(other) || (one.key() == other.key() && one.value() == other.value())
     };
-    let before = |prev: &Node| store.history().get(prev.modified).map(|before| &before.node);
+    let before = |prev: &Node| store.history().get(prev.modified()).map(|before| &before.node);
     let prev_value_omitted = event
         .prev_node
         .as_ref()
         .is_some_and(|prev| has_value(prev) && before(prev).is_some_and(|before| same(before, prev)));
     let prev_node = event.prev_node.as_ref().map(|prev| node_record(prev, !prev_value_omitted));
     let node = &event.node;
-    let current = || store.node(&node.key).filter(|current| current.modified == event.index);
+    let current = || store.node(&node.to_key()).filter(|current| current.modified() == event.index);
     let value_omitted = has_value(node) && current().is_some_and(|current| same(current, node));
     let node = node_record(node, !value_omitted);
     let action = ACTIONS.iter().find(|(ours, _)| *ours == event.action).map(|(_, theirs)| *theirs);
@@ -273,25 +272,22 @@ fn event_from(
         .ok_or_else(|| format!("event {} has an unknown action", record.index))?;
     let node = record.node.as_ref().ok_or_else(|| format!("event {} has no node", record.index))?;
     let mut node = node_from(node);
-    let current = store.node(&node.key).filter(|current| current.modified == record.index);
+    let current = store.node(node.key()).filter(|current| current.modified() == record.index);
     if record.value_omitted {
         let current = current.ok_or_else(|| format!("event {} lacks its value", record.index))?;
-        node.value.clone_from(&current.value);
+        node = with_value_of(&node, current);
     }
     if action.removes() {
-        node.value = None;
+        node = node.derive(Parts { value: None, ..node.parts() });
     }
-    let node = current.filter(|current| ***current == node).map_or_else(|| Arc::new(node), Arc::clone);
+    let node = current.filter(|current| **current == node).cloned().unwrap_or(node);
     let mut prev_node = record.prev_node.as_ref().map(node_from);
-    let mut shared = None;
     if let (Some(prev), true) = (&mut prev_node, record.prev_value_omitted) {
-        let position = before.binary_search_by_key(&prev.modified, |event| event.index).ok();
-        let set_by = position.and_then(|at| before.get(at)).filter(|event| event.node.key == prev.key);
+        let position = before.binary_search_by_key(&prev.modified(), |event| event.index).ok();
+        let set_by = position.and_then(|at| before.get(at)).filter(|event| event.node.key() == prev.key());
         let set_by = set_by.ok_or_else(|| format!("event {} lacks the previous value", record.index))?;
-        prev.value.clone_from(&set_by.node.value);
-        shared = Some(&set_by.node).filter(|node| ***node == *prev);
+        *prev = with_value_of(prev, &set_by.node);
     }
-    let prev_node = shared.map(Arc::clone).or_else(|| prev_node.map(Arc::new));
     Ok(Event {
         index: record.index,
         action,
@@ -306,6 +302,7 @@ fn event_from(
 mod tests {
     use super::*;
     use crate::store::{Command, Compare};
+    use bytes::Bytes;
 
     const LIMITS: HistoryLimits = HistoryLimits { events: 50, bytes: 1 << 20, v3_bytes: 1 << 20 };
 
@@ -353,8 +350,7 @@ mod tests {
         for state in [state(few), state(many), state(near), gaps] {
             let records: Vec<_> = state.clone().into_records().collect();
             let bytes: usize = records.iter().map(prost::Message::encoded_len).sum();
-            let values: usize =
-                history(&state).iter().filter_map(|e| e.node.value.as_ref()).map(Bytes::len).sum();
+            let values: usize = history(&state).iter().map(|e| e.node.value_len()).sum();
             // The value of a key is stored in the pages, and an earlier value in the event that set
             // it.
             assert!(bytes < values.max(1) + LARGE.len() + 200 * 50, "{bytes} for {values}");

@@ -1,6 +1,6 @@
 //! The records for leases, flat keys and the history of revisions. There are none while v3 is off.
 
-use super::node_record::{PAGE_BYTES, node_from, node_record};
+use super::node_record::{PAGE_BYTES, node_from, node_record, with_value_of};
 use crate::proto::state::record::Body;
 use crate::proto::state::{self, Changes, KeyChange, Leases, Page, Record, V3};
 use crate::store::v3::{Counters, Lease};
@@ -63,7 +63,7 @@ pub(super) fn changes(store: Store) -> impl Iterator<Item = Record> + Send {
     let events = numbers.map_while(move |number| history.get(number).cloned()).flat_map(|revision| {
         let events = revision.all_events().rev();
         let nodes =
-            events.map(|event| (Arc::clone(event.before.unwrap_or(event.node())), event.before.is_none()));
+            events.map(|event| (event.before.unwrap_or(event.node()).clone(), event.before.is_none()));
         let at = (revision.number, revision.time);
         nodes.collect::<Vec<_>>().into_iter().map(move |(node, created)| (at, node, created))
     });
@@ -79,10 +79,10 @@ fn change_record(
     created: bool,
     store: &Store,
 ) -> KeyChange {
-    let has_value = |event: &Arc<Event>| event.node.key == node.key && event.node.value == node.value;
-    let value_omitted = !created && store.history().get(node.modified).is_some_and(has_value);
+    let has_value = |event: &Arc<Event>| event.node.key() == node.key() && event.node.value() == node.value();
+    let value_omitted = !created && store.history().get(node.modified()).is_some_and(has_value);
     let before = if created {
-        state::Node { key: Bytes::copy_from_slice(node.key.as_bytes()), ..state::Node::default() }
+        state::Node { key: Bytes::copy_from_slice(node.key()), ..state::Node::default() }
     } else {
         node_record(node, !value_omitted)
     };
@@ -101,9 +101,9 @@ pub(super) fn add_changes(
         let before = match change {
             KeyChange { created: true, .. } => None,
             KeyChange { value_omitted: true, .. } => {
-                Some(with_value(node_from(record), events).ok_or_else(incomplete)?)
+                Some(with_value(&node_from(record), events).ok_or_else(incomplete)?)
             }
-            _ => Some(Arc::new(node_from(record))),
+            _ => Some(node_from(record)),
         };
         store.add_change((change.revision, ClusterTime(change.time_ms)), &record.key, before)?;
     }
@@ -111,8 +111,7 @@ pub(super) fn add_changes(
 }
 
 /// Completes a node with the value of the event that wrote it, and shares their memory.
-fn with_value(node: Node, events: &[Arc<Event>]) -> Option<Arc<Node>> {
-    let written = &events[events.binary_search_by_key(&node.modified, |event| event.index).ok()?].node;
-    let node = Node { value: Some(written.value.clone()?), ..node };
-    Some(if node == **written { Arc::clone(written) } else { Arc::new(node) })
+fn with_value(node: &Node, events: &[Arc<Event>]) -> Option<Node> {
+    let written = &events[events.binary_search_by_key(&node.modified(), |event| event.index).ok()?].node;
+    written.value().map(|_| with_value_of(node, written))
 }

@@ -218,7 +218,7 @@ fn a_follower_with_a_full_disk_applies_entries_but_does_not_acknowledge_them_or_
         assert!(net.write(leader, value));
     }
     let key = Key::parse(b"/k");
-    assert_eq!(net.members[&full].state().store.get(&key).unwrap().value.as_deref(), Some(&b"3"[..]));
+    assert_eq!(net.members[&full].state().store.get(&key).unwrap().value(), Some(&b"3"[..]));
     assert_eq!(net.members[&leader].progress()[&full], durable, "no new entry was acknowledged");
     // Without the leader, the two others are a quorum, but the disk of one of them lacks the
     // writes.

@@ -73,7 +73,7 @@ fn expect_acknowledged_write(net: &mut Net, restored: u64, lags: u64) {
     assert!(!net.members[&restored].rollback.lost_entries, "it has caught up");
     for id in 1..=3 {
         let found = net.members[&id].state().store.get(&Key::parse(b"/k")).unwrap();
-        assert_eq!(found.value.as_deref(), Some(&b"acknowledged"[..]), "on member {id}");
+        assert_eq!(found.value(), Some(&b"acknowledged"[..]), "on member {id}");
     }
 }
 
@@ -247,7 +247,7 @@ fn a_cluster_in_which_all_disks_were_restored_continues_from_the_newest_copy() {
     net.run(150);
     for id in 1..=3 {
         let found = net.members[&id].state().store.get(&Key::parse(b"/k")).unwrap();
-        assert_eq!(found.value.as_deref(), Some(&b"third"[..]), "on member {id}");
+        assert_eq!(found.value(), Some(&b"third"[..]), "on member {id}");
     }
     assert!(net.write(1, "new"));
 }

@@ -2,9 +2,8 @@
 
 use super::order::Order;
 use super::page::{Branch, Page};
-use crate::store::event::Node;
+use crate::store::node::Node;
 use std::ops::Bound;
-use std::sync::Arc;
 
 /// Iterates over nodes in ascending order.
 #[derive(Debug)]
@@ -13,7 +12,7 @@ pub(in crate::store) struct Iter<'a, O: Order> {
     /// leaf.
     path: Vec<(&'a Branch<O>, usize)>,
     /// The remaining nodes of the current leaf.
-    leaf: std::slice::Iter<'a, Arc<Node>>,
+    leaf: std::slice::Iter<'a, Node>,
 }
 
 impl<'a, O: Order> Iter<'a, O> {
@@ -24,7 +23,7 @@ impl<'a, O: Order> Iter<'a, O> {
     }
 
     /// Some of the next nodes, which need no search.
-    pub(in crate::store) fn rest_of_leaf(&self) -> &'a [Arc<Node>] {
+    pub(in crate::store) fn rest_of_leaf(&self) -> &'a [Node] {
         self.leaf.as_slice()
     }
 
@@ -55,7 +54,7 @@ impl<'a, O: Order> Iter<'a, O> {
 }
 
 impl<'a, O: Order> Iterator for Iter<'a, O> {
-    type Item = &'a Arc<Node>;
+    type Item = &'a Node;
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {

@@ -1,6 +1,6 @@
 //! Sort orders of nodes.
 
-use crate::store::event::Node;
+use crate::store::node::Node;
 use std::cmp::Ordering;
 use std::fmt::Debug;
 

@@ -3,7 +3,7 @@
 use super::abbreviated_keys::{AbbreviatedKeys, SLOTS};
 use super::order::Order;
 use super::totals::Totals;
-use crate::store::event::Node;
+use crate::store::node::Node;
 use arrayvec::ArrayVec;
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(super) enum Page<O: Order> {
 pub(super) struct Leaf<O> {
     /// The abbreviated keys of `nodes`.
     keys: AbbreviatedKeys,
-    pub(super) nodes: ArrayVec<Arc<Node>, SLOTS>,
+    pub(super) nodes: ArrayVec<Node, SLOTS>,
     counted: usize,
     totals: Totals,
     order: PhantomData<fn() -> O>,
@@ -52,7 +52,7 @@ impl<O: Order> Default for Leaf<O> {
 }
 
 impl<O: Order> Leaf<O> {
-    pub(super) fn new(nodes: ArrayVec<Arc<Node>, SLOTS>) -> Self {
+    pub(super) fn new(nodes: ArrayVec<Node, SLOTS>) -> Self {
         let keys = AbbreviatedKeys::new::<O>(nodes.len(), |slot| O::key(&nodes[slot]));
         let counted = nodes.iter().filter(|node| O::counts(node)).count();
         Self { keys, totals: Totals::of_all(&nodes), nodes, counted, order: PhantomData }
@@ -63,7 +63,7 @@ impl<O: Order> Leaf<O> {
         self.keys.find::<O>(key, |slot| O::key(&self.nodes[slot]))
     }
 
-    fn replace(&mut self, slot: usize, node: Arc<Node>) -> Arc<Node> {
+    fn replace(&mut self, slot: usize, node: Node) -> Node {
         let old = &mut self.nodes[slot];
         if O::may_count_differently(old, &node) {
             self.counted = self.counted + usize::from(O::counts(&node)) - usize::from(O::counts(old));
@@ -73,7 +73,7 @@ impl<O: Order> Leaf<O> {
         std::mem::replace(old, node)
     }
 
-    fn insert(&mut self, slot: usize, node: Arc<Node>) {
+    fn insert(&mut self, slot: usize, node: Node) {
         self.counted += usize::from(O::counts(&node));
         self.totals += Totals::of(&node);
         self.nodes.insert(slot, node);
@@ -81,7 +81,7 @@ impl<O: Order> Leaf<O> {
     }
 
     /// Inserts a node. Splits the page first if it is full.
-    fn insert_or_split(&mut self, slot: usize, node: Arc<Node>) -> Split<O> {
+    fn insert_or_split(&mut self, slot: usize, node: Node) -> Split<O> {
         if !self.nodes.is_full() {
             self.insert(slot, node);
             return None;
@@ -199,7 +199,7 @@ impl<O: Order> Page<O> {
     }
 
     /// Inserts a node. Returns the replaced node, and the new sibling if this page was split.
-    pub(super) fn insert(&mut self, node: Arc<Node>) -> (Option<Arc<Node>>, Split<O>) {
+    pub(super) fn insert(&mut self, node: Node) -> (Option<Node>, Split<O>) {
         match self {
             Self::Leaf(leaf) => {
                 let leaf = Arc::make_mut(leaf);
@@ -223,7 +223,7 @@ impl<O: Order> Page<O> {
     }
 
     /// Removes a node and returns it. Panics if there is no node with this key.
-    pub(super) fn remove(&mut self, key: O::Key<'_>) -> Arc<Node> {
+    pub(super) fn remove(&mut self, key: O::Key<'_>) -> Node {
         match self {
             Self::Leaf(leaf) => {
                 let leaf = Arc::make_mut(leaf);

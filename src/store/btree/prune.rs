@@ -9,7 +9,7 @@ use super::iter::Iter;
 use super::order::Order;
 use super::page::{Branch, Leaf, Page};
 use super::totals::Totals;
-use crate::store::event::Node;
+use crate::store::node::Node;
 use arrayvec::ArrayVec;
 use std::fmt::Debug;
 use std::ops::Bound;
@@ -22,14 +22,14 @@ pub(in crate::store) type Span<K> = (Option<K>, Option<K>);
 pub(in crate::store) type Run = Arc<dyn Nodes>;
 
 pub(in crate::store) trait Nodes: Debug + Send + Sync {
-    fn nodes(&self) -> Box<dyn Iterator<Item = &Arc<Node>> + '_>;
+    fn nodes(&self) -> Box<dyn Iterator<Item = &Node> + '_>;
     fn totals(&self) -> Totals;
     /// Appends the nodes that are no directories.
-    fn add_pairs_to(&self, pairs: &mut Vec<Arc<Node>>);
+    fn add_pairs_to(&self, pairs: &mut Vec<Node>);
 }
 
 impl<O: Order> Nodes for Page<O> {
-    fn nodes(&self) -> Box<dyn Iterator<Item = &Arc<Node>> + '_> {
+    fn nodes(&self) -> Box<dyn Iterator<Item = &Node> + '_> {
         Box::new(Iter::new(self, Bound::Unbounded))
     }
 
@@ -37,18 +37,20 @@ impl<O: Order> Nodes for Page<O> {
         Self::totals(self)
     }
 
-    fn add_pairs_to(&self, pairs: &mut Vec<Arc<Node>>) {
+    fn add_pairs_to(&self, pairs: &mut Vec<Node>) {
         let count = self.totals().files + self.totals().flat;
         match self {
             _ if count == 0 => {}
-            Self::Leaf(leaf) => pairs.extend(leaf.nodes.iter().filter(|node| !node.dir).take(count).cloned()),
+            Self::Leaf(leaf) => {
+                pairs.extend(leaf.nodes.iter().filter(|node| !node.is_dir()).take(count).cloned());
+            }
             Self::Branch(branch) => branch.children.iter().for_each(|child| child.add_pairs_to(pairs)),
         }
     }
 }
 
-impl Nodes for Vec<Arc<Node>> {
-    fn nodes(&self) -> Box<dyn Iterator<Item = &Arc<Node>> + '_> {
+impl Nodes for Vec<Node> {
+    fn nodes(&self) -> Box<dyn Iterator<Item = &Node> + '_> {
         Box::new(self.iter())
     }
 
@@ -56,8 +58,8 @@ impl Nodes for Vec<Arc<Node>> {
         Totals::of_all(self)
     }
 
-    fn add_pairs_to(&self, pairs: &mut Vec<Arc<Node>>) {
-        pairs.extend(self.iter().filter(|node| !node.dir).cloned());
+    fn add_pairs_to(&self, pairs: &mut Vec<Node>) {
+        pairs.extend(self.iter().filter(|node| !node.is_dir()).cloned());
     }
 }
 
@@ -66,7 +68,7 @@ pub(in crate::store) trait Select<'a> {
     fn node(&mut self, node: &'a Node) -> bool;
 
     /// A shortcut that chooses all nodes of a leaf. After `false`, [`Self::node`] gets each of them.
-    fn leaf(&mut self, _: &'a [Arc<Node>], _: Totals) -> bool {
+    fn leaf(&mut self, _: &'a [Node], _: Totals) -> bool {
         false
     }
 }
@@ -130,7 +132,7 @@ impl<O: Order> Leaf<O> {
                 .iter()
                 .zip(selected)
                 .filter(move |(_, is)| **is == wanted)
-                .map(|(node, _)| Arc::clone(node))
+                .map(|(node, _)| node.clone())
         };
         if selected.contains(&false) {
             runs.push(Arc::new(part(true).collect::<Vec<_>>()));

@@ -3,7 +3,7 @@
 use super::abbreviated_keys::SLOTS;
 use super::order::Order;
 use super::page::{Branch, Leaf, Page};
-use crate::store::event::Node;
+use crate::store::node::Node;
 use std::sync::Arc;
 use std::vec::IntoIter;
 
@@ -13,7 +13,7 @@ pub(super) type Siblings<O> = Vec<(<O as Order>::Separator, Page<O>)>;
 impl<O: Order> Page<O> {
     /// Inserts the first of `nodes`, and those after it that belong into the same place of a leaf.
     /// They must be new and in ascending order. `end` is the separator after this page.
-    pub(super) fn splice(&mut self, nodes: &mut IntoIter<Arc<Node>>, end: Option<O::Key<'_>>) -> Siblings<O> {
+    pub(super) fn splice(&mut self, nodes: &mut IntoIter<Node>, end: Option<O::Key<'_>>) -> Siblings<O> {
         match self {
             Self::Leaf(leaf) => Arc::make_mut(leaf).splice(nodes, end),
             Self::Branch(branch) => {
@@ -35,9 +35,9 @@ impl<O: Order> Page<O> {
 }
 
 impl<O: Order> Leaf<O> {
-    fn splice(&mut self, nodes: &mut IntoIter<Arc<Node>>, end: Option<O::Key<'_>>) -> Siblings<O> {
+    fn splice(&mut self, nodes: &mut IntoIter<Node>, end: Option<O::Key<'_>>) -> Siblings<O> {
         let slot = self.find(O::key(&nodes.as_slice()[0])).expect_err("the node is new");
-        let is_before = |node: &Arc<Node>| match self.nodes.get(slot) {
+        let is_before = |node: &Node| match self.nodes.get(slot) {
             Some(next) => O::compare(O::key(node), O::key(next)).0.is_lt(),
             None => end.is_none_or(|end| O::compare(O::key(node), end).0.is_lt()),
         };
@@ -48,11 +48,11 @@ impl<O: Order> Leaf<O> {
         all.extend(self.nodes.drain(..));
         let (mut all, mut siblings) = (all.into_iter(), Vec::new());
         *self = Self::new(next_page(&mut all).collect());
-        let mut last = Arc::clone(&self.nodes[self.nodes.len() - 1]);
+        let mut last = self.nodes[self.nodes.len() - 1].clone();
         while all.len() > 0 {
             let leaf = Self::new(next_page(&mut all).collect());
             let separator = O::separator(O::key(&last), O::key(&leaf.nodes[0]));
-            last = Arc::clone(&leaf.nodes[leaf.nodes.len() - 1]);
+            last = leaf.nodes[leaf.nodes.len() - 1].clone();
             siblings.push((separator, Page::Leaf(Arc::new(leaf))));
         }
         siblings

@@ -1,14 +1,13 @@
 //! Compares the tree with a `BTreeMap`, while clones of older versions exist.
 
 use super::{Order, Tree};
-use crate::store::event::Node;
 use crate::store::key::{self, Key};
+use crate::store::node::{Node, Parts};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::sync::Arc;
 
 #[derive(Clone, Copy, Debug)]
 enum ByKey {}
@@ -18,7 +17,7 @@ impl Order for ByKey {
     type Separator = Vec<u8>;
 
     fn key(node: &Node) -> &[u8] {
-        node.key.as_bytes()
+        node.key()
     }
 
     fn separator_key(separator: &Vec<u8>) -> &[u8] {
@@ -44,27 +43,19 @@ impl Order for ByKey {
 
 type Model = BTreeMap<Key, u64>;
 
-fn node(key: &Key, modified: u64) -> Arc<Node> {
-    Arc::new(Node {
-        key: key.clone(),
-        value: None,
-        dir: true,
-        deadline: None,
-        created: 1,
-        modified,
-        v3: crate::store::v3::Fields::default(),
-    })
+fn node(key: &Key, modified: u64) -> Node {
+    Node::new(Parts { modified, ..Parts::directory(key.as_bytes(), 1) })
 }
 
-fn content<'a>(nodes: impl Iterator<Item = &'a Arc<Node>>) -> Vec<(Key, u64)> {
-    nodes.map(|node| (node.key.clone(), node.modified)).collect()
+fn content<'a>(nodes: impl Iterator<Item = &'a Node>) -> Vec<(Key, u64)> {
+    nodes.map(|node| (node.to_key(), node.modified())).collect()
 }
 
 fn check(tree: &Tree<ByKey>, model: &Model) {
     tree.check();
     assert_eq!(tree.len(), model.len());
     assert_eq!(content(tree.iter()), model.clone().into_iter().collect::<Vec<_>>());
-    assert_eq!(tree.first().map(|node| &node.key), model.keys().next());
+    assert_eq!(tree.first().map(Node::to_key), model.keys().next().cloned());
 }
 
 /// Keys like those of clients: sequential or scattered, deep, with long common prefixes, and keys
@@ -104,7 +95,7 @@ fn behaves_like_a_btree_map_and_leaves_older_versions_unchanged() {
                 _ => random_key(&mut rng, shapes[step as usize % 2]),
             };
             if rng.random_range(0..10) < removes {
-                let old = tree.remove(key.as_bytes()).map(|node| node.modified);
+                let old = tree.remove(key.as_bytes()).map(|node| node.modified());
                 assert_eq!(old, model.remove(&key), "seed {seed}, step {step}");
             } else if rng.random_ratio(1, 100) {
                 // Neighbours below `key`, and one node elsewhere.
@@ -115,16 +106,16 @@ fn behaves_like_a_btree_map_and_leaves_older_versions_unchanged() {
                 tree.splice(new.keys().map(|key| node(key, step)).collect());
                 model.extend(new);
             } else {
-                let old = tree.insert(node(&key, step)).map(|node| node.modified);
+                let old = tree.insert(node(&key, step)).map(|node| node.modified());
                 assert_eq!(old, model.insert(key.clone(), step), "seed {seed}, step {step}");
             }
             let wanted = random_key(&mut rng, shapes[step as usize % 2]);
-            let found = tree.get(wanted.as_bytes()).map(|node| node.modified);
+            let found = tree.get(wanted.as_bytes()).map(Node::modified);
             assert_eq!(found, model.get(&wanted).copied(), "seed {seed}, step {step}");
-            let before = tree.before(wanted.as_bytes()).map(|node| &node.key);
+            let before = tree.before(wanted.as_bytes()).map(Node::to_key);
             assert_eq!(
                 before,
-                model.range(..&wanted).next_back().map(|(key, _)| key),
+                model.range(..&wanted).next_back().map(|(key, _)| key.clone()),
                 "seed {seed}, step {step}"
             );
             for from in [Bound::Included(wanted.as_bytes()), Bound::Excluded(wanted.as_bytes())] {
@@ -157,7 +148,7 @@ fn sequential_keys_are_inserted_and_removed() {
     let before = tree.clone();
     for number in 0..50_000 {
         let key = Key::parse(format!("/dir/{number:06}").as_bytes());
-        assert_eq!(tree.remove(key.as_bytes()).map(|node| node.modified), Some(number));
+        assert_eq!(tree.remove(key.as_bytes()).map(|node| node.modified()), Some(number));
     }
     check(&tree, &Model::new());
     before.check();

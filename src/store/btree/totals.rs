@@ -1,9 +1,8 @@
 //! Sums over nodes. Each page keeps those of its nodes, so a removal need not visit them.
 
-use crate::store::event::{NODE_BYTES, Node};
+use crate::store::node::{NODE_BYTES, Node};
 use std::iter::Sum;
 use std::ops::{AddAssign, SubAssign};
-use std::sync::Arc;
 
 /// Numbers of nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -23,17 +22,17 @@ impl Totals {
     pub(super) fn of(node: &Node) -> Self {
         Self {
             nodes: 1,
-            files: usize::from(!node.dir && !node.is_flat()),
+            files: usize::from(!node.is_dir() && !node.is_flat()),
             flat: usize::from(node.is_flat()),
-            v3_dirs: usize::from(node.dir && node.v3.by_v3),
-            expiring: usize::from(node.deadline.is_some()),
-            leased: usize::from(node.lease() != 0),
+            v3_dirs: usize::from(node.is_dir() && node.is_by_v3()),
+            expiring: usize::from(node.expires()),
+            leased: usize::from(node.is_leased()),
             bytes: node.size(),
         }
     }
 
-    pub(in crate::store) fn of_all(nodes: &[Arc<Node>]) -> Self {
-        nodes.iter().map(|node| Self::of(node)).sum()
+    pub(in crate::store) fn of_all(nodes: &[Node]) -> Self {
+        nodes.iter().map(Self::of).sum()
     }
 
     pub(in crate::store) fn memory_bytes(&self) -> u64 {

@@ -5,7 +5,7 @@ use super::order::Order;
 use super::page::{Branch, Leaf, Page};
 use super::prune::{Run, Select, Span};
 use super::totals::Totals;
-use crate::store::event::Node;
+use crate::store::node::Node;
 use arrayvec::ArrayVec;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ impl<O: Order> Tree<O> {
         self.root.totals().nodes
     }
 
-    pub(in crate::store) fn get(&self, key: O::Key<'_>) -> Option<&Arc<Node>> {
+    pub(in crate::store) fn get(&self, key: O::Key<'_>) -> Option<&Node> {
         let mut page = &self.root;
         loop {
             match page {
@@ -38,7 +38,7 @@ impl<O: Order> Tree<O> {
     }
 
     /// The node with the smallest key.
-    pub(in crate::store) fn first(&self) -> Option<&Arc<Node>> {
+    pub(in crate::store) fn first(&self) -> Option<&Node> {
         let mut page = &self.root;
         loop {
             match page {
@@ -49,7 +49,7 @@ impl<O: Order> Tree<O> {
     }
 
     /// The last node whose key is less than `key`.
-    pub(in crate::store) fn before(&self, key: O::Key<'_>) -> Option<&Arc<Node>> {
+    pub(in crate::store) fn before(&self, key: O::Key<'_>) -> Option<&Node> {
         let (mut page, mut left) = (&self.root, None);
         loop {
             match page {
@@ -67,7 +67,7 @@ impl<O: Order> Tree<O> {
     }
 
     /// Inserts a node. Returns the node with the same key that it replaced.
-    pub(in crate::store) fn insert(&mut self, node: Arc<Node>) -> Option<Arc<Node>> {
+    pub(in crate::store) fn insert(&mut self, node: Node) -> Option<Node> {
         let (old, split) = self.root.insert(node);
         if let Some((separator, right)) = split {
             self.root.grow_root(separator, right);
@@ -76,7 +76,7 @@ impl<O: Order> Tree<O> {
     }
 
     /// Inserts new nodes, which must be in ascending order. Fast if no other node is between them.
-    pub(in crate::store) fn splice(&mut self, nodes: Vec<Arc<Node>>) {
+    pub(in crate::store) fn splice(&mut self, nodes: Vec<Node>) {
         let mut nodes = nodes.into_iter();
         while nodes.len() > 0 {
             let mut siblings = self.root.splice(&mut nodes, None);
@@ -89,7 +89,7 @@ impl<O: Order> Tree<O> {
     }
 
     /// Removes a node and returns it.
-    pub(in crate::store) fn remove(&mut self, key: O::Key<'_>) -> Option<Arc<Node>> {
+    pub(in crate::store) fn remove(&mut self, key: O::Key<'_>) -> Option<Node> {
         // `Page::remove` copies shared pages and panics if the node does not exist.
         self.get(key)?;
         let old = self.root.remove(key);
@@ -198,8 +198,8 @@ impl<O: Order> Tree<O> {
 }
 
 #[cfg(test)]
-impl<O: Order> FromIterator<Arc<Node>> for Tree<O> {
-    fn from_iter<I: IntoIterator<Item = Arc<Node>>>(nodes: I) -> Self {
+impl<O: Order> FromIterator<Node> for Tree<O> {
+    fn from_iter<I: IntoIterator<Item = Node>>(nodes: I) -> Self {
         let mut tree = Self::default();
         for node in nodes {
             tree.insert(node);

@@ -1,6 +1,7 @@
 //! Tests of [`StoreBuilder`], which builds a store from the content of a checkpoint.
 
 use super::*;
+use crate::store::Parts as NodeParts;
 
 struct Parts {
     index: u64,
@@ -18,6 +19,12 @@ fn rebuilt(parts: &Parts, limits: HistoryLimits) -> Result<Store, String> {
     from_parts(limits, parts.index, parts.digest, parts.nodes.clone(), parts.history.clone())
 }
 
+fn change(node: &mut Node, change: impl FnOnce(&mut NodeParts<'_>)) {
+    let mut parts = node.parts();
+    change(&mut parts);
+    *node = Node::new(parts);
+}
+
 fn sample() -> Parts {
     let mut store = store();
     ok(&mut store, &set("/a/b/c", "v"));
@@ -29,17 +36,21 @@ fn sample() -> Parts {
 #[test]
 fn parts_that_break_an_invariant_are_rejected() {
     type Break = fn(&mut Parts);
-    let cases: [(&str, Break); 14] = [
+    let cases: [(&str, Break); 16] = [
         ("out of order", |parts| parts.nodes.swap(2, 3)),
         ("out of order", |parts| parts.nodes.insert(1, parts.nodes[0].clone())),
-        ("out of order", |parts| parts.nodes[0].key = Key::root()),
+        ("out of order", |parts| change(&mut parts.nodes[0], |node| node.key = b"/")),
         ("the parent of node", |parts| drop(parts.nodes.remove(1))),
-        ("the parent of node", |parts| parts.nodes.push(Node { key: key("/e/x"), ..parts.nodes[4].clone() })),
-        ("must be a file", |parts| parts.nodes[4].value = None),
-        ("must be a file", |parts| parts.nodes[0].value = Some(Bytes::new())),
-        ("created at 3", |parts| parts.nodes[4].modified = 2),
-        ("modified at 4", |parts| parts.nodes[4].modified = 4),
-        ("created at 0", |parts| parts.nodes[4].created = 0),
+        ("the parent of node", |parts| {
+            parts.nodes.push(Node::new(NodeParts { key: b"/e/x", ..parts.nodes[4].parts() }));
+        }),
+        ("the parent of node", |parts| change(&mut parts.nodes[4], |node| node.key = b"/a/dd/x")),
+        ("the parent of node", |parts| change(&mut parts.nodes[3], |node| node.key = b"/a/b/c/x")),
+        ("must be a file", |parts| change(&mut parts.nodes[4], |node| node.value = None)),
+        ("must be a file", |parts| change(&mut parts.nodes[0], |node| node.value = Some(&[]))),
+        ("created at 3", |parts| change(&mut parts.nodes[4], |node| node.modified = 2)),
+        ("modified at 4", |parts| change(&mut parts.nodes[4], |node| node.modified = 4)),
+        ("created at 0", |parts| change(&mut parts.nodes[4], |node| node.created = 0)),
         ("event 1 is not between event 1 and", |parts| parts.history.insert(0, parts.history[0].clone())),
         ("event 0 is not between event 0 and", |parts| {
             let event = Event { index: 0, ..Event::clone(&parts.history[0]) };
@@ -51,7 +62,7 @@ fn parts_that_break_an_invariant_are_rejected() {
         }),
         ("event 3 contains a node that was modified at 9", |parts| {
             let mut event = Event::clone(&parts.history[2]);
-            event.node = Arc::new(Node { modified: 9, ..Node::clone(&event.node) });
+            change(&mut event.node, |node| node.modified = 9);
             parts.history[2] = Arc::new(event);
         }),
     ];
@@ -75,7 +86,7 @@ fn equal_nodes_and_events_of_the_older_store_are_reused() {
     let mut builder =
         StoreBuilder::new(LIMITS, wanted.index, wanted.digest, 1).reuse_from(Some(known.clone()));
     for node in &wanted.nodes {
-        builder.add_node(&node.compact(None)).unwrap();
+        builder.add_node(Node::new(node.parts())).unwrap();
     }
     for event in &wanted.history {
         let event = builder.share_event(Event::clone(event));
@@ -85,8 +96,8 @@ fn equal_nodes_and_events_of_the_older_store_are_reused() {
     assert_eq!(built.nodes().collect::<Vec<_>>(), wanted.nodes);
     assert_eq!(built.history().iter_from(0).cloned().collect::<Vec<_>>(), wanted.history);
     let shared = |path: &str| {
-        let (a, b) = (known.nodes.get(&key(path)), built.nodes.get(&key(path)));
-        a.zip(b).is_some_and(|(a, b)| Arc::ptr_eq(a, b))
+        let (a, b) = (known.nodes.get(path.as_bytes()), built.nodes.get(path.as_bytes()));
+        a.zip(b).is_some_and(|(a, b)| a.is(b))
     };
     assert_eq!(["/a", "/a/b", "/c", "/d"].map(shared), [true, true, false, false]);
     let same = (1..=4).map(|index| {
@@ -98,25 +109,23 @@ fn equal_nodes_and_events_of_the_older_store_are_reused() {
     let mut other = store();
     ok(&mut other, &set("/a/b", "other"));
     let mut builder = StoreBuilder::new(LIMITS, wanted.index, wanted.digest, 1).reuse_from(Some(other));
-    wanted.nodes.iter().try_for_each(|node| builder.add_node(node)).unwrap();
-    assert_eq!(
-        builder.node(&key("/a/b")).map(Arc::as_ref),
-        wanted.nodes.iter().find(|node| node.key == key("/a/b"))
-    );
+    wanted.nodes.iter().try_for_each(|node| builder.add_node(node.clone())).unwrap();
+    assert_eq!(builder.node(b"/a/b"), wanted.nodes.iter().find(|node| node.to_key() == key("/a/b")));
 }
 
 #[test]
-fn directories_share_the_bytes_of_a_key_below_them() {
-    let mut original = store();
-    for path in ["/a/b/c/d", "/a/b/c/e", "/a/x", "/b"] {
-        ok(&mut original, &set(path, "v"));
+fn directories_share_the_bytes_of_a_long_path() {
+    let (mut original, top) = (store(), format!("/{}", "a".repeat(200)));
+    for path in ["/b/c/d", "/b/c/e", "/x/y"] {
+        ok(&mut original, &set(&format!("{top}{path}"), "v"));
     }
     let built = rebuilt(&parts(&original), LIMITS).unwrap();
-    let bytes = |path: &str| built.nodes.get(&key(path)).unwrap().key.as_bytes().as_ptr();
-    let deepest = bytes("/a/b/c/d");
-    assert_eq!(["/a", "/a/b", "/a/b/c"].map(bytes), [deepest; 3]);
-    assert!(["/a/b/c/e", "/a/x", "/b"].map(bytes).iter().all(|other| *other != deepest));
-    check_invariants(&built);
+    for store in [original, built] {
+        let bytes = |path: &str| store.nodes.get(format!("{top}{path}").as_bytes()).unwrap().key().as_ptr();
+        assert_eq!(["", "/b"].map(bytes), [bytes("/b/c"); 2]);
+        assert!(["/b/c/d", "/x"].map(bytes).iter().all(|other| *other != bytes("")));
+        check_invariants(&store);
+    }
 }
 
 /// Members of different versions compare digests, so this number must never change.

@@ -107,16 +107,21 @@ fn failed_commands_return_the_error_of_etcd() {
 /// Formats an event on one line: action, key, value (`/` for a directory), `created..modified`,
 /// deadline, and previous value.
 fn summary(event: &Event) -> String {
-    let content = |node: &Node| match &node.value {
+    let content = |node: &Node| match node.value() {
         Some(value) => format!("={}", String::from_utf8_lossy(value)),
-        None if node.dir => "/".to_owned(),
+        None if node.is_dir() => "/".to_owned(),
         None => String::new(),
     };
     let node = &event.node;
     let before = event.prev_node.as_ref().map_or_else(String::new, |node| format!(" was{}", content(node)));
     let content = content(node);
-    let (name, deadline) = (event.action.name(), node.deadline.map_or(0, |at| at.0));
-    format!("{name} {}{content} {}..{} ttl {deadline}{before}", node.key, node.created, node.modified)
+    let (name, deadline) = (event.action.name(), node.deadline().map_or(0, |at| at.0));
+    format!(
+        "{name} {}{content} {}..{} ttl {deadline}{before}",
+        node.to_key(),
+        node.created(),
+        node.modified()
+    )
 }
 
 #[test]
@@ -152,12 +157,12 @@ fn successful_commands_return_the_event_of_etcd() {
         assert_eq!((event.index, event.time, store.index()), (5, ClusterTime(100), 5));
         assert_eq!(store.history().last(), Some(&event));
         check_invariants(&store);
-        let stored = store.get(&event.node.key);
+        let stored = store.get(&event.node.to_key());
         match &command {
             _ if event.action.removes() => assert!(stored.is_err(), "{command:?}"),
             // The stored directory keeps its old index.
             Command::Update { key: dir, .. } if *dir == key("/d") => {
-                assert_eq!(*stored.unwrap(), Node { modified: 3, ..Node::clone(&event.node) });
+                assert_eq!(stored.unwrap().parts(), Parts { modified: 3, ..event.node.parts() });
             }
             _ => assert_eq!(stored.unwrap(), event.node, "{command:?}"),
         }
@@ -171,9 +176,9 @@ fn missing_parents_are_created_without_events() {
     assert_eq!(store.index(), 5);
     for dir in ["/d/x", "/d/x/y"] {
         let node = store.get(&key(dir)).unwrap();
-        assert_eq!((node.dir, node.created, node.modified, node.deadline), (true, 5, 5, None));
+        assert_eq!((node.is_dir(), node.created(), node.modified(), node.deadline()), (true, 5, 5, None));
     }
-    assert_eq!(store.get(&key("/d")).unwrap().modified, 3, "an existing parent does not change");
+    assert_eq!(store.get(&key("/d")).unwrap().modified(), 3, "an existing parent does not change");
 }
 
 #[test]
@@ -209,7 +214,7 @@ fn create_in_order_fails_if_the_key_exists() {
 fn a_failed_read_returns_the_first_missing_key() {
     let store = sample();
     let root = store.get(&Key::root()).unwrap();
-    assert_eq!((root.key.is_root(), root.dir, root.created, root.modified), (true, true, 0, 0));
+    assert_eq!((root.to_key().is_root(), root.is_dir(), root.created(), root.modified()), (true, true, 0, 0));
     for (path, code, cause) in [
         ("/no", ErrorCode::KeyNotFound, "/no"),
         ("/no/x/y", ErrorCode::KeyNotFound, "/no"),
@@ -218,7 +223,8 @@ fn a_failed_read_returns_the_first_missing_key() {
     ] {
         assert_eq!(store.get(&key(path)), Err(StoreError::new(code, cause, 4)), "{path}");
     }
-    let names = |dir: &str| store.children(&key(dir)).map(|node| node.key.to_string()).collect::<Vec<_>>();
+    let names =
+        |dir: &str| store.children(&key(dir)).map(|node| node.to_key().to_string()).collect::<Vec<_>>();
     assert_eq!(names("/"), ["/d", "/e", "/f"]);
     assert_eq!(names("/d"), ["/d/_h"]);
     for childless in ["/e", "/f", "/no"] {

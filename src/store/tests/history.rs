@@ -135,8 +135,8 @@ proptest! {
             .map(str::to_owned).collect::<Vec<_>>();
         let watched_path = segments(&watched);
         let matches = |event: &&Arc<Event>| {
-            let path = segments(&event.node.key);
-            let dir_removed = event.node.dir && event.action.removes() && watched_path.starts_with(&path);
+            let path = segments(&event.node.to_key());
+            let dir_removed = event.node.is_dir() && event.action.removes() && watched_path.starts_with(&path);
             let below = recursive && path.starts_with(&watched_path);
             event.index >= since && !event.refresh && (path == watched_path || below || dir_removed)
         };

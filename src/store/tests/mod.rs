@@ -56,7 +56,7 @@ pub(super) fn from_parts(
     let history: Vec<_> = history.into_iter().collect();
     let first_event = history.first().map_or(index + 1, |event| event.index.max(1));
     let mut builder = StoreBuilder::new(limits, index, digest, first_event);
-    nodes.into_iter().try_for_each(|node| builder.add_node(&node))?;
+    nodes.into_iter().try_for_each(|node| builder.add_node(node))?;
     history.into_iter().try_for_each(|event| builder.add_event(event))?;
     builder.build()
 }
@@ -91,22 +91,23 @@ pub(super) fn any_command() -> impl Strategy<Value = Command> {
 pub(super) fn check_invariants(store: &Store) {
     store.nodes.check();
     let nodes: Vec<Node> = store.nodes().collect();
-    assert!(nodes.windows(2).all(|pair| pair[0].key < pair[1].key));
+    assert!(nodes.windows(2).all(|pair| pair[0].to_key() < pair[1].to_key()));
     assert_eq!(nodes.len(), store.node_count());
     let mut bytes = 0;
     for node in &nodes {
-        assert!(!node.key.is_root());
-        assert_eq!(node.dir, node.value.is_none(), "{node:?}");
-        let parent = store.get(&node.key.parent().unwrap()).expect("every parent exists");
-        assert!(parent.dir, "{node:?} is in a file");
-        let in_order = 0 < node.created && node.created <= node.modified && node.modified <= store.index();
+        assert!(!node.to_key().is_root());
+        assert_eq!(node.is_dir(), node.value().is_none(), "{node:?}");
+        let parent = store.get(&node.to_key().parent().unwrap()).expect("every parent exists");
+        assert!(parent.is_dir(), "{node:?} is in a file");
+        let in_order =
+            0 < node.created() && node.created() <= node.modified() && node.modified() <= store.index();
         assert!(in_order, "{node:?} of {}", store.index());
-        bytes += node.key.as_bytes().len() as u64 + node.value.as_ref().map_or(0, Bytes::len) as u64;
+        bytes += node.key().len() as u64 + node.value_len() as u64;
     }
-    bytes += store.flat_after(b"").map(|node| node.size()).sum::<u64>();
+    bytes += store.flat_after(b"").map(Node::size).sum::<u64>();
     assert_eq!(bytes, store.byte_count());
     let mut deadlines: Vec<_> =
-        nodes.iter().filter_map(|node| Some((node.deadline?, node.modified, node.key.clone()))).collect();
+        nodes.iter().filter_map(|node| Some((node.deadline()?, node.modified(), node.to_key()))).collect();
     deadlines.sort();
     let deadlines: Vec<_> = deadlines.into_iter().map(|(deadline, _, key)| (deadline, key)).collect();
     let indexed: Vec<_> = store.nodes.deadlines().map(|(deadline, key)| (deadline, key.clone())).collect();

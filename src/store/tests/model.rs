@@ -194,22 +194,27 @@ impl Model {
 }
 
 fn entry(node: &Node) -> Entry {
-    let deadline = node.deadline.map(|at| at.0);
-    Entry { value: node.value.clone(), deadline, created: node.created, modified: node.modified }
+    let deadline = node.deadline().map(|at| at.0);
+    Entry {
+        value: node.value().map(Bytes::copy_from_slice),
+        deadline,
+        created: node.created(),
+        modified: node.modified(),
+    }
 }
 
 fn check_event(event: &Event, expected: Expected, model: &Model) {
     let (action, at, after, before, refresh) = expected;
-    assert_eq!((event.action, path(&event.node.key), event.refresh), (action, at, refresh));
-    assert_eq!((event.time.0, event.node.modified), (model.now, event.index));
-    assert_eq!(event.prev_node.as_deref().map(entry), before);
+    assert_eq!((event.action, path(&event.node.to_key()), event.refresh), (action, at, refresh));
+    assert_eq!((event.time.0, event.node.modified()), (model.now, event.index));
+    assert_eq!(event.prev_node.as_ref().map(entry), before);
     if let Some(after) = after {
         assert_eq!(entry(&event.node), after);
     } else {
         let node = &event.node;
-        assert_eq!((&node.value, node.deadline), (&None, None));
+        assert_eq!((node.value(), node.deadline()), (None, None));
         let before = event.prev_node.as_ref().unwrap();
-        assert_eq!((node.dir, node.created), (before.dir, before.created));
+        assert_eq!((node.is_dir(), node.created()), (before.is_dir(), before.created()));
     }
 }
 
@@ -231,7 +236,7 @@ fn any_step() -> impl Strategy<Value = Step> {
 fn check_against(store: &Store, model: &Model) {
     check_invariants(store);
     assert_eq!(store.index(), model.index);
-    let nodes: Vec<_> = store.nodes().map(|node| (path(&node.key), entry(&node))).collect();
+    let nodes: Vec<_> = store.nodes().map(|node| (path(&node.to_key()), entry(&node))).collect();
     let entries: Vec<_> = model.entries.iter().map(|(at, entry)| (at.clone(), entry.clone())).collect();
     assert_eq!(nodes, entries);
 }
@@ -242,10 +247,10 @@ fn check_listings(store: &Store, model: &Model) {
     for dir in dirs.chain([vec![]]) {
         let below = |at: &Path| at.len() > dir.len() && at.starts_with(&dir);
         let key = Key::parse(&text(&dir));
-        let listed: Vec<_> = store.descendants(&key).map(|node| path(&node.key)).collect();
+        let listed: Vec<_> = store.descendants(&key).map(|node| path(&node.to_key())).collect();
         assert_eq!(listed, model.entries.keys().filter(|at| below(at)).cloned().collect::<Vec<_>>());
         let direct = |at: &Path| below(at) && at.len() == dir.len() + 1;
-        let listed: Vec<_> = store.children(&key).map(|node| path(&node.key)).collect();
+        let listed: Vec<_> = store.children(&key).map(|node| path(&node.to_key())).collect();
         assert_eq!(listed, model.entries.keys().filter(|at| direct(at)).cloned().collect::<Vec<_>>());
     }
 }

@@ -61,14 +61,9 @@ fn watchers_that_do_not_match_cost_nothing() {
 #[test]
 fn a_directory_may_contain_two_hundred_thousand_nodes() {
     on_a_small_stack(|| {
-        let node = |path: String, value: Option<Bytes>, deadline| Node {
-            key: key(&path),
-            dir: value.is_none(),
-            value,
-            deadline,
-            created: 1,
-            modified: 1,
-            v3: crate::store::v3::Fields::default(),
+        let node = |path: String, value: Option<Bytes>, deadline| {
+            let dir = Parts::directory(path.as_bytes(), 1);
+            Node::new(Parts { dir: value.is_none(), value: value.as_deref(), deadline, ..dir })
         };
         let below = (0..100).flat_map(|part| {
             let file = move |number: u64| {

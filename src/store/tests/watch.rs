@@ -99,7 +99,7 @@ fn must_notify(outcome: &Outcome, before: &Store, watched: &Key, recursive: bool
     let segments = |key: &Key| {
         key.to_string().split('/').filter(|name| !name.is_empty()).map(str::to_owned).collect::<Vec<_>>()
     };
-    let (path, watched_path) = (segments(&outcome.event.node.key), segments(watched));
+    let (path, watched_path) = (segments(&outcome.event.node.to_key()), segments(watched));
     if outcome.event.refresh {
         return false;
     }

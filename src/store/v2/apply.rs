@@ -6,9 +6,10 @@
 use super::command::{Command, Compare};
 use super::error::{ErrorCode, StoreError};
 use crate::store::digest;
-use crate::store::event::{Action, Event, Fields, Node, is_reserved};
+use crate::store::event::{Action, Event};
 use crate::store::key::Key;
 use crate::store::keyspace::Missing;
+use crate::store::node::{Fields, Node, Parts, is_reserved};
 use crate::store::revisions::{Change, ChangeList, Revision};
 use crate::store::state_machine::{Outcome, Store};
 use crate::store::time::ClusterTime;
@@ -40,17 +41,17 @@ impl Store {
     pub fn apply(&mut self, time: ClusterTime, command: &Command) -> Result<Outcome, StoreError> {
         match command {
             Command::Set { key, value, dir, ttl, refresh } => {
-                let value = (!dir).then_some(value);
+                let value = (!dir).then_some(&value[..]);
                 self.set(key, value, Timing::new(time, *ttl, *refresh))
             }
             Command::Create { key, value, dir, ttl, refresh: _ } => {
                 // A new node cannot be refreshed, so watchers are notified.
-                let value = (!dir).then_some(value);
+                let value = (!dir).then_some(&value[..]);
                 self.create(key, value, Timing::new(time, *ttl, false))
             }
             Command::CreateInOrder { key, value, dir, ttl } => {
                 let name = format!("{:020}", self.index + 1);
-                let value = (!dir).then_some(value);
+                let value = (!dir).then_some(&value[..]);
                 self.create(&key.child(name.as_bytes()), value, Timing::new(time, *ttl, false))
             }
             Command::Update { key, value, ttl, refresh } => {
@@ -64,22 +65,22 @@ impl Store {
         }
     }
 
-    fn set(&mut self, key: &Key, value: Option<&Bytes>, timing: Timing) -> Result<Outcome, StoreError> {
+    fn set(&mut self, key: &Key, value: Option<&[u8]>, timing: Timing) -> Result<Outcome, StoreError> {
         self.check_not_root(key)?;
         let old = match self.nodes.find(key) {
-            Ok(old) if old.dir => return Err(self.error(ErrorCode::NotFile, key)),
+            Ok(old) if old.is_dir() => return Err(self.error(ErrorCode::NotFile, key)),
             Ok(old) => Some(old.clone()),
             Err(Missing::At(_)) if !timing.refresh => None,
             Err(missing) => return Err(self.missing_error(&missing)),
         };
         let value = match &old {
-            Some(old) if timing.refresh && value.is_some() => old.value.clone(),
-            _ => value.map(copy),
+            Some(old) if timing.refresh && value.is_some() => old.value(),
+            _ => value,
         };
         Ok(self.put(key, value, old.as_ref(), Action::Set, timing))
     }
 
-    fn create(&mut self, key: &Key, value: Option<&Bytes>, timing: Timing) -> Result<Outcome, StoreError> {
+    fn create(&mut self, key: &Key, value: Option<&[u8]>, timing: Timing) -> Result<Outcome, StoreError> {
         self.check_not_root(key)?;
         match self.nodes.find(key) {
             Ok(_) => Err(self.error(ErrorCode::NodeExist, key)),
@@ -87,7 +88,7 @@ impl Store {
             Err(Missing::At(_)) if value.is_some() && self.nodes.get_flat(key.as_bytes()).is_some() => {
                 Err(self.error(ErrorCode::NodeExist, key))
             }
-            Err(Missing::At(_)) => Ok(self.put(key, value.map(copy), None, Action::Create, timing)),
+            Err(Missing::At(_)) => Ok(self.put(key, value, None, Action::Create, timing)),
             Err(missing) => Err(self.missing_error(&missing)),
         }
     }
@@ -99,15 +100,15 @@ impl Store {
     fn update(&mut self, key: &Key, value: &Bytes, timing: Timing) -> Result<Outcome, StoreError> {
         self.check_not_root(key)?;
         let old = self.find(key)?.clone();
-        if !old.dir {
+        if !old.is_dir() {
             return Ok(self.modify(&old, value, Action::Update, timing));
         }
         if !value.is_empty() {
             return Err(self.error(ErrorCode::NotFile, key));
         }
-        let stored = Node { deadline: timing.deadline, v3: Fields::default(), ..Node::clone(&old) };
-        self.nodes.insert(Arc::new(stored.clone()));
-        let node = Arc::new(Node { modified: self.index + 1, ..stored });
+        let stored = Parts { deadline: timing.deadline, v3: Fields::default(), ..old.parts() };
+        self.nodes.insert(old.derive(stored));
+        let node = old.derive(Parts { modified: self.index + 1, ..stored });
         Ok(self.record(Action::Update, node, Some(old), timing))
     }
 
@@ -132,10 +133,10 @@ impl Store {
     ) -> Result<Outcome, StoreError> {
         self.check_not_root(key)?;
         let node = self.find(key)?.clone();
-        if node.dir && !dir && !recursive {
+        if node.is_dir() && !dir && !recursive {
             return Err(self.error(ErrorCode::NotFile, key));
         }
-        if node.dir && !recursive && !self.nodes.is_empty_dir(key) {
+        if node.is_dir() && !recursive && !self.nodes.is_empty_dir(key.as_bytes()) {
             return Err(self.error(ErrorCode::DirNotEmpty, key));
         }
         Ok(self.remove(time, &node, Action::Delete))
@@ -161,10 +162,10 @@ impl Store {
     }
 
     /// Returns the file at a key if it meets the condition.
-    fn find_matching(&self, key: &Key, compare: &Compare) -> Result<Arc<Node>, StoreError> {
+    fn find_matching(&self, key: &Key, compare: &Compare) -> Result<Node, StoreError> {
         let node = self.find(key)?;
-        let Some(value) = &node.value else { return Err(self.error(ErrorCode::NotFile, key)) };
-        match mismatch(value, node.modified, compare) {
+        let Some(value) = node.value() else { return Err(self.error(ErrorCode::NotFile, key)) };
+        match mismatch(value, node.modified(), compare) {
             None => Ok(node.clone()),
             Some(cause) => Err(StoreError::new(ErrorCode::TestFailed, cause, self.index)),
         }
@@ -176,20 +177,19 @@ impl Store {
     fn put(
         &mut self,
         key: &Key,
-        value: Option<Bytes>,
-        old: Option<&Arc<Node>>,
+        value: Option<&[u8]>,
+        old: Option<&Node>,
         action: Action,
         timing: Timing,
     ) -> Outcome {
         let index = self.index + 1;
-        let key = old.map_or_else(|| key.compact(), |old| old.key.clone());
         if old.is_none() {
-            self.nodes.create_parents(&key, index, false);
+            self.nodes.create_parents(key.as_bytes(), index, false);
         }
         let dir = value.is_none();
         // A file replaces the flat key with its name.
         let flat = if old.is_none() && !dir { self.nodes.remove_flat(key.as_bytes()) } else { None };
-        let node = Node { value, dir, deadline: timing.deadline, ..Node::directory(key, index) };
+        let node = Parts { value, dir, deadline: timing.deadline, ..Parts::directory(key.as_bytes(), index) };
         let (node, revision) = self.insert(node, old.or(flat.as_ref()), timing);
         Outcome { revision, ..self.record(action, node, old.cloned(), timing) }
     }
@@ -197,36 +197,35 @@ impl Store {
     /// Stores the node of a v2 write with its v3 fields. Also returns the revision, if v3 sees a change.
     fn insert(
         &mut self,
-        mut node: Node,
-        before: Option<&Arc<Node>>,
+        mut node: Parts<'_>,
+        before: Option<&Node>,
         timing: Timing,
-    ) -> (Arc<Node>, Option<Arc<Revision>>) {
-        let is_seen = self.is_seen_by_v3(&node.key);
-        let refreshed = before.filter(|before| timing.refresh && before.lease() == 0);
+    ) -> (Node, Option<Arc<Revision>>) {
+        let is_seen = self.is_seen_by_v3(node.key);
+        let refreshed = before.filter(|before| timing.refresh && !before.is_leased());
         if is_seen && !node.dir {
-            node.v3 = refreshed.map_or_else(|| self.next_fields(before), |before| before.fields());
+            node.v3 = refreshed.map_or_else(|| self.next_fields(before), Node::fields);
             self.digest = digest::after_fields(self.digest, &node.v3);
         }
-        let node = Arc::new(node);
-        self.nodes.insert(Arc::clone(&node));
+        let node = before.map_or_else(|| Node::new(node), |before| before.derive(node));
+        self.nodes.insert(node.clone());
         let change = match refreshed {
             _ if !is_seen => None,
-            _ if node.dir => before.cloned().map(Change::Delete),
+            _ if node.is_dir() => before.cloned().map(Change::Delete),
             Some(_) => None,
-            None => Some(Change::Put { before: before.cloned(), after: Arc::clone(&node) }),
+            None => Some(Change::Put { before: before.cloned(), after: node.clone() }),
         };
         (node, change.map(|change| self.add_revision(timing.now, ChangeList::One(change))))
     }
 
-    fn is_seen_by_v3(&self, key: &Key) -> bool {
-        self.revisions.counters.current > 0 && !is_reserved(key.as_bytes())
+    fn is_seen_by_v3(&self, key: &[u8]) -> bool {
+        self.revisions.counters.current > 0 && !is_reserved(key)
     }
 
     /// The fields of a key without a lease that is written in the next revision.
-    pub(in crate::store) fn next_fields(&self, before: Option<&Arc<Node>>) -> Fields {
+    pub(in crate::store) fn next_fields(&self, before: Option<&Node>) -> Fields {
         let revision = self.revisions.counters.current + 1;
-        let before =
-            before.map_or(Fields { create_revision: revision, ..Fields::default() }, |node| node.fields());
+        let before = before.map_or(Fields { create_revision: revision, ..Fields::default() }, Node::fields);
         Fields { mod_revision: revision, version: before.version.saturating_add(1), lease: 0, ..before }
     }
 
@@ -235,38 +234,33 @@ impl Store {
     }
 
     /// Changes the value and deadline of a file. A refresh changes the deadline only.
-    fn modify(&mut self, old: &Arc<Node>, value: &Bytes, action: Action, timing: Timing) -> Outcome {
-        let value = if timing.refresh { old.value.clone() } else { Some(copy(value)) };
+    fn modify(&mut self, old: &Node, value: &Bytes, action: Action, timing: Timing) -> Outcome {
+        let value = if timing.refresh { old.value() } else { Some(&value[..]) };
         let modified = self.index + 1;
-        let node = Node { value, deadline: timing.deadline, modified, ..Node::clone(old) };
+        let node = Parts { value, deadline: timing.deadline, modified, ..old.parts() };
         let (node, revision) = self.insert(node, Some(old), timing);
-        Outcome { revision, ..self.record(action, node, Some(Arc::clone(old)), timing) }
+        Outcome { revision, ..self.record(action, node, Some(old.clone()), timing) }
     }
 
     /// Removes a node and all its descendants.
-    pub(in crate::store) fn remove(&mut self, time: ClusterTime, old: &Arc<Node>, action: Action) -> Outcome {
+    pub(in crate::store) fn remove(&mut self, time: ClusterTime, old: &Node, action: Action) -> Outcome {
         let (mut before_removal, mut removed) = (None, None);
-        if old.dir && !self.nodes.is_empty_dir(&old.key) {
+        if old.is_dir() && !self.nodes.is_empty_dir(old.key()) {
             before_removal = Some(Box::new(self.clone()));
-            removed = Some(Arc::new(self.nodes.remove_below(&old.key)));
+            removed = Some(Arc::new(self.nodes.remove_below(&old.to_key())));
         }
         let change = match &removed {
-            _ if !self.is_seen_by_v3(&old.key) => None,
+            _ if !self.is_seen_by_v3(old.key()) => None,
             Some(removed) if !removed.is_empty() => Some(Change::DeleteMany(Arc::clone(removed))),
-            _ => (!old.dir).then(|| Change::Delete(Arc::clone(old))),
+            _ => (!old.is_dir()).then(|| Change::Delete(old.clone())),
         };
         let revision = change.map(|change| self.add_revision(time, ChangeList::One(change)));
         Outcome { before_removal, removed, revision, ..self.remove_one(time, old, action) }
     }
 
     /// Removes a node without children. Adds an event, but no revision.
-    pub(in crate::store) fn remove_one(
-        &mut self,
-        time: ClusterTime,
-        old: &Arc<Node>,
-        action: Action,
-    ) -> Outcome {
-        self.nodes.remove(&old.key);
+    pub(in crate::store) fn remove_one(&mut self, time: ClusterTime, old: &Node, action: Action) -> Outcome {
+        self.nodes.remove(old.key());
         self.record_removed(time, old, action)
     }
 
@@ -274,27 +268,30 @@ impl Store {
     pub(in crate::store) fn record_removed(
         &mut self,
         time: ClusterTime,
-        old: &Arc<Node>,
+        old: &Node,
         action: Action,
     ) -> Outcome {
-        let node =
-            Node { dir: old.dir, created: old.created, ..Node::directory(old.key.clone(), self.index + 1) };
-        self.record(action, Arc::new(node), Some(Arc::clone(old)), Timing::new(time, None, false))
+        let node = Parts {
+            dir: old.is_dir(),
+            created: old.created(),
+            ..Parts::directory(old.key(), self.index + 1)
+        };
+        self.record(action, old.derive(node), Some(old.clone()), Timing::new(time, None, false))
     }
 
     /// Adds the next event, and advances index and digest.
     pub(in crate::store) fn record(
         &mut self,
         action: Action,
-        node: Arc<Node>,
-        prev_node: Option<Arc<Node>>,
+        node: Node,
+        prev_node: Option<Node>,
         timing: Timing,
     ) -> Outcome {
         let event = Arc::new(Event {
             index: self.index + 1,
             action,
-            node: self.shared_for_v2(node),
-            prev_node: prev_node.map(|node| self.shared_for_v2(node)),
+            node: self.for_v2(node),
+            prev_node: prev_node.map(|node| self.for_v2(node)),
             refresh: timing.refresh,
             time: timing.now,
         });
@@ -307,7 +304,7 @@ impl Store {
 
 /// Returns `None` if the condition is met. Otherwise returns the cause of the error as etcd formats
 /// it: first the value, then the index, each as `[given != actual]`.
-fn mismatch(value: &Bytes, modified: u64, compare: &Compare) -> Option<Vec<u8>> {
+fn mismatch(value: &[u8], modified: u64, compare: &Compare) -> Option<Vec<u8>> {
     let value_differs = !compare.prev_value.is_empty() && compare.prev_value != *value;
     let index_differs = compare.prev_index != 0 && compare.prev_index != modified;
     let values = || [b"[", &compare.prev_value[..], b" != ", value, b"]"].concat();
@@ -318,9 +315,4 @@ fn mismatch(value: &Bytes, modified: u64, compare: &Compare) -> Option<Vec<u8>> 
         (false, true) => Some(indexes()),
         (true, true) => Some([values(), indexes()].join(&b' ')),
     }
-}
-
-/// Copies a value, because a slice of a log entry keeps the whole entry in memory.
-fn copy(value: &Bytes) -> Bytes {
-    Bytes::copy_from_slice(value)
 }

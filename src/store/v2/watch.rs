@@ -103,7 +103,7 @@ impl WatcherHub {
         if event.refresh || self.is_empty() {
             return;
         }
-        let key = &event.node.key;
+        let key = &event.node.to_key();
         if event.action.removes() {
             self.notify_below(outcome, &mut notify);
             self.notify_at(key, &mut notify);
@@ -118,10 +118,8 @@ impl WatcherHub {
     /// watcher, because there may be very many watchers below the key.
     pub fn may_match(&self, outcome: &Outcome) -> bool {
         let event = &outcome.event;
-        let key = &event.node.key;
-        !event.refresh
-            && !self.is_empty()
-            && (event.action.removes() || self.by_key.contains_key(key) || self.above(key).next().is_some())
+        let is_watched = |key: Key| self.by_key.contains_key(&key) || self.above(&key).next().is_some();
+        !event.refresh && !self.is_empty() && (event.action.removes() || is_watched(event.node.to_key()))
     }
 
     /// The recursive watchers of the directories above a key, from the root down.
@@ -140,7 +138,8 @@ impl WatcherHub {
 
     /// Notifies the watchers of keys that were removed together with their directory.
     fn notify_below(&self, outcome: &Outcome, notify: &mut impl FnMut(WatcherId)) {
-        let (dir, Some(before)) = (&outcome.event.node.key, &outcome.before_removal) else { return };
+        let Some(before) = &outcome.before_removal else { return };
+        let dir = outcome.event.node.to_key();
         let subtree = (Bound::Excluded(dir.clone()), Bound::Excluded(dir.after_subtree()));
         for (watched, watchers) in self.by_key.range(subtree).rev() {
             if before.contains(watched) {

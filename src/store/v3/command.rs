@@ -1,9 +1,9 @@
 //! The requests of the v3 API, and their errors.
 #![allow(missing_docs)] // most names are those of the v3 API
 
-use crate::store::event::NODE_BYTES;
 use crate::store::key::Key;
 use crate::store::key_range::KeyRange;
+use crate::store::node::NODE_BYTES;
 use crate::store::v2::command::{COMMAND_BYTES_MAX, DIRECTORY_BYTES_MAX};
 use bytes::Bytes;
 

@@ -13,9 +13,9 @@ mod result;
 mod watch;
 mod write;
 
-pub use super::event::{Fields, is_reserved};
 pub use super::key_range::KeyRange;
 pub use super::leases::Lease;
+pub use super::node::{Fields, is_reserved};
 pub use super::removed::Removed;
 pub use super::revisions::{Counters, Event, Revision, Revisions};
 pub use super::state_machine::Changes;

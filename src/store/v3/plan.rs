@@ -3,8 +3,8 @@
 //! As in etcd, nested comparisons also see the state before the transaction.
 
 use super::command::{Compare, Error, Op, Put, Range, Relation, Target, Txn};
-use crate::store::event::{Node, is_reserved};
 use crate::store::key_range::KeyRange;
+use crate::store::node::{Node, is_reserved};
 use crate::store::state_machine::Store;
 
 /// Maximum number of keys that a transaction visits, including directories and hidden keys. Comparisons
@@ -63,7 +63,7 @@ impl<'a> Planner<'a> {
 
     fn holds(&mut self, compare: &Compare) -> Result<bool, Error> {
         if compare.keys.is_single() {
-            return Ok(meets(self.store.nodes.pair(compare.keys.start()).map(|node| &**node), compare));
+            return Ok(meets(self.store.nodes.pair(compare.keys.start()), compare));
         }
         let mut found = false;
         for node in self.store.nodes.walk(&compare.keys) {
@@ -127,7 +127,7 @@ impl<'a> Planner<'a> {
         let Some(writable) = self.writable else { return Ok(lease.ttl) };
         let mut unchecked = Some(&[][..]);
         while let Some(node) = unchecked.and_then(|start| self.store.nodes.leased(id, start).next()) {
-            let right = writable.iter().find(|right| right.contains(node.key.as_bytes()));
+            let right = writable.iter().find(|right| right.contains(node.key()));
             unchecked = right.ok_or(Error::PermissionDenied)?.end().map(|end| &end[..]);
         }
         Ok(lease.ttl)
@@ -152,7 +152,7 @@ fn meets(node: Option<&Node>, compare: &Compare) -> bool {
         Target::Create(revision) => fields.create_revision.cmp(revision),
         Target::Mod(revision) => fields.mod_revision.cmp(revision),
         Target::Lease(lease) => fields.lease.cmp(lease),
-        Target::Value(value) => match node.and_then(|node| node.value.as_ref()) {
+        Target::Value(value) => match node.and_then(|node| node.value()) {
             Some(stored) => stored.cmp(value),
             None => return false,
         },

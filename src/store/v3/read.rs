@@ -6,15 +6,14 @@ use super::command::{Error, Op, Range, SortBy, Txn};
 use super::plan::{KEYS_MAX, Plan, Planner, Step, check_revision};
 use super::result::{OpResult, RangeResult, TxnResult};
 use crate::store::byte_order::merge;
-use crate::store::event::Node;
 use crate::store::key_range::KeyRange;
 use crate::store::leases::Lease;
+use crate::store::node::Node;
 use crate::store::revisions::Revisions;
 use crate::store::state_machine::Store;
 use crate::store::time::ClusterTime;
 use std::cell::Cell;
 use std::cmp::Ordering;
-use std::sync::Arc;
 
 impl Store {
     /// The present revision; 0 while v3 is off.
@@ -43,12 +42,12 @@ impl Store {
 
     /// The file or flat key with this name.
     #[must_use]
-    pub fn pair(&self, key: &[u8]) -> Option<&Arc<Node>> {
+    pub fn pair(&self, key: &[u8]) -> Option<&Node> {
         self.nodes.pair(key)
     }
 
     /// The keys that a range shows, in byte order.
-    pub fn pairs<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = &'a Arc<Node>> {
+    pub fn pairs<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = &'a Node> {
         self.nodes.pairs(keys)
     }
 
@@ -65,7 +64,7 @@ impl Store {
     }
 
     /// The flat keys after `key`, in byte order.
-    pub fn flat_after(&self, key: &[u8]) -> impl Iterator<Item = &Arc<Node>> + use<'_> {
+    pub fn flat_after(&self, key: &[u8]) -> impl Iterator<Item = &Node> + use<'_> {
         self.nodes.flat_after(key)
     }
 
@@ -92,12 +91,12 @@ impl Store {
     }
 
     /// The keys of a lease in byte order, including hidden ones.
-    pub fn lease_keys(&self, id: i64) -> impl Iterator<Item = &Arc<Node>> {
+    pub fn lease_keys(&self, id: i64) -> impl Iterator<Item = &Node> {
         self.nodes.leased(id, &[])
     }
 
     /// Like [`Self::lease_keys`], from the key `start` on.
-    pub fn lease_keys_from(&self, id: i64, start: &[u8]) -> impl Iterator<Item = &Arc<Node>> + use<'_> {
+    pub fn lease_keys_from(&self, id: i64, start: &[u8]) -> impl Iterator<Item = &Node> + use<'_> {
         self.nodes.leased(id, start)
     }
 
@@ -148,8 +147,8 @@ impl Store {
         self.select(range, pairs, self.nodes.count(&range.keys))
     }
 
-    fn old_pair<'a>(&'a self, range: &'a Range) -> Option<&'a Arc<Node>> {
-        let is_old = |node: &&Arc<Node>| node.mod_revision() <= range.revision;
+    fn old_pair<'a>(&'a self, range: &'a Range) -> Option<&'a Node> {
+        let is_old = |node: &&Node| node.mod_revision() <= range.revision;
         self.pair(range.keys.start()).filter(is_old).or_else(|| {
             let later = self.revisions.changes_of(&range.keys, range.revision + 1);
             later.flat_map(|revision| revision.events(&range.keys)).next()?.before
@@ -157,7 +156,7 @@ impl Store {
     }
 
     fn old_range(&self, range: &Range, stop: &Cancellation) -> RangeResult {
-        let is_old = |node: &&Arc<Node>| node.mod_revision() <= range.revision;
+        let is_old = |node: &&Node| node.mod_revision() <= range.revision;
         let (mut replaced, mut created, mut deleted) = (Vec::new(), 0, 0);
         let later = self.revisions.changes_of(&range.keys, range.revision + 1);
         let later = later.take_while(|_| stop.check().is_ok());
@@ -167,7 +166,7 @@ impl Store {
             created += usize::from(event.before.is_none());
             deleted += usize::from(event.after.is_none());
         }
-        replaced.sort_by(|left, right| left.key.as_bytes().cmp(right.key.as_bytes()));
+        replaced.sort_by(|left, right| left.key().cmp(right.key()));
         // Filters after the merge, so that a page does not visit the new keys after its end.
         let pairs = merge(self.pairs(&range.keys), replaced.into_iter());
         let pairs = pairs.take_while(|_| stop.check().is_ok()).filter(is_old);
@@ -175,12 +174,7 @@ impl Store {
     }
 
     /// Filters, sorts and limits the `count` keys of a range.
-    fn select<'a>(
-        &self,
-        range: &Range,
-        pairs: impl Iterator<Item = &'a Arc<Node>>,
-        count: usize,
-    ) -> RangeResult {
+    fn select<'a>(&self, range: &Range, pairs: impl Iterator<Item = &'a Node>, count: usize) -> RangeResult {
         let count = (count as u64).cast_signed();
         let mut result = RangeResult { revision: self.revision(), count, ..RangeResult::default() };
         if range.count_only {
@@ -249,11 +243,11 @@ fn passes_filters(node: &Node, range: &Range) -> bool {
 
 fn order(left: &Node, right: &Node, range: &Range) -> Ordering {
     let order = match range.sort_by {
-        SortBy::Key => left.key.as_bytes().cmp(right.key.as_bytes()),
+        SortBy::Key => left.key().cmp(right.key()),
         SortBy::Version => left.version().cmp(&right.version()),
         SortBy::Create => left.create_revision().cmp(&right.create_revision()),
         SortBy::Mod => left.mod_revision().cmp(&right.mod_revision()),
-        SortBy::Value => left.value.cmp(&right.value),
+        SortBy::Value => left.value().cmp(&right.value()),
     };
     if range.descending { order.reverse() } else { order }
 }

@@ -2,7 +2,7 @@
 
 use super::cancellation::Cancellation;
 use super::command::{Error, Range};
-use crate::store::event::Node;
+use crate::store::node::Node;
 use crate::store::removed::Removed;
 use crate::store::state_machine::Store;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub struct RangeResult {
     /// The revision of the store, not the one that was read.
     pub revision: i64,
     /// The keys, in the requested order.
-    pub pairs: Vec<Arc<Node>>,
+    pub pairs: Vec<Node>,
     /// Whether the limit has cut off keys.
     pub more: bool,
     /// The number of keys in the range, regardless of limit and filters.
@@ -28,7 +28,7 @@ pub struct RangeResult {
 #[allow(missing_docs)]
 pub enum OpResult {
     Range(RangeResult),
-    Put { revision: i64, previous: Option<Arc<Node>> },
+    Put { revision: i64, previous: Option<Node> },
     Delete { revision: i64, deleted: Deleted },
     Txn(TxnResult),
 }

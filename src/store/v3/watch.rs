@@ -328,9 +328,7 @@ impl WatchHub {
     /// The watches that a revision may concern. An unknown revision may concern all.
     fn candidates(&self, revision: Option<&Arc<Revision>>) -> Vec<(StreamId, i64)> {
         match revision.filter(|revision| revision.event_count() < self.watch_count()) {
-            Some(revision) => {
-                self.index.candidates(revision.all_events().map(|event| event.node().key.as_bytes()))
-            }
+            Some(revision) => self.index.candidates(revision.all_events().map(|event| event.node().key())),
             None => self.index.all(),
         }
     }

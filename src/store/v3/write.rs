@@ -7,17 +7,17 @@ use super::plan::{Plan, Planner, Step};
 use super::result::{Applied, DeferredRange, Deleted, OpResult, RangeResult, TxnResult};
 use crate::store::btree::Totals;
 use crate::store::digest;
-use crate::store::event::{Action, Fields, Node};
+use crate::store::event::Action;
 use crate::store::key::{Key, common_prefix_len};
 use crate::store::key_range::KeyRange;
 use crate::store::keyspace::Missing;
 use crate::store::leases::Lease;
+use crate::store::node::{Fields, Node, Parts};
 use crate::store::removed::Removed;
 use crate::store::revisions::{Change, Counters, Revisions};
 use crate::store::state_machine::{Changes, Store};
 use crate::store::time::ClusterTime;
 use crate::store::v2::apply::Timing;
-use bytes::Bytes;
 use std::sync::Arc;
 
 /// Maximum number of keys that a command removes one by one, each with a v2 event. A million would take
@@ -146,7 +146,7 @@ impl Store {
     #[must_use]
     pub fn is_increased_by_v3(&self, command: &Command) -> bool {
         let grows = |put: &Put| {
-            let old = self.pair(&put.key).and_then(|node| node.value.as_ref());
+            let old = self.pair(&put.key).and_then(Node::value);
             old.is_none_or(|old| put.value.len() > old.len())
         };
         match command {
@@ -220,7 +220,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Returns the previous version of the key.
-    fn put(&mut self, put: &Put) -> Option<Arc<Node>> {
+    fn put(&mut self, put: &Put) -> Option<Node> {
         let before = self.store.pair(&put.key).cloned();
         let file = before.clone().filter(|node| !node.is_flat());
         let mut node = self.next_version(put, before.as_ref());
@@ -230,33 +230,31 @@ impl<'a> Writer<'a> {
             (node.created, node.modified) = (store.index + 1, store.index + 1);
             if file.is_none() {
                 store.nodes.remove_flat(&put.key);
-                store.nodes.create_parents(&node.key, node.created, true);
+                store.nodes.create_parents(node.key, node.created, true);
             }
         }
-        let after = Arc::new(node);
-        store.nodes.insert(Arc::clone(&after));
-        store.digest = digest::after_fields(store.digest, &after.v3);
+        let after = before.as_ref().map_or_else(|| Node::new(node), |before| before.derive(node));
+        store.nodes.insert(after.clone());
+        store.digest = digest::after_fields(store.digest, &node.v3);
         if after.is_flat() {
             store.add_to_digest(&put.key);
-            store.add_to_digest(after.value.as_deref().unwrap_or_default());
+            store.add_to_digest(after.value().unwrap_or_default());
         } else {
             let timing = Timing::new(self.time, None, false);
-            self.for_watchers.push(store.record(Action::Set, Arc::clone(&after), file, timing));
+            self.for_watchers.push(store.record(Action::Set, after.clone(), file, timing));
         }
         self.changes.push(Change::Put { before: before.clone(), after });
         before
     }
 
-    /// The node after a put, without indexes. Copies the bytes, which belong to a log entry.
-    fn next_version(&self, put: &Put, before: Option<&Arc<Node>>) -> Node {
-        let key = before.map_or_else(|| Key::flat(&put.key), |node| node.key.clone());
-        let kept = before.filter(|_| put.ignore_value).and_then(|node| node.value.clone());
-        let value = Some(kept.unwrap_or_else(|| Bytes::copy_from_slice(&put.value)));
+    /// The node after a put, without indexes.
+    fn next_version<'p>(&self, put: &'p Put, before: Option<&'p Node>) -> Parts<'p> {
+        let value = before.filter(|_| put.ignore_value).and_then(Node::value).or(Some(&put.value));
         let kept = before.filter(|_| put.ignore_lease);
-        let (lease, deadline) = kept.map_or((put.lease, None), |node| (node.lease(), node.deadline));
-        let by_v3 = before.is_none_or(|node| node.v3.by_v3);
+        let (lease, deadline) = kept.map_or((put.lease, None), |node| (node.lease(), node.deadline()));
+        let by_v3 = before.is_none_or(Node::is_by_v3);
         let v3 = Fields { lease, by_v3, ..self.store.next_fields(before) };
-        Node { key, value, dir: false, deadline, created: 0, modified: 0, v3 }
+        Parts { key: &put.key, value, dir: false, deadline, created: 0, modified: 0, v3 }
     }
 
     fn delete(&mut self, keys: &KeyRange) -> Deleted {
@@ -301,7 +299,7 @@ impl<'a> Writer<'a> {
         self.events_left = self.events_left.saturating_sub(pairs.len());
         for node in &pairs {
             if node.is_flat() {
-                self.store.add_to_digest(node.key.as_bytes());
+                self.store.add_to_digest(node.key());
             } else {
                 self.for_watchers.push(self.store.record_removed(self.time, node, action));
             }
@@ -313,20 +311,19 @@ impl<'a> Writer<'a> {
     }
 
     /// Removes `pairs`, each file with a v2 event.
-    fn remove_each(&mut self, pairs: Vec<Arc<Node>>, action: Action) -> Removed {
+    fn remove_each(&mut self, pairs: Vec<Node>, action: Action) -> Removed {
         self.events_left = self.events_left.saturating_sub(pairs.len());
         for (at, node) in pairs.iter().enumerate() {
             if node.is_flat() {
-                self.store.nodes.remove_flat(node.key.as_bytes());
-                self.store.add_to_digest(node.key.as_bytes());
+                self.store.nodes.remove_flat(node.key());
+                self.store.add_to_digest(node.key());
                 continue;
             }
             self.for_watchers.push(self.store.remove_one(self.time, node, action));
-            let path = node.key.as_bytes();
-            let dir = &path[..path.len() - node.key.name().len()];
-            if !pairs.get(at + 1).is_some_and(|next| !next.is_flat() && next.key.as_bytes().starts_with(dir))
-            {
-                self.store.nodes.remove_empty_parents(&node.key);
+            let path = node.key();
+            let dir = &path[..path.len() - node.path().name().len()];
+            if !pairs.get(at + 1).is_some_and(|next| !next.is_flat() && next.key().starts_with(dir)) {
+                self.store.nodes.remove_empty_parents(&node.to_key());
             }
         }
         Removed::from_sorted(pairs)
@@ -346,7 +343,7 @@ impl<'a> Writer<'a> {
         let removed = Arc::new(removed);
         match removed.len() {
             0 => return removed,
-            1 => self.changes.push(Change::Delete(Arc::clone(&removed.pairs()[0]))),
+            1 => self.changes.push(Change::Delete(removed.pairs()[0].clone())),
             _ => self.changes.push(Change::DeleteMany(Arc::clone(&removed))),
         }
         let store = &mut *self.store;
@@ -357,10 +354,10 @@ impl<'a> Writer<'a> {
 }
 
 /// About the number of directories above sorted pairs, without those that contain all of them.
-fn directories_above(pairs: &[Arc<Node>]) -> usize {
+fn directories_above(pairs: &[Node]) -> usize {
     let own = pairs.windows(2).filter(|pair| !pair[1].is_flat()).map(|pair| {
-        let key = pair[1].key.as_bytes();
-        key[common_prefix_len(pair[0].key.as_bytes(), key)..].split(|byte| *byte == b'/').count() - 1
+        let key = pair[1].key();
+        key[common_prefix_len(pair[0].key(), key)..].split(|byte| *byte == b'/').count() - 1
     });
     own.sum()
 }

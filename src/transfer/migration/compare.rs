@@ -2,7 +2,7 @@
 
 use super::etcd::Listing;
 use crate::replica::{ImportedEvent, ImportedNode};
-use crate::store::{Key, Node, Store};
+use crate::store::{Key, Store};
 use crate::v2_client;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +56,7 @@ pub(super) fn is_copied(key: &Key) -> bool {
 /// The hidden keys in the copy. A listing of a directory does not contain them, so each needs a
 /// listing of its own.
 pub(super) fn hidden_keys(store: &Store) -> impl Iterator<Item = Key> {
-    store.nodes().map(|node| node.key).filter(|key| key.name().starts_with(b"_"))
+    store.nodes().map(|node| node.to_key()).filter(|key| key.name().starts_with(b"_"))
 }
 
 /// Returns what must change so that the copy of `path` equals the listing. With `ttls`, this
@@ -65,20 +65,20 @@ pub(super) fn compare(store: &Store, path: &Key, listing: &Listing, ttls: bool) 
     let listed = listing.nodes.iter().map(|node| (Key::parse(node.key.as_bytes()), node));
     let listed: BTreeMap<_, _> = listed.filter(|(key, _)| !key.is_root() && is_copied(key)).collect();
     let mut differences = Differences::default();
-    let copied = store.node(path).into_iter().map(|node| Node::clone(node)).chain(store.descendants(path));
-    for node in copied.filter(|node| !node.key.hidden_below(path)) {
-        if !listed.contains_key(&node.key) {
-            differences.removed.push(node.key);
+    let copied = store.node(path).into_iter().cloned().chain(store.descendants(path));
+    for node in copied.filter(|node| !node.path().hidden_below(path)) {
+        if !listed.contains_key(&node.to_key()) {
+            differences.removed.push(node.to_key());
         }
     }
     for (key, node) in listed {
         let value = node.value.as_deref().map(str::as_bytes);
         let copy = store.node(&key);
         let same = copy.filter(|copy| {
-            (copy.value.as_deref(), copy.dir, copy.created) == (value, node.dir, node.created_index)
+            (copy.value(), copy.is_dir(), copy.created()) == (value, node.dir, node.created_index)
         });
         let is_equal = same.is_some_and(|copy| {
-            copy.modified == node.modified_index && copy.deadline.is_some() == node.expiration.is_some()
+            copy.modified() == node.modified_index && copy.expires() == node.expiration.is_some()
         });
         if !is_equal || (ttls && node.expiration.is_some()) {
             differences.refreshed += usize::from(same.is_some());
@@ -114,7 +114,7 @@ pub(super) fn imported_event(event: &v2_client::Response) -> ImportedEvent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::{ClusterTime, HistoryLimits};
+    use crate::store::{ClusterTime, HistoryLimits, Node, Parts};
 
     fn listing(json: &str) -> Listing {
         let response: v2_client::Response = serde_json::from_str(json).unwrap();
@@ -132,17 +132,15 @@ mod tests {
             ("/_hidden", "v", None, 6),
         ] {
             let deadline = ttl.map(ClusterTime);
-            let key = Key::parse(path.as_bytes());
-            let value = Some(value.into());
-            store.import_node(&Node {
+            let (key, value) = (path.as_bytes(), Some(value.as_bytes()));
+            store.import_node(&Node::new(Parts {
                 key,
                 value,
-                dir: false,
                 deadline,
                 created: modified,
                 modified,
-                v3: crate::store::v3::Fields::default(),
-            });
+                ..Parts::default()
+            }));
         }
         let listing = listing(
             r#"{"action":"get","node":{"dir":true,"nodes":[

@@ -264,7 +264,7 @@ async fn an_etcd_that_never_answers_is_lost() {
     assert!(migration.report.contains("Later changes are lost"), "{migration:?}");
     let handle = cluster.server.handle();
     let view = handle.read(Consistency::Local).await.unwrap();
-    let deadline = view.store.get(&Key::parse(b"/1")).unwrap().deadline.unwrap();
+    let deadline = view.store.get(&Key::parse(b"/1")).unwrap().deadline().unwrap();
     let remaining_ms = deadline.0 - handle.clock().cluster.0;
     assert!(remaining_ms > 30_000, "the key expires before its client can refresh it: {remaining_ms} ms");
 }

@@ -20,7 +20,7 @@ impl ExactlyOnce {
     /// Call when the first member applies an event.
     pub fn applied(&mut self, event: &Event) {
         let unique = |value: &Bytes| !value.is_empty() && !event.action.removes() && !event.refresh;
-        let Some(value) = event.node.value.clone().filter(unique) else { return };
+        let Some(value) = event.node.value().map(Bytes::copy_from_slice).filter(unique) else { return };
         assert!(self.requested.contains(&value), "no client requested this: {event:?}");
         assert!(!self.refused.contains(&value), "applied after the client got an error: {event:?}");
         let before = self.applied.insert(value, event.index);

@@ -25,8 +25,8 @@ impl History {
             return false;
         }
         assert_eq!(at, self.events.len(), "member {member} skipped an index");
-        let value = event.node.value.clone().filter(|_| !event.action.removes());
-        self.versions.entry(event.node.key.clone()).or_default().push((event.index, value));
+        let value = event.node.value().map(Bytes::copy_from_slice).filter(|_| !event.action.removes());
+        self.versions.entry(event.node.to_key()).or_default().push((event.index, value));
         self.events.push(Arc::clone(event));
         true
     }
@@ -53,15 +53,16 @@ impl History {
 
     /// Call when a client reads a key.
     pub fn read(&self, store: &Store, key: &Key) {
-        let found = store.get(key).ok().and_then(|node| node.value.clone());
+        let found = store.get(key).ok().and_then(|node| node.value().map(Bytes::copy_from_slice));
         assert_eq!(found, self.value_at(key, store.index()), "read of {key:?} at {}", store.index());
     }
 
     /// Checks the final state of a member against all events.
     pub fn check_final(&self, store: &Store) {
         assert_eq!(store.index(), self.last_index(), "events were lost");
-        let files = store.nodes().filter(|node| !node.dir);
-        let found: HashMap<Key, Bytes> = files.filter_map(|n| Some((n.key, n.value?))).collect();
+        let files = store.nodes().filter(|node| !node.is_dir());
+        let found: HashMap<Key, Bytes> =
+            files.filter_map(|n| Some((n.to_key(), Bytes::copy_from_slice(n.value()?)))).collect();
         let latest =
             self.versions.iter().filter_map(|(key, all)| Some((key.clone(), all.last()?.1.clone()?)));
         assert_eq!(found, latest.collect::<HashMap<_, _>>(), "the keys do not match the events");

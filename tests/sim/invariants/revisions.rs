@@ -20,10 +20,10 @@ pub struct Pair {
     lease: i64,
 }
 
-pub fn pair(node: &Arc<Node>) -> Pair {
+pub fn pair(node: &Node) -> Pair {
     Pair {
-        key: node.key.to_bytes(),
-        value: node.value.clone(),
+        key: node.to_key().to_bytes(),
+        value: node.value().map(Bytes::copy_from_slice),
         modified: node.mod_revision(),
         created: node.create_revision(),
         version: node.version(),
@@ -42,7 +42,7 @@ pub struct Change {
 pub fn change(event: Event<'_>) -> Change {
     Change {
         revision: event.revision,
-        key: event.node().key.to_bytes(),
+        key: event.node().to_key().to_bytes(),
         before: event.before.map(pair),
         after: event.after.map(pair),
     }
@@ -104,7 +104,7 @@ impl Revisions {
     }
 
     /// Checks the keys that a client has got for a range at a revision.
-    pub fn read(&self, keys: &KeyRange, revision: i64, found: &[Arc<Node>]) {
+    pub fn read(&self, keys: &KeyRange, revision: i64, found: &[Node]) {
         let names = self
             .versions
             .range(keys.start().clone()..)

@@ -75,11 +75,11 @@ impl TimesToLive {
             return;
         }
         let before = event.prev_node.as_ref().expect("an expired key has a previous node");
-        let deadline = before.deadline.expect("an expired key had a deadline").0;
-        let key = &event.node.key;
+        let deadline = before.deadline().expect("an expired key had a deadline").0;
+        let key = &event.node.to_key();
         // `leases` checks that a lease does not expire early.
         if before.lease() == 0 {
-            let ttl = deadline - time_of(before.modified);
+            let ttl = deadline - time_of(before.modified());
             let elapsed = self.elapsed_max(self.requested[&(key.clone(), ttl)]);
             assert!(elapsed >= ttl, "{key:?} expired after at most {elapsed} of its {ttl} ms");
         }

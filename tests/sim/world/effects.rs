@@ -113,7 +113,7 @@ impl World {
         if self.invariants.history.applied(member, event) {
             self.invariants.exactly_once.applied(event);
             let history = &self.invariants.history;
-            let refreshed = event.refresh && event.node.deadline.is_some();
+            let refreshed = event.refresh && event.node.expires();
             self.coverage.note_many("refreshes", u64::from(refreshed));
             self.invariants.ttl.applied(event, |index| history.event(index).map_or(0, |e| e.time.0));
         }

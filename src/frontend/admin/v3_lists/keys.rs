@@ -8,7 +8,6 @@ use crate::store::{Node, Store};
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use serde_json::{Value, json};
-use std::sync::Arc;
 
 /// A list cuts longer values, in bytes.
 const VALUE_BYTES: usize = 120;
@@ -24,7 +23,7 @@ pub(super) fn page(store: &Store, permit: &Permit, query: &Query) -> Value {
     let (len, key_bytes, value_bytes) =
         if query.detail { (1, DETAIL_BYTES, DETAIL_BYTES) } else { (PAGE_LEN, KEY_BYTES, VALUE_BYTES) };
     let describe = |(node, skip): (&Node, usize)| {
-        let (key, value) = (node.key.as_bytes(), node.value.as_deref().unwrap_or_default());
+        let (key, value) = (node.key(), node.value().unwrap_or_default());
         json!({
             "key": encode(key, key_bytes),
             "keySize": key.len(),
@@ -35,7 +34,7 @@ pub(super) fn page(store: &Store, permit: &Permit, query: &Query) -> Value {
             "createRevision": node.create_revision(),
             "modRevision": node.mod_revision(),
             "version": node.version(),
-            "lease": (node.lease() != 0).then(|| lease_id(node.lease())),
+            "lease": (node.is_leased()).then(|| lease_id(node.lease())),
         })
     };
     let items: Vec<Value> = rest.by_ref().take(len).map(describe).collect();
@@ -59,14 +58,13 @@ fn readable_ranges(permit: &Permit, query: &Query) -> Vec<KeyRange> {
 /// The requested keys in a range. Each kind has its own index, so the others cost no time.
 fn nodes<'a>(store: &'a Store, query: &'a Query, range: &'a KeyRange) -> impl Iterator<Item = &'a Node> {
     let start = &range.start()[..];
-    let nodes: Box<dyn Iterator<Item = &'a Arc<Node>> + 'a> = match query.lease {
+    let nodes: Box<dyn Iterator<Item = &'a Node> + 'a> = match query.lease {
         Some(id) => Box::new(store.lease_keys_from(id, start)),
         None if query.flat => Box::new(store.pair(start).into_iter().chain(store.flat_after(start))),
         None => Box::new(store.pairs(range)),
     };
     nodes
-        .map(|node| &**node)
-        .take_while(move |node| range.contains(node.key.as_bytes()))
+        .take_while(move |node| range.contains(node.key()))
         .filter(move |node| range.shows(node) && (node.is_flat() || !query.flat))
 }
 
@@ -80,7 +78,7 @@ fn numbered<'a>(nodes: impl Iterator<Item = &'a Node>) -> impl Iterator<Item = (
 }
 
 fn cut_key(node: &Node) -> &[u8] {
-    let key = node.key.as_bytes();
+    let key = node.key();
     &key[..key.len().min(KEY_BYTES)]
 }
 

@@ -4,7 +4,7 @@ use super::keys::encode;
 use super::query::{KEY_BYTES, PAGE_LEN, Query, lease_id};
 use crate::frontend::shared::access::Permit;
 use crate::store::v3::Lease;
-use crate::store::{ClusterTime, Store};
+use crate::store::{ClusterTime, Node, Store};
 use serde_json::{Value, json};
 
 /// Number of keys that the list contains of each lease.
@@ -24,7 +24,7 @@ fn describe(store: &Store, lease: Lease, now: ClusterTime) -> Value {
         .lease_keys(lease.id)
         .filter(|node| !node.is_hidden())
         .take(FIRST_KEYS)
-        .map(|node| node.key.as_bytes())
+        .map(Node::key)
         .map(|key| json!({"key": encode(key, KEY_BYTES), "keySize": key.len()}))
         .collect();
     json!({

@@ -208,8 +208,7 @@ impl Permit {
 
     /// Whether the user may read all keys of a lease.
     pub(crate) fn may_read_lease(&self, store: &Store, id: i64) -> bool {
-        self.is_root()
-            || store.lease_keys(id).all(|node| self.allows_range(Access::Read, node.key.as_bytes(), b""))
+        self.is_root() || store.lease_keys(id).all(|node| self.allows_range(Access::Read, node.key(), b""))
     }
 
     /// The keys that the user may change; `None` for all.

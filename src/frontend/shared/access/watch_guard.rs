@@ -3,7 +3,7 @@
 use super::caller::{Caller, Permit, path};
 use crate::auth::{Access, Auth};
 use crate::frontend::shared::app::AuthSource;
-use crate::store::{Event, Key};
+use crate::store::{Event, Key, Node};
 use std::sync::Arc;
 
 /// Checks the right to a watch before each event. An event is published together with the users and
@@ -53,11 +53,11 @@ impl WatchGuard {
     /// A user with the right to the directory `/a/` may watch it, but `/a` may be or become a file.
     fn shows(&self, event: &Event) -> bool {
         let Some(watcher) = &self.watcher else { return true };
-        let key = event.node.key.as_bytes();
+        let key = event.node.key();
         if watcher.path.strip_suffix(b"/") != Some(key) {
             return true;
         }
-        let is_dir = event.node.dir && event.prev_node.as_ref().is_none_or(|previous| previous.dir);
+        let is_dir = event.node.is_dir() && event.prev_node.as_ref().is_none_or(Node::is_dir);
         is_dir
             || (self.current)(u64::MAX).is_none_or(|auth| {
                 !auth.enabled || auth.allows(watcher.user.as_deref(), Access::Read, key, false)

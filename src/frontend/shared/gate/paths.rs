@@ -86,8 +86,8 @@ pub(crate) async fn check_key(
 impl Permit {
     /// Whether the user may see this node.
     pub(crate) fn shows(&self, node: &Node) -> bool {
-        self.allows(Access::Read, node.key.as_bytes(), false)
-            || (node.dir && self.allows(Access::Read, &path(&node.key, true), false))
+        self.allows(Access::Read, node.key(), false)
+            || (node.is_dir() && self.allows(Access::Read, &path(&node.to_key(), true), false))
     }
 
     /// Whether the user may read all nodes below a directory.
@@ -162,14 +162,14 @@ pub(crate) async fn check_command(
     if slash && !permit.allows(Access::Write, key.as_bytes(), recursive) {
         // The user has the right to the directory `/a/`, but not to a file `/a`.
         let view = app.member.read(Consistency::Linearizable).await?;
-        if view.store.get(key).is_ok_and(|node| !node.dir) {
+        if view.store.get(key).is_ok_and(|node| !node.is_dir()) {
             return Err(Refusal::Denied);
         }
     }
     // An update without a value sets or removes the TTL of a directory, and so of all keys below it.
     if matches!(command, Command::Update { value, .. } if value.is_empty()) && !permit.writes_all_below(key) {
         let view = app.member.read(Consistency::Linearizable).await?;
-        if view.store.node(key).is_some_and(|node| node.dir)
+        if view.store.node(key).is_some_and(Node::is_dir)
             && (!permit.writes_as_in_v2(&requested) || has_v3_keys(&view.store, key).await)
         {
             return Err(Refusal::Denied);
@@ -180,9 +180,9 @@ pub(crate) async fn check_command(
 
 /// Whether the v3 API has created a directory or a key in it. In etcd, no right of v2 reaches those.
 async fn has_v3_keys(store: &Store, dir: &Key) -> bool {
-    let below = store.nodes_after(dir).take_while(|node| dir.contains(&node.key));
+    let below = store.nodes_after(dir).take_while(|node| dir.contains(&node.path()));
     for (visited, node) in store.node(dir).into_iter().chain(below).enumerate() {
-        if node.v3.by_v3 {
+        if node.is_by_v3() {
             return true;
         }
         if (visited + 1) % NODES_PER_TURN == 0 {

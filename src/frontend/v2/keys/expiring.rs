@@ -24,9 +24,9 @@ pub(super) fn render(
 ) -> Document {
     let limit = request.page.as_ref().map_or(LIMIT, |page| page.limit);
     let nodes = view.store.expiring().take(VISITED_MAX).filter(|node| {
-        dir.key.contains(&node.key)
-            && dir.key != node.key
-            && !node.key.hidden_below(&dir.key)
+        dir.path().contains(&node.path())
+            && dir.key() != node.key()
+            && !node.path().hidden_below(&dir.path())
             && permit.is_none_or(|permit| permit.shows(node))
     });
     let mut out = Document::default();
@@ -43,7 +43,7 @@ pub(super) fn render(
         renderer.node(&mut out, node, request.keys_only);
     }
     out.text.put_u8(b']');
-    render::close(&mut out.text, dir.modified, dir.created);
+    render::close(&mut out.text, dir.modified(), dir.created());
     out.text.put_slice(b"}\n");
     out
 }

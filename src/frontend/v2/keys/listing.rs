@@ -14,9 +14,8 @@ use super::render::{self, NodeRenderer, READ_PREFIX};
 use crate::frontend::http::chunks::{Aborted, Chunks};
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::views::ReadView;
-use crate::store::{Key, Node};
+use crate::store::{Key, KeyRef, Node};
 use bytes::{BufMut, Bytes};
-use std::sync::Arc;
 
 /// A chunk is complete when it has at least this size, in bytes.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -75,8 +74,8 @@ impl Listing {
         let mut buffer = Document::default();
         buffer.text.put_slice(READ_PREFIX);
         renderer.open(&mut buffer, dir, keys_only);
-        let (open, next) = (vec![OpenDir::new(dir)], Some(dir.key.clone()));
-        let dir = dir.key.clone();
+        let (open, next) = (vec![OpenDir::new(dir)], Some(dir.to_key()));
+        let dir = dir.to_key();
         let shows_hidden = false;
         Self {
             view,
@@ -107,7 +106,7 @@ impl Listing {
 
     /// Whether a node and everything below it are omitted.
     fn is_hidden(&self, node: &Node) -> bool {
-        (!self.shows_hidden && node.key.name().starts_with(b"_"))
+        (!self.shows_hidden && node.path().name().starts_with(b"_"))
             || self.permit.as_ref().is_some_and(|permit| !permit.shows(node))
     }
 
@@ -122,7 +121,7 @@ impl Listing {
         let parents: Vec<Key> =
             start.ancestors().filter(|parent| *parent != self.dir && self.dir.contains(parent)).collect();
         for parent in parents {
-            let is_shown = |node: &Arc<Node>| node.dir && self.recursive && !self.is_hidden(node);
+            let is_shown = |node: &Node| node.is_dir() && self.recursive && !self.is_hidden(node);
             let node = view.store.get(&parent).ok().filter(is_shown);
             let Some(node) = node else {
                 from = parent.after_subtree();
@@ -166,7 +165,7 @@ impl Listing {
                 let Some(node) = &nodes.next() else { break None };
                 let is_full = self.page.is_none() && self.buffer.len() >= CHUNK_BYTES;
                 if visited == CHUNK_NODES || is_full {
-                    self.next = Some(node.key.clone());
+                    self.next = Some(node.to_key());
                     return Ok(());
                 }
                 visited += 1;
@@ -177,8 +176,8 @@ impl Listing {
                     }
                     self.write_node(node);
                 }
-                if hidden || (node.dir && !self.recursive) {
-                    break Some(node.key.after_subtree());
+                if hidden || (node.is_dir() && !self.recursive) {
+                    break Some(node.path().after_subtree());
                 }
             };
         }
@@ -191,7 +190,7 @@ impl Listing {
     fn count_on_page(&mut self, node: &Node) -> bool {
         let Some(page) = &mut self.page else { return true };
         if page.left == 0 || self.buffer.len() >= PAGE_BYTES {
-            page.next_page = Some(node.key.clone());
+            page.next_page = Some(node.to_key());
             return false;
         }
         page.left -= 1;
@@ -200,22 +199,22 @@ impl Listing {
 
     /// Writes a node. A directory stays open for its children.
     fn write_node(&mut self, node: &Node) {
-        self.close_dirs(Some(&node.key));
+        self.close_dirs(Some(&node.path()));
         if let Some(parent) = self.open.last_mut() {
             let separator: &[u8] = if parent.has_nodes { b"," } else { b",\"nodes\":[" };
             parent.has_nodes = true;
             self.buffer.text.put_slice(separator);
         }
         self.renderer.open(&mut self.buffer, node, self.keys_only);
-        if node.dir {
+        if node.is_dir() {
             self.open.push(OpenDir::new(node));
         } else {
-            render::close(&mut self.buffer.text, node.modified, node.created);
+            render::close(&mut self.buffer.text, node.modified(), node.created());
         }
     }
 
     /// Closes the open directories that do not contain `key`, or all of them.
-    fn close_dirs(&mut self, key: Option<&Key>) {
+    fn close_dirs(&mut self, key: Option<&KeyRef<'_>>) {
         while let Some(done) = self.open.pop_if(|dir| !key.is_some_and(|key| dir.key.contains(key))) {
             if done.has_nodes {
                 self.buffer.text.put_u8(b']');
@@ -246,7 +245,7 @@ impl Chunks for Listing {
 
 impl OpenDir {
     fn new(node: &Node) -> Self {
-        Self { key: node.key.clone(), modified: node.modified, created: node.created, has_nodes: false }
+        Self { key: node.to_key(), modified: node.modified(), created: node.created(), has_nodes: false }
     }
 }
 
@@ -272,17 +271,18 @@ mod tests {
 
     /// Renders a listing with a simple recursive implementation, for comparison.
     fn expected(store: &Store, node: &Node, levels: usize) -> Value {
-        let mut shown = json!({"modifiedIndex": node.modified, "createdIndex": node.created});
-        if node.key.is_root() {
+        let mut shown = json!({"modifiedIndex": node.modified(), "createdIndex": node.created()});
+        if node.path().is_root() {
             shown = json!({});
         } else {
-            shown["key"] = String::from_utf8_lossy(node.key.as_bytes()).into();
+            shown["key"] = String::from_utf8_lossy(node.key()).into();
         }
-        if let Some(value) = &node.value {
+        if let Some(value) = &node.value() {
             shown["value"] = String::from_utf8_lossy(value).into();
         } else {
             shown["dir"] = true.into();
-            let visible = store.children(&node.key).filter(|child| !child.key.name().starts_with(b"_"));
+            let visible =
+                store.children(&node.to_key()).filter(|child| !child.path().name().starts_with(b"_"));
             let nodes: Vec<Value> =
                 visible.map(|child| expected(store, &child, levels.saturating_sub(1))).collect();
             if levels > 0 && !nodes.is_empty() {
@@ -301,7 +301,7 @@ mod tests {
                 let command = Command::Create { key, value: Bytes::from_static(b"v"), dir, ttl: None, refresh: false };
                 _ = store.apply(ClusterTime(0), &command);
             }
-            let all: Vec<Key> = store.nodes().filter(|node| node.dir).map(|node| node.key).collect();
+            let all: Vec<Key> = store.nodes().filter(Node::is_dir).map(|node| node.to_key()).collect();
             for dir in all.iter().chain([&Key::root()]) {
                 let node = store.get(dir).unwrap();
                 prop_assert_eq!(listing(&store, dir, true), expected(&store, &node, usize::MAX));
@@ -369,7 +369,7 @@ mod tests {
         }
         for recursive in [false, true] {
             let node = store.get(&Key::parse(b"/d")).unwrap();
-            assert_eq!(listing(&store, &node.key, recursive), expected(&store, &node, 1));
+            assert_eq!(listing(&store, &node.to_key(), recursive), expected(&store, &node, 1));
         }
     }
 }

@@ -5,7 +5,7 @@ use super::extensions::{Contents, PageRequest};
 use super::listing::Listing;
 use super::pages;
 use super::params::ReadRequest;
-use super::render::{self, NodeRenderer, value_len};
+use super::render::{self, NodeRenderer};
 use super::reply::{self, Indexes};
 use crate::frontend::http::compat::url::percent_encode;
 use crate::frontend::http::response::{Content, Response};
@@ -55,7 +55,7 @@ pub(super) async fn handle(
             Refusal::Denied.respond_for_key()
         }
         Ok(node) => {
-            affinity.prepare(if node.dir { Work::Long } else { Work::Copy(value_len(&node)) }).await;
+            affinity.prepare(if node.is_dir() { Work::Long } else { Work::Copy(node.value_len()) }).await;
             respond(app, view, &node, request, permit)
         }
         Err(error) => reply::error(&error),
@@ -81,9 +81,9 @@ fn respond(
 ) -> Response {
     let indexes = Indexes::of(&view.summary, view.summary.index);
     let renderer = NodeRenderer::at(app.member.clock());
-    if !node.dir {
+    if !node.is_dir() {
         if request.contents == Contents::Raw {
-            return reply::raw_value(indexes, node.value.clone().unwrap_or_default());
+            return reply::raw_value(indexes, node.to_value());
         }
         let body = render::read(renderer, node, request.keys_only);
         return reply::keys(StatusCode::OK, indexes, body.into_content());
@@ -128,7 +128,7 @@ async fn read_page(
     if permit.as_ref().is_some_and(|permit| !permit.shows(&node)) {
         return Ok(Refusal::Denied.respond_for_key());
     }
-    if !node.dir || request.contents == Contents::Expiring {
+    if !node.is_dir() || request.contents == Contents::Expiring {
         return Ok(respond(app, snapshot.view, &node, request, permit));
     }
     let renderer = NodeRenderer::at(snapshot.clock);

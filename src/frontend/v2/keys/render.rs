@@ -90,18 +90,13 @@ pub(crate) const READ_PREFIX: &[u8] = b"{\"action\":\"get\",\"node\":";
 
 /// Estimated size of an event, so that the buffer seldom has to grow.
 fn event_size(event: &Event) -> usize {
-    node_size(&event.node) + event.prev_node.as_deref().map_or(0, node_size)
+    node_size(&event.node) + event.prev_node.as_ref().map_or(0, node_size)
 }
 
 /// Estimated size of a node.
 fn node_size(node: &Node) -> usize {
     const FIELD_NAMES: usize = 160;
-    FIELD_NAMES + node.key.as_bytes().len() + value_len(node).min(LARGE_BYTES)
-}
-
-/// Size of a node's value, in bytes.
-pub(crate) fn value_len(node: &Node) -> usize {
-    node.value.as_ref().map_or(0, Bytes::len)
+    FIELD_NAMES + node.key().len() + node.value_len().min(LARGE_BYTES)
 }
 
 /// Renders nodes, with `ttl` relative to one point in time.
@@ -122,7 +117,7 @@ impl NodeRenderer {
     /// Writes a node without children.
     pub(crate) fn node(&self, out: &mut Document, node: &Node, keys_only: bool) {
         self.open(out, node, keys_only);
-        close(&mut out.text, node.modified, node.created);
+        close(&mut out.text, node.modified(), node.created());
     }
 
     /// Writes the fields before `nodes`, in the order of etcd. The caller then writes the children,
@@ -130,19 +125,22 @@ impl NodeRenderer {
     pub(crate) fn open(&self, document: &mut Document, node: &Node, keys_only: bool) {
         let out = &mut document.text;
         out.put_u8(b'{');
-        if !node.key.is_root() {
+        if !node.path().is_root() {
             field(out, b"\"key\":");
-            json::string(out, node.key.as_bytes());
+            json::string(out, node.key());
         }
-        if let Some(value) = node.value.as_ref().filter(|_| !keys_only) {
+        if let Some(value) = node.value().filter(|_| !keys_only) {
             field(out, b"\"value\":");
-            document.string(value);
+            match node.long_value() {
+                Some(value) => document.string(value),
+                None => json::string(out, value),
+            }
         }
         let out = &mut document.text;
-        if node.dir {
+        if node.is_dir() {
             field(out, b"\"dir\":true");
         }
-        if let Some(deadline) = node.deadline {
+        if let Some(deadline) = node.deadline() {
             field(out, b"\"expiration\":\"");
             time::rfc3339(out, self.expiration(deadline));
             out.put_u8(b'"');

@@ -1,8 +1,7 @@
 use super::*;
 use crate::frontend::http::response::message_body;
-use crate::store::{Action, Key};
+use crate::store::{Action, Key, Parts};
 use proptest::prelude::*;
-use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 /// Cluster time 1,000,000 was at 2026-11-22T05:59:26.75Z.
@@ -12,20 +11,17 @@ fn clock() -> ClockReading {
 }
 
 fn file(key: &str, value: &str, modified: u64, created: u64) -> Node {
-    let value = Some(Bytes::copy_from_slice(value.as_bytes()));
-    Node {
-        key: Key::parse(key.as_bytes()),
-        value,
-        dir: false,
-        deadline: None,
+    Node::new(Parts {
+        key: key.as_bytes(),
+        value: Some(value.as_bytes()),
         created,
         modified,
-        v3: crate::store::v3::Fields::default(),
-    }
+        ..Parts::default()
+    })
 }
 
 fn directory(key: &str, modified: u64, created: u64) -> Node {
-    Node { value: None, dir: true, ..file(key, "", modified, created) }
+    Node::new(Parts { value: None, dir: true, ..file(key, "", modified, created).parts() })
 }
 
 fn node_text(node: &Node) -> String {
@@ -35,14 +31,7 @@ fn node_text(node: &Node) -> String {
 }
 
 fn event_of(action: Action, node: Node, prev_node: Option<Node>) -> Event {
-    Event {
-        index: node.modified,
-        action,
-        node: Arc::new(node),
-        prev_node: prev_node.map(Arc::new),
-        refresh: false,
-        time: ClusterTime(999_000),
-    }
+    Event { index: node.modified(), action, node, prev_node, refresh: false, time: ClusterTime(999_000) }
 }
 
 /// The texts are from responses of etcd 3.4.23.
@@ -68,7 +57,7 @@ fn ttl_and_expiration() {
         (998_500, r#""expiration":"2026-11-22T05:59:25.25Z","ttl":-1"#),
         (u64::MAX, r#""expiration":"9999-12-31T23:59:59.999999999Z","ttl":18446744073708552"#),
     ] {
-        let node = Node { deadline: Some(ClusterTime(deadline)), ..file("/t", "", 5, 5) };
+        let node = Node::new(Parts { deadline: Some(ClusterTime(deadline)), ..file("/t", "", 5, 5).parts() });
         let expected = format!(r#"{{"key":"/t","value":"",{expected},"modifiedIndex":5,"createdIndex":5}}"#);
         assert_eq!(node_text(&node), expected, "{deadline}");
     }
@@ -87,7 +76,7 @@ fn events() {
          \"prevNode\":{\"key\":\"/q\",\"value\":\"\",\"modifiedIndex\":4,\"createdIndex\":4}}\n"
     );
     assert_eq!(text(&set, true), "{\"action\":\"set\"}\n");
-    let gone = Node { value: None, ..file("/w", "", 14, 13) };
+    let gone = Node::new(Parts { value: None, ..file("/w", "", 14, 13).parts() });
     let delete = event_of(Action::Delete, gone, Some(file("/w", "1", 13, 13)));
     assert_eq!(
         text(&delete, false),
@@ -99,7 +88,7 @@ fn events() {
 /// A watcher that reads an event late gets the same `ttl` as the writer.
 #[test]
 fn ttl_of_an_event_is_relative_to_the_event() {
-    let node = Node { deadline: Some(ClusterTime(1_059_000)), ..file("/t", "", 5, 5) };
+    let node = Node::new(Parts { deadline: Some(ClusterTime(1_059_000)), ..file("/t", "", 5, 5).parts() });
     let bytes = super::event(&event_of(Action::Set, node, None), &clock(), false).into_bytes();
     let rendered: serde_json::Value = serde_json::from_slice(&bytes).unwrap();
     assert_eq!(rendered["node"]["ttl"], 60);
@@ -132,16 +121,18 @@ proptest! {
         indexes in any::<(u64, u64)>(),
         dir in any::<bool>(),
     ) {
-        let node = Node {
-            key: Key::parse(&key),
-            value: value.map(Bytes::from),
+        let node = Node::new(Parts {
+            key: Key::parse(&key).as_bytes(),
+            value: value.as_deref(),
             dir,
             deadline: deadline.map(ClusterTime),
             created: indexes.0,
-            modified: indexes.1, v3: crate::store::v3::Fields::default() };
+            modified: indexes.1,
+            ..Parts::default()
+        });
         let read: serde_json::Value = serde_json::from_str(&node_text(&node)).unwrap();
-        prop_assert_eq!(read["modifiedIndex"].as_u64().unwrap_or(0), node.modified);
-        prop_assert_eq!(read["createdIndex"].as_u64().unwrap_or(0), node.created);
-        prop_assert_eq!(read.get("value").is_some(), node.value.is_some());
+        prop_assert_eq!(read["modifiedIndex"].as_u64().unwrap_or(0), node.modified());
+        prop_assert_eq!(read["createdIndex"].as_u64().unwrap_or(0), node.created());
+        prop_assert_eq!(read.get("value").is_some(), node.value().is_some());
     }
 }

@@ -1,6 +1,6 @@
 //! Writes of keys.
 
-use super::render::{self, value_len};
+use super::render;
 use super::reply::{self, Indexes};
 use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::{Caller, Refusal};
@@ -11,7 +11,7 @@ use crate::frontend::shared::statistics::counters::Operation;
 use crate::frontend::shared::write_turns::SMALL_WRITE_BYTES;
 use crate::member::long_work::Work;
 use crate::member::{BackendError, Written};
-use crate::store::{Action, Command, Event};
+use crate::store::{Action, Command, Event, Node, Parts};
 use bytes::Bytes;
 use hyper::StatusCode;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ pub(super) async fn handle(
     app.counters.count(operation, result.is_ok());
     let response_bytes = match &result {
         Ok(Write { written: Written { event, .. }, .. }) => {
-            value_len(&event.node) + event.prev_node.as_deref().map_or(0, value_len)
+            event.node.value_len() + event.prev_node.as_ref().map_or(0, Node::value_len)
         }
         Err(Refusal::Backend(BackendError::Store(error))) => error.cause.len(),
         Err(_) => 0,
@@ -67,16 +67,15 @@ pub(super) async fn handle(
 fn without_previous(event: &Event, shown: Previous) -> Arc<Event> {
     let mut event = event.clone();
     if let Some(previous) = &mut event.prev_node {
-        let previous = Arc::make_mut(previous);
-        previous.value = None;
+        let mut parts = Parts { value: None, ..previous.parts() };
         if shown == Previous::Existence {
-            (previous.created, previous.modified, previous.deadline) = (0, 0, None);
-            let node = Arc::make_mut(&mut event.node);
-            node.created = node.modified;
+            (parts.created, parts.modified, parts.deadline) = (0, 0, None);
+            event.node = event.node.derive(Parts { created: event.node.modified(), ..event.node.parts() });
         }
+        *previous = previous.derive(parts);
     }
     if event.refresh {
-        Arc::make_mut(&mut event.node).value = None;
+        event.node = event.node.derive(Parts { value: None, ..event.node.parts() });
     }
     Arc::new(event)
 }

@@ -111,7 +111,7 @@ impl Observer {
         changes.add(&view.store, 0, self.queue.keys.clone(), 0);
         let leader = self.queue.owner(&self.call, &view).await?;
         self.unsent.extend(leader.as_ref().map(|leader| response(&self.call, view.store.revision(), leader)));
-        (self.changes, self.leader) = (Some(changes), leader.map(|leader| leader.key.to_bytes()));
+        (self.changes, self.leader) = (Some(changes), leader.map(|leader| leader.to_key().to_bytes()));
         Ok(())
     }
 
@@ -122,8 +122,8 @@ impl Observer {
         };
         for event in batch.events() {
             // The first key of an empty queue is the leader.
-            let key = &event.node().key;
-            if self.leader.get_or_insert_with(|| key.to_bytes())[..] != *key.as_bytes() {
+            let key = event.node().key();
+            if self.leader.get_or_insert_with(|| key.to_vec().into())[..] != *key {
                 continue;
             }
             let Some(leader) = event.after else {

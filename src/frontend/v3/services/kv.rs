@@ -76,7 +76,7 @@ async fn begin_range(call: &Call, request: &pb::RangeRequest) -> Result<(Arc<Vie
 
 /// The keys that a `RangeStream` has not sent yet. `None` if too many keys have changed since the read.
 #[derive(Debug)]
-struct UnsentPairs(Mutex<Option<std::vec::IntoIter<Arc<Node>>>>);
+struct UnsentPairs(Mutex<Option<std::vec::IntoIter<Node>>>);
 
 impl UnsentPairs {
     /// Returns the keys for a small response, and whether they are the last ones.
@@ -107,7 +107,7 @@ pub(crate) async fn put(call: Call, request: pb::PutRequest) -> Result<Encoded> 
     call.observed.key(&request.key);
     let applied = call.write(command, &|permit| may_put(permit, &request)).await?;
     let [OpResult::Put { previous, .. }] = &applied.txn.results[..] else { return Err(render::mismatch()) };
-    let prev_kv = previous.as_deref().filter(|_| request.prev_kv).map(render::pair);
+    let prev_kv = previous.as_ref().filter(|_| request.prev_kv).map(render::pair);
     let response = pb::PutResponse { header: call.header(applied.revision), prev_kv };
     if response.prev_kv.is_none() {
         return call.encode(response);

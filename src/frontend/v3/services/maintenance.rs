@@ -64,7 +64,7 @@ pub(crate) async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<pb
             .range_until(&Range { keys: KeyRange::all(), revision, ..Range::default() }, stop)?
             .pairs
         {
-            for bytes in [pair.key.as_bytes(), pair.value.as_deref().unwrap_or_default()] {
+            for bytes in [pair.key(), pair.value().unwrap_or_default()] {
                 hash.update(&(bytes.len() as u64).to_le_bytes());
                 hash.update(bytes);
             }

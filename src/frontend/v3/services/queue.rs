@@ -58,19 +58,14 @@ impl Queue {
         permit.allows_range(Access::Read, self.keys.start(), self.keys.end().map_or(b"\0", |end| end))
     }
 
-    pub(super) async fn owner(&self, call: &Call, view: &Arc<View>) -> Result<Option<Arc<Node>>> {
+    pub(super) async fn owner(&self, call: &Call, view: &Arc<View>) -> Result<Option<Node>> {
         let (keys, view) = (self.keys.clone(), Arc::clone(view));
         let oldest =
             move |_: &_| Ok(view.store.pairs(&keys).min_by_key(|node| node.create_revision()).cloned());
         call.compute(Work::Long, oldest).await
     }
 
-    async fn predecessor(
-        &self,
-        call: &Call,
-        view: &Arc<View>,
-        create_revision: i64,
-    ) -> Result<Option<Arc<Node>>> {
+    async fn predecessor(&self, call: &Call, view: &Arc<View>, create_revision: i64) -> Result<Option<Node>> {
         let (keys, view) = (self.keys.clone(), Arc::clone(view));
         call.compute(Work::Long, move |_| {
             let older = view.store.pairs(&keys).filter(|node| node.create_revision() < create_revision);
@@ -182,7 +177,7 @@ impl Queue {
             let Some(predecessor) = self.predecessor(call, &view, place.create_revision).await? else {
                 return Ok(Some(view.store.revision()));
             };
-            changes.add(&view.store, 0, KeyRange::single(predecessor.key.to_bytes()), 0);
+            changes.add(&view.store, 0, KeyRange::single(predecessor.to_key().to_bytes()), 0);
             changes.add(&view.store, 1, KeyRange::single(place.key.clone()), 0);
             drop(view);
             changes.next().await.ok_or(BackendError::Stopped)?;

@@ -4,11 +4,10 @@ use crate::frontend::v3::error::{self, Result};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::mvccpb::{self, KeyValue, event::EventType};
 use crate::store::Node;
-use crate::store::v3::{Event, OpResult, RangeResult, TxnResult};
+use crate::store::v3::{Event, Fields, OpResult, RangeResult, TxnResult};
 use bytes::Bytes;
 use pb::request_op::Request;
 use pb::response_op::Response;
-use std::sync::Arc;
 use tonic::Status;
 
 pub(super) use crate::member::long_work::SMALL_RESPONSE_BYTES;
@@ -17,18 +16,13 @@ pub(super) use crate::member::long_work::SMALL_RESPONSE_BYTES;
 const PAIR_BYTES: usize = 64;
 
 pub(super) fn pair(node: &Node) -> KeyValue {
-    KeyValue {
-        key: node.key.to_bytes(),
-        create_revision: node.create_revision(),
-        mod_revision: node.mod_revision(),
-        version: node.version(),
-        value: node.value.clone().unwrap_or_default(),
-        lease: node.lease(),
-    }
+    let Fields { create_revision, mod_revision, version, lease, .. } = node.fields();
+    let (key, value) = node.to_key_and_value();
+    KeyValue { key, create_revision, mod_revision, version, value, lease }
 }
 
 pub(super) fn node_bytes(node: &Node, keys_only: bool) -> usize {
-    PAIR_BYTES + node.key.as_bytes().len() + node.value.as_ref().filter(|_| !keys_only).map_or(0, Bytes::len)
+    PAIR_BYTES + node.key().len() + if keys_only { 0 } else { node.value_len() }
 }
 
 pub(super) fn listed_pair(node: &Node, keys_only: bool) -> KeyValue {
@@ -39,10 +33,10 @@ pub(super) fn event(event: &Event<'_>, prev_kv: bool) -> mvccpb::Event {
     let (kind, kv) = if let Some(node) = event.after {
         (EventType::Put, pair(node))
     } else {
-        let key = event.node().key.to_bytes();
+        let key = event.node().to_key().to_bytes();
         (EventType::Delete, KeyValue { key, mod_revision: event.revision, ..KeyValue::default() })
     };
-    let prev_kv = event.before.filter(|_| prev_kv).map(|node| pair(node));
+    let prev_kv = event.before.filter(|_| prev_kv).map(pair);
     mvccpb::Event { r#type: kind.into(), kv: Some(kv), prev_kv }
 }
 
@@ -72,7 +66,7 @@ impl Renderer {
         Self { bytes: 0, bytes_max }
     }
 
-    pub(super) fn pairs(&mut self, nodes: &[Arc<Node>], keys_only: bool) -> Result<Vec<KeyValue>> {
+    pub(super) fn pairs(&mut self, nodes: &[Node], keys_only: bool) -> Result<Vec<KeyValue>> {
         self.bytes += nodes.iter().map(|node| node_bytes(node, keys_only)).sum::<usize>();
         if self.bytes > self.bytes_max {
             return Err(error::response_too_large(self.bytes_max));

@@ -64,12 +64,13 @@ fn each_change_has_these_events_in_both_apis() {
             }
             Step::Wait(ms) => store.expire_into(ClusterTime(ms), 1000, &mut changes),
         }
-        let events = changes.events.iter().map(|o| format!("{} {}", o.event.action.name(), o.event.node.key));
+        let events =
+            changes.events.iter().map(|o| format!("{} {}", o.event.action.name(), o.event.node.to_key()));
         assert_eq!(events.collect::<Vec<_>>().join(", "), v2, "row {row}");
         let revisions = changes.revisions.iter().map(|revision| {
             let events = revision
                 .all_events()
-                .map(|event| format!("{}{}", event.after.map_or('-', |_| '+'), event.node().key));
+                .map(|event| format!("{}{}", event.after.map_or('-', |_| '+'), event.node().to_key()));
             events.collect::<Vec<_>>().join(" ")
         });
         assert_eq!(revisions.collect::<Vec<_>>().join(", "), v3, "row {row}");
@@ -105,19 +106,19 @@ fn a_directory_of_v3_ends_with_its_last_key_unless_v2_has_updated_it() {
     }
     ok(&mut store, &refresh("/updated"));
     apply(&mut store, delete(KeyRange::all())).unwrap();
-    assert_eq!(store.nodes().map(|node| node.key).collect::<Vec<_>>(), [key("/updated"), key("/v2")]);
+    assert_eq!(store.nodes().map(|node| node.to_key()).collect::<Vec<_>>(), [key("/updated"), key("/v2")]);
 }
 
 #[test]
 fn a_write_ends_the_lease_or_deadline_of_the_other_api() {
     let mut store = prepared();
-    let deadline = |store: &Store, path| store.get(&key(path)).unwrap().deadline;
+    let deadline = |store: &Store, path| store.get(&key(path)).unwrap().deadline();
     store.apply_v3(ClusterTime(500), &Write::new(Command::KeepAlive(7)), &mut Changes::default()).unwrap();
     assert_eq!(deadline(&store, "/l"), Some(ClusterTime(2500)));
-    let listed = store.descendants_from(&key("/"), &key("/l")).next().unwrap().deadline;
+    let listed = store.descendants_from(&key("/"), &key("/l")).next().unwrap().deadline();
     assert_eq!(listed, Some(ClusterTime(2500)));
     let event = ok(&mut store, &set("/l", "v2")).event;
-    assert_eq!((event.prev_node.as_ref().unwrap().deadline, event.node.deadline), (listed, None));
+    assert_eq!((event.prev_node.as_ref().unwrap().deadline(), event.node.deadline()), (listed, None));
     let keeps = Put { key: bytes("/t"), ignore_lease: true, ..Put::default() };
     apply(&mut store, Command::Txn(Txn::of(Op::Put(keeps)))).unwrap();
     assert_eq!(deadline(&store, "/t"), Some(ClusterTime(1000)));
@@ -150,7 +151,7 @@ fn hidden_keys_need_their_name_and_tokens_do_not_exist() {
 fn keys_from_before_the_start_get_revisions_from_their_indexes() {
     let mut store = store();
     for command in [set("/a", ""), set("/b", ""), refresh("/a")] {
-        assert_eq!(ok(&mut store, &command).event.node.v3, crate::store::v3::Fields::default());
+        assert_eq!(ok(&mut store, &command).event.node.parts().v3, crate::store::v3::Fields::default());
     }
     assert_eq!(apply(&mut store, put("/c", 0)).unwrap_err(), Error::NotStarted);
     store.start_v3();

@@ -6,7 +6,6 @@ use crate::store::revision_index::BLOCK_REVISIONS;
 use crate::store::tests::{LIMITS, check_invariants, ok, set};
 use crate::store::v3::{Cancellation, Compare, Next, Relation, Target, WatchHub, WatchItem};
 use rand::{RngExt as _, SeedableRng as _};
-use std::sync::Arc;
 
 const LONG: HistoryLimits = HistoryLimits { v3_bytes: 1 << 30, ..LIMITS };
 
@@ -126,20 +125,19 @@ fn a_delete_removes_exactly_the_empty_directories_of_v3() {
             keys.push(key);
         }
         let range = prefix(&keys[0][..rng.random_range(1..=keys[0].len())]);
-        let (command, removed): (_, Vec<Arc<Node>>) = match rng.random_range(0..2) {
+        let (command, removed): (_, Vec<Node>) = match rng.random_range(0..2) {
             0 => (Command::Revoke(1), store.lease_keys(1).cloned().collect()),
             _ => (delete(range.clone()), store.pairs(&range).cloned().collect()),
         };
-        let mut expected: Vec<_> =
-            store.nodes().map(Arc::new).filter(|node| !removed.contains(node)).collect();
-        for dir in removed.iter().flat_map(|node| node.key.ancestors().rev()) {
-            let is_empty = expected.iter().filter(|node| dir.contains(&node.key)).count() == 1;
-            expected.retain(|node| !(node.key == dir && node.v3.by_v3 && is_empty));
+        let mut expected: Vec<_> = store.nodes().filter(|node| !removed.contains(node)).collect();
+        for dir in removed.iter().flat_map(|node| node.to_key().ancestors().rev().collect::<Vec<_>>()) {
+            let is_empty = expected.iter().filter(|node| dir.contains(&node.path())).count() == 1;
+            expected.retain(|node| !(node.to_key() == dir && node.is_by_v3() && is_empty));
         }
         let index = store.index();
         apply(&mut store, command).unwrap();
         check_invariants(&store);
-        assert_eq!(store.nodes().map(Arc::new).collect::<Vec<_>>(), expected);
+        assert_eq!(store.nodes().collect::<Vec<_>>(), expected);
         assert_eq!(store.index(), index + removed.len() as u64);
     }
 }

@@ -40,7 +40,7 @@ fn apply(store: &mut Store, command: Command) -> Result<Applied, Error> {
 fn names(store: &Store, keys: KeyRange) -> Vec<String> {
     let result = store.range(&Range { keys, ..Range::default() }).unwrap();
     assert_eq!(usize::try_from(result.count), Ok(result.pairs.len()));
-    result.pairs.iter().map(|node| node.key.to_string()).collect()
+    result.pairs.iter().map(|node| node.to_key().to_string()).collect()
 }
 
 /// The store after a checkpoint and a restart.

@@ -19,13 +19,13 @@ pub(super) struct Pair {
 impl Pair {
     pub(super) fn of(node: &Node) -> Self {
         Self {
-            key: node.key.to_bytes(),
-            value: node.value.clone().unwrap(),
+            key: node.to_key().to_bytes(),
+            value: node.to_value(),
             created: node.create_revision(),
             modified: node.mod_revision(),
             version: node.version(),
             lease: node.lease(),
-            by_v3: node.v3.by_v3,
+            by_v3: node.is_by_v3(),
         }
     }
 
@@ -104,12 +104,12 @@ impl Model {
 
     /// Follows an event of the v2 API. `files` were at or below its key before.
     pub(super) fn follow(&mut self, event: &Event, files: &[Bytes]) {
-        let (key, before) = (event.node.key.to_bytes(), event.prev_node.as_ref());
-        if let Some(value) = event.node.value.clone() {
+        let (key, before) = (event.node.to_key().to_bytes(), event.prev_node.as_ref());
+        if let Some(value) = event.node.value().map(Bytes::copy_from_slice) {
             if !event.refresh || self.present[&key].lease != 0 {
                 self.put(&Put { key, value, ..Put::default() }, false);
             }
-        } else if event.action.removes() || before.is_some_and(|node| !node.dir) {
+        } else if event.action.removes() || before.is_some_and(|node| !node.is_dir()) {
             self.delete(|pair| files.contains(&pair.key));
         }
         self.commit();

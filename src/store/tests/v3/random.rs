@@ -10,7 +10,6 @@ use crate::store::{Command as V2, Key, Node};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 const SMALL: HistoryLimits = HistoryLimits { events: 3, bytes: 1000, v3_bytes: 2000 };
 
@@ -151,8 +150,8 @@ impl Requests {
     }
 }
 
-fn pairs(nodes: &[Arc<Node>]) -> Vec<Pair> {
-    nodes.iter().map(|node| Pair::of(node)).collect()
+fn pairs(nodes: &[Node]) -> Vec<Pair> {
+    nodes.iter().map(Pair::of).collect()
 }
 
 fn answer(range: &RangeResult) -> Answer {
@@ -216,8 +215,9 @@ impl Run {
 
     fn write_v2(&mut self) {
         let command = self.requests.v2();
-        let files = self.stores[0].nodes().filter(|node| !node.dir && command.key().contains(&node.key));
-        let files: Vec<_> = files.map(|node| node.key.to_bytes()).collect();
+        let files =
+            self.stores[0].nodes().filter(|node| !node.is_dir() && command.key().contains(&node.to_key()));
+        let files: Vec<_> = files.map(|node| node.to_key().to_bytes()).collect();
         if let [Ok(outcome), ..] = self.stores.each_mut().map(|store| store.apply(ClusterTime(0), &command)) {
             self.model.follow(&outcome.event, &files);
         }
@@ -270,7 +270,7 @@ impl Run {
         for _ in 0..self.requests.pick(&[0, 3, 100]) {
             match self.hub.next(self.stream) {
                 Next::Item(WatchItem::Events { id, batch }) => {
-                    let pair = |node: Option<&Arc<Node>>| node.map(|node| Pair::of(node));
+                    let pair = |node: Option<&Node>| node.map(Pair::of);
                     let found: Vec<_> = batch
                         .events()
                         .map(|event| (event.revision, pair(event.before), pair(event.after)))
@@ -350,14 +350,14 @@ fn ranges_of_a_large_tree_are_in_byte_order_and_counted_exactly() {
             store
                 .nodes_after(&root)
                 .chain(store.flat_after(b""))
-                .filter(|node| !node.dir)
-                .map(|node| node.key.as_bytes()),
+                .filter(|node| !node.is_dir())
+                .map(Node::key),
         );
         all.sort_unstable();
         for _ in 0..200 {
             let keys = requests.keys();
             let expected: Vec<_> = all.iter().copied().filter(|key| keys.contains(key)).collect();
-            assert_eq!(store.pairs(&keys).map(|node| node.key.as_bytes()).collect::<Vec<_>>(), expected);
+            assert_eq!(store.pairs(&keys).map(Node::key).collect::<Vec<_>>(), expected);
             assert_eq!(store.nodes.count(&keys), expected.len(), "{keys:?}");
         }
     }

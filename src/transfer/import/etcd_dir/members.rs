@@ -79,7 +79,7 @@ pub(super) fn at_end(
     };
     let members: BTreeMap<_, _> = members(&store).into_iter().map(member).collect::<Result<_, String>>()?;
     let dir = Key::parse(REMOVED.as_bytes());
-    let removed = store.children(&dir).map(|node| parse(&String::from_utf8_lossy(node.key.name())));
+    let removed = store.children(&dir).map(|node| parse(&String::from_utf8_lossy(node.path().name())));
     let removed: BTreeSet<u64> = removed.collect::<Result<_, _>>()?;
     // With `--max-learners`, etcd accepts learners that `apply` ignores. No voter may be overlooked.
     for change in changes().filter_map(|entry| ConfChange::decode(entry.data.clone()).ok()) {
@@ -149,9 +149,9 @@ impl Member {
 /// The members in the store, by their ids.
 fn members(store: &Store) -> HashMap<String, Member> {
     let member = |node: Node| {
-        let attributes = store.get(&node.key.child(ATTRIBUTES.as_bytes())).ok()?;
-        let member = serde_json::from_slice(attributes.value.as_ref()?).ok()?;
-        Some((String::from_utf8_lossy(node.key.name()).into_owned(), member))
+        let attributes = store.get(&node.to_key().child(ATTRIBUTES.as_bytes())).ok()?;
+        let member = serde_json::from_slice(attributes.value()?).ok()?;
+        Some((String::from_utf8_lossy(node.path().name()).into_owned(), member))
     };
     store.children(&Key::parse(MEMBERS.as_bytes())).filter_map(member).collect()
 }

@@ -23,7 +23,7 @@ mod wal;
 use super::error::ImportError;
 use super::v3::Database;
 use crate::auth::Auth;
-use crate::store::{ClusterTime, Key, Node, Store, StoreBuilder};
+use crate::store::{ClusterTime, Key, Parts, Store, StoreBuilder};
 use crate::transfer::report;
 use replay::{InOrderNames, Replay};
 use snapshot::HISTORY;
@@ -171,11 +171,11 @@ fn client_keys(store: &Store, now: ClusterTime) -> Result<Store, String> {
     let mut keys = StoreBuilder::new(HISTORY, store.index(), 0, store.index().saturating_add(1));
     for node in store.descendants(&Key::parse(KEYS)) {
         let remaining = |deadline: ClusterTime| deadline.0.saturating_sub(now.0).div_ceil(NANOS_PER_MS);
-        keys.add_node(&Node {
-            key: Key::parse(&node.key.as_bytes()[KEYS.len()..]),
-            deadline: node.deadline.map(remaining).map(ClusterTime),
-            ..node
-        })?;
+        keys.add_node(node.derive(Parts {
+            key: &node.key()[KEYS.len()..],
+            deadline: node.deadline().map(remaining).map(ClusterTime),
+            ..node.parts()
+        }))?;
     }
     keys.build()
 }

@@ -48,7 +48,7 @@ impl Replay {
 
     /// Whether the version of the cluster begins with this text in the end. etcd 2.0 stores none.
     pub(super) fn has_version(&self, prefix: &str) -> bool {
-        let version = self.store.node(&Key::parse(VERSION.as_bytes())).and_then(|node| node.value.as_deref());
+        let version = self.store.node(&Key::parse(VERSION.as_bytes())).and_then(|node| node.value());
         version.unwrap_or(b"2.0.0").starts_with(prefix.as_bytes())
     }
 

@@ -2,7 +2,7 @@
 
 use super::wal::Position;
 use crate::proto::etcd::{Snapshot, SnapshotFile};
-use crate::store::{ClusterTime, HistoryLimits, Key, Node, Store, StoreBuilder};
+use crate::store::{ClusterTime, HistoryLimits, Key, Node, Parts, Store, StoreBuilder};
 use crate::transfer::deep_json;
 use bytes::Bytes;
 use prost::Message as _;
@@ -91,9 +91,9 @@ pub(super) fn decode(file: Bytes) -> Result<Saved, String> {
     let index = deep_json::parse(&snapshot.data, |saved: SavedStore| {
         add_children(saved.root, &mut nodes, &mut lost).map(|()| saved.current_index)
     })??;
-    nodes.sort_unstable_by(|one, other| one.key.cmp(&other.key));
+    nodes.sort_unstable_by(|one, other| one.path().cmp(&other.path()));
     let mut store = StoreBuilder::new(HISTORY, index, 0, index.saturating_add(1));
-    for node in &nodes {
+    for node in nodes {
         store.add_node(node)?;
     }
     let last = snapshot.metadata.unwrap_or_default();
@@ -105,16 +105,16 @@ fn add_children(dir: SavedNode, nodes: &mut Vec<Node>, lost: &mut Vec<String>) -
     lost.extend(children.lost);
     for child in children.by_name.into_values() {
         let is_dir = child.children.is_some();
-        nodes.push(Node {
-            key: Key::parse(child.path.as_bytes()),
-            value: (!is_dir).then(|| Bytes::copy_from_slice(child.value.as_bytes())),
+        nodes.push(Node::new(Parts {
+            key: Key::parse(child.path.as_bytes()).as_bytes(),
+            value: (!is_dir).then_some(child.value.as_bytes()),
             dir: is_dir,
             deadline: deadline(&child)?,
             // etcd's own directories exist since index 0, which `StoreBuilder` rejects.
             created: child.created_index.max(1),
             modified: child.modified_index.max(1),
             v3: crate::store::v3::Fields::default(),
-        });
+        }));
         add_children(child, nodes, lost)?;
     }
     Ok(())

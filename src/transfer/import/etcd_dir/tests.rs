@@ -90,7 +90,9 @@ impl Writer {
         let mut warnings = Vec::new();
         let found = read(self.dir.path(), None, allow_damaged_end, &mut warnings)
             .map_err(|error| error.to_string())?;
-        let shown = |node: Node| format!("{}={}", node.key, String::from_utf8_lossy(&node.value.unwrap()));
+        let shown = |node: crate::store::Node| {
+            format!("{}={}", node.path(), String::from_utf8_lossy(node.value().unwrap()))
+        };
         let keys: Vec<_> = found.store.nodes().map(shown).collect();
         Ok((keys.join(" "), warnings.join("\n") + &found.log_end))
     }

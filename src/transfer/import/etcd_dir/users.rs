@@ -51,7 +51,7 @@ pub(super) fn read(store: &Store) -> Result<Auth, String> {
 
 /// Returns the name and the value of a node.
 fn parse<T: DeserializeOwned>(node: &Node) -> Result<(String, T), String> {
-    let value = serde_json::from_slice(node.value.as_deref().unwrap_or_default());
-    let value = value.map_err(|error| format!("{} is invalid: {error}", node.key))?;
-    Ok((String::from_utf8_lossy(node.key.name()).into_owned(), value))
+    let value = serde_json::from_slice(node.value().unwrap_or_default());
+    let value = value.map_err(|error| format!("{} is invalid: {error}", node.path()))?;
+    Ok((String::from_utf8_lossy(node.path().name()).into_owned(), value))
 }

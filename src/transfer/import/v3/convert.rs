@@ -30,7 +30,7 @@ pub(in crate::transfer::import) type Converted = Box<dyn Iterator<Item = io::Res
 
 /// Where a node comes from.
 enum Origin {
-    V2(Arc<Node>),
+    V2(Node),
     /// A directory above v3 keys.
     Parent,
     V3 {
@@ -50,7 +50,7 @@ struct Layout {
 impl Layout {
     /// Adds a v3 key. `/a/b` must come before `/a`, which then becomes flat.
     fn add(&mut self, name: Bytes, origin: Origin, prefer: Option<Api>) {
-        let is_v2_file = |key: &Key| matches!(self.tree.get(key), Some(Origin::V2(node)) if !node.dir);
+        let is_v2_file = |key: &Key| matches!(self.tree.get(key), Some(Origin::V2(node)) if !node.is_dir());
         if let Some(key) = Key::from_clean(name.clone()).filter(is_v2_file) {
             self.conflicts.push(name.clone());
             if prefer != Some(Api::V3) {
@@ -73,7 +73,7 @@ impl Layout {
         !self.tree.contains_key(key)
             && parents(key).all(|parent| match self.tree.get(&parent) {
                 None | Some(Origin::Parent) => true,
-                Some(Origin::V2(node)) => node.dir && node.deadline.is_none(),
+                Some(Origin::V2(node)) => node.is_dir() && node.deadline().is_none(),
                 Some(Origin::V3 { .. }) => false,
             })
     }
@@ -132,8 +132,7 @@ pub(in crate::transfer::import) fn convert(
 
 /// Takes the keys out of the database.
 fn lay_out(database: &mut Database, v2: &Store, prefer: Option<Api>, warnings: &mut Vec<String>) -> Layout {
-    let tree =
-        v2.nodes_after(&Key::root()).map(|node| (node.key.clone(), Origin::V2(Arc::clone(node)))).collect();
+    let tree = v2.nodes_after(&Key::root()).map(|node| (node.to_key(), Origin::V2(node.clone()))).collect();
     let mut layout = Layout { tree, flat: BTreeMap::new(), conflicts: Vec::new() };
     let (mut reserved, mut orphans) = (Vec::new(), Vec::new());
     while let Some((name, (mut lease, place))) = database.keys.pop_last() {
@@ -179,11 +178,11 @@ impl Origin {
             Self::V2(node) => {
                 let (revision, version) = if node.is_pair() { (revision, 1) } else { (0, 0) };
                 state::Node {
-                    value: node.value.clone().unwrap_or_default(),
-                    directory: node.dir,
-                    deadline_plus_one: node.deadline.map_or(0, |deadline| deadline.0.saturating_add(1)),
-                    created_index: node.created,
-                    modified_index: node.modified,
+                    value: node.to_value(),
+                    directory: node.is_dir(),
+                    deadline_plus_one: node.deadline().map_or(0, |deadline| deadline.0.saturating_add(1)),
+                    created_index: node.created(),
+                    modified_index: node.modified(),
                     create_revision: revision,
                     mod_revision: revision,
                     version,

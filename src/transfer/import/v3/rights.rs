@@ -4,7 +4,7 @@
 use super::database::Database;
 use super::users::{Users, grants};
 use crate::auth::{Access, Auth, GUEST, Grant, KeyRange, ROOT, Role, User};
-use crate::store::{Key, Store};
+use crate::store::{Key, Node, Store};
 use crate::transfer::report::list;
 use std::fmt;
 
@@ -91,7 +91,7 @@ pub(in crate::transfer::import) fn choose_users(
     let root = Key::root();
     let (mut kept, dropped, other, keys): (_, _, _, Vec<&[u8]>) = match api {
         Api::V2 => (v2, v3, Api::V3, database.keys.keys().map(|key| &**key).collect()),
-        Api::V3 => (v3, v2, Api::V2, store.nodes_after(&root).map(|node| node.key.as_bytes()).collect()),
+        Api::V3 => (v3, v2, Api::V2, store.nodes_after(&root).map(Node::key).collect()),
     };
     if dropped.revision > 0 {
         warnings.push(format!("not imported from {other}: {}", describe(&dropped)));
