@@ -89,8 +89,9 @@ async fn warn_without_state(handle: Handle, founder: u64) {
     sleep(FOUNDER_WAIT).await;
     if handle.summary().raft_index == 0 && handle.status().leader == 0 {
         tracing::warn!(
-            "still waiting for the data of etcd from the member {founder:x}, which has the newest log. If its data \
-             directory was emptied, go back to etcd on the other members as the manual describes, and replace it there"
+            "still waiting for the data of etcd from the member {founder:x}, which has the newest log. It may \
+             need minutes to write its files; see its log. Only if its data directory was emptied, go back to etcd on the \
+             other members as the manual describes, and replace it there"
         );
     }
 }
