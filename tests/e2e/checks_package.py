@@ -15,6 +15,7 @@ NOT_RUN = {
     "cargo install": ".ci/run runs this command.",
     "openssl pkcs12": "It asks for a password at the terminal.",
     "rule_files:": "The check `alerts` uses the rules with Prometheus.",
+    "curl http://127.0.0.1:4001/v3/maintenance/alarm": "The checks `alarms-*` raise and disarm alarms.",
     "quoratectl announce": "The check `announce` runs this command.",
     "quoratectl lock": "The checks `lock-*` run this command.",
     "quoratectl elect": "The checks `elect-*` run this command.",
