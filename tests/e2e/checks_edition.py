@@ -11,6 +11,7 @@ import gateway
 from checking import check, eventually, expect, expect_equal
 from checks_package import build_packages, unpack_image
 from cluster import free_port, request
+from programs import v3_directory
 
 READY = "ready to serve client requests"
 CONNECTED = "established TCP streaming connection with remote peer"
@@ -72,6 +73,8 @@ def defaults(ctx):
         expect_equal(ctx.http("GET", f"{member.url}/health").json.get("reason"), "" if is_edition else None, "the reason in /health")
         status = gateway.call(member, "maintenance/status", {})
         expect_equal((status["version"][:4], status["storageVersion"], status["dbSizeQuota"]), (v3[:4], v3, "1000000"), "Status")
+        strict = ctx.run(v3_directory() / "go-client", "-reject-old", member.url)
+        expect(strict.stdout == "read 1\n" if is_edition else "old cluster version" in strict.stderr, f"RejectOldCluster: {strict}")
         token = enable_users(member)
         tool = [programs / "etcdctl", "--endpoints", member.address, "--command-timeout=20s"]
         expect_equal(ctx.run(*tool, "upgrade", "finish").returncode, 1, "exit code of an advised command without a user")

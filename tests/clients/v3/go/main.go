@@ -27,8 +27,8 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func connect() *clientv3.Client {
-	config := clientv3.Config{Endpoints: flag.Args(), DialTimeout: 30 * time.Second}
+func connect(rejectOld bool) *clientv3.Client {
+	config := clientv3.Config{Endpoints: flag.Args(), DialTimeout: 30 * time.Second, RejectOldCluster: rejectOld}
 	config.Username, config.Password, _ = strings.Cut(os.Getenv("ETCDCTL_USERNAME"), ":")
 	if ca := os.Getenv("ETCDCTL_CA_FILE"); ca != "" {
 		files := transport.TLSInfo{
@@ -104,9 +104,12 @@ func lead(session *concurrency.Session) error {
 func main() {
 	puts := flag.Bool("put", false, "only put one key, again and again")
 	announced := flag.String("announce", "", "only keep this key alive")
+	rejectOld := flag.Bool("reject-old", false, "only connect with RejectOldCluster, and read one key")
 	flag.Parse()
-	client := connect()
+	client := connect(*rejectOld)
 	switch {
+	case *rejectOld:
+		fmt.Println("read", must(client.Get(ctx, "a")).Count)
 	case *puts:
 		putSteadily(client)
 	case *announced != "":
