@@ -290,6 +290,35 @@ def cluster(ctx):
     expect_equal(late, (1, "", "Error: context deadline exceeded"), "a read from a dead member")
 
 
+@check("ctl-mirror", timeout=180)
+def mirror(ctx):
+    """The destination gets the keys and then their changes, also after the source has restarted."""
+    source, destination = (ctx.member(name, *ctx.urls()).start() for name in ("source", "destination"))
+    for member in (source, destination):
+        ctx.wait_healthy([member])
+    env = variables(source)
+
+    def copied():
+        return succeed(ctx, "get --prefix ''", variables(destination)).split()
+
+    # More keys than one page has.
+    for first in range(0, 1100, 100):
+        succeed(ctx, "txn << \\n" + "".join(f"put old/{n} v\\n" for n in range(first, first + 100)) + "\\n\\n", env)
+    succeed(ctx, "put other v", env)
+    start(ctx, "mirror", *ours(ctx), "make-mirror", "--prefix=old/", "--dest-prefix=new/", destination.url, env=env)
+    eventually(lambda: len(copied()) == 2 * 1100, 120, "the first copy")
+    expect_equal(set(copied()), {"v", *(f"new/{n}" for n in range(1100))}, "the copied keys")
+    source.stop()
+    ctx.wait_healthy([source.start()])
+    # More changes than one transaction may have.
+    succeed(ctx, "del --prefix old/", env)
+    succeed(ctx, "put old/a 1", env)
+    eventually(lambda: copied() == ["new/a", "1"], 30, "the changes")
+    succeed(ctx, "compaction 5", env)
+    late = run(ctx, ours(ctx), f"make-mirror --rev 2 {destination.url}", env)
+    expect_equal(late, (1, "", "Error: etcdserver: mvcc: required revision has been compacted"), "a mirror with a gap")
+
+
 @check("ctl-locks")
 def locks(ctx):
     """Both tools exclude each other, and a program does not outlive its lock."""

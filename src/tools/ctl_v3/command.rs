@@ -22,6 +22,8 @@ pub(super) enum Action {
     Group(&'static [Command]),
     /// `quorate utl` has this command, and parses its line.
     Offline,
+    /// Prints completions, which need the table of all commands.
+    Completion,
 }
 
 pub(super) struct Command {
@@ -53,6 +55,10 @@ impl Command {
 
     pub(super) const fn offline(usage: &'static str, summary: &'static str) -> Self {
         Self { action: Action::Offline, ..Self::group(usage, summary, &[]) }
+    }
+
+    pub(super) const fn completion(usage: &'static str, summary: &'static str) -> Self {
+        Self { action: Action::Completion, ..Self::group(usage, summary, &[]) }
     }
 
     pub(super) const fn flags(self, flags: &'static [Flag]) -> Self {

@@ -136,6 +136,7 @@ pub(super) async fn run(words: Vec<OsString>, defaults: Defaults<'_>) -> Result 
             let text = format!("unknown command \"{}\" for \"{name}\"", word.escape_ascii());
             return Err(with_advice(Error::new(FAILED, text)));
         }
+        (Action::Completion, Some(shell)) => return help::print_completion(&String::from_utf8_lossy(shell)),
         (Action::Run(run), _) if !found.wants_help && !line.flags.bool("help") => run,
         _ => return help::print(&name, &found.path),
     };

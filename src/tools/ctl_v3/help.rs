@@ -2,7 +2,7 @@
 
 use super::command::{Action, Command};
 use super::commands::ROOT;
-use super::error::Result;
+use super::error::{Error, Result};
 use crate::tools::ctl::failure::Failure;
 use crate::tools::ctl::manual::describe_flag;
 use clap::Arg;
@@ -26,6 +26,12 @@ fn describe(command: &Command) -> clap::Command {
         (_, Some((_, arguments))) => described.arg(Arg::new("ARGS").value_name(arguments)),
         (_, None) => described,
     }
+}
+
+pub(super) fn print_completion(shell: &str) -> Result {
+    let script =
+        crate::tools::manual::completion(command().name("etcdctl"), shell).map_err(Error::bad_args)?;
+    Ok(std::io::stdout().write_all(script.as_bytes()).map_err(Failure::from)?)
 }
 
 /// Prints the help of the last command in `path`, whose full name is `name`.

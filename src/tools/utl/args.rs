@@ -34,6 +34,12 @@ pub(super) enum Command {
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
     },
+    /// Print completions of the program etcdutl for a shell
+    Completion {
+        /// The shell
+        #[arg(value_parser = ["bash", "zsh", "fish"])]
+        shell: String,
+    },
     /// Print the version
     Version,
 }

@@ -74,6 +74,7 @@ fn execute(Cli { command, write_out, timeout }: Cli) -> Result<String, Failure> 
             output::render(&status, &write_out)
                 .ok_or_else(|| Failure(EXIT_BAD_FORMAT, format!("unsupported output format {write_out:?}")))
         }
+        Command::Completion { shell } => super::manual::completion(Cli::command(), &shell).map_err(failed),
         Command::Snapshot(Snapshot::Restore(args)) => restore(args).map(|()| String::new()),
         Command::Defrag { data_dir } => {
             defragment(&data_dir, timeout).map(|()| String::new()).map_err(|error| {
@@ -122,6 +123,10 @@ fn restore(args: RestoreArgs) -> Result<(), Failure> {
     let options =
         RestoreOptions { checks_hash: !args.skip_hash_check, skipped_revisions: args.bump_revision };
     let restored = restore_with(file, &config, options).map_err(failed)?;
+    for InitialMember { name, peer_urls } in &config.initial_cluster {
+        let urls: Vec<&str> = peer_urls.iter().map(HttpUrl::as_str).collect();
+        eprintln!("added member {name} at {}", urls.join(","));
+    }
     eprintln!(
         "restored snapshot: {} has a member of the cluster {:x}. Start it with Quorate; etcd cannot read it",
         data_dir.display(),

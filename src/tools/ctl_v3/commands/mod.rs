@@ -7,6 +7,7 @@ mod lease;
 mod lock;
 mod maintenance;
 mod member;
+mod mirror;
 mod role;
 mod snapshot;
 mod txn;
@@ -46,6 +47,8 @@ const COMMANDS: &[Command] = &[
     maintenance::COMPACTION,
     maintenance::DEFRAG,
     maintenance::MOVE_LEADER,
+    mirror::COMMAND,
+    Command::completion("completion SHELL", "Print completions of the program etcdctl for bash, zsh or fish"),
     user::COMMAND,
     role::COMMAND,
     auth::COMMAND,

@@ -1,7 +1,7 @@
 //! `watch`: prints changes, and can run a program for each.
 
 use super::keys;
-use crate::embed::v3::raw::{self, Call};
+use crate::embed::v3::raw::Call;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::mvccpb::Event;
 use crate::tools::ctl::failure::print_stderr;
@@ -22,6 +22,8 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::sync::watch;
 use tonic::Code;
+
+pub(super) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
 const FLAGS: &[Flag] = &[
     keys::PREFIX,
@@ -88,6 +90,59 @@ async fn interact(context: &Context<'_>) -> Result {
     }
 }
 
+/// Why a member has ended a watch.
+pub(super) enum Ended {
+    Refused(Error),
+    /// With the response that says so.
+    Compacted(Reply),
+}
+
+/// Passes on the responses with events or progress. Continues without a gap at any member, until one ends
+/// the watch. Each change of `progress` asks for the revision.
+pub(super) async fn follow(
+    cluster: &Cluster,
+    mut request: pb::WatchCreateRequest,
+    progress: watch::Receiver<()>,
+    mut receive: impl AsyncFnMut(&Reply, &pb::WatchResponse) -> Result,
+) -> Result<Ended> {
+    loop {
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(request.clone()));
+        let mut call = Call::new(WATCH.path, WATCH.kind, &pb::WatchRequest { request_union });
+        call.progress = Some(progress.clone());
+        let mut responses = match cluster.open(&call, None).await {
+            Ok((first, rest)) => stream::iter([Ok(first)]).chain(rest),
+            Err(error) if error.exit_code == BAD_CONNECTION => return Err(error),
+            Err(error) => return Ok(Ended::Refused(error)),
+        };
+        while let Some(response) = responses.next().await {
+            let reply = match response {
+                Ok(bytes) => Reply { path: WATCH.path, bytes },
+                // The response is too large, and would be so again.
+                Err(status) if status.code() == Code::OutOfRange => return Err(status.into()),
+                Err(_) => break,
+            };
+            let response: pb::WatchResponse = reply.decode()?;
+            if response.compact_revision != 0 {
+                return Ok(Ended::Compacted(reply));
+            }
+            // The next call shows whether the reason lasts.
+            if response.canceled {
+                break;
+            }
+            let (revision, next) =
+                (response.header.unwrap_or_default().revision, &mut request.start_revision);
+            if !response.created {
+                let last = response.events.last().and_then(|event| event.kv.as_ref());
+                *next = last.map_or(revision, |pair| pair.mod_revision).saturating_add(1).max(*next);
+                receive(&reply, &response).await?;
+            } else if *next == 0 {
+                *next = revision.saturating_add(1);
+            }
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
 fn variable(name: &str) -> Bytes {
     std::env::var_os(format!("ETCDCTL_WATCH_{name}")).unwrap_or_default().into_vec().into()
 }
@@ -120,55 +175,24 @@ impl Watch {
         Ok(Self { request, program: program.to_vec(), printer })
     }
 
-    /// Continues at any member until one refuses the watch. Each change of `progress` asks for the revision.
+    /// Prints the changes until a member ends the watch.
     async fn follow(mut self, cluster: &Cluster, progress: watch::Receiver<()>) -> Result {
-        loop {
-            let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(self.request.clone()));
-            let mut call = Call::new(WATCH.path, WATCH.kind, &pb::WatchRequest { request_union });
-            call.progress = Some(progress.clone());
-            let mut responses = match cluster.open(&call, None).await {
-                Ok((first, rest)) => stream::iter([Ok(first)]).chain(rest),
-                Err(error) if error.exit_code == BAD_CONNECTION => return Err(error),
-                Err(error) => {
-                    print_stderr(format_args!("watch was canceled ({})", error.text));
-                    return Ok(());
-                }
-            };
-            while let Some(response) = responses.next().await {
-                let reply = match response {
-                    Ok(bytes) => Reply { path: WATCH.path, bytes },
-                    // The response is too large, and would be so again.
-                    Err(status) if status.code() == Code::OutOfRange => return Err(status.into()),
-                    Err(_) => break,
-                };
-                let response: pb::WatchResponse = raw::decode(reply.bytes.clone())?;
-                if response.compact_revision != 0 {
-                    print_stderr(
-                        "watch was canceled (etcdserver: mvcc: required revision has been compacted)",
-                    );
-                    return self.print(&reply, &response);
-                }
-                // The next call shows whether the reason lasts.
-                if response.canceled {
-                    break;
-                }
-                self.receive(&reply, &response).await?;
+        let request = self.request.clone();
+        let receive = async |reply: &Reply, response: &pb::WatchResponse| self.receive(reply, response).await;
+        match follow(cluster, request, progress, receive).await? {
+            Ended::Refused(error) => {
+                print_stderr(format_args!("watch was canceled ({})", error.text));
+                Ok(())
             }
-            tokio::time::sleep(PAUSE).await;
+            Ended::Compacted(reply) => {
+                print_stderr(format_args!("watch was canceled ({COMPACTED})"));
+                self.print(&reply, &reply.decode()?)
+            }
         }
     }
 
     async fn receive(&mut self, reply: &Reply, response: &pb::WatchResponse) -> Result {
         let revision = response.header.unwrap_or_default().revision;
-        let next = &mut self.request.start_revision;
-        if response.created {
-            if *next == 0 {
-                *next = revision.saturating_add(1);
-            }
-            return Ok(());
-        }
-        let last = response.events.last().and_then(|event| event.kv.as_ref());
-        *next = last.map_or(revision, |pair| pair.mod_revision).saturating_add(1).max(*next);
         if response.events.is_empty() {
             self.printer.line(&format_args!("progress notify: {revision}"));
         }
