@@ -251,6 +251,6 @@ fn problem(result: X509VerifyResult) -> CertificateError {
     }
 }
 
-fn other(text: String) -> CertificateError {
+pub(super) fn other(text: String) -> CertificateError {
     CertificateError::Other(OtherError(Arc::new(io::Error::other(text))))
 }

@@ -1,7 +1,7 @@
 //! The certificate of the other side of a connection.
 
 use super::authorities::Side;
-use super::config::{AllowedNames, Settings};
+use super::config::Settings;
 use super::credentials::Credentials;
 use super::expiry::{now, since_epoch};
 use super::names::{Hosts, common_name};
@@ -71,12 +71,6 @@ impl RemoteCertificate {
     /// certificate without hosts fits every member.
     pub fn fits_caller<'a>(&self, hosts: impl IntoIterator<Item = &'a str>) -> bool {
         self.content.skips_caller_hosts || self.content.hosts.is_empty() || self.covers(hosts)
-    }
-
-    pub(super) fn is_allowed(&self, allowed: &AllowedNames) -> bool {
-        let AllowedNames { common_names, hosts } = allowed;
-        (common_names.is_empty() || self.common_name().is_some_and(|name| common_names.contains(&name)))
-            && (hosts.is_empty() || self.covers(hosts.iter().map(String::as_str)))
     }
 
     /// The common name. `None` if the certificate has several, because programs differ in which one they

@@ -41,9 +41,13 @@ impl Credentials {
             (_, Some(name)) => Servers::Named(Arc::clone(&authorities), name.clone()),
             (_, None) => Servers::Certified(Arc::clone(&authorities)),
         };
+        let servers = match servers {
+            Servers::Any => Servers::Any,
+            certified => Servers::Allowed(Box::new(certified), settings.allowed.clone()),
+        };
         let own = files.identity.as_ref().map(Identity::certified_key).transpose()?;
         let server = own.map(|own| {
-            let mut server = server_config(&settings.protocol, own, callers);
+            let mut server = server_config(&settings.protocol, own, callers, &settings.allowed);
             // The first match wins. A proxy that offers both needs HTTP/2 for gRPC, and etcd chooses it too.
             server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
             Arc::new(server)

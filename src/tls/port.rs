@@ -110,7 +110,8 @@ impl TlsPort {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {}
             Err(error) if self.log_limit.allows() => {
                 let port = self.settings.role.port();
-                tracing::warn!(address, port, reason = %error, "a TLS handshake failed");
+                // The first words are those of etcd.
+                tracing::warn!(address, port, reason = %error, "rejected connection on {port} endpoint: a TLS handshake failed");
             }
             _ => {}
         }
@@ -206,10 +207,8 @@ impl TlsPort {
         let chain = stream.get_ref().1.peer_certificates().filter(|_| is_verified);
         let certificate =
             chain.and_then(|chain| RemoteCertificate::new(chain, side, &self.settings, credentials));
-        if is_verified
-            && !certificate.as_ref().is_some_and(|remote| remote.is_allowed(&self.settings.allowed))
-        {
-            return Err(io::Error::other("the certificate of the other side has none of the allowed names"));
+        if is_verified && certificate.is_none() {
+            return Err(io::Error::other("the other side has no valid certificate"));
         }
         let mut stream = SecureStream::new(stream, certificate);
         if Handle::current().id() != self.runtime.id() {

@@ -1,7 +1,8 @@
 //! Lets rustls use our checks of certificates and signatures.
 
-use super::authorities::{Authorities, Side};
-use super::config::{TlsProtocol, TlsVersion};
+use super::authorities::{Authorities, Side, other};
+use super::config::{AllowedNames, TlsProtocol, TlsVersion};
+use super::names::{Hosts, common_name};
 use super::signatures;
 use openssl::x509::X509;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -21,12 +22,14 @@ pub(super) fn server_config(
     protocol: &TlsProtocol,
     own: CertifiedKey,
     authorities: Option<Arc<Authorities>>,
+    allowed: &AllowedNames,
 ) -> ServerConfig {
     let builder = ServerConfig::builder_with_provider(protocol.provider());
     let builder = builder.with_protocol_versions(protocol.versions()).expect(HAS_SUITES);
     let builder = match authorities {
         Some(authorities) => {
-            builder.with_client_cert_verifier(Arc::new(Callers { names: authorities.names(), authorities }))
+            let callers = Callers { names: authorities.names(), authorities, allowed: allowed.clone() };
+            builder.with_client_cert_verifier(Arc::new(callers))
         }
         None => builder.with_no_client_auth(),
     };
@@ -55,8 +58,31 @@ pub(super) enum Servers {
     Certified(Arc<Authorities>),
     /// Those with a certificate for this name.
     Named(Arc<Authorities>, ServerName<'static>),
+    /// Those of these servers that have an allowed name.
+    Allowed(Box<Self>, AllowedNames),
     /// All: the connection is only encrypted.
     Any,
+}
+
+impl Servers {
+    fn verify(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        host: &ServerName<'_>,
+    ) -> Result<(), Error> {
+        let (authorities, name) = match self {
+            Self::Certified(authorities) => (authorities, host.to_owned()),
+            Self::Named(authorities, name) => (authorities, name.clone()),
+            Self::Allowed(servers, allowed) => {
+                servers.verify(certificate, intermediates, host)?;
+                return check_names(certificate, allowed, "server");
+            }
+            Self::Any => return Ok(()),
+        };
+        authorities.verify(certificate, intermediates, &Side::Server(name))?;
+        Ok(())
+    }
 }
 
 impl ServerCertVerifier for Servers {
@@ -68,13 +94,7 @@ impl ServerCertVerifier for Servers {
         _ocsp: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let (authorities, name) = match self {
-            Self::Certified(authorities) => (authorities, host.to_owned()),
-            Self::Named(authorities, name) => (authorities, name.clone()),
-            Self::Any => return Ok(ServerCertVerified::assertion()),
-        };
-        authorities.verify(certificate, intermediates, &Side::Server(name))?;
-        Ok(ServerCertVerified::assertion())
+        self.verify(certificate, intermediates, host).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -105,6 +125,7 @@ impl ServerCertVerifier for Servers {
 struct Callers {
     authorities: Arc<Authorities>,
     names: Vec<DistinguishedName>,
+    allowed: AllowedNames,
 }
 
 impl ClientCertVerifier for Callers {
@@ -119,6 +140,7 @@ impl ClientCertVerifier for Callers {
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         self.authorities.verify(certificate, intermediates, &Side::Client)?;
+        check_names(certificate, &self.allowed, "client")?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -143,6 +165,22 @@ impl ClientCertVerifier for Callers {
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         signatures::schemes()
     }
+}
+
+/// Runs during the handshake, so that the other side gets an alert and can log why it was refused.
+fn check_names(certificate: &CertificateDer<'_>, allowed: &AllowedNames, side: &str) -> Result<(), Error> {
+    let AllowedNames { common_names, hosts } = allowed;
+    if common_names.is_empty() && hosts.is_empty() {
+        return Ok(());
+    }
+    let certificate = X509::from_der(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    let covered = Hosts::of(&certificate);
+    if (common_names.is_empty() || common_name(&certificate).is_some_and(|name| common_names.contains(&name)))
+        && (hosts.is_empty() || hosts.iter().any(|host| covered.contains(host)))
+    {
+        return Ok(());
+    }
+    Err(other(format!("{side} certificate authentication failed: it has none of the allowed names")).into())
 }
 
 fn verify_signature(

@@ -151,9 +151,15 @@ impl Port<'_> {
 
     fn check(&self) -> Result<(), String> {
         let (Self { name, prefix: p, .. }, files) = (self, self.files);
+        let is_metrics = |url: &str| self.config.listen_metrics_urls.iter().any(|it| it.as_str() == url);
         match (&files.cert, &files.key, self.tls_listener()) {
             (Some(_), None, _) => Err(format!("-{p}cert-file needs -{p}key-file")),
             (None, Some(_), _) => Err(format!("-{p}key-file needs -{p}cert-file")),
+            // The first words are those of etcd.
+            (None, None, Some(url)) if !self.auto_tls && is_metrics(&url) => Err(format!(
+                "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url {url}, \
+                     or -auto-tls"
+            )),
             (None, None, Some(url)) if !self.auto_tls => {
                 Err(format!("the {name} URL {url} needs -{p}cert-file and -{p}key-file, or -{p}auto-tls"))
             }
