@@ -52,6 +52,13 @@ pub struct Auth {
 }
 
 impl Auth {
+    /// The revision that v3 clients see. In etcd, it begins with 1, and enabling does not increase it. So a token
+    /// that an operator has signed just before stays valid.
+    #[must_use]
+    pub fn etcd_revision(&self) -> u64 {
+        self.revision + u64::from(!self.enabled)
+    }
+
     /// Enables authentication. Creates the role `guest` with these permissions if it does not exist.
     ///
     /// # Errors

@@ -132,6 +132,8 @@ enum Style {
 #[derive(Default)]
 struct Line {
     message: String,
+    /// The file and the line in the source.
+    caller: (&'static str, u32),
     fields: Vec<(&'static str, String)>,
 }
 
@@ -164,7 +166,9 @@ fn with_name(field: &str, value: String) -> String {
 
 impl Line {
     fn of(event: &Event<'_>) -> (Level, Self) {
-        let mut line = Self::default();
+        let source = event.metadata();
+        let caller = (source.file().unwrap_or(source.target()), source.line().unwrap_or_default());
+        let mut line = Self { caller, ..Self::default() };
         event.record(&mut line);
         if line.message.starts_with(INCOMPLETE_WRITE) {
             // Damage in the middle of the log is found by the recovery.
@@ -210,6 +214,8 @@ impl Line {
         }
         object.insert("level".to_owned(), level.as_str().to_lowercase().into());
         object.insert("ts".to_owned(), time.into());
+        let (file, number) = self.caller;
+        object.insert("caller".to_owned(), format!("{}:{number}", file.trim_start_matches("src/")).into());
         object.insert("msg".to_owned(), self.message.as_str().into());
         writeln!(out, "{}", serde_json::Value::Object(object))
     }
@@ -235,6 +241,7 @@ mod tests {
         let mut text = String::new();
         let line = Line {
             message: "lost\nit".to_owned(),
+            caller: ("src/member/mod.rs", 7),
             fields: vec![("peer", with_name("peer", "ab".to_owned())), ("took_ms", "7".to_owned())],
         };
         line.write(Level::WARN, style, &mut Writer::new(&mut text)).unwrap();
@@ -251,5 +258,6 @@ mod tests {
         let json: serde_json::Value = serde_json::from_str(&written(Style::Json)).unwrap();
         assert_eq!((&json["level"], &json["msg"]), (&"warn".into(), &"lost\nit".into()));
         assert_eq!(json["peer"], "n2 (ab)");
+        assert_eq!(json["caller"], "member/mod.rs:7");
     }
 }

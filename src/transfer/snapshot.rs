@@ -133,7 +133,7 @@ impl Snapshot {
             ["finishedCompactRev", "scheduledCompactRev"].map(|key| (key.into(), compacted.clone())),
         )?;
         let enabled = ("authEnabled".into(), vec![u8::from(auth.enabled)]);
-        file.bucket("auth", [enabled, ("authRevision".into(), (auth.revision + 1).to_be_bytes().into())])?;
+        file.bucket("auth", [enabled, ("authRevision".into(), auth.etcd_revision().to_be_bytes().into())])?;
         file.bucket("authUsers", users(auth))?;
         file.bucket("authRoles", roles(auth))?;
         for empty in ["alarm", "cluster", "members", "members_removed"] {

@@ -60,6 +60,10 @@ def defaults(ctx):
     expect("localhost:2379" in succeed(ctx, programs / "etcd", "--help"), "the help text lacks the default port")
     expect("127.0.0.1:4001" in succeed(ctx, ctx.dir / "etcd", "--help"), "a link has another default port")
     expect("grpc-proxy is not supported" in ctx.run(programs / "etcd", "grpc-proxy", "start").stderr, "the error for grpc-proxy")
+    for tool in ("etcdctl", "etcdutl"):
+        script = succeed(ctx, programs / tool, "completion", "bash") + f"\nCOMP_WORDS=({tool} snap) COMP_CWORD=1; _{tool} {tool} snap {tool}"
+        (ctx.dir / "completion").write_text(script + "; echo $COMPREPLY")
+        expect_equal(succeed(ctx, "bash", ctx.dir / "completion"), "snapshot\n", f"the completion of {tool}")
 
     for program, version, v3, metrics, lists in ((programs, printed.split()[2], "3.7.0", 200, 400), (ctx.dir, "2.3.8", "3.5.0", 401, 200)):
         is_edition = program == programs
@@ -83,6 +87,12 @@ def defaults(ctx):
         for path in ("cluster/member/list", "maintenance/alarm"):
             expect_equal(gateway.attempt(member, path, {}).status, lists, f"{path} without a user")
             expect_equal(call_as(member, token, path).status, 200, f"{path} with a user")
+        call_as(member, token, "lease/grant", {"ID": 1, "TTL": 600})
+        call_as(member, token, "kv/put", {"key": "YQ==", "lease": 1})
+        call_as(member, token, "auth/user/add", {"name": "other", "password": "secret"})
+        other = gateway.call(member, "auth/authenticate", {"name": "other", "password": "secret"})["token"]
+        listed = call_as(member, other, "lease/leases")
+        expect_equal((listed.status, listed.json.get("leases")), (403 if is_edition else 200, None), "the leases of another user")
 
 
 @check("edition-log-lines")

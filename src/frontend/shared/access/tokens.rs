@@ -53,7 +53,7 @@ impl Logins {
     }
 
     /// Returns a new token for a user whose password was correct in this revision of the users.
-    /// Returns `None` if they have changed since then.
+    /// Returns `None` if they have changed since then. Authentication is enabled, so this is also etcd's revision.
     pub(crate) async fn issue(
         &self,
         member: &Handle,
@@ -83,7 +83,7 @@ impl Logins {
                 // change of the users may have been that one.
                 let claims = jwt
                     .verify(text)
-                    .filter(|claims| issued.is_some() || claims.is_current(summary.auth.revision))?;
+                    .filter(|claims| issued.is_some() || claims.is_current(summary.auth.etcd_revision()))?;
                 Arc::from(claims.username)
             } else {
                 let (user, deadline) = issued?;

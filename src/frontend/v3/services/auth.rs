@@ -103,11 +103,10 @@ pub(crate) async fn disable(call: Call, _: pb::AuthDisableRequest) -> Result<pb:
 
 pub(crate) async fn status(call: Call, _: pb::AuthStatusRequest) -> Result<pb::AuthStatusResponse> {
     let auth = newest(&call).await?;
-    // etcd begins with revision 1.
     Ok(pb::AuthStatusResponse {
         header: call.current_header(),
         enabled: auth.enabled,
-        auth_revision: auth.revision + 1,
+        auth_revision: auth.etcd_revision(),
     })
 }
 

@@ -108,7 +108,11 @@ pub(crate) async fn leases(call: Call, _: pb::LeaseLeasesRequest) -> Result<Enco
     let (view, permit) = call.read(Consistency::Linearizable, &may_use_leases).await?;
     respond(&call, false, move |call| {
         let visible = view.store.leases().filter(|lease| permit.may_read_lease(&view.store, lease.id));
-        let leases = visible.map(|lease| pb::LeaseStatus { id: lease.id }).collect();
+        let leases: Vec<_> = visible.map(|lease| pb::LeaseStatus { id: lease.id }).collect();
+        // A client of etcd 3.7 can rely on a complete list.
+        if call.app.config.is_etcd3 && leases.len() < view.store.leases().count() {
+            return Err(Error::PermissionDenied.into());
+        }
         Ok(pb::LeaseLeasesResponse { header: call.header(view.store.revision()), leases })
     })
     .await

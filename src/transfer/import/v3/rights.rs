@@ -60,8 +60,8 @@ pub(super) fn of_v3(users: &Users, warnings: &mut Vec<String>) -> Auth {
         auth.roles.insert(GUEST.to_owned(), Role::default());
     }
     if auth != Auth::default() {
-        // etcd's revision is ours plus 1. With a lower one, signed tokens that a change has ended would work again.
-        auth.revision = users.revision.saturating_sub(1).max(1);
+        // See `Auth::etcd_revision`. With a lower revision, signed tokens that a change has ended would work again.
+        auth.revision = users.revision.saturating_sub(u64::from(!auth.enabled)).max(1);
     }
     auth
 }

@@ -52,7 +52,7 @@ pub(super) struct Claims {
 impl Claims {
     /// Whether the users and roles have not changed since the token was created.
     pub(super) fn is_current(&self, auth_revision: u64) -> bool {
-        self.revision > auth_revision as f64
+        self.revision >= auth_revision as f64
     }
 }
 
@@ -95,7 +95,7 @@ impl Jwt {
     /// Returns a token, or `None` without a private key.
     pub(super) fn sign(&self, user: &str, auth_revision: u64) -> Option<String> {
         let exp = jsonwebtoken::get_current_timestamp().saturating_add(self.ttl.as_secs());
-        self.encode(&json!({"username": user, "revision": auth_revision + 1, "exp": exp}))
+        self.encode(&json!({"username": user, "revision": auth_revision, "exp": exp}))
     }
 
     fn encode(&self, claims: &serde_json::Value) -> Option<String> {
