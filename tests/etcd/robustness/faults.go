@@ -1,0 +1,135 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"syscall"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// Four election timeouts, so that the other members elect a leader and go on.
+const faultDuration = 2 * time.Second
+
+// A fault harms the cluster, and then repairs it.
+type fault struct {
+	name   string
+	inject func(ctx context.Context, c *cluster, victim *member) error
+}
+
+var faults = []fault{
+	{"kill", kill},
+	{"pause", pause},
+	{"partition", partition},
+	{"replace", replace},
+	{"slow-disk", slowDisk},
+	{"kill-all", killAll},
+	{"bridge", bridge},
+}
+
+// chooseVictim returns the leader in two of three cases.
+func chooseVictim(ctx context.Context, c *cluster) (*member, error) {
+	if rand.N(2) == 0 {
+		return c.leader(ctx)
+	}
+	return c.members[rand.N(len(c.members))], nil
+}
+
+func kill(ctx context.Context, c *cluster, victim *member) error {
+	if err := victim.kill(); err != nil {
+		return err
+	}
+	sleep(ctx, faultDuration)
+	return c.start("existing", victim)
+}
+
+func killAll(_ context.Context, c *cluster, _ *member) error {
+	if err := c.kill(); err != nil {
+		return err
+	}
+	return c.start("existing", c.members...)
+}
+
+func pause(ctx context.Context, _ *cluster, victim *member) error {
+	if err := victim.process.Signal(syscall.SIGSTOP); err != nil {
+		return err
+	}
+	sleep(ctx, faultDuration)
+	return victim.process.Signal(syscall.SIGCONT)
+}
+
+// partition cuts the victim off from the other members. Its clients still reach it.
+func partition(ctx context.Context, c *cluster, victim *member) error {
+	return cut(ctx, victim, c.others(victim))
+}
+
+// bridge cuts one link, so that only the third member reaches both others.
+func bridge(ctx context.Context, c *cluster, victim *member) error {
+	return cut(ctx, victim, c.others(victim)[:1])
+}
+
+func cut(ctx context.Context, victim *member, others []*member) error {
+	routes := func(verb string) (err error) {
+		for _, other := range others {
+			err = errors.Join(err,
+				execute("ip", "-n", victim.name, "route", verb, "blackhole", other.host),
+				execute("ip", "-n", other.name, "route", verb, "blackhole", victim.host))
+		}
+		return err
+	}
+	if err := routes("add"); err != nil {
+		return err
+	}
+	sleep(ctx, faultDuration)
+	return routes("delete")
+}
+
+// slowDisk lets each sync of the victim's log take longer than an election timeout.
+func slowDisk(ctx context.Context, _ *cluster, victim *member) error {
+	if err := os.WriteFile(victim.diskControl(), []byte("sync 0 700 /member/log/\n"), 0o600); err != nil {
+		return err
+	}
+	sleep(ctx, faultDuration)
+	return os.Remove(victim.diskControl())
+}
+
+// replace loses the victim with its data, and adds a new member at its address.
+func replace(ctx context.Context, c *cluster, victim *member) error {
+	status, err := victim.status(ctx)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(victim.kill(), os.RemoveAll(victim.dataDir())); err != nil {
+		return err
+	}
+	// An attempt that has timed out may have had its effect.
+	survivor := c.others(victim)[0]
+	err = survivor.call(ctx, func(ctx context.Context, client *clientv3.Client) error {
+		if _, err := client.MemberRemove(ctx, status.Header.MemberId); !errors.Is(err, rpctypes.ErrMemberNotFound) {
+			return err
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("removing %s: %w", victim.name, err)
+	}
+	err = survivor.call(ctx, func(ctx context.Context, client *clientv3.Client) error {
+		list, err := client.MemberList(ctx)
+		hasURL := func(m *etcdserverpb.Member) bool { return slices.Contains(m.PeerURLs, victim.peerURL()) }
+		if err == nil && !slices.ContainsFunc(list.Members, hasURL) {
+			_, err = client.MemberAdd(ctx, []string{victim.peerURL()})
+		}
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("adding %s: %w", victim.name, err)
+	}
+	return c.start("existing", victim)
+}
