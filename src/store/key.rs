@@ -52,9 +52,9 @@ impl Key {
             .is_some_and(|rest| rest.is_empty() || rest.split(|byte| *byte == b'/').all(is_name))
     }
 
-    /// The name of a flat key, which need not be a path. Only its bytes have a meaning.
-    pub(crate) fn flat(name: &[u8]) -> Self {
-        Self(Bytes::copy_from_slice(name))
+    /// The key of a node. That of a flat key need not be a path, so only its bytes have a meaning.
+    pub(super) fn unchecked(key: Bytes) -> Self {
+        Self(key)
     }
 
     /// `/`.

@@ -8,8 +8,9 @@
 //! mimalloc 3 adds 7 bytes to an aligned allocation before it chooses the size class, unless that is a
 //! power of two. So a node of 184 bytes needs 192, and one of 192 bytes needs 224.
 //!
-//! A long value, and the long path of a directory, are in a second allocation. Several nodes can then
-//! share them: the versions of a key whose TTL is renewed, and the directories above a deep key.
+//! Long keys and values have their own allocations, which several nodes share: the versions of a key,
+//! the event of its removal, and the directories above a deep key. So a command copies little for each
+//! node that it touches.
 
 use super::key::{Key, KeyRef};
 use super::time::ClusterTime;
@@ -19,10 +20,10 @@ use std::fmt;
 use triomphe::{Arc, HeaderWithLength, ThinArc};
 
 /// A longer value has its own allocation, in bytes.
-const INLINE_VALUE_MAX: usize = 1024;
+const INLINE_VALUE_MAX: usize = 512;
 
-/// A longer path of a directory has its own allocation, in bytes.
-const INLINE_PATH_MAX: usize = 128;
+/// A longer key has its own allocation, in bytes.
+const INLINE_KEY_MAX: usize = 128;
 
 /// What the quota and the other limits count for a node besides its key and its value, in bytes. It
 /// includes the node's places in the trees. All members must use the same value.
@@ -36,10 +37,10 @@ const HAS_DEADLINE: u16 = 1 << 4;
 const HAS_LEASE: u16 = 1 << 5;
 /// The counters have eight bytes each instead of four.
 const WIDE: u16 = 1 << 6;
-/// [`Head::long`] begins with the key. Without this flag, it is the value.
 const LONG_KEY: u16 = 1 << 7;
+const LONG_VALUE: u16 = 1 << 8;
 /// The key has its first version, so only the first [`COUNTERS_OF_FIRST`] counters are stored.
-const FIRST: u16 = 1 << 8;
+const FIRST: u16 = 1 << 9;
 
 /// The order of the counters.
 #[derive(Clone, Copy)]
@@ -54,8 +55,34 @@ enum Counter {
 const COUNTERS: usize = 5;
 const COUNTERS_OF_FIRST: usize = 2;
 
+/// The parts that are not in the allocation of the node. The others are empty here.
+struct Long {
+    /// Begins with the key.
+    key: Bytes,
+    value: Bytes,
+}
+
+impl Long {
+    /// Shares what `known` has, and copies the rest.
+    fn new(key: &[u8], value: &[u8], known: Option<&Arc<Self>>) -> Arc<Self> {
+        let is_start_of = |part: &[u8], whole: &[u8]| !part.is_empty() && part.as_ptr() == whole.as_ptr();
+        let has_key = |known: &&Arc<Self>| is_start_of(key, &known.key) || known.key == key;
+        let has_value = |known: &&Arc<Self>| {
+            value.len() == known.value.len() && (value.is_empty() || is_start_of(value, &known.value))
+        };
+        let copy = Bytes::copy_from_slice;
+        match (known.filter(has_key), known.filter(has_value)) {
+            (Some(known), Some(_)) => Arc::clone(known),
+            (with_key, with_value) => Arc::new(Self {
+                key: with_key.map_or_else(|| copy(key), |known| known.key.clone()),
+                value: with_value.map_or_else(|| copy(value), |known| known.value.clone()),
+            }),
+        }
+    }
+}
+
 struct Head {
-    long: Option<Arc<Bytes>>,
+    long: Option<Arc<Long>>,
     key_len: u32,
     /// Size of the numbers before the key, in bytes.
     key_start: u8,
@@ -105,6 +132,11 @@ pub fn is_reserved(key: &[u8]) -> bool {
     key.strip_prefix(b"/_etcd").is_some_and(|rest| matches!(rest.first(), None | Some(b'/')))
 }
 
+/// Returns the bytes as one of the two results. The other one is empty.
+fn inline_or_long(bytes: &[u8], inline_max: usize) -> (&[u8], &[u8]) {
+    bytes.split_at(if bytes.len() <= inline_max { bytes.len() } else { 0 })
+}
+
 impl<'a> Parts<'a> {
     /// A permanent directory that was created at `index`.
     pub(super) fn directory(key: &'a [u8], index: u64) -> Self {
@@ -119,13 +151,14 @@ impl Node {
         Self::pack(&parts, None)
     }
 
-    /// Like [`Self::new`], but shares a long value or path if `parts` borrows it from this node.
+    /// Like [`Self::new`], but shares the long key of this node if it is equal, and a long value or the
+    /// start of a long key if `parts` borrows it from this node.
     #[must_use]
     pub fn derive(&self, parts: Parts<'_>) -> Self {
         Self::pack(&parts, self.head().long.as_ref())
     }
 
-    fn pack(parts: &Parts<'_>, known: Option<&Arc<Bytes>>) -> Self {
+    fn pack(parts: &Parts<'_>, known: Option<&Arc<Long>>) -> Self {
         let Parts { key, value, dir, deadline, created, modified, v3 } = *parts;
         let [create_revision, mod_revision, version] =
             [v3.create_revision, v3.mod_revision, v3.version].map(i64::cast_unsigned);
@@ -147,18 +180,9 @@ impl Node {
             push(&v3.lease.to_le_bytes());
         }
 
-        let shared = |bytes: &[u8], may_be_prefix: bool| {
-            let known = known.filter(|known| {
-                known[..].as_ptr() == bytes.as_ptr() && (may_be_prefix || known.len() == bytes.len())
-            });
-            Some(known.map_or_else(|| Arc::new(Bytes::copy_from_slice(bytes)), Arc::clone))
-        };
-        let has_long_key = dir && value.is_none() && key.len() > INLINE_PATH_MAX;
-        let (long, inline_key, inline_value) = match value.unwrap_or_default() {
-            _ if has_long_key => (shared(key, true), &[][..], &[][..]),
-            value if value.len() > INLINE_VALUE_MAX => (shared(value, false), key, &[][..]),
-            value => (None, key, value),
-        };
+        let (inline_key, long_key) = inline_or_long(key, INLINE_KEY_MAX);
+        let (inline_value, long_value) = inline_or_long(value.unwrap_or_default(), INLINE_VALUE_MAX);
+        let long = (long_key.len() + long_value.len() > 0).then(|| Long::new(long_key, long_value, known));
 
         let flag = |is_set: bool, flag: u16| if is_set { flag } else { 0 };
         let flags = flag(dir, DIR)
@@ -169,7 +193,8 @@ impl Node {
             | flag(v3.lease != 0, HAS_LEASE)
             | flag(is_wide, WIDE)
             | flag(is_first, FIRST)
-            | flag(has_long_key, LONG_KEY);
+            | flag(!long_key.is_empty(), LONG_KEY)
+            | flag(!long_value.is_empty(), LONG_VALUE);
         let key_len = u32::try_from(key.len()).expect("a key fits into a message");
         let head = Head { long, key_len, key_start: numbers.len() as u8, flags };
 
@@ -191,6 +216,19 @@ impl Node {
 
     fn has(&self, flag: u16) -> bool {
         self.head().flags & flag != 0
+    }
+
+    fn long(&self, flag: u16) -> Option<&Long> {
+        if self.has(flag) { self.head().long.as_deref() } else { None }
+    }
+
+    /// Key and value, as far as they are not long.
+    fn inline(&self) -> &[u8] {
+        &self.0.slice[usize::from(self.head().key_start)..]
+    }
+
+    fn inline_key_len(&self) -> usize {
+        if self.has(LONG_KEY) { 0 } else { self.head().key_len as usize }
     }
 
     fn bytes_at<const N: usize>(&self, offset: usize) -> [u8; N] {
@@ -239,11 +277,8 @@ impl Node {
     #[must_use]
     #[inline]
     pub fn key(&self) -> &[u8] {
-        let Head { long, key_len, key_start, flags } = self.head();
-        match long {
-            Some(path) if flags & LONG_KEY != 0 => &path[..*key_len as usize],
-            _ => &self.0.slice[usize::from(*key_start)..usize::from(*key_start) + *key_len as usize],
-        }
+        let bytes = self.long(LONG_KEY).map_or_else(|| self.inline(), |long| &long.key);
+        &bytes[..self.head().key_len as usize]
     }
 
     /// The key, with the operations of a path.
@@ -252,21 +287,22 @@ impl Node {
         KeyRef::borrowed(self.key())
     }
 
-    /// A copy of the key.
+    /// The key. Copies only a short one.
     #[must_use]
     pub fn to_key(&self) -> Key {
-        Key::flat(self.key())
+        Key::unchecked(self.long_key().unwrap_or_else(|| Bytes::copy_from_slice(self.key())))
+    }
+
+    fn long_key(&self) -> Option<Bytes> {
+        self.long(LONG_KEY).map(|long| long.key.slice(..self.head().key_len as usize))
     }
 
     /// `None` for a directory, and in an event that removed the node.
     #[must_use]
     #[inline]
     pub fn value(&self) -> Option<&[u8]> {
-        let Head { long, key_len, key_start, .. } = self.head();
-        self.has(HAS_VALUE).then(|| match long {
-            Some(value) => &value[..],
-            None => &self.0.slice[usize::from(*key_start) + *key_len as usize..],
-        })
+        let inline = || &self.inline()[self.inline_key_len()..];
+        self.has(HAS_VALUE).then(|| self.long_value().map_or_else(inline, |value| value))
     }
 
     /// Size of the value, in bytes.
@@ -278,7 +314,7 @@ impl Node {
     /// The value, if it is long enough to have its own allocation.
     #[must_use]
     pub fn long_value(&self) -> Option<&Bytes> {
-        self.head().long.as_deref().filter(|_| self.has(HAS_VALUE))
+        self.long(LONG_VALUE).map(|long| &long.value)
     }
 
     /// The value; empty if there is none. Copies only a short one.
@@ -293,26 +329,18 @@ impl Node {
         struct Inline(Node);
         impl AsRef<[u8]> for Inline {
             fn as_ref(&self) -> &[u8] {
-                &self.0.0.slice[usize::from(self.0.head().key_start)..]
+                self.0.inline()
             }
         }
-        let key_len = self.head().key_len as usize;
-        match self.head().long.as_deref() {
-            Some(path) if self.has(LONG_KEY) => (path.slice(..key_len), Bytes::new()),
-            Some(value) => (Bytes::from_owner(Inline(self.clone())), value.clone()),
-            None => {
-                let mut value = Bytes::from_owner(Inline(self.clone()));
-                (value.split_to(key_len), value)
-            }
-        }
+        let mut value = Bytes::from_owner(Inline(self.clone()));
+        let key = self.long_key().unwrap_or_else(|| value.split_to(self.inline_key_len()));
+        (key, self.long_value().cloned().unwrap_or(value))
     }
 
     /// Size of the key and the value, in bytes.
     pub(super) fn size(&self) -> u64 {
-        match self.head() {
-            Head { long: None, key_start, .. } => (self.0.slice.len() - usize::from(*key_start)) as u64,
-            Head { key_len, .. } => u64::from(*key_len) + self.value_len() as u64,
-        }
+        let is_inline = !self.has(LONG_KEY | LONG_VALUE);
+        (if is_inline { self.inline().len() } else { self.head().key_len as usize + self.value_len() }) as u64
     }
 
     /// Whether the node is a directory.
@@ -461,70 +489,5 @@ impl fmt::Debug for Node {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    /// Numbers on both sides of the limit for narrow counters.
-    fn number() -> impl Strategy<Value = u64> {
-        prop_oneof![6 => 0..3_u64, 6 => Just(u64::from(u32::MAX)), 1 => Just(1 << 32), 1 => any::<u64>()]
-    }
-
-    /// Bytes with lengths on both sides of a limit.
-    fn bytes_around(limit: usize) -> impl Strategy<Value = Vec<u8>> {
-        prop_oneof![0..3_usize, limit - 1..limit + 3]
-            .prop_flat_map(|len| prop::collection::vec(any::<u8>(), len))
-    }
-
-    proptest! {
-        #[test]
-        fn a_node_returns_its_parts(
-            key in bytes_around(INLINE_PATH_MAX),
-            value in prop::option::of(bytes_around(INLINE_VALUE_MAX)),
-            deadline in prop::option::of(number()),
-            [created, modified, a, b, c, d] in prop::array::uniform6(number()),
-            (dir, by_v3, is_first) in any::<(bool, bool, bool)>(),
-        ) {
-            let (created, a, c) = if is_first { (modified, b, 1) } else { (created, a, c) };
-            let [create_revision, mod_revision, version, lease] = [a, b, c, d].map(u64::cast_signed);
-            let v3 = Fields { create_revision, mod_revision, version, lease, by_v3 };
-            let deadline = deadline.map(ClusterTime);
-            let parts = Parts { key: &key, value: value.as_deref(), dir, deadline, created, modified, v3 };
-            let node = Node::new(parts);
-            prop_assert_eq!(node.parts(), parts);
-            let derived = node.derive(node.parts());
-            prop_assert_eq!(derived.parts(), parts);
-            let value = value.clone().unwrap_or_default();
-            prop_assert_eq!(node.size(), (key.len() + value.len()) as u64);
-            prop_assert_eq!(node.is_flat(), created == 0 && !dir);
-            prop_assert_eq!(node.to_value(), value.clone());
-            prop_assert_eq!(node.to_key_and_value(), (key.clone().into(), value.into()));
-        }
-    }
-
-    #[test]
-    fn a_small_key_needs_few_bytes_besides_its_key_and_value() {
-        let (key, value) = ([b'k'; 40], [b'v'; 100]);
-        for (revision, version, bytes) in [(7, 1, 184), (4_000_000_000, 3, 192), (5_000_000_000, 3, 216)] {
-            let v3 = Fields { create_revision: 7, mod_revision: revision, version, lease: 0, by_v3: true };
-            let node = Node::new(Parts { key: &key, value: Some(&value), v3, ..Parts::default() });
-            assert_eq!(size_of::<usize>() + size_of_val(&*node.0), bytes);
-        }
-        assert_eq!(size_of::<Option<Node>>(), size_of::<usize>());
-    }
-
-    #[test]
-    fn derived_nodes_share_long_values_and_paths() {
-        let long = [b'a'; 2 * INLINE_VALUE_MAX];
-        let file = Node::new(Parts { key: b"/k", value: Some(&long), ..Parts::default() });
-        let value = file.value().unwrap();
-        let renewed = file.derive(Parts { deadline: Some(ClusterTime(5)), ..file.parts() });
-        assert!(std::ptr::eq(renewed.value().unwrap(), value));
-        let shortened = file.derive(Parts { value: Some(&value[..value.len() - 1]), ..file.parts() });
-        assert_eq!(shortened.value_len(), long.len() - 1);
-
-        let deep = Node::new(Parts::directory(&long, 1));
-        let above = deep.derive(Parts::directory(&deep.key()[..200], 1));
-        assert_eq!((above.key().as_ptr(), above.key().len()), (deep.key().as_ptr(), 200));
-    }
-}
+#[path = "node_tests.rs"]
+mod tests;

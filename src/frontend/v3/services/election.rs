@@ -122,8 +122,8 @@ impl Observer {
         };
         for event in batch.events() {
             // The first key of an empty queue is the leader.
-            let key = event.node().key();
-            if self.leader.get_or_insert_with(|| key.to_vec().into())[..] != *key {
+            let node = event.node();
+            if self.leader.get_or_insert_with(|| node.to_key().to_bytes()) != node.key() {
                 continue;
             }
             let Some(leader) = event.after else {

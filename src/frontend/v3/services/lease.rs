@@ -96,7 +96,7 @@ pub(crate) async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest
                 return Err(Error::PermissionDenied.into());
             }
             let visible = store.lease_keys(id).filter(|node| !node.is_hidden());
-            response.keys = visible.map(|node| node.to_key().to_bytes()).collect();
+            response.keys = visible.map(|node| node.to_key_and_value().0).collect();
         }
         Ok(response)
     })
