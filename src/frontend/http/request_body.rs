@@ -93,8 +93,7 @@ pub(crate) async fn read_in_turn(
     uploaded.await.unwrap_or(Err(BodyError::TooSlow(timeout)))
 }
 
-/// Returns the memory of [`read_in_turn`], for a handler that may wait for a long time.
-#[cfg(feature = "v3")]
+/// Returns the memory of [`read_in_turn`], if the request is kept for a long time.
 pub(crate) fn release(request: &mut Request<Incoming>) {
     request.extensions_mut().remove::<Arc<Share>>();
 }

@@ -5,6 +5,7 @@ use super::unsent::{Message, STALL, Unsent};
 use super::window::Window;
 use super::{authority, response};
 use crate::frontend::http::incoming::Incoming;
+use crate::frontend::http::request_body;
 use crate::frontend::http::response::{Response, message};
 use crate::frontend::port::body::ResponseBody;
 use crate::frontend::port::dispatch;
@@ -47,6 +48,7 @@ pub(super) async fn serve(
         let (in_flight, is_head) = (state.begin_request(), request.method() == Method::HEAD);
         let response =
             if is_admitted { dispatch::respond(app, &mut request, &state).await } else { overloaded() };
+        request_body::release(&mut request);
         as_http2(response, is_head, in_flight)
     });
     let while_blocked = || async {
