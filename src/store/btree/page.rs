@@ -2,7 +2,7 @@
 
 use super::abbreviated_keys::{AbbreviatedKeys, SLOTS};
 use super::order::Order;
-use super::totals::Totals;
+use super::totals::{LeafTotals, Totals};
 use crate::store::node::Node;
 use arrayvec::ArrayVec;
 use std::marker::PhantomData;
@@ -30,7 +30,7 @@ pub(super) struct Leaf<O> {
     keys: AbbreviatedKeys,
     pub(super) nodes: ArrayVec<Node, SLOTS>,
     counted: usize,
-    totals: Totals,
+    totals: LeafTotals,
     order: PhantomData<fn() -> O>,
 }
 
@@ -55,7 +55,7 @@ impl<O: Order> Leaf<O> {
     pub(super) fn new(nodes: ArrayVec<Node, SLOTS>) -> Self {
         let keys = AbbreviatedKeys::new::<O>(nodes.len(), |slot| O::key(&nodes[slot]));
         let counted = nodes.iter().filter(|node| O::counts(node)).count();
-        Self { keys, totals: Totals::of_all(&nodes), nodes, counted, order: PhantomData }
+        Self { keys, totals: LeafTotals::new(Totals::of_all(&nodes)), nodes, counted, order: PhantomData }
     }
 
     /// Returns the slot of a key. The error is the slot where the key would be inserted.
@@ -68,14 +68,14 @@ impl<O: Order> Leaf<O> {
         if O::may_count_differently(old, &node) {
             self.counted = self.counted + usize::from(O::counts(&node)) - usize::from(O::counts(old));
         }
-        self.totals -= Totals::of(old);
-        self.totals += Totals::of(&node);
+        self.totals.subtract(old);
+        self.totals.add(&node);
         std::mem::replace(old, node)
     }
 
     fn insert(&mut self, slot: usize, node: Node) {
         self.counted += usize::from(O::counts(&node));
-        self.totals += Totals::of(&node);
+        self.totals.add(&node);
         self.nodes.insert(slot, node);
         self.keys.insert::<O>(slot, |slot| O::key(&self.nodes[slot]));
     }
@@ -186,7 +186,7 @@ impl<O: Order> Page<O> {
     /// The sums over all nodes below this page.
     pub(super) fn totals(&self) -> Totals {
         match self {
-            Self::Leaf(leaf) => leaf.totals,
+            Self::Leaf(leaf) => leaf.totals.get(),
             Self::Branch(branch) => branch.totals,
         }
     }
@@ -230,7 +230,7 @@ impl<O: Order> Page<O> {
                 let slot = leaf.find(key).expect("the node exists");
                 leaf.keys.remove(slot);
                 leaf.counted -= usize::from(O::counts(&leaf.nodes[slot]));
-                leaf.totals -= Totals::of(&leaf.nodes[slot]);
+                leaf.totals.subtract(&leaf.nodes[slot]);
                 leaf.nodes.remove(slot)
             }
             Self::Branch(branch) => {
@@ -303,7 +303,7 @@ impl<O: Order> Page<O> {
             Self::Leaf(leaf) => {
                 leaf_depths.insert(depth);
                 assert_eq!(leaf.counted, leaf.nodes.iter().filter(|node| O::counts(node)).count());
-                assert_eq!(leaf.totals, Totals::of_all(&leaf.nodes));
+                assert_eq!(leaf.totals.get(), Totals::of_all(&leaf.nodes));
                 leaf.keys.check::<O>(leaf.nodes.len(), |slot| O::key(&leaf.nodes[slot]));
                 let keys: Vec<_> = leaf.nodes.iter().map(|node| O::key(node)).collect();
                 let less = |a, b| O::compare(a, b).0.is_lt();

@@ -40,6 +40,37 @@ impl Totals {
     }
 }
 
+/// The totals of a leaf. Its counts fit into a byte each, so a leaf needs 384 bytes instead of 448.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LeafTotals {
+    counts: [u8; 6],
+    bytes: u64,
+}
+
+impl LeafTotals {
+    pub(super) fn new(totals: Totals) -> Self {
+        let Totals { nodes, files, flat, v3_dirs, expiring, leased, bytes } = totals;
+        Self { counts: [nodes, files, flat, v3_dirs, expiring, leased].map(|count| count as u8), bytes }
+    }
+
+    pub(super) fn get(self) -> Totals {
+        let [nodes, files, flat, v3_dirs, expiring, leased] = self.counts.map(usize::from);
+        Totals { nodes, files, flat, v3_dirs, expiring, leased, bytes: self.bytes }
+    }
+
+    pub(super) fn add(&mut self, node: &Node) {
+        let other = Self::new(Totals::of(node));
+        self.counts = std::array::from_fn(|at| self.counts[at].wrapping_add(other.counts[at]));
+        self.bytes += other.bytes;
+    }
+
+    pub(super) fn subtract(&mut self, node: &Node) {
+        let other = Self::new(Totals::of(node));
+        self.counts = std::array::from_fn(|at| self.counts[at].wrapping_sub(other.counts[at]));
+        self.bytes -= other.bytes;
+    }
+}
+
 // Each write runs these on each level of the tree. Without checks for overflow, they are a few vector
 // instructions.
 impl AddAssign for Totals {
