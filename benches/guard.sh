@@ -8,7 +8,8 @@ record=${1:-}
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
-guard=$(cargo bench --locked --bench guard --no-run --message-format=json 2> "$scratch/build" \
+# valgrind needs the symbols.
+guard=$(cargo rustc --locked --release --bench guard --message-format=json -- -C strip=none 2> "$scratch/build" \
     | sed -n 's/.*"executable":"\([^"]*\/guard-[^"]*\)".*/\1/p' | tail -n 1) || { cat "$scratch/build" >&2; exit 1; }
 [ -x "$guard" ] || { cat "$scratch/build" >&2; echo "guard.sh: cargo built no guard" >&2; exit 1; }
 

@@ -40,8 +40,7 @@ build_packages() {
     # Without names of functions, a program has a tenth of the size. The message of a crash still names the line.
     if [ "$triple" != "$host" ]; then
         command -v cargo-zigbuild > /dev/null || { echo "build.sh: needs cargo-zigbuild, see install.md" >&2; exit 1; }
-        CARGO_PROFILE_RELEASE_STRIP=symbols \
-            cargo zigbuild --locked --profile "$profile" --bins --target "$triple" --target-dir "$target"
+        cargo zigbuild --locked --profile "$profile" --bins --target "$triple" --target-dir "$target"
         programs=$target/$triple/$profile
     else
         programs=$target/stripped
