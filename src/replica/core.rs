@@ -53,8 +53,8 @@ pub struct Replica {
     pub(super) state: State,
     /// A received snapshot that raft has not installed yet.
     pub(super) incoming: Option<Box<State>>,
-    /// The store of `state` is empty, because a snapshot needs its memory; see `peers::snapshot`.
-    pub(super) keys_dropped: bool,
+    /// The store of `state` is empty, because a snapshot of this peer needs its memory; see `peers::snapshot`.
+    pub(super) keys_dropped_for: Option<u64>,
     /// See [`Self::hold_entries`].
     pub(super) holds_entries: bool,
     pub(super) older_members: OlderMembers,
@@ -179,7 +179,7 @@ impl Replica {
             raw,
             state,
             incoming: None,
-            keys_dropped: false,
+            keys_dropped_for: None,
             holds_entries: false,
             older_members: OlderMembers::default(),
             queue: ProposalQueue::default(),

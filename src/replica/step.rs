@@ -134,8 +134,8 @@ impl Replica {
         }
         self.update_races(now);
         self.report_received(now);
-        let effects = &mut self.effects;
-        if !self.keys_dropped {
+        if self.has_keys() {
+            let effects = &mut self.effects;
             self.reads
                 .take_ready(self.state.applied.index, |token| effects.replies.push(Reply::Read { token }));
         }
@@ -176,6 +176,10 @@ impl Replica {
             Input::MessagesLost { peer } => self.raw.report_unreachable(peer),
             Input::Connected { peer } => self.on_connected(peer),
             Input::DiskSpace { low } => self.set_disk_space(low),
+            // Nothing else replaces the dropped keys. It is installed when the suspension ends.
+            Input::Snapshot { message, state } if self.awaits_snapshot() => {
+                self.receive_snapshot(*message, state);
+            }
             Input::Frame { .. }
             | Input::Snapshot { .. }
             | Input::DiskFull

@@ -278,7 +278,8 @@ impl Driver {
     }
 
     /// Keeps the states of the checkpoint and the snapshots within the memory; see [`crate::member::memory`].
-    fn limit_old_states(&mut self, now: Duration) {
+    /// If entries are held, returns when they are taken again.
+    fn limit_old_states(&mut self, now: Duration) -> Option<Duration> {
         let usage = Usage::of(&self.replica.state().store);
         if self.checkpoint_state.is_some_and(|old| old.must_hurry(usage)) {
             self.checkpoint_may_pause = None;
@@ -303,18 +304,20 @@ impl Driver {
             self.context.peers.stop_snapshot(peer);
             self.replica.step(now, Input::SnapshotSent { peer, ok: false });
         }
+        // With a long heartbeat interval, each tick could miss the open part of the second.
+        holds.then(|| Duration::from_secs(now.as_secs() + 1))
     }
 
     /// Executes the effects of the inputs since the last call. Returns when the replica must be
     /// stepped again, even without an input.
     fn flush(&mut self) -> Result<Option<Duration>, String> {
         let now = self.context.clock.now();
-        self.limit_old_states(now);
+        let held_until = self.limit_old_states(now);
         self.publisher.reclaim_view(&self.context);
         let mut effects = self.replica.flush(now)?;
         let revisions = std::mem::take(&mut effects.revisions);
         self.context.stats.count_changes(&revisions);
-        let wake_at = effects.wake_at;
+        let wake_at = effects.wake_at.into_iter().chain(held_until).min();
         if let Some(to) = effects.handed_over_to {
             let to = format_args!("{to:x}");
             tracing::warn!(to, "the other members have much faster disks: handing the leadership over");

@@ -22,7 +22,7 @@ impl Replica {
         let (raft, log) = (&self.raw.raft, &self.raw.raft.raft_log);
         let wins_at_once = raft.state != StateRole::Leader && raft.prs().is_singleton();
         self.writes.may_campaign()
-            && !self.keys_dropped
+            && self.has_keys()
             && self.rollback.may_lead(self.raw.store().last_position())
             && raft.snap().is_none()
             && !(wins_at_once && log.persisted != log.last_index())

@@ -4,6 +4,7 @@
 //! member is healthy if all of this is true:
 //! - It votes, or is a standby. A learner that waits for its vote does not count towards a quorum, so
 //!   an operator must not stop another member yet. Nor does a voter that has lost entries.
+//! - It has not dropped its keys for a snapshot.
 //! - If it is the leader, a majority of the voters has answered within the last election timeout.
 //! - If it is not, it has applied everything that the leader had committed at some moment within the
 //!   last election timeout. The leader reports its commit index with each heartbeat.
@@ -25,7 +26,7 @@ impl Replica {
         let voters = &self.state.membership.voters;
         let is_standby = || self.state.members.get(&own_id).is_some_and(|info| info.standby);
         let has_its_role = voters.contains(&own_id) || is_standby();
-        if raft.leader_id == 0 || !has_its_role || self.rollback.lost_entries {
+        if raft.leader_id == 0 || !has_its_role || self.rollback.lost_entries || !self.has_keys() {
             return false;
         }
         if raft.state == StateRole::Leader {

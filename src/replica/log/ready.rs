@@ -50,7 +50,7 @@ impl Replica {
             ));
         };
         self.state = *state.clone();
-        self.keys_dropped = false;
+        self.keys_dropped_for = None;
         self.unapplied.clear();
         self.removal_pending = false;
         self.history.push(state.applied);
@@ -84,7 +84,7 @@ impl Replica {
     pub(crate) fn apply_committed(&mut self, now: Duration) -> Result<(), String> {
         let before = self.state.applied;
         while !self.removal_pending
-            && !self.keys_dropped
+            && self.has_keys()
             && let Some(entry) = self.unapplied.pop_front()
         {
             if changes_members(&entry) {

@@ -48,7 +48,7 @@ impl Replica {
         let foreign = message.from != from || message.to != own || from == own || from == 0;
         // Drop new entries while the disk is too slow, so that the log in memory cannot grow
         // without limit, and while memory is short. The leader sends them again.
-        let is_full = self.writes.is_full() || self.holds_entries || self.keys_dropped;
+        let is_full = self.writes.is_full() || self.holds_entries || !self.has_keys();
         let exceeds_limit = kind == MessageType::MsgAppend && !message.entries.is_empty() && is_full;
         if foreign || exceeds_limit || self.conflicts.contains(from) {
             return;

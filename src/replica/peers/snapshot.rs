@@ -3,7 +3,8 @@
 //! A member whose memory does not hold two states first drops its keys. Until the snapshot is
 //! installed, it answers heartbeats and votes, because its log and its disk are unchanged. It takes
 //! and applies no entries, answers no reads, and does not campaign. So its log still lacks the
-//! snapshot when that has been built. A restart recovers the dropped keys from the disk.
+//! snapshot when that has been built. A restart recovers the dropped keys from the disk. It is needed
+//! only if the snapshot turns out to be invalid, or to come from another history.
 
 use crate::replica::core::Replica;
 use crate::replica::participation::verdict::Participation;
@@ -35,7 +36,7 @@ impl Replica {
             return;
         }
         let index = state.applied.index;
-        if self.keys_dropped && message.term < self.raw.raft.term {
+        if !self.has_keys() && message.term < self.raw.raft.term {
             // `raft` would ignore a former leader. Its snapshot is committed nevertheless.
             self.raw.raft.restore(message.take_snapshot());
         } else {
@@ -60,8 +61,11 @@ impl Replica {
             let (index, needs) = (state.applied.index, state.command_version);
             self.effects.unreadable = Some(Unreadable { index, needs, reason });
         }
+        // The sender may have been removed while its snapshot was built.
+        let is_known =
+            self.roster().get(message.from).is_some() || self.keys_dropped_for == Some(message.from);
         let is_valid = readable
-            && self.roster().get(message.from).is_some()
+            && is_known
             && !self.conflicts.contains(message.from)
             && message.from != self.config.id
             && message.to == self.config.id
@@ -79,13 +83,15 @@ impl Replica {
     /// Gives up the keys and the histories, to make room for a snapshot. `head` is the state of that
     /// snapshot, which needs no keys.
     pub fn drop_keys(&mut self, message: &Message, head: &State) -> DroppedKeys {
+        if self.participation != Participation::Full {
+            return DroppedKeys::Unneeded;
+        }
         if self.incoming.is_some() || self.writes.installing.is_some() {
             return DroppedKeys::Busy;
         }
         let (at, own) = (head.applied, &self.config.id);
         let is_listed = head.membership.voters.contains(own) || head.membership.learners.contains(own);
-        let takes_part = self.participation == Participation::Full;
-        if !takes_part || !is_listed || !self.admit_snapshot(message, head) {
+        if !is_listed || !self.admit_snapshot(message, head) {
             return DroppedKeys::Unneeded;
         }
         let (raft, log) = (&self.raw.raft, &self.raw.raft.raft_log);
@@ -97,7 +103,7 @@ impl Replica {
         let old = &self.state.store;
         let empty = StoreBuilder::new(old.history().limits(), old.index(), old.digest(), old.index() + 1);
         let Ok(empty) = empty.reuse_from(Some(old.clone())).build() else { return DroppedKeys::Unneeded };
-        self.keys_dropped = true;
+        self.keys_dropped_for = Some(message.from);
         let old = std::mem::replace(&mut self.state.store, empty.clone());
         DroppedKeys::Dropped { old: Box::new(old), empty: Box::new(empty) }
     }
@@ -105,11 +111,11 @@ impl Replica {
     /// False from [`Self::drop_keys`] until the snapshot is installed. Meanwhile, the store of
     /// [`Self::state`] must be neither read nor saved.
     pub fn has_keys(&self) -> bool {
-        !self.keys_dropped
+        self.keys_dropped_for.is_none()
     }
 
     /// Whether this member has dropped its keys, and has no snapshot that replaces them.
     pub fn awaits_snapshot(&self) -> bool {
-        self.keys_dropped && self.incoming.is_none()
+        !self.has_keys() && self.incoming.is_none()
     }
 }

@@ -47,7 +47,8 @@ impl Replica {
 
     /// Returns the error for a write of a local client for which there is no space.
     pub(crate) fn space_failure(&self, body: &Body) -> Option<Failure> {
-        let low_space = self.low_space()?;
+        // Without the keys, an update would look like a new key. The leader checks it too.
+        let low_space = self.low_space().filter(|_| self.has_keys())?;
         (!is_allowed(body, low_space, &self.state.store)).then_some(Failure::NoSpace(low_space))
     }
 
