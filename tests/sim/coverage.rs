@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// Events that must occur within a thousand seeds.
-const REQUIRED: &[&str] = &[
+pub const REQUIRED: &[&str] = &[
     "alarms: a caller of an older cluster",
     "alarms: conflicting entries",
     "alarms: a peer with a new history",
@@ -82,6 +82,19 @@ const REQUIRED: &[&str] = &[
     "writes",
 ];
 
+/// Events that must occur in the default seeds with short memory.
+pub const REQUIRED_WITH_SHORT_MEMORY: &[&str] = &[
+    "entries held: follower",
+    "entries held: leader",
+    "keys dropped",
+    "keys not dropped: busy",
+    "keys not dropped: snapshot unneeded",
+    "snapshots that waited for another one",
+    "without keys: new membership",
+    "without keys: new term",
+    "without keys: process ended",
+];
+
 #[derive(Clone, Debug, Default)]
 pub struct Coverage(BTreeMap<&'static str, u64>);
 
@@ -114,8 +127,8 @@ impl Coverage {
         }
     }
 
-    pub fn missing(&self) -> Vec<&'static str> {
-        REQUIRED.iter().copied().filter(|name| !self.0.contains_key(name)).collect()
+    pub fn missing(&self, required: &[&'static str]) -> Vec<&'static str> {
+        required.iter().copied().filter(|name| !self.0.contains_key(name)).collect()
     }
 }
 

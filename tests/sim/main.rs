@@ -13,7 +13,8 @@
 //!
 //! `SIM_SEEDS=n` sets the number of seeds, and `SIM_FROM=n` the first one. `SIM_BUG=Name` adds a
 //! known bug to `one_seed`, and `SIM_RESTORE=1` uses the options of the test with restored machines.
-//! `SIM_SICK=1` uses those of the test with sick members. With `SIM_ACCIDENTS=1`, every seed has accidents.
+//! `SIM_SICK=1` uses those of the test with sick members, and `SIM_MEMORY=1` those of the test with short memory.
+//! With `SIM_ACCIDENTS=1`, every seed has accidents.
 #![allow(unreachable_pub, clippy::struct_field_names)] // modules of one test
 
 mod bugs;
@@ -31,7 +32,7 @@ mod trace;
 mod world;
 
 use bugs::{KNOWN_BUGS, WITHIN};
-use coverage::Coverage;
+use coverage::{Coverage, REQUIRED, REQUIRED_WITH_SHORT_MEMORY};
 use options::Options;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -43,6 +44,9 @@ const RUN_MS: u64 = 30_000;
 
 /// Default number of seeds. A debug build is 20 times as slow.
 const SEEDS: u64 = if cfg!(debug_assertions) { 60 } else { 1_000 };
+
+/// Default number of seeds with short memory.
+const MEMORY_SEEDS: u64 = SEEDS / 10;
 
 fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok().and_then(|n| n.parse().ok())
@@ -118,13 +122,28 @@ fn faults_lose_nothing_and_a_healed_cluster_converges() {
     let (seeds, coverage) = run_seeds(SEEDS, "", options_of);
     // With accidents in every seed, the events that need an intact cluster are too rare.
     if seeds >= 1_000 && number("SIM_ACCIDENTS").is_none() {
-        assert_eq!(coverage.missing(), Vec::<&str>::new(), "these events never occurred");
+        assert_eq!(coverage.missing(REQUIRED), Vec::<&str>::new(), "these events never occurred");
     }
 }
 
 #[test]
 fn restored_machines_lose_nothing_and_the_cluster_converges() {
-    run_seeds(SEEDS, "SIM_RESTORE=1 ", |seed| Options::from_seed(seed).with_restored_machines(seed));
+    run_seeds(SEEDS - 2 * MEMORY_SEEDS, "SIM_RESTORE=1 ", |seed| {
+        Options::from_seed(seed).with_restored_machines(seed)
+    });
+}
+
+#[test]
+fn members_with_short_memory_lose_nothing_and_the_cluster_converges() {
+    let options = |seed| options_of(seed).with_short_memory(seed);
+    let (seeds, coverage) = run_seeds(MEMORY_SEEDS, "SIM_MEMORY=1 ", options);
+    if seeds >= 100 {
+        assert_eq!(
+            coverage.missing(REQUIRED_WITH_SHORT_MEMORY),
+            Vec::<&str>::new(),
+            "these events never occurred"
+        );
+    }
 }
 
 #[test]
@@ -198,6 +217,7 @@ fn one_seed() {
         None => options,
     };
     let options = if number("SIM_SICK").is_some() { options.with_sicknesses() } else { options };
+    let options = if number("SIM_MEMORY").is_some() { options.with_short_memory(seed) } else { options };
     let bug = std::env::var("SIM_BUG").ok().map(|name| {
         let known = KNOWN_BUGS.iter().find(|bug| format!("{bug:?}") == name);
         *known.unwrap_or_else(|| panic!("unknown bug {name}"))

@@ -4,11 +4,21 @@ use crate::clock::Clock;
 use crate::disk::{Copy, Disk};
 use quorate::internals::proto::command::{Operation, request::Body};
 use quorate::internals::proto::peer::Report;
-use quorate::internals::replica::{CommandVersions, Input, LogRead, Replica};
+use quorate::internals::replica::{CommandVersions, Input, LogRead, RaftStatus, Replica, State};
 use quorate::internals::store::Store;
-use raft::eraftpb::ConfState;
-use std::collections::BTreeSet;
+use raft::eraftpb::{ConfState, Message};
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
+
+/// A snapshot whose state is not built yet, see `world::memory`.
+pub struct Arrived {
+    pub message: Box<Message>,
+    pub state: Box<State>,
+    /// The leader waits for the result of the transfer.
+    pub sender_waits: bool,
+    /// The status of the member when it began to build the state.
+    pub begun: Option<RaftStatus>,
+}
 
 /// Times without another unit are in milliseconds of the simulation, and the same for all members.
 pub struct Member {
@@ -27,6 +37,11 @@ pub struct Member {
     pub backlog: Vec<Input>,
     /// Reads of old log entries, and when they end.
     pub log_reads: Vec<(u64, LogRead)>,
+    pub snapshots: VecDeque<Arrived>,
+    /// When the first of `snapshots` is begun or finished.
+    pub load_at: u64,
+    /// Until then, the member takes entries only for a part of each second.
+    pub holds_until: u64,
     /// The membership after the last step.
     pub membership: ConfState,
     /// Identifies the data directory.
@@ -58,7 +73,7 @@ pub struct Member {
     pub checkpointed: u64,
     /// Index of the last event that watchers at this member received.
     pub notified: u64,
-    /// The published state, which clients read.
+    /// The published state, which clients read. `None` also while the keys are dropped.
     pub view: Option<Store>,
     /// The core has processed an input since the last flush.
     pub dirty: bool,
@@ -78,6 +93,9 @@ impl Member {
             crash_at: None,
             backlog: vec![],
             log_reads: vec![],
+            snapshots: VecDeque::new(),
+            load_at: 0,
+            holds_until: 0,
             membership: ConfState::default(),
             incarnation: id,
             announced: false,
@@ -148,7 +166,8 @@ impl Member {
         let checkpoint = self.disk.checkpointing.as_ref().map(|(due, _)| *due);
         let asked = self.survey.as_ref().map(|(until, _)| *until);
         let read = self.log_reads.iter().map(|(due, _)| *due).min();
-        let next = [clock, sync, checkpoint, asked, read].into_iter().flatten().min();
+        let load = self.snapshots.front().map(|_| self.load_at);
+        let next = [clock, sync, checkpoint, asked, read, load].into_iter().flatten().min();
         let next = next.unwrap_or(u64::MAX).max(self.paused_until);
         self.crash_at.map_or(next, |crash| crash.min(next))
     }

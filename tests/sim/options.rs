@@ -74,6 +74,10 @@ pub struct Options {
     pub abandon_percent: u32,
     /// Average time between two refused connections to a member that runs; 0 means never.
     pub false_refusal_every_ms: u64,
+    /// Maximum time to build the state of a snapshot, see `world::memory`. With 0, no member drops its keys.
+    pub load_ms: u64,
+    /// Average time between two periods in which a member holds entries; 0 means never.
+    pub hold_every_ms: u64,
     /// The faults of `world::sickness` replace the random ones.
     pub sicknesses: bool,
     pub bug: Option<Bug>,
@@ -123,6 +127,8 @@ impl Options {
             abandon_percent: pick(&[0, 5, 30]) as u32,
             false_refusal_every_ms: pick(&[0, 0, 500, 3_000]),
             read_failure_percent: pick(&[0, 0, 10]) as u32,
+            load_ms: 0,
+            hold_every_ms: 0,
             sicknesses: false,
             bug: None,
             black_box: false,
@@ -134,6 +140,23 @@ impl Options {
     pub fn with_restored_machines(self, seed: u64) -> Self {
         let members = [2, 3, 5][(seed % 3) as usize];
         Self { members, checkpoint_every: 5, membership_every_ms: 0, restore_every_ms: 300, ..self }
+    }
+
+    /// Members are short of memory, and often need snapshots.
+    pub fn with_short_memory(self, seed: u64) -> Self {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0x3e30_7a11);
+        let mut pick = |choices: &[u64]| choices[rng.random_range(0..choices.len())];
+        Self {
+            members: self.members.max(pick(&[2, 3, 3])),
+            checkpoint_every: pick(&[5, 5, 20]),
+            checkpoint_ms: self.checkpoint_ms.min(pick(&[100, 1_000])),
+            log_held_bytes: self.log_held_bytes.min(3_000),
+            partition_every_ms: pick(&[1_000, 3_000, 10_000]),
+            membership_every_ms: pick(&[0, 1_000, 1_000]),
+            load_ms: pick(&[300, 3_000, 8_000]),
+            hold_every_ms: pick(&[0, 3_000, 15_000]),
+            ..self
+        }
     }
 
     /// A cluster in good order with the default timeouts, for `world::sickness`.

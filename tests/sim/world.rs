@@ -7,6 +7,7 @@ mod effects;
 mod faults;
 mod handshake;
 mod lifecycle;
+mod memory;
 mod operator;
 mod phases;
 mod sickness;
@@ -154,6 +155,7 @@ impl World {
                 self.finish_reads(at);
                 self.finish_survey(at);
                 self.finish_checkpoint(at);
+                self.load_snapshot(at);
                 self.maybe_tick(at);
             }
         }
@@ -222,6 +224,10 @@ impl World {
                 Wire::SnapshotSent(ok) => Input::SnapshotSent { peer: from, ok },
                 Wire::Unreachable => Input::Unreachable { peer: from },
                 Wire::PortClosed => Input::PortClosed { peer: from },
+                Wire::Snapshot(message, state) if !lost && self.options.load_ms > 0 => {
+                    self.queue_snapshot(at, message, Box::new(v3::loaded_by(&self.options, to, *state)));
+                    continue;
+                }
                 Wire::Snapshot(message, state) => {
                     let result = Packet { from: to, to: from, wire: Wire::SnapshotSent(!lost) };
                     self.network.deliver_at(result, self.now + 1);
@@ -260,6 +266,7 @@ impl World {
         self.input(at, Input::Tick);
         self.save_clock(at);
         self.look_at_space(at);
+        self.maybe_begin_hold(at);
         self.announce(at);
         self.try_to_connect(at);
     }
@@ -307,7 +314,8 @@ fn late_ms_max(options: &Options) -> u64 {
     if options.disk_fault_every_ms > 0 {
         disk = 20 * disk + faults::SPACE_MS.end;
     }
-    1_000 + 3 * election + 2 * pause + 2 * jump + 4 * (disk + options.delay_ms)
+    let hold = if options.hold_every_ms > 0 { 1_000 } else { 0 };
+    1_000 + hold + 3 * election + 2 * pause + 2 * jump + 4 * (disk + options.delay_ms)
 }
 
 /// Names of raft's message types, by number. A trace also contains the sender, term, index, log

@@ -31,12 +31,15 @@ impl World {
     /// Executes the effects of all inputs since the last flush.
     pub(super) fn flush(&mut self, at: usize) {
         while self.members[at].runs(self.now) {
+            let held_until = self.hold_entries(at);
             let member = &mut self.members[at];
             member.dirty = false;
             let now = member.clock.read(self.now);
             let Some(replica) = &mut member.replica else { return };
             let effects = replica.flush(now).expect("no invariant of the core is broken");
-            member.wake_at = effects.wake_at;
+            let status = replica.status();
+            assert!(replica.has_keys() || !(status.leads || status.healthy), "without keys: {status:?}");
+            member.wake_at = effects.wake_at.into_iter().chain(held_until).min();
             let in_future = member.wake_at.is_none_or(|wake| member.clock.when(wake) > self.now);
             assert!(in_future, "the server would spin");
             if effects.handed_over_to.is_some() {
@@ -157,7 +160,8 @@ impl World {
             Effect::Write(write) => self.queue_write(at, write),
             Effect::Publish => {
                 let member = &mut self.members[at];
-                member.view = member.replica.as_ref().map(|replica| replica.state().store.clone());
+                let replica = member.replica.as_ref().filter(|replica| replica.has_keys());
+                member.view = replica.map(|replica| replica.state().store.clone());
             }
             Effect::Participation(change) => {
                 self.members[at].disk.objectors = change.objectors;
@@ -236,10 +240,10 @@ impl World {
     pub(super) fn answer(&mut self, at: usize, reply: Reply) {
         self.answer_v3(at, &reply);
         self.patients.answer(&reply);
-        let Some(view) = &self.members[at].view else { return };
+        let Member { replica: Some(_), view, .. } = &self.members[at] else { return };
         let (token, outcome): (Token, _) = match reply {
             Reply::Write { token, result } => (token, Outcome::Written(result)),
-            Reply::Read { token } => (token, Outcome::Read(view.clone())),
+            Reply::Read { token } => (token, Outcome::Read(view.clone().expect("a read needs the keys"))),
             Reply::Announced { .. } | Reply::WriteV3 { .. } | Reply::AuthChanged { .. } => return,
             Reply::Changed { token, result } => return self.answer_operator(token, &result),
             Reply::Failed { token, reason } => (token, Outcome::Failed(reason)),

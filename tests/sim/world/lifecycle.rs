@@ -118,7 +118,11 @@ impl World {
     pub(super) fn stop(&mut self, at: usize, down_until: u64, power_failure: bool) {
         let member = &mut self.members[at];
         self.trace.note(self.now, at, "end, down until", &[down_until]);
+        if member.replica.as_ref().is_some_and(|replica| !replica.has_keys()) {
+            self.coverage.note("without keys: process ended");
+        }
         (member.replica, member.view) = (None, None);
+        member.holds_until = 0;
         member.crash_at = None;
         member.dirty = false;
         (member.announcing, member.announced) = (false, false);
@@ -135,6 +139,7 @@ impl World {
         } else {
             self.close_port(at);
         }
+        self.forget_snapshots(at);
         let lost = self.clients.on_member_crashed(at);
         self.coverage.note_many("requests lost in a crash", lost);
         for watcher in self.watchers.iter_mut().filter(|w| w.at == Some(at)) {
@@ -200,7 +205,7 @@ impl World {
             ms => self.rng.random_range(0..ms),
         };
         let member = &mut self.members[at];
-        let Some(replica) = &member.replica else { return };
+        let Some(replica) = member.replica.as_ref().filter(|replica| replica.has_keys()) else { return };
         let state = replica.state();
         if member.disk.checkpointing.is_none()
             && state.applied.index >= member.checkpointed + self.options.checkpoint_every

@@ -164,6 +164,9 @@ impl World {
         if applied.len() != 1 || applied.contains(&None) {
             return format!("applied {applied:?}");
         }
+        if expected.iter().any(|at| self.members[*at].view.is_none()) {
+            return "a member has no keys".into();
+        }
         if !self.clients.idle() {
             return "some requests are unanswered".into();
         }
@@ -221,6 +224,7 @@ impl World {
         self.healing = true;
         (self.options.install_ms, self.options.crash_at_write) = (0, 0);
         self.options.sync_ms = self.options.sync_ms.min(10);
+        self.options.load_ms = self.options.load_ms.min(100);
         self.options.checkpoint_ms = self.options.checkpoint_ms.min(10);
     }
 
@@ -229,6 +233,7 @@ impl World {
         member.paused_until = 0;
         member.down_until = 0;
         member.crash_at = None;
+        member.holds_until = 0;
         member.clock.resume(self.now);
         member.disk.heal(self.now);
     }

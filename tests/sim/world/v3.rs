@@ -121,7 +121,11 @@ impl World {
     /// Call after each step of a core, with the revisions that it has applied.
     pub(super) fn observe_v3(&mut self, at: usize, revisions: &[Arc<Revision>]) {
         let member = &self.members[at];
-        let Some(replica) = member.replica.as_ref().filter(|_| self.is_checked(at)) else { return };
+        let Some(replica) =
+            member.replica.as_ref().filter(|replica| replica.has_keys() && self.is_checked(at))
+        else {
+            return;
+        };
         let (state, invariants) = (replica.state(), &mut self.invariants);
         invariants.revisions.applied(&state.store, revisions);
         for _ in 0..invariants.leases.check(state, &invariants.ttl) {
@@ -141,7 +145,8 @@ impl World {
             .filter(|(at, run)| stays && self.members[*at].run == *run && self.is_checked(*at));
         let Some(at) = connected.map(|(at, _)| at).or_else(|| self.choose_v3_member()) else { return };
         let (member, watcher) = (&self.members[at], &mut self.v3.watcher);
-        watcher.at = member.view.as_ref().map(|_| (at, member.run));
+        // The stream stays while the keys are dropped.
+        watcher.at = member.replica.as_ref().map(|_| (at, member.run));
         let Some(view) = &member.view else { return };
         if connected.is_none() {
             watcher.connect(view);
