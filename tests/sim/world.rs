@@ -314,7 +314,7 @@ fn late_ms_max(options: &Options) -> u64 {
     if options.disk_fault_every_ms > 0 {
         disk = 20 * disk + faults::SPACE_MS.end;
     }
-    let hold = if options.hold_every_ms > 0 { 1_000 } else { 0 };
+    let hold = if options.hold_every_ms > 0 || options.sicknesses { 1_000 } else { 0 };
     1_000 + hold + 3 * election + 2 * pause + 2 * jump + 4 * (disk + options.delay_ms)
 }
 

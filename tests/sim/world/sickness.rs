@@ -93,7 +93,18 @@ impl World {
                 assert!(status.healthy && status.disk == DiskHealth::Normal, "member {}: {status:?}", at + 1);
             }
         }
+        self.entries_are_held();
         self.patients.renewals.clear();
+    }
+
+    /// Any of the members take entries only for a part of each second.
+    fn entries_are_held(&mut self) {
+        let (term, end) = (self.status_of(0).term, self.now + 2 * TTL_MS);
+        for member in &mut self.members {
+            member.holds_until = if self.rng.random_range(0..3) > 0 { end } else { 0 };
+        }
+        self.live_for(2 * TTL_MS + RENEW_EVERY_MS);
+        assert_eq!(self.status_of(0).term, term, "there was an election");
     }
 
     fn leader_hangs(&mut self, leader: usize, follower: usize) {
