@@ -32,6 +32,29 @@ def send(port: int, method: str, path: str, body: str = "") -> Any:
     return json.loads(text)
 
 
+@contextlib.contextmanager
+def memory_limit(name: str, limit_bytes: int) -> Iterator[list[str] | None]:
+    """Creates a control group below that of this process, in which the kernel kills a process beyond the limit.
+
+    Returns the words that start a command in this group, or None if it cannot be created.
+    """
+    for line in Path("/proc/self/cgroup").read_text().splitlines():
+        _, controller, own = line.split(":", 2)
+        limit = {"memory": "memory.limit_in_bytes", "": "memory.max"}.get(controller)
+        parent = Path("/sys/fs/cgroup", controller, own.lstrip("/"))
+        if limit and (parent / "cgroup.procs").exists() and os.access(parent, os.W_OK):
+            group = parent / name
+            group.mkdir()
+            try:
+                if (group / limit).exists():
+                    (group / limit).write_text(str(limit_bytes))
+                    yield ["sh", "-c", f'echo $$ > {group}/cgroup.procs && exec "$@"', "sh"]
+                    return
+            finally:
+                group.rmdir()
+    yield None
+
+
 class Member:
     """A member that can be started again and again. The end of a `with` block kills it.
 
@@ -74,9 +97,9 @@ class Member:
     def is_running(self) -> bool:
         return self.process is not None and self.process.poll() is None
 
-    def wait(self, is_done: Callable[[], object], interval: float = 0.1) -> None:
+    def wait(self, is_done: Callable[[], object], interval: float = 0.1, seconds: float = WAIT_SECONDS_MAX) -> None:
         """Exits with the log of the member if the member ends, or if the condition stays false."""
-        deadline = time.monotonic() + WAIT_SECONDS_MAX
+        deadline = time.monotonic() + seconds
         while time.monotonic() < deadline and self.is_running():
             time.sleep(interval)
             with contextlib.suppress(OSError):

@@ -5,7 +5,7 @@
 
 Needs root: each member runs in a mount namespace, in which a file imitates the limit of a container.
 The limit is not enforced. Instead, this script fails if the peak of a member's resident memory exceeds it,
-or if a start, a restore or a new member needs more than 1.2 times the peak of the running member.
+or if a start, a restore or a new member needs more than 1.2 times the peak of the running member, plus 64 MiB.
 """
 
 import argparse
@@ -23,6 +23,8 @@ from pathlib import Path
 from members import Member, request, send
 
 MIB = 1 << 20
+# The buffers that read a checkpoint, and the log in memory, which a lone member does not keep.
+FIXED_MIB = 64
 CHECKPOINTS = "quorate_checkpoint_duration_seconds_count"
 IMITATE_LIMIT = 'mount -t tmpfs none /sys/fs/cgroup && echo "$0" > /sys/fs/cgroup/memory.max && exec "$@"'
 
@@ -127,8 +129,8 @@ def main() -> None:
         members = [stack.enter_context(create(number, Path(directory), args)) for number in range(3)]
         found = measure(members, Path(directory), args)
     print(json.dumps(found))
-    if max(found["start"], found["restore"], found["new member"]) > 1.2 * found["running"]:
-        sys.exit("more than 1.2 times the peak of the running member")
+    if max(found["start"], found["restore"], found["new member"]) > 1.2 * found["running"] + FIXED_MIB:
+        sys.exit(f"more than 1.2 times the peak of the running member, plus {FIXED_MIB} MiB")
     if max(found["running"], found["lagging member"], found["leader"]) > args.limit_mib:
         sys.exit("more memory than the limit")
 

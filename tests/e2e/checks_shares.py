@@ -5,7 +5,6 @@ import concurrent.futures
 import contextlib
 import http.client
 import json
-import os
 import pathlib
 import re
 import select
@@ -21,36 +20,26 @@ from frames import END_STREAM, Frames, message
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[2] / "benches"))
 import greedy_clients as greedy  # noqa: E402
 from greedy_clients import TIMEOUT, pb  # noqa: E402
+from large_keys import Keys  # noqa: E402
+from members import memory_limit  # noqa: E402
 from million import fill_v2  # noqa: E402
 
 MEMORY = 512 << 20
 
 
-def limited_group(ctx):
-    """Creates a control group with `MEMORY` below that of this process, until the check ends. Returns None if that is impossible."""
-    for line in pathlib.Path("/proc/self/cgroup").read_text().splitlines():
-        _, controller, own = line.split(":", 2)
-        if limit := {"memory": "memory.limit_in_bytes", "": "memory.max"}.get(controller):
-            parent = pathlib.Path("/sys/fs/cgroup", controller, own.lstrip("/"))
-            if (parent / "cgroup.procs").exists() and os.access(parent, os.W_OK):
-                group = parent / ctx.dir.name
-                group.mkdir()
-                ctx.cleanups.append(group.rmdir)
-                if (group / limit).exists():
-                    (group / limit).write_text(str(MEMORY))
-                    return group
-    return None
+def limited(ctx, name):
+    """Returns the prefix of a member that the kernel kills beyond `MEMORY`. Without control groups, the member only sees such a limit."""
+    group = contextlib.ExitStack()
+    ctx.cleanups.append(group.close)
+    if prefix := group.enter_context(memory_limit(f"{ctx.dir.name}-{name}", MEMORY)):
+        return prefix
+    ctx.note("the memory limit was not enforced")
+    script = f'mount -t tmpfs limit /sys/fs/cgroup && echo {MEMORY} > /sys/fs/cgroup/memory.max && exec "$@"'
+    return ["unshare", "--mount", "sh", "-c", script, "sh"]
 
 
 def small_member(ctx):
-    """Starts a member that the kernel kills beyond `MEMORY`. Without control groups, the member only sees such a limit."""
-    if group := limited_group(ctx):
-        prefix = ("sh", "-c", f'echo $$ > {group}/cgroup.procs && exec "$@"', "sh")
-    else:
-        ctx.note("the memory limit was not enforced")
-        script = f'mount -t tmpfs limit /sys/fs/cgroup && echo {MEMORY} > /sys/fs/cgroup/memory.max && exec "$@"'
-        prefix = ("unshare", "--mount", "sh", "-c", script, "sh")
-    (member,) = ctx.static_cluster(1, prefix=prefix)
+    (member,) = ctx.static_cluster(1, prefix=limited(ctx, "single"))
     return member
 
 
@@ -74,6 +63,33 @@ def history_in_bytes(ctx):
     history = float(re.search(r"^quorate_v3_history_bytes (\S+)", request("GET", f"{member.url}/metrics").text, re.MULTILINE)[1])
     expect(MEMORY / 32 < history <= MEMORY / 16, f"the history has {history} bytes")
     expect_within_memory(ctx, member)
+
+
+@check("shares-snapshot-at-the-quota", timeout=300)
+def snapshot_at_the_quota(ctx):
+    """A member at the default quota misses a change of all keys, and has no memory for two states."""
+    members, keys = ctx.static_cluster(start=False, extra=("--election-timeout", "3000")), Keys(2000, 64 << 10)
+    for member in members:
+        member.argv[:0] = limited(ctx, member.name)
+    ctx.wait_healthy([member.start() for member in members])
+    leader = ctx.leader(members)
+    behind = next(member for member in members if member is not leader)
+    keys.write(leader.address, keys.batches)
+    keys.verify(behind.address)
+    behind.kill()
+    # The leader keeps the log of two checkpoints, and a third one may be under way.
+    checkpoints = leader.output().count("wrote a checkpoint")
+    while leader.output().count("wrote a checkpoint") < checkpoints + 3:
+        keys.write(leader.address, keys.batches // 4)
+    with keys.writing([leader.address], 0.5):
+        ctx.wait_healthy([behind.start()], timeout=120)
+    expect("a snapshot needs the memory of the present keys" in behind.output(), "the member has kept its keys")
+    keys.verify(behind.address)
+    for member in members:
+        expect_within_memory(ctx, member)
+    behind.kill()
+    ctx.wait_healthy([behind.start()], timeout=120)
+    keys.verify(behind.address)
 
 
 @check("shares-lists-and-puts-wait", timeout=240)
