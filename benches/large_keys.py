@@ -127,5 +127,17 @@ def persist(senders: Sequence[Callable[[bytes], bytes]], request: bytes, failed:
 
 
 def in_parallel(work: Callable[[int], object], numbers: range) -> None:
+    """Ends early after a failure or a signal."""
+    stop = threading.Event()
+
+    def run(first: int) -> None:
+        for number in numbers[first::THREADS]:
+            if not stop.is_set():
+                work(number)
+
     with concurrent.futures.ThreadPoolExecutor(THREADS) as threads:
-        list(threads.map(lambda first: all(work(number) or True for number in numbers[first::THREADS]), range(THREADS)))
+        try:
+            for running in concurrent.futures.as_completed(threads.submit(run, first) for first in range(THREADS)):
+                running.result()
+        finally:
+            stop.set()
