@@ -302,7 +302,7 @@ impl Node {
     #[inline]
     pub fn value(&self) -> Option<&[u8]> {
         let inline = || &self.inline()[self.inline_key_len()..];
-        self.has(HAS_VALUE).then(|| self.long_value().map_or_else(inline, |value| value))
+        self.has(HAS_VALUE).then(|| self.long_value().map_or_else(inline, AsRef::as_ref))
     }
 
     /// Size of the value, in bytes.
