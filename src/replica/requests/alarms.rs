@@ -1,16 +1,20 @@
 //! Enforces the alarms that an operator has raised (see `state::alarms`).
 //!
-//! Only the leader decides. It applies an entry before any client learns of it, so an alarm holds on all
-//! members when the call that raises it returns, and ends on all when the call that disarms it returns.
+//! Only the leader decides. A follower with a faster disk can apply a change of the alarms first, and
+//! answer its client. So the leader obeys a change from the moment at which it proposes it.
 
 use crate::proto::command::Batch;
 use crate::replica::core::Replica;
 use crate::replica::failure::Failure;
+use crate::replica::log::position::LogPosition;
 use crate::replica::state::alarms::{AlarmKind, RaisedAlarm};
 
 impl Replica {
-    /// Returns the strictest alarm in the applied state.
+    /// Returns the strictest alarm that holds for the next entry.
     pub(crate) fn raised_alarm(&self) -> Option<AlarmKind> {
+        if let Some(alarms) = self.proposed_alarms() {
+            return alarms.iter().map(|alarm| alarm.kind).max();
+        }
         let (index, cache) = (self.state.applied.index, &self.capacity.raised_alarm);
         if cache.get().0 != index {
             cache.set((index, RaisedAlarm::all(&self.state.store).iter().map(|alarm| alarm.kind).max()));
@@ -18,9 +22,29 @@ impl Replica {
         cache.get().1
     }
 
+    /// The alarms after a change that this leader has proposed, but not applied yet.
+    fn proposed_alarms(&self) -> Option<&[RaisedAlarm]> {
+        let (at, alarms) = self.capacity.proposed_alarms.as_ref()?;
+        (at.term == self.raw.raft.term && at.index > self.state.applied.index).then_some(alarms)
+    }
+
+    /// Records the changes of alarms in the entry that this leader has just proposed.
+    pub(crate) fn note_proposed_alarms(&mut self, batches: &[Batch]) {
+        let bodies =
+            batches.iter().flat_map(|batch| &batch.requests).filter_map(|request| request.body.as_ref());
+        for (changed, is_raised) in bodies.filter_map(RaisedAlarm::changed_by) {
+            let mut alarms =
+                self.proposed_alarms().map_or_else(|| RaisedAlarm::all(&self.state.store), Vec::from);
+            alarms.retain(|alarm| *alarm != changed);
+            alarms.extend(is_raised.then_some(changed));
+            let at = LogPosition { index: self.raw.raft.raft_log.last_index(), term: self.raw.raft.term };
+            self.capacity.proposed_alarms = Some((at, alarms));
+        }
+    }
+
     /// Removes the writes that an alarm refuses from batches that are about to be proposed.
     ///
-    /// Writes of other members get here only if they were queued before this leader applied the alarm.
+    /// Writes of other members get here only if they were queued before this leader proposed the alarm.
     /// Their clients get a timeout.
     pub(crate) fn drop_refused_by_alarm(&mut self, batches: &mut Vec<Batch>) {
         let Some(alarm) = self.raised_alarm() else { return };

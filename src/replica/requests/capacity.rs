@@ -23,6 +23,7 @@
 use crate::proto::command::migration_step::Step;
 use crate::proto::command::request::Body;
 use crate::proto::command::{MigrationStep, Operation};
+use crate::replica::log::position::LogPosition;
 use crate::replica::state::alarms::{AlarmKind, RaisedAlarm};
 use crate::replica::state::{codec, codec_v3};
 use crate::store::Store;
@@ -52,6 +53,8 @@ pub(crate) struct Capacity {
     pub(crate) ticks_to_transfer: u32,
     /// An applied index, and the strictest raised alarm in that state.
     pub(crate) raised_alarm: Cell<(u64, Option<AlarmKind>)>,
+    /// The last entry with which this member has changed the alarms, and the alarms after it.
+    pub(crate) proposed_alarms: Option<(LogPosition, Vec<RaisedAlarm>)>,
 }
 
 /// Whether a request may be proposed although space is low. `store` is the applied state.

@@ -153,6 +153,7 @@ impl Replica {
             return false;
         }
         self.note_proposed();
+        self.note_proposed_alarms(&entry.batches);
         let log = &self.raw.raft.raft_log;
         self.clock.on_proposed(log.last_index());
         self.queue.on_proposed(now, log.last_index(), requests);

@@ -94,6 +94,13 @@ impl RaisedAlarm {
         DIRECTORY.contains(key)
     }
 
+    /// Returns the alarm that a request changes, and whether it raises it.
+    pub(crate) fn changed_by(body: &Body) -> Option<(Self, bool)> {
+        let Body::Write(write) = body else { return None };
+        let command = write.key.starts_with(DIRECTORY.as_bytes()).then(|| codec::decode(write))??;
+        Some((Self::of(command.key())?, matches!(command, Command::Set { .. })))
+    }
+
     fn of(key: &Key) -> Option<Self> {
         let (name, member) = str::from_utf8(key.name()).ok()?.split_once('-')?;
         let kind = AlarmKind::ALL.into_iter().find(|kind| kind.name() == name)?;

@@ -288,3 +288,19 @@ fn a_leader_with_stalled_disks_limits_uncommitted_and_queued_requests() {
     assert!((60 << 20..=66 << 20).contains(&uncommitted), "{uncommitted} bytes are uncommitted");
     assert!((60 << 20..=66 << 20).contains(&queued), "{queued} bytes are queued");
 }
+
+#[test]
+fn a_change_of_the_alarms_holds_before_a_leader_with_a_slow_disk_has_applied_it() {
+    let mut net = Net::founded(1..=3);
+    let leader = net.leader();
+    let follower = leader % 3 + 1;
+    net.slow.insert(leader);
+    let alarm = RaisedAlarm { kind: AlarmKind::NoSpace, member: 7 };
+    for (command, expected) in [(alarm.raise(), Err(Failure::Alarm(alarm.kind))), (alarm.disarm(), Ok(()))] {
+        net.replies.clear();
+        net.step(follower, Input::Write { token: Token(96), command });
+        assert!(matches!(net.replies[..], [(_, Reply::Write { .. })]), "{:?}", net.replies);
+        assert!(net.members[&leader].state().applied.index < net.members[&follower].state().applied.index);
+        assert_eq!(write(&mut net, follower, set("v")), expected);
+    }
+}
