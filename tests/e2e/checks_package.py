@@ -12,6 +12,9 @@ from machines import Machine, Network
 # Blocks of the manual that no check runs, by their beginning.
 NOT_RUN = {
     "docker load": "There is no container engine; `run_image` runs the image without one.",
+    "ctr -n k8s.io": "tests/node/run loads the image like this.",
+    "etcd:\n": "tests/node/run gives kubeadm this configuration.",
+    "etcdctl --endpoints https://127.0.0.1:2379 --cacert /etc/kubernetes": "tests/node/run saves a snapshot like this.",
     "cargo install": ".ci/run runs this command.",
     "openssl pkcs12": "It asks for a password at the terminal.",
     "rule_files:": "The check `alerts` uses the rules with Prometheus.",
