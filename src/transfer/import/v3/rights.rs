@@ -131,8 +131,8 @@ fn describe(auth: &Auth) -> String {
 #[cfg(test)]
 #[test]
 fn the_revision_of_the_users_continues_that_of_etcd() {
-    for (enabled, revision, expected) in [(false, 40, 0), (true, 1, 1), (true, 40, 39)] {
+    for (enabled, revision, expected) in [(false, 40, 1), (true, 1, 1), (true, 40, 40)] {
         let users = Users { enabled, revision, ..Users::default() };
-        assert_eq!(of_v3(&users, &mut Vec::new()).revision, expected);
+        assert_eq!(of_v3(&users, &mut Vec::new()).etcd_revision(), expected);
     }
 }
