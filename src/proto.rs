@@ -2,6 +2,9 @@
 
 #![allow(missing_docs, clippy::all, clippy::pedantic)]
 
+pub mod archive {
+    include!("../proto/generated/quorate.archive.rs");
+}
 pub mod command {
     include!("../proto/generated/quorate.command.rs");
 }
@@ -30,6 +33,9 @@ pub mod peer {
 }
 pub mod state {
     include!("../proto/generated/quorate.state.rs");
+}
+pub mod undo {
+    include!("../proto/generated/quorate.undo.rs");
 }
 
 /// The messages of the etcd v3 API.

@@ -29,6 +29,10 @@ pub struct Entry {
     /// Turns the v3 API on before anything else is applied. Needs version 2.
     #[prost(bool, tag = "7")]
     pub start_v3: bool,
+    /// The wall clock of the leader, in milliseconds since 1970. 0 until version 3 is enabled. Does not
+    /// change the state: it lets an operator name a point of an archive.
+    #[prost(uint64, tag = "8")]
+    pub wall_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Acknowledged {
@@ -58,7 +62,7 @@ pub struct Request {
     /// Ascending within the session. A request that is sent more than once is applied only once.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    #[prost(oneof = "request::Body", tags = "2, 3, 4, 5, 6, 10, 7, 8, 9")]
+    #[prost(oneof = "request::Body", tags = "2, 3, 4, 5, 6, 10, 7, 8, 9, 11")]
     pub body: ::core::option::Option<request::Body>,
 }
 /// Nested message and enum types in `Request`.
@@ -88,7 +92,44 @@ pub mod request {
         /// Needs version 2.
         #[prost(message, tag = "9")]
         WriteV3(super::WriteV3),
+        /// Needs version 3.
+        #[prost(message, tag = "11")]
+        Limit(super::LimitChange),
     }
+}
+/// Sets the limit of one tenant, or removes it if all its numbers are 0. See `replica::state::limits`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LimitChange {
+    #[prost(oneof = "limit_change::Limit", tags = "1, 2")]
+    pub limit: ::core::option::Option<limit_change::Limit>,
+}
+/// Nested message and enum types in `LimitChange`.
+pub mod limit_change {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Limit {
+        #[prost(message, tag = "1")]
+        Quota(super::Quota),
+        #[prost(message, tag = "2")]
+        Rate(super::Rate),
+    }
+}
+/// Limits the keys that begin with a prefix. 0 means no limit.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Quota {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub prefix: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub keys: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Rate {
+    #[prost(string, tag = "1")]
+    pub user: ::prost::alloc::string::String,
+    /// Requests per second, on each member.
+    #[prost(uint32, tag = "2")]
+    pub per_second: u32,
 }
 /// A change to the keyspace; see `store::Command`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -135,6 +176,9 @@ pub struct WriteV3 {
     pub oldest_readable: i64,
     #[prost(int64, tag = "9")]
     pub newest_readable: i64,
+    /// Puts below `/_etcd` succeed, and create flat keys. Needs version 3.
+    #[prost(bool, tag = "10")]
+    pub puts_reserved: bool,
     #[prost(oneof = "write_v3::Command", tags = "1, 2, 3, 4, 5")]
     pub command: ::core::option::Option<write_v3::Command>,
 }
@@ -278,6 +322,9 @@ pub struct Auth {
     pub users: ::prost::alloc::vec::Vec<User>,
     #[prost(message, repeated, tag = "4")]
     pub roles: ::prost::alloc::vec::Vec<Role>,
+    /// A client has added the role `root`, as etcd requires. Needs version 3.
+    #[prost(bool, tag = "5")]
+    pub has_added_root: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]

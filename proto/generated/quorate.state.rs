@@ -76,6 +76,12 @@ pub struct Head {
     /// Missing while the v3 API is off.
     #[prost(message, optional, tag = "15")]
     pub v3: ::core::option::Option<V3>,
+    /// The limits of tenants. With any of them, `command_version` is at least 3.
+    #[prost(message, repeated, tag = "17")]
+    pub limits: ::prost::alloc::vec::Vec<super::command::LimitChange>,
+    /// Only in the base of an archive: the wall clock of the member, in milliseconds since 1970.
+    #[prost(uint64, tag = "18")]
+    pub wall_ms: u64,
 }
 /// A migration from an etcd; see `replica::state::migration`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

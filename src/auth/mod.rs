@@ -49,6 +49,8 @@ pub struct Auth {
     pub users: BTreeMap<String, User>,
     /// The roles by name, without the role `root`.
     pub roles: BTreeMap<String, Role>,
+    /// Whether a v3 client has added the role `root`. It has all rights either way.
+    pub has_added_root: bool,
 }
 
 impl Auth {

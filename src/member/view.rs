@@ -1,7 +1,7 @@
 //! The parameters of reads and watches, and the state that they read.
 
 use crate::auth::{Auth, Tokens};
-use crate::replica::{Migration, RaisedAlarm};
+use crate::replica::{Migration, RaisedAlarm, TenantLimits};
 use crate::store::{ClusterTime, Event, Key, Store};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -75,6 +75,8 @@ pub struct Summary {
     pub auth: Arc<Auth>,
     /// The tokens of the users who have logged in; `None` while authentication is disabled.
     pub tokens: Option<Arc<Tokens>>,
+    /// Quotas and rates.
+    pub limits: Arc<TenantLimits>,
     /// The migration from an etcd, if there ever was one.
     pub migration: Option<Arc<Migration>>,
     /// The alarms that an operator has raised.
@@ -112,6 +114,7 @@ impl Summary {
             members,
             auth: Arc::default(),
             tokens: None,
+            limits: Arc::default(),
             migration: None,
             raised_alarms: RaisedAlarm::all(store),
             enabled_version: 1,

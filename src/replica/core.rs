@@ -58,6 +58,8 @@ pub struct Replica {
     /// See [`Self::hold_entries`].
     pub(super) holds_entries: bool,
     pub(super) older_members: OlderMembers,
+    /// See [`Self::set_wall_clock`].
+    pub(super) wall_origin: Option<Duration>,
     pub(super) clock: Clock,
     pub(super) pending: Pending,
     pub(super) reads: Reads,
@@ -181,6 +183,7 @@ impl Replica {
             incoming: None,
             keys_dropped_for: None,
             holds_entries: false,
+            wall_origin: None,
             older_members: OlderMembers::default(),
             queue: ProposalQueue::default(),
             changes: Changes::default(),

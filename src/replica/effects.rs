@@ -66,6 +66,13 @@ pub enum Input {
         /// The tokens.
         change: TokenChange,
     },
+    /// Sets or removes the limit of a tenant.
+    ChangeLimit {
+        /// Identifies the request in [`Reply::AuthChanged`].
+        token: Token,
+        /// The limit.
+        change: crate::proto::command::LimitChange,
+    },
     /// A local client reads. The read must see every write that was acknowledged before it.
     Read {
         /// Identifies the request in [`Reply::Read`].

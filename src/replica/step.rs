@@ -39,6 +39,7 @@ impl Replica {
             Input::ChangeTokens { token, change } => {
                 self.add_request(now, token, Body::Tokens(auth::encode_token_change(change)));
             }
+            Input::ChangeLimit { token, change } => self.add_request(now, token, Body::Limit(change)),
             Input::Announce { token, name, client_urls } => {
                 let announce = Announce {
                     member: self.config.id,
@@ -155,6 +156,7 @@ impl Replica {
             | Input::WriteV3 { token, .. }
             | Input::ChangeAuth { token, .. }
             | Input::ChangeTokens { token, .. }
+            | Input::ChangeLimit { token, .. }
             | Input::Read { token }
             | Input::Announce { token, .. }
             | Input::Migrate { token, .. }

@@ -24,7 +24,7 @@ use crate::member::disk::checkpoint_plan::{CheckpointPlan, CheckpointPolicy};
 use crate::member::disk::log_reader::{Convert, LogReader};
 use crate::member::disk::log_thread::LogThread;
 use crate::member::disk::monitor::{DiskMonitor, FreeSpace};
-use crate::member::handle::{Handle, Running};
+use crate::member::handle::{Handle, Running, SharedLog};
 use crate::member::peers::connections::Peers;
 use crate::member::peers::snapshots::{SnapshotReceiver, StateBuilder};
 use crate::member::stats::ServerStats;
@@ -143,6 +143,7 @@ impl StartedMember {
         let convert =
             (identity.format != Identity::FORMAT).then_some(keyless::convert_for_follower as Convert);
         let log_reader = LogReader { log: Arc::clone(&log), convert, reads, driver: driver_sender.clone() };
+        let shared_log = SharedLog::new(&log);
         let log_thread = LogThread {
             log,
             cleanup: BackgroundThread::default(),
@@ -212,6 +213,7 @@ impl StartedMember {
             alarms: Arc::clone(&alarms),
             peers: peers.clone(),
             slow_reads: SlowReads::new(),
+            log: shared_log,
         });
         Ok(Self {
             cluster_id: identity.cluster_id,

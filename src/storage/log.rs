@@ -178,7 +178,7 @@ impl Log {
     }
 
     /// Returns the position at `index`, which must be that of the base or of an entry.
-    pub(super) fn position(&self, index: u64) -> Result<LogPosition, StorageError> {
+    pub(crate) fn position(&self, index: u64) -> Result<LogPosition, StorageError> {
         let base = self.summary().base;
         let entries = if index == base.index { Vec::new() } else { self.read(index, index)? };
         Ok(entries.first().map_or(base, LogPosition::of))

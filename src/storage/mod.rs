@@ -67,7 +67,7 @@ pub(crate) use fence::ETCD_DATABASE;
 #[cfg(feature = "server")]
 pub(crate) use fence::fence_etcd;
 pub use files::{DiskSpace, disk_space};
-pub(crate) use files::{TMP_SUFFIX, sync_parent, with_suffix};
+pub(crate) use files::{TMP_SUFFIX, read_verified, sync_parent, with_suffix, write_atomically};
 pub use identity::{Identity, PrivateKey};
 pub(crate) use layout::{ADVICE_CONVERT_AGAIN, BACKUP_NAME, find_etcd, has_etcd_log, inspect_beside_etcd};
 pub use layout::{has_member, inspect};

@@ -282,7 +282,7 @@ impl StoreBuilder {
         }
         let Self { index, digest, nodes, mut history, leases, revisions, .. } = self;
         if let Some(flat) =
-            nodes.flat_after(&[]).find(|flat| nodes.get(flat.key()).is_some_and(|node| !node.is_dir()))
+            nodes.flat_after(&[]).find(|flat| nodes.get(flat.key()).is_some_and(Node::is_pair))
         {
             return Err(format!("{} is a file and a flat key", flat.path()));
         }

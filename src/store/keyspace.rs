@@ -2,7 +2,7 @@
 //!
 //! One ordered set contains the nodes of all directories. Because of the sort order of [`Key`],
 //! every subtree is a contiguous range, so no function recurses into directories. The root is not
-//! stored. A second set contains the flat keys. A flat key never has the name of a file.
+//! stored. A second set contains the flat keys. A flat key never has the name of a file that v3 sees.
 
 use super::btree::{Iter, Order, Run, Span, Totals, Tree};
 use super::byte_order;

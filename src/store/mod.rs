@@ -39,6 +39,7 @@ mod state_machine;
 #[cfg(test)]
 mod tests;
 mod time;
+mod usage;
 mod v2;
 pub mod v3;
 
@@ -48,7 +49,8 @@ pub use key::{Key, KeyRef};
 pub use node::{Node, Parts};
 pub use state_machine::{Outcome, Store};
 pub use time::ClusterTime;
+pub use usage::{OverQuota, Usage};
 pub use v2::command::{COMMAND_BYTES_MAX, Command, Compare};
-pub use v2::error::{ErrorCode, StoreError};
+pub use v2::error::{ErrorCode, OVER_QUOTA, StoreError};
 pub use v2::history::{EventHistory, HistoryLimits};
 pub use v2::watch::{WatcherHub, WatcherId};

@@ -126,7 +126,7 @@ pub struct Fields {
     pub by_v3: bool,
 }
 
-/// Whether a key is `/_etcd` or below it. These keys do not exist for the v3 API.
+/// Whether a key is `/_etcd` or below it. Each API has its own keys there: those of v3 are flat.
 #[must_use]
 pub fn is_reserved(key: &[u8]) -> bool {
     key.strip_prefix(b"/_etcd").is_some_and(|rest| matches!(rest.first(), None | Some(b'/')))
@@ -445,7 +445,7 @@ impl Node {
     /// Whether this node is a key-value pair for the v3 API.
     #[must_use]
     pub fn is_pair(&self) -> bool {
-        !self.is_dir() && !is_reserved(self.key())
+        !self.is_dir() && (self.is_flat() || !is_reserved(self.key()))
     }
 
     /// Whether a v3 client sees this key only if it knows the hidden part of its path.

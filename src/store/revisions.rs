@@ -10,6 +10,7 @@ use super::revision_index::{BLOCK_REVISIONS, BlockIndex, Place};
 use super::time::ClusterTime;
 use super::v2::history::HistoryLimits;
 use imbl::Vector;
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
@@ -105,6 +106,11 @@ impl Revision {
     /// The events that a range shows, in the order of the changes.
     pub fn events<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = Event<'a>> {
         self.select(|removed| removed.within(keys)).filter(|event| keys.shows(event.node()))
+    }
+
+    /// Like [`Self::events`], but includes hidden keys.
+    pub fn all_events_in<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = Event<'a>> {
+        self.select(|removed| removed.within(keys)).filter(|event| keys.contains(event.node().key()))
     }
 
     /// All events, including those of hidden keys.
@@ -220,7 +226,7 @@ impl Revisions {
     }
 
     /// The kept revisions from `number` on that may have changed one of the keys, in order.
-    pub(super) fn changes_of<'a>(
+    pub fn changes_of<'a>(
         &'a self,
         keys: &'a KeyRange,
         number: i64,
@@ -279,6 +285,21 @@ impl Revisions {
         if first % BLOCK_REVISIONS == 0 && is_kept() {
             Arc::make_mut(&mut self.blocks).insert(first, Arc::default());
         }
+    }
+
+    /// The earliest revision to which the kept changes lead back.
+    #[must_use]
+    pub fn earliest_undoable(&self) -> i64 {
+        (self.first_kept() - 1).max(self.counters.compacted).max(1)
+    }
+
+    /// The revision that was the present one at `time`, if the history shows that.
+    #[must_use]
+    pub fn at_time(&self, time: ClusterTime) -> Option<i64> {
+        let is_earlier = |revision: &Arc<Revision>| revision.time.cmp(&time).then(Ordering::Less);
+        let count = self.kept.binary_search_by(is_earlier).unwrap_or_else(|count| count);
+        let number = self.kept.get(count.checked_sub(1)?)?.number;
+        (number >= self.earliest_undoable()).then_some(number)
     }
 
     pub(super) fn first_kept(&self) -> i64 {

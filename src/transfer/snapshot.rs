@@ -168,8 +168,12 @@ impl Snapshot {
             changed.filter(|event| event.after.is_none()).map(|event| event.node().to_key().to_bytes());
         let mut deleted: Vec<_> = deleted.filter(|key| self.store.pair(key).is_none()).collect();
         if deleted.is_empty() && plan.keys.last().map_or(1, |(node, _)| node.mod_revision()) < revision {
-            // After a restore, no change has this revision. No v3 client can have used this key.
-            deleted.push(Bytes::from_static(b"/_etcd"));
+            // After a restore, no change has this revision. Deleting a missing key changes nothing.
+            let mut missing = b"/_etcd".to_vec();
+            while self.store.pair(&missing).is_some() {
+                missing.push(b'/');
+            }
+            deleted.push(missing.into());
         }
         let deletions =
             deleted.into_iter().map(move |key| (revision, KeyValue { key, ..KeyValue::default() }));

@@ -44,6 +44,7 @@ impl From<Error> for Status {
         let code = match error {
             Error::NotStarted => Code::Unavailable,
             Error::Undecodable => Code::Internal,
+            Error::OverQuota(_) => Code::ResourceExhausted,
             Error::Cancelled => Code::Cancelled,
             Error::Compacted | Error::FutureRevision => Code::OutOfRange,
             Error::LeaseNotFound => Code::NotFound,

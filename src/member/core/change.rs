@@ -2,6 +2,7 @@
 
 use crate::auth::{Auth, TokenChange};
 use crate::member::{BackendError, Member};
+use crate::proto::command::LimitChange;
 use crate::replica::{ChangeError, Input, MemberChange, MigrationStep, Token};
 use tokio::sync::oneshot;
 
@@ -19,12 +20,13 @@ pub(crate) enum Change {
     /// Replaces the users and roles.
     Auth(Box<Auth>),
     Tokens(TokenChange),
+    Limit(LimitChange),
 }
 
 /// The result of a [`Change`] whose log entry this member has applied.
 pub(crate) enum Changed {
     Applied,
-    /// The change has no effect, because others have changed the users before.
+    /// The change has no effect, because others have changed the users before, or there are too many limits.
     Outdated,
     /// The result of [`Change::Members`].
     Members(Result<Member, ChangeError>),
@@ -47,6 +49,7 @@ impl Change {
             }
             Self::Auth(auth) => Input::ChangeAuth { token, auth },
             Self::Tokens(change) => Input::ChangeTokens { token, change },
+            Self::Limit(change) => Input::ChangeLimit { token, change },
         }
     }
 }

@@ -28,7 +28,7 @@ use crate::store::{Action, ClusterTime, Outcome};
 use raft::eraftpb::Message;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::time::timeout;
 
 /// Inputs in one batch, at most.
@@ -104,6 +104,7 @@ impl Driver {
     async fn run_batches(&mut self) -> Result<(), String> {
         let mut next_tick = self.context.clock.now() + self.tick;
         participation::restore_objections(&mut self.replica, &self.context)?;
+        self.set_wall_clock();
         let mut wake_at = self.flush()?;
         loop {
             let now = self.context.clock.now();
@@ -127,6 +128,7 @@ impl Driver {
                 self.forget_abandoned(now);
             }
             if now >= next_tick {
+                self.set_wall_clock();
                 self.replica.step(now, Input::Tick);
                 self.save_cluster_time(now);
                 self.context.stats.update(&self.replica);
@@ -150,6 +152,10 @@ impl Driver {
                 return Ok(());
             }
         }
+    }
+
+    fn set_wall_clock(&mut self) {
+        self.replica.set_wall_clock(self.context.clock.now(), UNIX_EPOCH.elapsed().unwrap_or_default());
     }
 
     /// Tells the replica which clients have given up.
@@ -239,6 +245,9 @@ impl Driver {
             }
             DriverInput::RequestsWaiting => {} // `take_batch` takes them afterwards
             DriverInput::Report { reply } => drop(reply.send(self.replica.report())),
+            DriverInput::CloneState { reply } => {
+                drop(reply.send(self.replica.has_keys().then(|| self.replica.state().clone())));
+            }
             DriverInput::ReadView { reply } => self.publisher.add_reader(reply),
             DriverInput::Change { change, reply } => {
                 let waiter = Waiter::Change(reply);

@@ -22,6 +22,8 @@ pub(crate) enum DriverInput {
     Report { reply: oneshot::Sender<Report> },
     /// A reader needs the applied state while none is published.
     ReadView { reply: ReadReply },
+    /// An archive needs the whole state. There is none while the member loads a snapshot.
+    CloneState { reply: oneshot::Sender<Option<State>> },
     /// A change of the cluster, and where to send its result.
     Change { change: Change, reply: ChangeReply },
     /// A snapshot needs the memory of the present keys. `head` is its state without keys.

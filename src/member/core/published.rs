@@ -46,6 +46,12 @@ impl Published {
         (summary.auth.revision != revision).then(|| Arc::clone(&summary.auth))
     }
 
+    /// Returns the summary only if some user has a rate. Each request asks for this.
+    pub(crate) fn summary_with_rates(&self) -> Option<Arc<Summary>> {
+        let summary = self.summary.load();
+        (!summary.limits.rates.is_empty()).then(|| Arc::clone(&summary))
+    }
+
     /// Index of the last event in the published state.
     pub(crate) fn index(&self) -> u64 {
         self.summary.load().index

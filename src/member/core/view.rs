@@ -16,6 +16,7 @@ pub(crate) fn summary_of(state: &State, term: u64, members: Arc<BTreeMap<u64, Me
     Summary {
         auth: Arc::clone(&state.auth),
         tokens: state.auth.enabled.then(|| Arc::clone(&state.tokens)),
+        limits: Arc::clone(&state.limits),
         migration: state.migration.clone(),
         enabled_version: state.usable_version(),
         supported_version: state.supported_version(),

@@ -7,6 +7,7 @@ use crate::member::core::input::DriverInput;
 use crate::member::error::{BackendError, MembersError};
 use crate::member::ids;
 use crate::member::view::Member;
+use crate::proto::command::LimitChange;
 use crate::replica::{Input, MemberChange, MigrationStep};
 use std::time::{Duration, SystemTime};
 use tokio::sync::mpsc::error::TrySendError;
@@ -16,7 +17,7 @@ use tokio::sync::oneshot;
 const ANNOUNCE_PAUSE: Duration = Duration::from_millis(100);
 
 impl Handle {
-    fn send(&self, input: DriverInput) -> Result<(), BackendError> {
+    pub(super) fn send(&self, input: DriverInput) -> Result<(), BackendError> {
         self.running()?.driver.try_send(input).map_err(|error| match error {
             TrySendError::Full(_) => BackendError::Overloaded,
             TrySendError::Closed(_) => BackendError::Stopped,
@@ -39,6 +40,11 @@ impl Handle {
     /// Adds or renews tokens. Returns `false` if the users have changed since the login.
     pub async fn change_tokens(&self, change: TokenChange) -> Result<bool, BackendError> {
         Ok(matches!(self.change(Change::Tokens(change)).await?, Changed::Applied))
+    }
+
+    /// Sets or removes the limit of a tenant. Returns `false` if there would be too many.
+    pub async fn change_limit(&self, change: LimitChange) -> Result<bool, BackendError> {
+        Ok(matches!(self.change(Change::Limit(change)).await?, Changed::Applied))
     }
 
     /// Applies a step of a migration from an etcd. A step that does not fit the state changes nothing,

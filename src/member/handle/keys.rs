@@ -6,7 +6,7 @@ use crate::member::error::{BackendError, V3Error};
 use crate::member::long_work::on_blocking_thread;
 use crate::member::view::{Consistency, View, WatchRequest, Written};
 use crate::member::watch::{Watch, WatchStream};
-use crate::replica::V3_VERSION;
+use crate::replica::{LIMITS_VERSION, V3_VERSION};
 use crate::store::{Command, ErrorCode, Event, Key, Node, StoreError, v3};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -156,6 +156,7 @@ impl Handle {
             }
             history = Some(view);
         }
+        write.puts_reserved = write.puts(v3::is_reserved) && self.summary().enabled_version >= LIMITS_VERSION;
         let (reply, answer) = oneshot::channel();
         requests.submit(Request::WriteV3 { write, submitted: Instant::now(), reply })?;
         let mut applied = answer.await.map_err(|_| BackendError::Stopped)??;

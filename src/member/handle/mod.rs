@@ -4,9 +4,12 @@
 //! members. So a handle begins in the state "starting": it reports its status, and requests fail
 //! with [`BackendError::NoLeader`]. The front end lets clients wait for [`Handle::announced`].
 
+mod archive;
 mod changes;
 mod keys;
 mod reports;
+
+pub(crate) use archive::{LogError, SharedLog};
 
 use super::alarms::Alarms;
 use super::core::clock::ClusterClock;
@@ -53,6 +56,7 @@ pub(crate) struct Running {
     pub alarms: Arc<Alarms>,
     pub peers: Peers,
     pub slow_reads: SlowReads,
+    pub log: SharedLog,
 }
 
 impl Handle {

@@ -18,6 +18,11 @@ impl Handle {
         self.running().map(|running| running.published.summary()).unwrap_or_default()
     }
 
+    /// Like [`Self::summary`], but only if some user has a rate.
+    pub fn summary_with_rates(&self) -> Option<Arc<Summary>> {
+        self.running().ok()?.published.summary_with_rates()
+    }
+
     /// Returns the users and roles if this revision is not the current one.
     pub fn auth_if_changed(&self, revision: u64) -> Option<Arc<Auth>> {
         self.running().ok()?.published.auth_if_changed(revision)

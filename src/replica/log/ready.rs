@@ -75,6 +75,7 @@ impl Replica {
                 | Body::Change(_)
                 | Body::Refusal(_)
                 | Body::Auth(_)
+                | Body::Limit(_)
                 | Body::Tokens(_) => Reply::Failed { token, reason: Failure::Timeout },
             });
         }

@@ -71,6 +71,7 @@ pub(crate) fn is_allowed(body: &Body, low_space: LowSpace, store: &Store) -> boo
         | Body::Refusal(_)
         | Body::Auth(_)
         | Body::Tokens(_)
+        | Body::Limit(_)
         | Body::EnableVersion(_)
         | Body::Migration(_) => return true,
     };

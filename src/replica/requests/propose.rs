@@ -9,6 +9,7 @@ use crate::replica::core::Replica;
 use crate::replica::effects::Token;
 use crate::replica::requests::proposal_queue::{ENTRY_BYTES_MAX, QUEUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
 use crate::replica::state::alarms::AlarmKind;
+use crate::replica::state::limits::LIMITS_VERSION;
 use crate::replica::state::v3::V3_VERSION;
 use prost::Message as _;
 use std::collections::BTreeSet;
@@ -35,6 +36,11 @@ impl Replica {
             let leader = self.status.leader;
             self.outgoing(leader).forwarded.push(batch);
         }
+    }
+
+    /// Tells the time since 1970 at the moment `now`. Entries record it, but nothing depends on it.
+    pub fn set_wall_clock(&mut self, now: Duration, since_1970: Duration) {
+        self.wall_origin = since_1970.checked_sub(now);
     }
 
     /// Forgets the requests whose clients have given up.
@@ -137,11 +143,13 @@ impl Replica {
     fn propose_entry(&mut self, now: Duration, batches: Vec<Batch>, expire_limit: u32) -> bool {
         let start_v3 = self.must_start_v3();
         let versions = batches.iter().map(|batch| batch.version).chain(start_v3.then_some(V3_VERSION));
+        let wall = self.wall_origin.filter(|_| self.state.enabled_version >= LIMITS_VERSION);
         let entry = CommandEntry {
             time_ms: self.clock.stamp(now).0,
             expire_limit,
             version: versions.max().unwrap_or_default(),
             start_v3,
+            wall_ms: wall.map_or(0, |origin| (origin + now).as_millis() as u64),
             batches,
             applied: self.state.applied.index,
             acknowledged: self.record_acknowledged(now),

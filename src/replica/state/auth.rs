@@ -85,6 +85,7 @@ pub(crate) fn encode(auth: &Auth) -> command::Auth {
         enabled: auth.enabled,
         users: auth.users.iter().map(user).collect(),
         roles: auth.roles.iter().map(role).collect(),
+        has_added_root: auth.has_added_root,
     }
 }
 
@@ -100,6 +101,7 @@ pub(crate) fn decode(auth: command::Auth) -> Auth {
         enabled: auth.enabled,
         users: auth.users.into_iter().map(user).collect(),
         roles: auth.roles.into_iter().map(role).collect(),
+        has_added_root: auth.has_added_root,
     }
 }
 

@@ -98,6 +98,7 @@ impl State {
             | Body::Announce(_)
             | Body::Auth(_)
             | Body::Tokens(_)
+            | Body::Limit(_)
             | Body::EnableVersion(_)
             | Body::Migration(_) => None,
         }

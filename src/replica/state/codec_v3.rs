@@ -19,6 +19,7 @@ pub(crate) fn encode(write: Write) -> log::WriteV3 {
             .map(|ranges| log::KeyRanges { ranges: ranges.iter().map(encode_keys).collect() }),
         oldest_readable: write.readable.0,
         newest_readable: write.readable.1,
+        puts_reserved: write.puts_reserved,
     }
 }
 
@@ -36,6 +37,7 @@ pub(crate) fn decode(write: log::WriteV3) -> Option<Write> {
         auth_revision: write.auth_revision,
         writable: write.writable.map(|list| list.ranges.into_iter().map(decode_keys).collect()),
         readable: (write.oldest_readable, write.newest_readable),
+        puts_reserved: write.puts_reserved,
     })
 }
 

@@ -4,11 +4,13 @@
 //! cheap, so checkpoints and snapshots are written from a clone in the background.
 
 pub(crate) mod alarms;
+pub(crate) mod archived;
 pub(crate) mod auth;
 pub(crate) mod changes;
 pub(crate) mod codec;
 pub(crate) mod codec_v3;
 pub(crate) mod conf_change;
+pub(crate) mod limits;
 pub(crate) mod members;
 pub(crate) mod migration;
 mod node_record;
@@ -23,6 +25,7 @@ use crate::proto::command::request::Body;
 use crate::proto::command::{Acknowledged, Announce, EnableVersion, Entry};
 use crate::proto::state::Migration;
 use crate::replica::log::position::LogPosition;
+use crate::replica::state::limits::TenantLimits;
 use crate::replica::state::members::{Changed, MemberInfo, Roster};
 use crate::replica::state::sessions::Sessions;
 use crate::store::v3::{Applied as AppliedV3, Changes, Error as ErrorV3};
@@ -65,6 +68,8 @@ pub struct State {
     pub auth: Arc<Auth>,
     /// The tokens of the users who have logged in.
     pub tokens: Arc<Tokens>,
+    /// Quotas and rates.
+    pub limits: Arc<TenantLimits>,
     /// The migration from an etcd, also after it has finished.
     pub migration: Option<Arc<Migration>>,
     pub(crate) sessions: Sessions,
@@ -90,7 +95,7 @@ pub(crate) struct EntryOutcome {
     /// Announcements, steps of a migration, and requests to enable a version that were applied: session
     /// and number.
     pub announced: Vec<(u64, u64)>,
-    /// Changes of users and roles: session, number, and whether the change was applied.
+    /// Changes of users, roles and limits: session, number, and whether the change was applied.
     pub auth_changes: Vec<(u64, u64, bool)>,
     /// Membership changes that were applied or refused.
     pub changed: Vec<Changed>,
@@ -117,6 +122,7 @@ impl State {
             acknowledged: BTreeMap::new(),
             auth: Arc::default(),
             tokens: Arc::default(),
+            limits: Arc::default(),
             migration: None,
             sessions: Sessions::default(),
         }
@@ -166,7 +172,7 @@ impl State {
                         let result = match codec::decode(&write) {
                             _ if self.lacks_current_rights(&write) => Err(self.rights_changed()),
                             Some(_) if self.is_migrating() => Err(self.in_migration()),
-                            Some(command) => self.store.apply(self.time, &command),
+                            Some(command) => self.apply_within_quotas(&command),
                             None => Err(self.unknown_operation()),
                         };
                         let result = result.map(|outcome| {
@@ -194,6 +200,10 @@ impl State {
                     }
                     Some(Body::Tokens(change)) => {
                         let applied = self.change_tokens(&change);
+                        results.auth_changes.push((batch.session, request.number, applied));
+                    }
+                    Some(Body::Limit(change)) => {
+                        let applied = self.change_limit(change);
                         results.auth_changes.push((batch.session, request.number, applied));
                     }
                     Some(Body::Migration(step)) => {

@@ -9,6 +9,7 @@ use crate::proto::state::{Head, History, Membership, Page, Record};
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::State;
 use crate::replica::state::auth;
+use crate::replica::state::limits::TenantLimits;
 use crate::replica::state::members::MemberInfo;
 use crate::replica::state::node_record::{PAGE_BYTES, node_from, node_record, with_value_of};
 use crate::replica::state::records_v3;
@@ -148,13 +149,14 @@ impl State {
             acknowledged: head.acknowledged.iter().map(|a| (a.member, a.index)).collect(),
             tokens: Arc::new(auth::decode_tokens(&head.tokens)?),
             auth: head.auth.clone().map(|auth| Arc::new(auth::decode(auth))).unwrap_or_default(),
+            limits: Arc::new(TenantLimits::from_records(&head.limits)),
             migration: head.migration.clone().map(Arc::new),
             sessions: Sessions::from_records(&head.sessions)?,
         })
     }
 }
 
-fn head(state: &State) -> Head {
+pub(super) fn head(state: &State) -> Head {
     Head {
         cluster_id: state.cluster_id,
         applied_index: state.applied.index,
@@ -176,6 +178,8 @@ fn head(state: &State) -> Head {
         auth: (state.auth.revision > 0).then(|| auth::encode(&state.auth)),
         migration: state.migration.as_deref().cloned(),
         v3: records_v3::head(&state.store),
+        limits: state.limits.to_records(),
+        wall_ms: 0,
     }
 }
 

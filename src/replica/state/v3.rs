@@ -23,7 +23,7 @@ impl State {
         if self.auth.enabled && write.auth_revision.is_some_and(|revision| revision != self.auth.revision) {
             return Err(Error::RightsChanged);
         }
-        self.store.apply_v3(self.time, &write, changes)
+        self.apply_v3_within_quotas(&write, changes)
     }
 }
 

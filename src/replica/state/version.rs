@@ -12,6 +12,7 @@
 //! To add a command, increase [`COMMAND_VERSION`], and return the new version for it from
 //! [`CommandVersions::needed_by`].
 
+use super::limits::LIMITS_VERSION;
 use super::v3::V3_VERSION;
 use super::{State, conf_change};
 use crate::proto::command::request::Body;
@@ -21,7 +22,7 @@ use raft::eraftpb;
 use raft::eraftpb::EntryType;
 
 /// The newest command version that this program supports.
-pub const COMMAND_VERSION: u32 = 2;
+pub const COMMAND_VERSION: u32 = 3;
 
 /// The command versions of a program.
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +88,9 @@ impl CommandVersions {
 /// Returns the version that a request of this program needs.
 fn needed_by(body: &Body) -> u32 {
     match body {
+        Body::Limit(_) => LIMITS_VERSION,
+        Body::WriteV3(write) if write.puts_reserved => LIMITS_VERSION,
+        Body::Auth(auth) if auth.has_added_root => LIMITS_VERSION,
         Body::Tokens(_) => 2,
         Body::Auth(auth) if auth.roles.iter().any(|role| !role.ranges.is_empty()) => 2,
         Body::Write(_)

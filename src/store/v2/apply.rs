@@ -50,9 +50,8 @@ impl Store {
                 self.create(key, value, Timing::new(time, *ttl, false))
             }
             Command::CreateInOrder { key, value, dir, ttl } => {
-                let name = format!("{:020}", self.index + 1);
                 let value = (!dir).then_some(&value[..]);
-                self.create(&key.child(name.as_bytes()), value, Timing::new(time, *ttl, false))
+                self.create(&self.next_in_order(key), value, Timing::new(time, *ttl, false))
             }
             Command::Update { key, value, ttl, refresh } => {
                 self.update(key, value, Timing::new(time, *ttl, *refresh))
@@ -63,6 +62,12 @@ impl Store {
             Command::Delete { key, dir, recursive } => self.delete(time, key, *dir, *recursive),
             Command::CompareAndDelete { key, compare } => self.compare_and_delete(time, key, compare),
         }
+    }
+
+    /// The key that [`Command::CreateInOrder`] would create in a directory now.
+    #[must_use]
+    pub fn next_in_order(&self, dir: &Key) -> Key {
+        dir.child(format!("{:020}", self.index + 1).as_bytes())
     }
 
     fn set(&mut self, key: &Key, value: Option<&[u8]>, timing: Timing) -> Result<Outcome, StoreError> {
@@ -85,7 +90,7 @@ impl Store {
         match self.nodes.find(key) {
             Ok(_) => Err(self.error(ErrorCode::NodeExist, key)),
             // A lock must have one owner, whichever API has created it.
-            Err(Missing::At(_)) if value.is_some() && self.nodes.get_flat(key.as_bytes()).is_some() => {
+            Err(Missing::At(_)) if value.is_some() && self.has_flat_twin(key) => {
                 Err(self.error(ErrorCode::NodeExist, key))
             }
             Err(Missing::At(_)) => Ok(self.put(key, value, None, Action::Create, timing)),
@@ -188,7 +193,11 @@ impl Store {
         }
         let dir = value.is_none();
         // A file replaces the flat key with its name.
-        let flat = if old.is_none() && !dir { self.nodes.remove_flat(key.as_bytes()) } else { None };
+        let flat = if old.is_none() && !dir && self.has_flat_twin(key) {
+            self.nodes.remove_flat(key.as_bytes())
+        } else {
+            None
+        };
         let node = Parts { value, dir, deadline: timing.deadline, ..Parts::directory(key.as_bytes(), index) };
         let (node, revision) = self.insert(node, old.or(flat.as_ref()), timing);
         Outcome { revision, ..self.record(action, node, old.cloned(), timing) }
@@ -216,6 +225,11 @@ impl Store {
             None => Some(Change::Put { before: before.cloned(), after: node.clone() }),
         };
         (node, change.map(|change| self.add_revision(timing.now, ChangeList::One(change))))
+    }
+
+    /// Whether v3 would take a file at `key` for a flat key that exists.
+    fn has_flat_twin(&self, key: &Key) -> bool {
+        self.nodes.get_flat(key.as_bytes()).is_some() && !is_reserved(key.as_bytes())
     }
 
     fn is_seen_by_v3(&self, key: &[u8]) -> bool {

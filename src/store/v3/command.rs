@@ -4,6 +4,7 @@
 use crate::store::key::Key;
 use crate::store::key_range::KeyRange;
 use crate::store::node::NODE_BYTES;
+use crate::store::usage::OverQuota;
 use crate::store::v2::command::{COMMAND_BYTES_MAX, DIRECTORY_BYTES_MAX};
 use bytes::Bytes;
 
@@ -25,7 +26,7 @@ pub fn tree_key(name: Bytes) -> Option<Key> {
 }
 
 /// Why a request failed. It has changed nothing. Clients recognize errors by their text.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(
         "etcdserver: the v3 API is off until a majority has started and any upgrade or migration is finished: etcdctl upgrade finish"
@@ -53,6 +54,8 @@ pub enum Error {
     TooManyOps,
     #[error("etcdserver: request is too large")]
     TooLarge,
+    #[error(transparent)]
+    OverQuota(Box<OverQuota>),
     /// The log entry has no valid command. All members skip it.
     #[error("etcdserver: the command in the log cannot be decoded")]
     Undecodable,
@@ -276,19 +279,26 @@ pub struct Write {
     /// The oldest and the newest revision that a range in the transaction may ask for. Members keep
     /// different histories, so the member that must answer decides for all.
     pub readable: (i64, i64),
+    /// Whether puts below `/_etcd` succeed. Command version 2 refuses them.
+    pub puts_reserved: bool,
 }
 
 impl Write {
     /// A command that needs no rights.
     #[must_use]
     pub fn new(command: Command) -> Self {
-        Self { command, auth_revision: None, writable: None, readable: (0, i64::MAX) }
+        Self { command, auth_revision: None, writable: None, readable: (0, i64::MAX), puts_reserved: false }
     }
 
     /// Whether the command contains a range at a given revision.
     #[must_use]
     pub fn reads_history(&self) -> bool {
         matches!(&self.command, Command::Txn(txn) if txn.any(&|op| matches!(op, Op::Range(range) if range.revision > 0)))
+    }
+
+    /// Whether any branch puts a key that passes the test.
+    pub fn puts(&self, test: impl Fn(&[u8]) -> bool) -> bool {
+        matches!(&self.command, Command::Txn(txn) if txn.any(&|op| matches!(op, Op::Put(put) if test(&put.key))))
     }
 
     /// The key of the first operation, for logs. Empty if there is none.

@@ -28,6 +28,7 @@ pub(super) struct Planner<'a> {
     store: &'a Store,
     writable: Option<&'a [KeyRange]>,
     readable: (i64, i64),
+    pub(super) puts_reserved: bool,
     keys_left: usize,
     has_deleted_range: bool,
 }
@@ -35,7 +36,14 @@ pub(super) struct Planner<'a> {
 impl<'a> Planner<'a> {
     /// See [`Write`](super::Write) for the arguments.
     pub(super) fn new(store: &'a Store, writable: Option<&'a [KeyRange]>, readable: (i64, i64)) -> Self {
-        Self { store, writable, readable, keys_left: KEYS_MAX, has_deleted_range: false }
+        Self {
+            store,
+            writable,
+            readable,
+            puts_reserved: false,
+            keys_left: KEYS_MAX,
+            has_deleted_range: false,
+        }
     }
 
     pub(super) fn plan<'t>(&mut self, txn: &'t Txn) -> Result<Plan<'t>, Error> {
@@ -109,7 +117,7 @@ impl<'a> Planner<'a> {
         if put.key.is_empty() {
             return Err(Error::EmptyKey);
         }
-        if is_reserved(&put.key) {
+        if is_reserved(&put.key) && !self.puts_reserved {
             return Err(Error::PermissionDenied);
         }
         if put.lease != 0 {

@@ -51,6 +51,11 @@ impl Store {
         self.nodes.pairs(keys)
     }
 
+    /// Like [`Self::pairs`], but includes hidden keys.
+    pub fn all_pairs<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = &'a Node> {
+        self.nodes.walk(keys).filter(|node| node.is_pair())
+    }
+
     /// The number of files and flat keys, without hidden ones.
     #[must_use]
     pub fn pair_count(&self) -> usize {

@@ -12,7 +12,7 @@ use crate::store::key::{Key, common_prefix_len};
 use crate::store::key_range::KeyRange;
 use crate::store::keyspace::Missing;
 use crate::store::leases::Lease;
-use crate::store::node::{Fields, Node, Parts};
+use crate::store::node::{Fields, Node, Parts, is_reserved};
 use crate::store::removed::Removed;
 use crate::store::revisions::{Change, Counters, Revisions};
 use crate::store::state_machine::{Changes, Store};
@@ -85,6 +85,7 @@ impl Store {
     ) -> Result<Applied, Error> {
         self.check_started()?;
         let mut planner = Planner::new(self, write.writable.as_deref(), write.readable);
+        planner.puts_reserved = write.puts_reserved;
         let mut applied = Applied::default();
         match write.command {
             Command::Txn(ref txn) => {
@@ -225,7 +226,8 @@ impl<'a> Writer<'a> {
         let file = before.clone().filter(|node| !node.is_flat());
         let mut node = self.next_version(put, before.as_ref());
         let store = &mut *self.store;
-        let is_free = |key: Key| matches!(store.nodes.find(&key), Err(Missing::At(_)));
+        let is_free =
+            |key: Key| !is_reserved(key.as_bytes()) && matches!(store.nodes.find(&key), Err(Missing::At(_)));
         if file.is_some() || tree_key(put.key.clone()).is_some_and(is_free) {
             (node.created, node.modified) = (store.index + 1, store.index + 1);
             if file.is_none() {

@@ -45,12 +45,13 @@ impl BackupStream {
             membership: Some(membership_record(&state)),
             auth: (state.auth.revision > 0).then(|| auth_record(&state.auth)),
             command_version: state.command_version,
+            limits: state.limits.to_records(),
             ..Head::default()
         };
         Self::with_head(head, state.store)
     }
 
-    pub(super) fn with_head(head: Head, store: Store) -> Self {
+    pub(crate) fn with_head(head: Head, store: Store) -> Self {
         let v3 = v3_head(&store);
         let command_version = head.command_version.max(v3.map_or(0, |_| V3_VERSION));
         let head = Record { body: Some(Body::Head(Head { command_version, v3, ..head })) };
@@ -107,6 +108,7 @@ pub(crate) fn head_of(view: &View, status: &Status, time: ClusterTime) -> Head {
         // the hashes of passwords.
         auth: view.summary.auth.enabled.then(|| auth_record(&view.summary.auth)),
         command_version: view.summary.enabled_version,
+        limits: view.summary.limits.to_records(),
         ..Head::default()
     }
 }

@@ -1,6 +1,7 @@
 //! The service Auth. Its users and roles are those of the v2 API, in which the role `root` always
 //! exists, and the user `root` always has it. So a call that adds this role or grants it a right
-//! succeeds, as scripts for etcd expect, and a call that would take something from it fails.
+//! succeeds, as scripts for etcd expect, and a call that would take something from it fails. The edition
+//! for etcd 3 also follows etcd in listing the role only after it was added.
 
 use crate::auth::{Auth, AuthError, GUEST, Grant, KeyRange, Permissions, ROOT, Role, User, check_password};
 use crate::frontend::shared::access::passwords::Login;
@@ -12,6 +13,7 @@ use crate::member::Consistency;
 use crate::proto::v3::authpb::Permission;
 use crate::proto::v3::authpb::permission::Type;
 use crate::proto::v3::etcdserverpb as pb;
+use crate::replica::LIMITS_VERSION;
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -210,10 +212,21 @@ pub(crate) async fn user_revoke_role(
     Ok(pb::AuthUserRevokeRoleResponse { header: call.current_header() })
 }
 
+/// Whether the role `root` seems not to exist until it is added.
+fn root_must_be_added(call: &Call) -> bool {
+    call.app.config.is_etcd3 && call.app.member.summary().enabled_version >= LIMITS_VERSION
+}
+
 pub(crate) async fn role_add(call: Call, request: pb::AuthRoleAddRequest) -> Result<pb::AuthRoleAddResponse> {
     change(&call, &|auth| match request.name.as_str() {
         "" => Err(error::invalid("role name is empty")),
-        ROOT => Ok(()),
+        ROOT if auth.has_added_root && root_must_be_added(&call) => {
+            Err(AuthError::RoleExists(ROOT.into()).into())
+        }
+        ROOT => {
+            auth.has_added_root |= call.app.member.summary().enabled_version >= LIMITS_VERSION;
+            Ok(())
+        }
         name => Ok(auth.create_role(name, Permissions::default())?),
     })
     .await?;
@@ -257,7 +270,8 @@ fn permission(Grant { keys, read, write }: Grant) -> Permission {
 
 pub(crate) async fn role_list(call: Call, _: pb::AuthRoleListRequest) -> Result<pb::AuthRoleListResponse> {
     let auth = gate::root(&call.app, &call.caller).await?.auth;
-    let mut roles: Vec<String> = auth.roles.keys().cloned().chain([ROOT.to_owned()]).collect();
+    let root = (auth.has_added_root || !root_must_be_added(&call)).then(|| ROOT.to_owned());
+    let mut roles: Vec<String> = auth.roles.keys().cloned().chain(root).collect();
     roles.sort_unstable();
     Ok(pb::AuthRoleListResponse { header: call.current_header(), roles })
 }

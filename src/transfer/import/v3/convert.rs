@@ -10,7 +10,7 @@ use crate::auth::Auth;
 use crate::proto::etcd::Lease;
 use crate::proto::state::record::Body;
 use crate::proto::state::{self, Head, Leases, Page, Record, V3};
-use crate::replica::{V3_VERSION, auth_record};
+use crate::replica::{LIMITS_VERSION, auth_record};
 use crate::store::v3::{is_reserved, tree_key};
 use crate::store::{Key, Node, Store};
 use crate::transfer::bolt::Reader;
@@ -50,6 +50,10 @@ struct Layout {
 impl Layout {
     /// Adds a v3 key. `/a/b` must come before `/a`, which then becomes flat.
     fn add(&mut self, name: Bytes, origin: Origin, prefer: Option<Api>) {
+        if is_reserved(&name) {
+            self.flat.insert(name, origin);
+            return;
+        }
         let is_v2_file = |key: &Key| matches!(self.tree.get(key), Some(Origin::V2(node)) if !node.is_dir());
         if let Some(key) = Key::from_clean(name.clone()).filter(is_v2_file) {
             self.conflicts.push(name.clone());
@@ -110,7 +114,7 @@ pub(in crate::transfer::import) fn convert(
         store_index: v2.index()
             + tree.values().filter(|origin| !matches!(origin, Origin::V2(_))).count() as u64,
         auth: (auth.revision > 0).then(|| auth_record(auth)),
-        command_version: V3_VERSION,
+        command_version: LIMITS_VERSION,
         v3: Some(V3 { revision, compacted: revision, oldest: revision, used: true }),
         ..Head::default()
     };
@@ -134,20 +138,15 @@ pub(in crate::transfer::import) fn convert(
 fn lay_out(database: &mut Database, v2: &Store, prefer: Option<Api>, warnings: &mut Vec<String>) -> Layout {
     let tree = v2.nodes_after(&Key::root()).map(|node| (node.to_key(), Origin::V2(node.clone()))).collect();
     let mut layout = Layout { tree, flat: BTreeMap::new(), conflicts: Vec::new() };
-    let (mut reserved, mut orphans) = (Vec::new(), Vec::new());
+    let mut orphans = Vec::new();
     while let Some((name, (mut lease, place))) = database.keys.pop_last() {
         let name = Bytes::from(name);
-        if is_reserved(&name) {
-            reserved.push(name);
-            continue;
-        }
         if lease != 0 && !database.leases.contains_key(&lease) {
             orphans.push(name.clone());
             lease = 0;
         }
         layout.add(name, Origin::V3 { lease, place }, prefer);
     }
-    warnings.extend(list("v3 keys that are not imported, because /_etcd is reserved", reserved));
     warnings.extend(list("keys whose lease is missing, so that they never expire", orphans));
     layout
 }

@@ -62,6 +62,7 @@ pub(super) fn of_v3(users: &Users, warnings: &mut Vec<String>) -> Auth {
     if auth != Auth::default() {
         // See `Auth::etcd_revision`. With a lower revision, signed tokens that a change has ended would work again.
         auth.revision = users.revision.saturating_sub(u64::from(!auth.enabled)).max(1);
+        auth.has_added_root = users.roles.contains_key(ROOT);
     }
     auth
 }

@@ -1,0 +1,110 @@
+//! Passes the state and the log to an archive. The member keeps nothing for it, and never waits for it.
+
+use super::Handle;
+use crate::member::core::input::DriverInput;
+use crate::member::long_work::on_blocking_thread;
+use crate::member::{BackendError, Consistency, Summary};
+use crate::proto::archive::{Chunk, Confirmation, LogEntry, Position};
+use crate::replica::{LogPosition, State, without_passwords};
+use crate::storage::{Log, StorageError};
+use raft::eraftpb::EntryType;
+use std::sync::{Arc, Weak};
+use std::time::UNIX_EPOCH;
+use tokio::sync::{Semaphore, oneshot};
+
+/// Maximum number of reads of the log at the same time. With a disk that hangs, each keeps a thread.
+const READS_MAX: usize = 2;
+
+/// The log on disk. It closes with the member, although handles may remain.
+pub(crate) struct SharedLog {
+    log: Weak<Log>,
+    reads: Arc<Semaphore>,
+}
+
+impl SharedLog {
+    pub(crate) fn new(log: &Arc<Log>) -> Self {
+        Self { log: Arc::downgrade(log), reads: Arc::new(Semaphore::new(READS_MAX)) }
+    }
+}
+
+/// Why a member sends no entries.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum LogError {
+    #[error("the log of this member does not continue at this position")]
+    Gone,
+    #[error("the disk of this member is behind")]
+    Behind,
+    #[error(transparent)]
+    Disk(#[from] StorageError),
+    #[error(transparent)]
+    Backend(#[from] BackendError),
+}
+
+impl Handle {
+    /// Returns the applied state, with all that is needed to apply the next entries to it.
+    pub(crate) async fn whole_state(&self) -> Result<State, BackendError> {
+        let (reply, answer) = oneshot::channel();
+        self.send(DriverInput::CloneState { reply })?;
+        answer.await.map_err(|_| BackendError::Stopped)?.ok_or(BackendError::LoadingSnapshot)
+    }
+
+    /// Returns a few megabytes of the committed entries after a position. Without a position, returns
+    /// the present one. The entries have passwords only if `is_root` and authentication is enabled.
+    pub(crate) async fn log_after(&self, after: Option<Position>, is_root: bool) -> Result<Chunk, LogError> {
+        let (shared, clock) = (&self.running()?.log, self.clock());
+        let summary = Arc::clone(&self.read(Consistency::Linearizable).await?.summary);
+        let confirmation = Confirmation {
+            wall_ms: clock.wall.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64,
+            cluster_ms: clock.cluster.0,
+            revision: summary.revision,
+            store_index: summary.index,
+            store_bytes: summary.bytes,
+        };
+        let turn = Arc::clone(&shared.reads).try_acquire_owned().map_err(|_| BackendError::Overloaded)?;
+        let log = shared.log.upgrade().ok_or(BackendError::Stopped)?;
+        let chunk = on_blocking_thread(move |_| {
+            let _turn = turn;
+            read(&log, after, &summary, confirmation, is_root && summary.auth.enabled)
+        });
+        Ok(Chunk { cluster_id: self.status().cluster_id, ..chunk.await?? })
+    }
+}
+
+fn read(
+    log: &Log,
+    after: Option<Position>,
+    applied: &Summary,
+    confirmation: Confirmation,
+    with_passwords: bool,
+) -> Result<Chunk, LogError> {
+    let on_disk = log.summary();
+    let last = on_disk.last.index.min(applied.raft_index);
+    let index = after.map_or(last, |after| after.index);
+    // The answer of a linearizable read includes all that any member has sent before.
+    if after.is_some() && !(on_disk.base.index..=applied.raft_index).contains(&index) {
+        return Err(LogError::Gone);
+    }
+    // A member can apply an entry before its own disk has it. Until the disk has an entry of the
+    // present term, it may hold other entries at the same indexes.
+    if on_disk.last.term < applied.raft_term || !(on_disk.base.index..=last).contains(&index) {
+        return Err(LogError::Behind);
+    }
+    let (LogPosition { term, .. }, entries) =
+        if index == last { (log.position(index)?, Vec::new()) } else { log.entries_after(index, last)? };
+    // The log may have been cut since the summary.
+    if index < log.summary().base.index || after.is_some_and(|after| after.term != term) {
+        return Err(LogError::Gone);
+    }
+    let is_complete = index + entries.len() as u64 == applied.raft_index;
+    let entries = entries.iter().map(|entry| LogEntry {
+        term: entry.term,
+        changes_members: entry.get_entry_type() != EntryType::EntryNormal,
+        data: if with_passwords { entry.data.clone() } else { without_passwords(entry) },
+    });
+    Ok(Chunk {
+        cluster_id: 0,
+        after: Some(Position { index, term }),
+        entries: entries.collect(),
+        confirmation: is_complete.then_some(confirmation),
+    })
+}

@@ -1,0 +1,140 @@
+//! What an archive needs from the state and the log: see `transfer::archive`.
+
+use super::conf_change::changes_members;
+use super::{State, records};
+use crate::proto::command::migration_step::Step;
+use crate::proto::command::request::Body;
+use crate::proto::command::{Auth, Entry as CommandEntry, MigrationStep};
+use crate::proto::state::Head;
+use bytes::Bytes;
+use prost::Message as _;
+use raft::eraftpb::Entry;
+
+fn decode(entry: &Entry) -> Option<CommandEntry> {
+    if changes_members(entry) { None } else { CommandEntry::decode(entry.data.clone()).ok() }
+}
+
+/// The wall clock and the cluster time of an entry, in milliseconds. Both are 0 if it has none.
+pub(crate) fn clocks_of(entry: &Entry) -> (u64, u64) {
+    decode(entry).map_or((0, 0), |entry| (entry.wall_ms, entry.time_ms))
+}
+
+/// The data of an entry without the hashes of passwords, and without the password of a migration.
+pub(crate) fn without_passwords(entry: &Entry) -> Bytes {
+    let Some(mut decoded) = decode(entry) else { return entry.data.clone() };
+    let mut has_changed = false;
+    for request in decoded.batches.iter_mut().flat_map(|batch| &mut batch.requests) {
+        match &mut request.body {
+            Some(Body::Auth(auth)) => clear_passwords(auth),
+            Some(Body::Migration(MigrationStep { step: Some(Step::Begin(source)) })) => {
+                source.authorization.clear()
+            }
+            _ => continue,
+        }
+        has_changed = true;
+    }
+    if has_changed { decoded.encode_to_vec().into() } else { entry.data.clone() }
+}
+
+fn clear_passwords(auth: &mut Auth) {
+    auth.users.iter_mut().for_each(|user| user.password.clear());
+}
+
+/// An entry with only its first `count` steps. A step is one expiry or one request.
+fn first_steps(entry: &CommandEntry, count: usize) -> CommandEntry {
+    let mut first = entry.clone();
+    first.expire_limit = entry.expire_limit.min(u32::try_from(count).unwrap_or(u32::MAX));
+    let mut requests = count - first.expire_limit as usize;
+    for batch in &mut first.batches {
+        batch.requests.truncate(requests);
+        requests -= batch.requests.len();
+    }
+    first
+}
+
+impl State {
+    /// The head of a backup to which the next entries of the log can be applied. It has no tokens, and
+    /// the hashes of passwords only while authentication is enabled.
+    pub(crate) fn base_head(&self, wall_ms: u64) -> Head {
+        let mut head = Head { first_event: 0, tokens: Vec::new(), wall_ms, ..records::head(self) };
+        if let Some(auth) = head.auth.as_mut().filter(|auth| !auth.enabled) {
+            clear_passwords(auth);
+        }
+        head
+    }
+
+    /// Applies the next entry, but stops directly after the step that creates `revision`.
+    ///
+    /// # Errors
+    /// The entry is invalid, or needs a newer program.
+    pub(crate) fn replay_until(&mut self, entry: &Entry, revision: i64) -> Result<(), String> {
+        let before = self.clone();
+        self.replay(std::slice::from_ref(entry))?;
+        let reaches = self.store.revision() >= revision;
+        let Some(decoded) = reaches.then(|| decode(entry)).flatten() else { return Ok(()) };
+        let requests: usize = decoded.batches.iter().map(|batch| batch.requests.len()).sum();
+        // `self` is the state after `enough` steps.
+        let (mut least, mut enough) = (0, decoded.expire_limit as usize + requests);
+        while least < enough {
+            let (count, mut state) = (least.midpoint(enough), before.clone());
+            state.apply(&Entry {
+                data: first_steps(&decoded, count).encode_to_vec().into(),
+                ..entry.clone()
+            })?;
+            if state.store.revision() < revision {
+                least = count + 1;
+            } else {
+                (enough, *self) = (count, state);
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::command::{Batch, Request, User};
+    use crate::replica::MemberInfo;
+    use crate::replica::state::codec;
+    use crate::store::{Command, HistoryLimits, Key};
+
+    fn entry(index: u64, time_ms: u64, bodies: Vec<Body>) -> Entry {
+        let requests = (0..).zip(bodies).map(|(number, body)| Request { number, body: Some(body) });
+        let batches = vec![Batch { session: index, requests: requests.collect(), ..Batch::default() }];
+        let data = CommandEntry { time_ms, expire_limit: 1000, batches, ..CommandEntry::default() };
+        Entry { index, data: data.encode_to_vec().into(), ..Entry::default() }
+    }
+
+    fn set(key: &str, ttl: Option<u64>) -> Body {
+        let key = Key::parse(key.as_bytes());
+        Body::Write(codec::encode(Command::Set { key, value: Bytes::new(), dir: false, ttl, refresh: false }))
+    }
+
+    #[test]
+    fn a_replay_stops_within_an_entry() {
+        let limits = HistoryLimits { events: 0, bytes: 0, v3_bytes: 0 };
+        let mut state = State::founding(7, [(1, MemberInfo::default())].into(), limits);
+        state.store.start_v3();
+        let next = state.applied.index + 1;
+        state.apply(&entry(next, 0, vec![set("/a", Some(1)), set("/b", Some(2))])).unwrap();
+        let last =
+            entry(next + 1, 10, vec![set("/c", None), set("/_etcd/no-revision", None), set("/d", None)]);
+        for (revision, expected) in [(4, "/b"), (5, ""), (6, "/c"), (7, "/_etcd/no-revision/c/d")] {
+            let mut state = state.clone();
+            state.replay_until(&last, revision).unwrap();
+            let files = state.store.nodes().filter(|node| !node.is_dir());
+            let keys: Vec<u8> = files.flat_map(|node| node.key().to_vec()).collect();
+            assert_eq!((state.store.revision(), &keys[..]), (revision, expected.as_bytes()));
+        }
+    }
+
+    #[test]
+    fn only_passwords_are_removed_from_an_entry() {
+        let with = |password: &str| {
+            let users = vec![User { name: "u".into(), password: password.into(), roles: None }];
+            entry(2, 5, vec![set("/a", None), Body::Auth(Auth { users, ..Auth::default() })])
+        };
+        assert_eq!(without_passwords(&with("hash")), with("").data);
+    }
+}

@@ -1,0 +1,69 @@
+//! How much the keys of a prefix need, for quotas. The pages of the trees know their sums, so this does
+//! not visit the keys.
+
+use super::key_range::KeyRange;
+use super::state_machine::Store;
+use super::v2::error::OVER_QUOTA;
+use bytes::Bytes;
+
+/// The size of the keys that begin with a prefix, including hidden ones. As a limit, 0 means none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    /// Size of the names and values, and of the paths of directories.
+    pub bytes: u64,
+    /// A directory counts if the v2 API created it, because it can stay empty.
+    pub keys: u64,
+}
+
+/// A write was refused, because the keys of a prefix would grow beyond a limit. The text begins with that
+/// of etcd for a full database.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{OVER_QUOTA}: the quota of the prefix \"{}\" is {limit} {unit}", prefix.escape_ascii())]
+pub struct OverQuota {
+    prefix: Bytes,
+    limit: u64,
+    unit: &'static str,
+}
+
+impl Usage {
+    /// Checks a change from `before` to `after` against this limit. What does not grow is always allowed.
+    pub fn allows(self, prefix: &Bytes, before: Self, after: Self) -> Result<(), OverQuota> {
+        for (limit, before, after, unit) in
+            [(self.bytes, before.bytes, after.bytes, "bytes"), (self.keys, before.keys, after.keys, "keys")]
+        {
+            if limit > 0 && after > limit.max(before) {
+                return Err(OverQuota { prefix: prefix.clone(), limit, unit });
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Store {
+    /// The size of the keys that begin with `prefix`.
+    #[must_use]
+    pub fn usage(&self, prefix: &Bytes) -> Usage {
+        let totals = self.nodes.totals(&KeyRange::prefix(prefix.clone()));
+        Usage { bytes: totals.bytes, keys: (totals.nodes - totals.v3_dirs) as u64 }
+    }
+
+    /// The longer prefixes that continue `prefix` up to the next `/`, in byte order, without hidden ones.
+    /// `None` stands for a key that is in none of them, so that the caller can limit the work.
+    pub fn prefixes_below(&self, prefix: &Bytes) -> impl Iterator<Item = Option<Bytes>> {
+        let (end, known) = (KeyRange::prefix(prefix.clone()).range_end(), prefix.len());
+        let mut from = Some(prefix.clone());
+        std::iter::from_fn(move || {
+            let rest = KeyRange::new(from.take()?, end.clone());
+            let node = self.nodes.walk(&rest).next()?;
+            let key = node.key();
+            let Some(slash) = key[known..].iter().position(|byte| *byte == b'/') else {
+                from = Some([key, b"\0"].concat().into());
+                return Some(None);
+            };
+            let longer = Bytes::copy_from_slice(&key[..=known + slash]);
+            from = KeyRange::prefix(longer.clone()).end().cloned();
+            let is_hidden = !node.is_by_v3() && longer[known.saturating_sub(1)..].starts_with(b"/_");
+            Some((!is_hidden).then_some(longer))
+        })
+    }
+}
