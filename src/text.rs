@@ -47,6 +47,15 @@ pub(crate) fn root_cause(error: &dyn Error) -> String {
     error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
+/// Like [`parse_duration`], but also accepts a number of days: `7d`.
+#[cfg(feature = "server")]
+pub(crate) fn parse_long_duration(text: &str) -> Option<Duration> {
+    match text.strip_suffix('d') {
+        Some(days) => Some(Duration::from_secs(u64::from(days.parse::<u16>().ok()?) * 86_400)),
+        None => parse_duration(text).filter(|_| !text.starts_with('-')),
+    }
+}
+
 /// Parses a duration as Go does: `300ms`, `1.5h`, `2h45m`. Only `0` needs no unit.
 pub(crate) fn parse_duration(text: &str) -> Option<Duration> {
     let (negative, mut rest) = match text.strip_prefix(['-', '+']) {

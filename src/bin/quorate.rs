@@ -4,6 +4,7 @@ use quorate::internals::frontend::EtcdVersion;
 use quorate::internals::server::config::{Config, Invocation, parse, parse_as_etcd3, read_text};
 use quorate::internals::server::{Restored, dry_run, print_problem};
 use quorate::internals::tools::launchers::{self, Program};
+use quorate::internals::transfer::{Point, archive, undo};
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
@@ -74,12 +75,18 @@ fn main() -> ExitCode {
         }
         Ok(Invocation::Demo(args)) => quorate::internals::tools::demo::run(&args),
         Ok(Invocation::Backup(args)) => quorate::internals::transfer::backup::run(&args),
+        Ok(Invocation::Archive(args)) => archive::run(&args),
+        Ok(Invocation::Undo(args)) => undo::run(&args),
+        Ok(Invocation::Limit(args)) => quorate::internals::tools::limit::run(&args),
+        Ok(Invocation::Gateway(args)) => quorate::internals::tools::gateway::run(&args),
         Ok(Invocation::Cert(args)) => quorate::internals::tools::cert::run(&args),
         Ok(Invocation::Utl(args)) => {
             quorate::internals::tools::utl::run(args.into_iter().map(OsString::from).collect())
         }
         Ok(Invocation::Import(args)) => quorate::internals::transfer::run_import(&args),
-        Ok(Invocation::Restore(file, config)) => restore(&file, &config),
+        Ok(Invocation::Restore(file, until, config)) => restore(&file, until, &config),
+        Ok(Invocation::Check { path, json: false }) if archive::is_archive(&path) => archive::check(&path)
+            .map_or_else(|error| fail(&error), |found| report(&found.lines, &found.problems)),
         Ok(Invocation::Check { path, json })
             if json || quorate::internals::transfer::backup::is_backup(&path) =>
         {
@@ -95,6 +102,9 @@ fn command() -> clap::Command {
         #[cfg(feature = "v3")]
         ("ctl", quorate::internals::tools::ctl_v3::command()),
         ("backup", quorate::internals::transfer::backup::command()),
+        ("archive", archive::command()),
+        ("undo", undo::command()),
+        ("limit", quorate::internals::tools::limit::command()),
         ("import", quorate::internals::transfer::import_command()),
         ("cert", quorate::internals::tools::cert::command()),
         ("utl", quorate::internals::tools::utl::command()),
@@ -126,8 +136,12 @@ fn print(text: &str) -> ExitCode {
 }
 
 /// Runs `quorate restore`.
-fn restore(file: &Path, config: &Config) -> ExitCode {
-    match quorate::internals::server::restore(file, config) {
+fn restore(file: &Path, until: Option<Point>, config: &Config) -> ExitCode {
+    let restored = match until {
+        Some(point) => quorate::internals::server::restore_point(file, point, config),
+        None => quorate::internals::server::restore(file, config),
+    };
+    match restored {
         Ok(Restored { cluster_id, nodes }) => print(&format!(
             "{}: a member of the new cluster {cluster_id:x} with {nodes} keys and directories. Restore the other \
              members from the same file, then start all of them with the same flags\n",
@@ -155,13 +169,15 @@ fn fail(error: &dyn std::fmt::Display) -> ExitCode {
 /// Runs `quorate check` for a data directory.
 fn check(data_dir: &Path) -> ExitCode {
     match quorate::internals::storage::check(data_dir) {
-        Ok(report) => {
-            let printed = print(&(report.lines.join("\n") + "\n"));
-            for problem in &report.problems {
-                print_problem(Level::ERROR, problem);
-            }
-            if report.has_no_problems() { printed } else { ExitCode::FAILURE }
-        }
+        Ok(found) => report(&found.lines, &found.problems),
         Err(error) => fail(&error),
     }
+}
+
+fn report(lines: &[String], problems: &[impl std::fmt::Display]) -> ExitCode {
+    let printed = print(&(lines.join("\n") + "\n"));
+    for problem in problems {
+        print_problem(Level::ERROR, problem);
+    }
+    if problems.is_empty() { printed } else { ExitCode::FAILURE }
 }

@@ -24,6 +24,8 @@ pub(crate) use preflight::use_listed_urls;
 #[cfg(feature = "server")]
 pub use process::serve;
 pub use running::Server;
+#[cfg(feature = "server")]
+pub use start::restore::restore_point;
 pub use start::restore::{RestoreError, Restored, restore};
 #[cfg(feature = "server")]
 pub(crate) use start::restore::{RestoreOptions, restore_with};

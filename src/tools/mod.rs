@@ -1,5 +1,5 @@
 //! Commands that use a cluster, but do not run a member: `etcdctl`, `quorate ctl`, `quorate demo`,
-//! `quorate cert` and `quorate utl`.
+//! `quorate cert`, `quorate limit`, `quorate utl` and `etcd gateway`.
 //! `manual` creates the manual pages and completions of both programs.
 
 pub mod cert;
@@ -7,6 +7,8 @@ pub mod ctl;
 #[cfg(feature = "v3")]
 pub mod ctl_v3;
 pub mod demo;
+pub mod gateway;
 pub mod launchers;
+pub mod limit;
 pub mod manual;
 pub mod utl;

@@ -38,6 +38,12 @@ pub(crate) fn open_saved(path: &Path, checks_hash: bool) -> Result<(Records, u64
     if bolt::has_magic(path) {
         return super::import::open_snapshot(path, checks_hash);
     }
+    #[cfg(feature = "server")]
+    if super::archive::is_archive(path) {
+        let reason = "it is an archive; choose a point with `quorate restore DIR --until POINT`. `quorate check DIR` \
+                      shows the points that it has";
+        return Err(BackupError::State { path: path.to_owned(), reason: reason.to_owned() });
+    }
     if path.join("member/snap").is_dir() {
         let reason = format!(
             "it is a data directory of etcd; convert it with `quorate import --v3 --from-dir {} --out etcd.gz`, and \

@@ -40,7 +40,7 @@ pub(crate) struct SecurityArgs {
     /// The private key of the certificate
     #[arg(long, value_name = "FILE", env = "ETCDCTL_KEY_FILE", value_parser = OsStringValueParser::new())]
     key_file: Option<OsString>,
-    /// The user, if authentication is enabled. It needs the role root
+    /// The user, if authentication is enabled
     #[arg(long, short, value_name = "USER:PASSWORD", env = "ETCDCTL_USERNAME", hide_env_values = true)]
     username: Option<String>,
 }

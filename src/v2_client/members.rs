@@ -169,10 +169,21 @@ impl Client {
         endpoint: &str,
         quorum: bool,
     ) -> Result<reqwest::RequestBuilder, Error> {
+        self.raw_request(Method::GET, endpoint, "/v2/backup", if quorum { "" } else { "quorum=false" })
+    }
+
+    /// Prepares a request to this endpoint, with the certificates and credentials of the client.
+    pub(crate) fn raw_request(
+        &self,
+        method: Method,
+        endpoint: &str,
+        path: &str,
+        query: &str,
+    ) -> Result<reqwest::RequestBuilder, Error> {
         let mut url = parse_endpoint(endpoint)?;
-        url.set_path(&format!("{}/v2/backup", url.path().trim_end_matches('/')));
-        url.set_query((!quorum).then_some("quorum=false"));
-        self.transport.builder(Method::GET, &url)
+        url.set_path(&format!("{}{path}", url.path().trim_end_matches('/')));
+        url.set_query(Some(query).filter(|query| !query.is_empty()));
+        self.transport.builder(method, &url)
     }
 
     /// Sends a request for `/v2/migration` to the first member that responds. Returns the status and the

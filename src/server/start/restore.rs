@@ -81,6 +81,45 @@ pub(crate) fn restore_with(
     if options.skipped_revisions > COUNTER_MAX / 2 {
         return Err(ConfigError(format!("the revision can be bumped by at most {}", COUNTER_MAX / 2)).into());
     }
+    restore_from(config, || {
+        let (records, checksum) = open_saved(file, options.checks_hash)?;
+        let (saved, nodes) = load(file, records, config, (INDEX_MARGIN, options.skipped_revisions))?;
+        Ok((saved, nodes, checksum))
+    })
+}
+
+/// Like [`restore`], for the state that an archive has at a point.
+///
+/// # Errors
+/// See [`RestoreError`].
+#[cfg(feature = "server")]
+pub fn restore_point(
+    archive: &Path,
+    point: crate::transfer::Point,
+    config: &Config,
+) -> Result<Restored, RestoreError> {
+    restore_from(config, || {
+        if !crate::transfer::archive::is_archive(archive) {
+            let reason = "--until needs a directory that `quorate archive` has written".to_owned();
+            return Err(BackupError::State { path: archive.to_owned(), reason });
+        }
+        let mut saved = crate::transfer::archive::state_at(archive, point)?;
+        let store = &mut saved.store;
+        // Members that were restored to different points must not form one cluster.
+        let identity =
+            [saved.cluster_id, saved.applied.index, saved.time.0, store.digest()].map(u64::to_le_bytes);
+        store.restart_history(store.index() + INDEX_MARGIN + 1);
+        store.skip_revisions(INDEX_MARGIN);
+        let nodes = store.node_count() + store.flat_count();
+        Ok((saved, nodes, xxhash_rust::xxh3::xxh3_64(identity.as_flattened())))
+    })
+}
+
+/// `load` returns the state, its number of nodes, and a checksum that identifies it.
+fn restore_from(
+    config: &Config,
+    load: impl FnOnce() -> Result<(State, usize, u64), BackupError>,
+) -> Result<Restored, RestoreError> {
     let (members, token) = match config.bootstrap()? {
         Bootstrap::Single { member, token } => (vec![member], token),
         Bootstrap::Static { members, token, state: ClusterState::New } => (members, token),
@@ -95,8 +134,7 @@ pub(crate) fn restore_with(
         return Err(not_empty());
     }
     // A damaged backup must not leave a data directory behind.
-    let (records, checksum) = open_saved(file, options.checks_hash)?;
-    let (saved, nodes) = load(file, records, config, (INDEX_MARGIN, options.skipped_revisions))?;
+    let (saved, nodes, checksum) = load()?;
     let dir = DataDir::open_with_wal(&path, config.wal_dir.as_deref()).map_err(StartError::from)?;
     if dir.identity().map_err(StartError::from)?.is_some() {
         return Err(not_empty());
@@ -150,6 +188,7 @@ pub(super) fn with_data(founding: State, saved: State) -> State {
         store: saved.store,
         time: saved.time,
         auth: saved.auth,
+        limits: saved.limits,
         command_version: saved.command_version.max(founding.command_version),
         // The version of the old cluster. It is 0 after an import from an etcd.
         enabled_version: saved.command_version,

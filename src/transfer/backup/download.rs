@@ -30,7 +30,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Size of the parts that are compressed without a pause, in bytes.
-const PART_BYTES: usize = 16 * 1024;
+pub(crate) const PART_BYTES: usize = 16 * 1024;
 
 /// The advice if a member cannot confirm that its state is the newest.
 const WITHOUT_QUORUM: &str = "Without a quorum, `quorate backup --local` saves the state of this member, in which the \

@@ -2,7 +2,7 @@
 //!
 //! A backup contains every key of one moment, also the hidden ones, with values, indexes and
 //! remaining TTLs. It does not contain the members, the log or the event history. It contains the users
-//! and roles, unless a member sends it while authentication is disabled.
+//! and roles, unless a member sends it while authentication is disabled, and the limits of tenants.
 //!
 //! - A member sends a backup while it encodes it (`GET /v2/backup`, `stream`). This and `quorate backup` use
 //!   only a part of a core (`pace`).
@@ -37,7 +37,7 @@ use crate::storage::BACKUP_NAME as FILE_IN_DIR;
 use std::path::Path;
 
 #[cfg(feature = "server")]
-pub(crate) use download::save_to_dir;
+pub(crate) use download::{PART_BYTES, save_to_dir};
 #[cfg(feature = "server")]
 pub use download::{command, run};
 pub use error::BackupError;

@@ -4,6 +4,7 @@ use super::draft::Draft;
 use super::setting::{Setting, Source, boolean, suggestion};
 use super::{file, help, report, table};
 use crate::server::config::Config;
+use crate::transfer::Point;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -30,10 +31,18 @@ pub enum Invocation {
     Utl(Vec<String>),
     /// Save a backup, with these arguments.
     Backup(Vec<String>),
+    /// Keep a continuous backup, with these arguments.
+    Archive(Vec<String>),
+    /// Bring keys back, with these arguments.
+    Undo(Vec<String>),
+    /// Show or set the limits of tenants, with these arguments.
+    Limit(Vec<String>),
+    /// Forward connections like `etcd gateway`, with these arguments.
+    Gateway(Vec<String>),
     /// Move the keys of an etcd to a new cluster or back, with these arguments.
     Import(Vec<String>),
-    /// Create the data directory of this member from a backup.
-    Restore(PathBuf, Box<Config>),
+    /// Create the data directory of this member from a backup, or from a point of an archive.
+    Restore(PathBuf, Option<Point>, Box<Config>),
     /// Write the launchers of the edition for etcd 3 into this directory.
     Launchers(PathBuf),
     /// Print this text.
@@ -81,7 +90,8 @@ pub fn parse_as_etcd3(
     let inputs = Inputs { env: env.into_iter().collect(), read_file, defaults: Config::etcd3() };
     match args.split_first() {
         Some((word, rest)) if word == "config" => inputs.show_config(rest),
-        Some((word, _)) if word == "grpc-proxy" || word == "gateway" => {
+        Some((word, rest)) if word == "gateway" => Ok(Invocation::Gateway(rest.to_vec())),
+        Some((word, _)) if word == "grpc-proxy" => {
             Err(format!("{word} is not supported: use a load balancer, or the program of etcd"))
         }
         _ => inputs.serve(args),
@@ -94,12 +104,15 @@ fn is_help(args: &[String]) -> bool {
 }
 
 fn command(word: &str, rest: &[String]) -> Result<Invocation, String> {
-    const COMMANDS: [&str; 14] = [
+    const COMMANDS: [&str; 17] = [
         "config",
         "ctl",
         "demo",
         "check",
         "backup",
+        "archive",
+        "undo",
+        "limit",
         "restore",
         "import",
         "cert",
@@ -116,6 +129,9 @@ fn command(word: &str, rest: &[String]) -> Result<Invocation, String> {
     match (word, rest) {
         ("demo", _) => Ok(Invocation::Demo(rest.to_vec())),
         ("backup", _) => Ok(Invocation::Backup(rest.to_vec())),
+        ("archive", _) => Ok(Invocation::Archive(rest.to_vec())),
+        ("undo", _) => Ok(Invocation::Undo(rest.to_vec())),
+        ("limit", _) => Ok(Invocation::Limit(rest.to_vec())),
         ("cert", _) => Ok(Invocation::Cert(rest.to_vec())),
         ("utl", _) => Ok(Invocation::Utl(rest.to_vec())),
         ("import", _) => Ok(Invocation::Import(rest.to_vec())),
@@ -171,8 +187,9 @@ impl Inputs<'_> {
         let Some((file, flags)) = args.split_first().filter(|(file, _)| !file.starts_with('-')) else {
             return Err("usage: quorate restore BACKUP [the flags of the new member]".to_owned());
         };
-        Ok(match self.serve(flags)? {
-            Invocation::Serve(config, _) => Invocation::Restore(file.into(), config),
+        let (until, flags) = take_until(flags)?;
+        Ok(match self.serve(&flags)? {
+            Invocation::Serve(config, _) => Invocation::Restore(file.into(), until, config),
             other => other,
         })
     }
@@ -267,6 +284,23 @@ impl Inputs<'_> {
         };
         file::read(path, &text, &address)
     }
+}
+
+/// Separates `--until POINT` from the flags of a member.
+fn take_until(args: &[String]) -> Result<(Option<Point>, Vec<String>), String> {
+    let (mut until, mut others, mut args) = (None, Vec::new(), args.iter());
+    while let Some(arg) = args.next() {
+        let text = match arg.strip_prefix("--until").or_else(|| arg.strip_prefix("-until")) {
+            Some("") => args.next().ok_or("flag needs an argument: --until POINT")?,
+            Some(rest) if rest.starts_with('=') => &rest[1..],
+            _ => {
+                others.push(arg.clone());
+                continue;
+            }
+        };
+        until = Some(text.parse().map_err(|error| format!("--until: {error}"))?);
+    }
+    Ok((until, others))
 }
 
 /// Takes the variables that `etcdctl member add` prints about the cluster. They have priority over a

@@ -13,6 +13,9 @@ Usage:
   quorate ctl COMMAND             put, get, watch and more, with the v3 API
   quorate demo                    run a cluster of three members on this machine
   quorate backup --out FILE       save all keys of a running cluster
+  quorate archive DIR             keep a backup of each moment of a cluster
+  quorate undo PREFIX --to 10m    bring keys back after a mistake
+  quorate limit                   set quotas for prefixes, and rates for users
   quorate restore FILE [FLAGS]    create a member of a new cluster from a backup
   quorate check DATA-DIR | FILE   check a data directory or a backup for damage
   quorate import                  move the keys of an etcd to a new cluster
@@ -31,6 +34,7 @@ etcd: this is quorate, with the names and the defaults of etcd 3
 Usage:
   etcd [FLAGS]          run a member
   etcd config [FLAGS]   show the configuration of a member
+  etcd gateway start    forward connections to the members
   etcd --version
 
 quorate help lists the other commands.
@@ -71,8 +75,9 @@ Usage:
   quorate check DATA-DIR         check the data directory of a stopped member
   quorate check BACKUP           check a backup
   quorate check BACKUP --json    print the keys of a backup as lines of JSON
+  quorate check ARCHIVE          check the directory of quorate archive
 
-The exit status is 1 if something is damaged.
+The exit status is 1 if something is damaged, or if an archive has a gap.
 ";
 
 const CONFIG: &str = "\
@@ -92,11 +97,15 @@ quorate --help-all lists the flags.
 const RESTORE: &str = "\
 Usage:
   quorate restore BACKUP [FLAGS]
+  quorate restore ARCHIVE --until POINT [FLAGS]
 
 Creates the data directory of a member of a new cluster from a backup. FLAGS are
 those of the new member: -name, -data-dir, its addresses, and -initial-cluster.
 Restore all members from the same backup with the same -initial-cluster, and
 then start them. BACKUP can also be a file of etcdctl snapshot save.
+
+ARCHIVE is a directory of quorate archive. POINT is a revision, or a time such
+as 2030-05-01T14:30:00Z. quorate check ARCHIVE shows the points that it has.
 
 quorate --help-all lists the flags.
 ";

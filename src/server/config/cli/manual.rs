@@ -17,13 +17,14 @@ pub fn command() -> Command {
         .subcommand(
             Command::new("restore")
                 .about("Create the data directory of a member of a new cluster from a backup")
-                .arg(file("FILE", "The backup"))
+                .arg(file("FILE", "The backup, or the directory of an archive"))
+                .arg(Arg::new("until").long("until").value_name("POINT").help("The revision or time to take from an archive"))
                 .after_help("Accepts the flags of the member."),
         )
         .subcommand(
             Command::new("check")
                 .about("Check a data directory or a backup for damage")
-                .arg(file("PATH", "The data directory or the backup"))
+                .arg(file("PATH", "The data directory, the backup or the archive"))
                 .arg(json),
         )
         .subcommand(

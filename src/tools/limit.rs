@@ -1,0 +1,159 @@
+//! `quorate limit`: shows and sets the quotas of prefixes and the rates of users.
+
+use crate::text::printable;
+use crate::transfer::remote::{Failure, Remote, run_command};
+use crate::v2_client::{ConnectionArgs, form};
+use bytes::Bytes;
+use clap::{ArgGroup, Parser, value_parser};
+use reqwest::Method;
+use serde::Deserialize;
+use std::io::Write as _;
+use std::process::ExitCode;
+use tokio::runtime::Runtime;
+
+/// The arguments after `quorate limit`.
+#[derive(Debug, Parser)]
+#[command(
+    name = "quorate limit",
+    max_term_width = 80,
+    disable_version_flag = true,
+    about = "Limit the keys of a prefix or the requests of a user, and list all limits. With authentication, this needs \
+             the role root.",
+    override_usage = "\n  \
+                      quorate limit                                       list the limits\n  \
+                      quorate limit --prefix PREFIX [--bytes SIZE] [--keys N]\n  \
+                      quorate limit --user NAME --rate N\n  \
+                      quorate limit --prefix PREFIX|--user NAME --remove",
+    after_help = "Exit status: 0 success, 1 failure, 2 wrong arguments.",
+    group(ArgGroup::new("tenant").args(["prefix", "user"]).requires("limit")),
+    group(ArgGroup::new("limit").args(["bytes", "keys", "rate", "remove"]).multiple(true).requires("tenant"))
+)]
+struct Args {
+    /// The beginning of the keys, such as /team-a/. The new quota replaces both numbers of an older one
+    #[arg(long)]
+    prefix: Option<String>,
+    /// Maximum size of its keys and values, such as 500000, 64K, 100M or 2G
+    #[arg(long, value_name = "SIZE", value_parser = parse_size, conflicts_with = "user")]
+    bytes: Option<u64>,
+    /// Maximum number of its keys
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..), conflicts_with = "user")]
+    keys: Option<u64>,
+    /// The user to limit
+    #[arg(long, value_name = "NAME")]
+    user: Option<String>,
+    /// Maximum number of its requests per second, on each member
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..), conflicts_with = "prefix")]
+    rate: Option<u32>,
+    /// Remove the limit of the prefix or the user
+    #[arg(long, conflicts_with_all = ["bytes", "keys", "rate"])]
+    remove: bool,
+    /// Print the limits as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Limits {
+    quotas: Vec<Quota>,
+    rates: Vec<Rate>,
+    auth_enabled: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Quota {
+    prefix: String,
+    bytes: u64,
+    keys: u64,
+    used_bytes: u64,
+    used_keys: u64,
+}
+
+#[derive(Deserialize)]
+struct Rate {
+    user: String,
+    rate: u32,
+}
+
+/// The units are powers of 1,024.
+fn parse_size(text: &str) -> Result<u64, &'static str> {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let shift = [("", 0), ("K", 10), ("M", 20), ("G", 30)]
+        .into_iter()
+        .find(|(name, _)| *name == unit.trim_end_matches("iB"));
+    let bytes = shift.and_then(|(_, shift)| number.parse::<u64>().ok()?.checked_mul(1 << shift));
+    bytes.filter(|bytes| *bytes > 0).ok_or("it must be a size such as 500000, 64K, 100M or 2G")
+}
+
+/// Describes the command line.
+#[must_use]
+pub fn command() -> clap::Command {
+    <Args as clap::CommandFactory>::command()
+}
+
+/// Runs `quorate limit` with these arguments. Blocks until it ends.
+pub fn run(args: &[String]) -> ExitCode {
+    run_command(args, |args: Args, runtime: &Runtime| runtime.block_on(limit(args)))
+}
+
+async fn limit(args: Args) -> Result<(), Failure> {
+    let (bytes, keys, rate) = (args.bytes.unwrap_or(0), args.keys.unwrap_or(0), args.rate.unwrap_or(0));
+    let (method, query) = match (args.prefix, args.user) {
+        (Some(prefix), _) => {
+            (Method::PUT, format!("{}&bytes={bytes}&keys={keys}", form([("prefix", prefix)])))
+        }
+        (_, Some(user)) => (Method::PUT, format!("{}&rate={rate}", form([("user", user)]))),
+        (None, None) => (Method::GET, String::new()),
+    };
+    let json = Remote::new(&args.connection, "/v2/limits")?.call(method, &query, Bytes::new()).await?;
+    let (limits, mut out) = (serde_json::from_slice::<Limits>(&json)?, std::io::stdout().lock());
+    if !limits.auth_enabled && !limits.rates.is_empty() {
+        eprintln!(
+            "warning: rates have no effect while authentication is disabled, because requests have no user"
+        );
+    }
+    if args.json {
+        return Ok(out.write_all(&json)?);
+    }
+    let of = |limit: u64| if limit == 0 { String::new() } else { format!(" of {limit}") };
+    for Quota { prefix, bytes, keys, used_bytes, used_keys } in &limits.quotas {
+        writeln!(
+            out,
+            "prefix {}: {used_bytes}{} bytes, {used_keys}{} keys",
+            printable(prefix),
+            of(*bytes),
+            of(*keys)
+        )?;
+    }
+    for Rate { user, rate } in &limits.rates {
+        writeln!(out, "user {}: {rate} requests per second on each member", printable(user))?;
+    }
+    if limits.quotas.is_empty() && limits.rates.is_empty() {
+        writeln!(out, "there are no limits")?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+#[test]
+fn a_limit_needs_its_tenant() {
+    let bytes = |line: &str| Args::try_parse_from(line.split(' ')).ok().map(|args| args.bytes);
+    for (line, expected) in [
+        ("limit", Some(None)),
+        ("limit --prefix /a --bytes 3K --keys 2", Some(Some(3072))),
+        ("limit --prefix /a --bytes 2GiB", Some(Some(2 << 30))),
+        ("limit --user u --remove", Some(None)),
+        ("limit --prefix /a", None),
+        ("limit --prefix /a --bytes 0", None),
+        ("limit --prefix /a --bytes 1MB", None),
+        ("limit --prefix /a --bytes 99999999999G", None),
+        ("limit --prefix /a --rate 5", None),
+        ("limit --prefix /a --user u --remove", None),
+        ("limit --keys 5", None),
+    ] {
+        assert_eq!(bytes(line), expected, "{line}");
+    }
+}

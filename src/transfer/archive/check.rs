@@ -1,0 +1,80 @@
+//! `quorate check DIR`: verifies every file of an archive, and finds the points that it has.
+
+use super::run::{Run, base_path};
+use crate::proto::archive::{Base, Confirmation};
+use crate::transfer::backup::{BackupError, BackupReader, summarize};
+use crate::transfer::point::show_time;
+use crate::transfer::progress::Progress;
+use prost::Message as _;
+use std::path::Path;
+
+/// What an archive has.
+#[derive(Debug, Default)]
+pub struct Report {
+    /// One line for each run.
+    pub lines: Vec<String>,
+    /// Damage and gaps.
+    pub problems: Vec<String>,
+}
+
+/// Verifies an archive. It may be written meanwhile.
+///
+/// # Errors
+/// The directory cannot be read.
+pub fn check(archive: &Path) -> Result<Report, BackupError> {
+    let (mut report, mut previous_end) = (Report::default(), None);
+    for run in Run::all(archive)? {
+        let (name, known) = (run.dir.display(), report.problems.len());
+        report.problems.extend(run.lost_end.as_ref().map(ToString::to_string));
+        report.problems.extend(
+            run.end
+                .bases
+                .iter()
+                .filter_map(|base| check_base(&run, base).err())
+                .map(|error| error.to_string()),
+        );
+        let confirmed = check_log(&run, &mut report.problems);
+        let (Some(first), Some(newest)) = (run.end.bases.first(), run.end.bases.last()) else {
+            report.problems.push(format!("{name} has no base, so nothing can be restored from it"));
+            continue;
+        };
+        let state = if report.problems.len() > known { ", with damage" } else { "" };
+        let point = |(ms, revision)| format!("{} (revision {revision})", show_time(ms));
+        let from = point((first.wall_ms, first.revision));
+        let to = point((confirmed.wall_ms, confirmed.revision).max((newest.wall_ms, newest.revision)));
+        report.lines.push(format!("{name}: cluster {:x} from {from} to {to}{state}", run.end.cluster_id));
+        if let Some(before) = previous_end.replace(to) {
+            report
+                .problems
+                .push(format!("there is a gap: the points between {before} and {from} are missing"));
+        }
+    }
+    Ok(report)
+}
+
+fn check_base(run: &Run, base: &Base) -> Result<(), BackupError> {
+    let path = base_path(&run.dir, base.wall_ms);
+    let head = summarize(&path, BackupReader::open(&path)?)?.head;
+    if Base::of(&head) != *base || head.cluster_id != run.end.cluster_id {
+        return Err(BackupError::damaged(&path, "it is another backup than the archive has saved"));
+    }
+    if run.segment_after(base).is_none() {
+        return Err(BackupError::damaged(&run.dir, format!("the log after entry {} is missing", base.index)));
+    }
+    Ok(())
+}
+
+/// Returns the last confirmation. The numbers of the frames show that none is missing between the others.
+fn check_log(run: &Run, problems: &mut Vec<String>) -> Confirmation {
+    let (mut confirmed, mut progress) = (Confirmation::default(), Progress::new("verifying the log"));
+    for chunk in run.chunks(0) {
+        match chunk {
+            Ok(chunk) => {
+                progress.add(chunk.encoded_len());
+                confirmed = chunk.confirmation.unwrap_or(confirmed);
+            }
+            Err(damage) => problems.push(damage.to_string()),
+        }
+    }
+    confirmed
+}

@@ -1,0 +1,73 @@
+//! `quorate archive`: keeps a continuous backup in a directory.
+
+use super::follow::Follower;
+use super::metrics::Lag;
+use super::writer::Writer;
+use crate::text::parse_long_duration;
+use crate::transfer::remote::{Failure, Remote, run_command};
+use crate::v2_client::ConnectionArgs;
+use clap::Parser;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpListener;
+use tokio::runtime::Runtime;
+use tokio::signal::unix::{SignalKind, signal};
+
+/// The arguments after `quorate archive`.
+#[derive(Debug, Parser)]
+#[command(
+    name = "quorate archive",
+    max_term_width = 80,
+    disable_version_flag = true,
+    about = "Follow a cluster, and keep a backup from which each past moment can be restored. Name all members \
+             in --endpoints. With authentication, the user needs the role root.",
+    after_help = "`quorate check DIR` verifies the archive, and shows how far it reaches. `quorate restore DIR --until \
+                  POINT` creates a new cluster from it, and `quorate undo --from DIR` brings single keys back.\n\n\
+                  Exit status: 0 after a signal, 1 the disk has failed or the members refuse, 2 wrong arguments."
+)]
+struct Args {
+    /// The directory. An archive in it is continued
+    dir: PathBuf,
+    /// How long each point stays in the archive, such as 12h or 30d
+    #[arg(long, value_name = "TIME", default_value = "7d", env = "QUORATE_ARCHIVE_KEEP", value_parser = parse_keep)]
+    keep: Duration,
+    /// Serve /metrics at this address
+    #[arg(long, value_name = "HOST:PORT", env = "QUORATE_ARCHIVE_LISTEN_METRICS")]
+    listen_metrics: Option<String>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+fn parse_keep(text: &str) -> Result<Duration, &'static str> {
+    parse_long_duration(text).filter(|keep| !keep.is_zero()).ok_or("it must be a time such as 12h or 30d")
+}
+
+/// Describes the command line.
+#[must_use]
+pub fn command() -> clap::Command {
+    <Args as clap::CommandFactory>::command()
+}
+
+/// Runs `quorate archive` with these arguments. Blocks until it ends.
+pub fn run(args: &[String]) -> ExitCode {
+    run_command(args, |args: Args, runtime: &Runtime| runtime.block_on(follow(args)))
+}
+
+async fn follow(args: Args) -> Result<(), Failure> {
+    let (remote, lag) = (Remote::new(&args.connection, "/v2/archive")?, Arc::new(Lag::new()));
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    let writer = Writer::open(&args.dir, u64::try_from(args.keep.as_millis()).unwrap_or(u64::MAX))?;
+    if let Some(address) = args.listen_metrics.filter(|address| !address.is_empty()) {
+        let listener = TcpListener::bind(&address)
+            .await
+            .map_err(|error| format!("cannot listen on {address}: {error}"))?;
+        tokio::spawn(Arc::clone(&lag).serve(listener));
+    }
+    tokio::select! {
+        failure = Follower::new(writer, remote, lag).run() => Err(failure),
+        _ = terminate.recv() => Ok(()),
+        _ = interrupt.recv() => Ok(()),
+    }
+}

@@ -1,0 +1,199 @@
+//! Asks the members for new entries and bases, and passes them to the writer.
+
+use super::metrics::Lag;
+use super::writer::Writer;
+use crate::proto::archive::{Base, Chunk};
+use crate::text::printable;
+use crate::transfer::backup::{BackupError, BackupFile, PART_BYTES, Pace};
+use crate::transfer::point::{now_ms, show_time};
+use crate::transfer::remote::{Failure, IDLE_TIMEOUT, Remote, Unserved};
+use bytes::Bytes;
+use prost::Message as _;
+use reqwest::{Method, StatusCode};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
+
+/// The time between two requests while the archive is up to date.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// The time between a failure and the request to the next member.
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// How long a member may take at first. The time doubles when all members have failed.
+const WAIT_MIN: Duration = Duration::from_secs(2);
+
+/// The time between a failed base and the next attempt.
+const BASE_PAUSE: Duration = Duration::from_secs(5);
+
+/// A member that sends less than this and still does not confirm has a slow disk, in bytes.
+const SMALL_CHUNK_BYTES: usize = 1 << 20;
+
+/// A base that another thread saves, so that the log does not wait for it.
+struct BaseJob {
+    run_number: u64,
+    file: PathBuf,
+    thread: JoinHandle<Result<Base, String>>,
+}
+
+pub(super) struct Follower {
+    writer: Writer,
+    remote: Remote,
+    lag: Arc<Lag>,
+    /// The failures since the last chunk, and how many of them say that the log is gone.
+    failures: (usize, usize),
+    wait: Duration,
+    /// A failure that lasts is logged once a minute.
+    logged: Option<Instant>,
+    base: Option<BaseJob>,
+    next_base: Instant,
+}
+
+fn log(text: &str) {
+    eprintln!("{} {}", show_time(now_ms()), printable(text));
+}
+
+impl Follower {
+    pub(super) fn new(writer: Writer, remote: Remote, lag: Arc<Lag>) -> Self {
+        Self {
+            writer,
+            remote,
+            lag,
+            failures: (0, 0),
+            wait: WAIT_MIN,
+            logged: None,
+            base: None,
+            next_base: Instant::now(),
+        }
+    }
+
+    /// Runs until the disk fails, or until all members refuse for a reason that the operator must remove.
+    pub(super) async fn run(mut self) -> Failure {
+        loop {
+            match self.step().await {
+                Ok(pause) => tokio::time::sleep(pause).await,
+                Err(failure) => return failure,
+            }
+        }
+    }
+
+    /// Returns the pause before the next step.
+    async fn step(&mut self) -> Result<Duration, Failure> {
+        self.finish_base()?;
+        self.writer.expire(now_ms())?;
+        let asked = Instant::now();
+        let chunk = match self.fetch().await {
+            Ok(bytes) => Chunk::decode(bytes)?,
+            Err(error) => return self.on_failure(error).map(|()| PAUSE),
+        };
+        if chunk.after.is_none() || self.writer.position().is_some_and(|own| chunk.after != Some(own)) {
+            return Err("a member has sent other entries than the next ones".into());
+        }
+        self.writer.append(&chunk)?;
+        self.failures = (0, 0);
+        self.wait = (2 * asked.elapsed()).clamp(WAIT_MIN, IDLE_TIMEOUT);
+        if self.logged.take().is_some() {
+            log("the archive follows the cluster again");
+        }
+        self.begin_base()?;
+        if chunk.confirmation.is_some() {
+            if self.writer.has_base() {
+                self.lag.on_confirmed(asked);
+            }
+            return Ok(INTERVAL.saturating_sub(asked.elapsed()));
+        }
+        if chunk.encoded_len() >= SMALL_CHUNK_BYTES {
+            return Ok(Duration::ZERO);
+        }
+        self.remote.next_member();
+        Ok(PAUSE)
+    }
+
+    fn cluster_query(&self) -> String {
+        if self.writer.cluster_id == 0 {
+            String::new()
+        } else {
+            format!("cluster={}", self.writer.cluster_id)
+        }
+    }
+
+    async fn fetch(&self) -> Result<Bytes, Unserved> {
+        let after = self.writer.position().map(|after| format!("&index={}&term={}", after.index, after.term));
+        let query = self.cluster_query() + &after.unwrap_or_default();
+        self.remote.body(self.remote.send(Method::GET, &query, Bytes::new(), self.wait).await?).await
+    }
+
+    /// Decides after each round through all members. One that is down may still have the entries, but
+    /// waiting for it would leave the newest writes without a backup.
+    fn on_failure(&mut self, error: Unserved) -> Result<(), Failure> {
+        let is_gone = error.status == Some(StatusCode::GONE);
+        let (failed, gone) = (self.failures.0 + 1, self.failures.1 + usize::from(is_gone));
+        self.failures = (failed, gone);
+        self.remote.next_member();
+        let members = self.remote.members();
+        if failed >= 2 * members && gone > 0 {
+            log(
+                "GAP: no member has the next entries any more. A new run begins; the points between the runs are lost",
+            );
+            self.writer.end_run();
+            self.lag.on_gap();
+            self.failures = (0, 0);
+        } else if failed >= members && !is_gone {
+            if error.is_final() && gone == 0 {
+                return Err(error.into());
+            }
+            if failed % members == 0 {
+                self.wait = (2 * self.wait).min(IDLE_TIMEOUT);
+            }
+            if self.logged.is_none_or(|logged| logged.elapsed() >= Duration::from_secs(60)) {
+                log(&format!("no member sends its log: {error}"));
+                self.logged = Some(Instant::now());
+            }
+        }
+        Ok(())
+    }
+
+    fn begin_base(&mut self) -> Result<(), Failure> {
+        if self.base.is_some() || Instant::now() < self.next_base || !self.writer.needs_base(now_ms()) {
+            return Ok(());
+        }
+        let (file, query) = (self.writer.begin_base(), self.cluster_query() + "&base=true");
+        let (remote, path, runtime) = (self.remote.clone(), file.clone(), Handle::current());
+        let save =
+            move || runtime.block_on(save_base(&remote, &query, &path)).map_err(|error| error.to_string());
+        let thread = std::thread::Builder::new().name("base".into()).spawn(save)?;
+        self.base = Some(BaseJob { run_number: self.writer.run_number, file, thread });
+        Ok(())
+    }
+
+    fn finish_base(&mut self) -> Result<(), BackupError> {
+        let Some(BaseJob { run_number, file, thread }) = self.base.take_if(|job| job.thread.is_finished())
+        else {
+            return Ok(());
+        };
+        match thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+            Ok(base) => {
+                self.writer.add_base(&file, run_number, base)?;
+                log(&format!("saved a base at revision {}", base.revision));
+            }
+            Err(reason) => {
+                log(&format!("could not save a base: {reason}"));
+                self.lag.on_failed_base();
+                self.remote.next_member();
+                self.next_base = Instant::now() + BASE_PAUSE;
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn save_base(remote: &Remote, query: &str, path: &Path) -> Result<Base, Failure> {
+    let (mut file, mut pace) = (BackupFile::create(path)?, Pace::default());
+    let mut response = remote.send(Method::GET, query, Bytes::new(), IDLE_TIMEOUT).await?;
+    while let Some(piece) = remote.piece(&mut response).await? {
+        piece.chunks(PART_BYTES).try_for_each(|part| pace.run(|| file.write(part)))?;
+    }
+    Ok(Base::of(&file.finish()?.head))
+}

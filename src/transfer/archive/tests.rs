@@ -1,0 +1,249 @@
+use super::run::{Run, run_path};
+use super::writer::Writer;
+use super::{check, state_at};
+use crate::proto::archive::{Base, Chunk, Confirmation, LogEntry, Position};
+use crate::proto::command::request::Body;
+use crate::proto::command::{self, Batch, Operation, Request, Write};
+use crate::replica::{MemberInfo, State};
+use crate::store::{HistoryLimits, Key};
+use crate::transfer::Point;
+use crate::transfer::backup::{BackupFile, BackupStream};
+use prost::Message as _;
+use std::fs;
+use std::path::{Path, PathBuf};
+use tempfile::TempDir;
+
+const KEEP_MS: u64 = 100_000;
+
+/// A cluster that writes the number of each second to `/second`, in the middle of that second.
+struct Source {
+    state: State,
+    second: u64,
+    dir: TempDir,
+    writer: Option<Writer>,
+}
+
+impl Source {
+    fn new() -> Self {
+        let limits = HistoryLimits { events: 0, bytes: 0, v3_bytes: 0 };
+        let mut state = State::founding(7, [(1, MemberInfo::default())].into(), limits);
+        state.store.start_v3();
+        let mut source = Self { state, second: 0, dir: TempDir::new().unwrap(), writer: None };
+        source.restart();
+        source.follow(1);
+        source.save_base();
+        source
+    }
+
+    fn path(&self) -> &Path {
+        self.dir.path()
+    }
+
+    fn writer(&mut self) -> &mut Writer {
+        self.writer.as_mut().unwrap()
+    }
+
+    fn restart(&mut self) {
+        self.writer = None;
+        self.writer = Some(Writer::open(self.path(), KEEP_MS).unwrap());
+    }
+
+    fn next_chunk(&mut self) -> Chunk {
+        let (wall_ms, before) = (self.second * 1000 + 500, self.state.applied);
+        let (key, value) = ("/second".into(), self.second.to_string().into());
+        let write =
+            Write { operation: Operation::Set.into(), key, value, embedded: true, ..Write::default() };
+        let requests = vec![Request { number: self.second, body: Some(Body::Write(write)) }];
+        let batches = vec![Batch { session: 1, requests, ..Batch::default() }];
+        let data =
+            command::Entry { wall_ms, time_ms: wall_ms, batches, ..Default::default() }.encode_to_vec();
+        let entry = raft::eraftpb::Entry {
+            index: before.index + 1,
+            term: 1,
+            data: data.into(),
+            ..Default::default()
+        };
+        self.state.replay(std::slice::from_ref(&entry)).unwrap();
+        self.second += 1;
+        let (store, now) = (&self.state.store, self.second * 1000);
+        let (revision, store_index, store_bytes) = (store.revision(), store.index(), store.byte_count());
+        Chunk {
+            cluster_id: 7,
+            after: Some(Position { index: before.index, term: before.term }),
+            entries: vec![LogEntry { term: 1, changes_members: false, data: entry.data }],
+            confirmation: Some(Confirmation {
+                wall_ms: now,
+                cluster_ms: now,
+                revision,
+                store_index,
+                store_bytes,
+            }),
+        }
+    }
+
+    fn follow(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            let chunk = self.next_chunk();
+            self.writer().append(&chunk).unwrap();
+        }
+    }
+
+    fn save_base(&mut self) {
+        let (head, path) = (self.state.base_head(self.second * 1000), self.writer().begin_base());
+        let mut stream = BackupStream::with_head(head.clone(), self.state.store.clone());
+        let mut file = BackupFile::create(&path).unwrap();
+        while let Some(chunk) = stream.next_chunk() {
+            file.write(&chunk).unwrap();
+        }
+        file.finish().unwrap();
+        let run = self.writer().run_number;
+        self.writer().add_base(&path, run, Base::of(&head)).unwrap();
+    }
+
+    fn second_at(&self, point: Point) -> Result<u64, String> {
+        let state = state_at(self.path(), point).map_err(|error| error.to_string())?;
+        if let Point::Time(ms) = point {
+            assert!(state.time.0 == ms || ms % 1000 == 0, "{:?} at {ms}", state.time);
+        }
+        let value = state.store.get(&Key::parse(b"/second")).unwrap().to_value();
+        Ok(str::from_utf8(&value).unwrap().parse().unwrap())
+    }
+
+    fn problems(&self) -> Vec<String> {
+        check(self.path()).map_or_else(|error| vec![error.to_string()], |report| report.problems)
+    }
+
+    fn files(&self) -> Vec<PathBuf> {
+        run_path(self.path(), 1).read_dir().unwrap().map(|entry| entry.unwrap().path()).collect()
+    }
+}
+
+#[test]
+fn each_point_is_restored_from_any_base() {
+    let mut source = Source::new();
+    source.follow(3);
+    source.save_base();
+    source.restart();
+    source.follow(2);
+    for second in 1..6 {
+        assert_eq!(source.second_at(Point::Time(second * 1000 + 499)), Ok(second - 1));
+        assert_eq!(source.second_at(Point::Time(second * 1000 + 500)), Ok(second));
+        assert_eq!(source.second_at(Point::Revision(second.cast_signed() + 2)), Ok(second));
+    }
+    assert_eq!(source.second_at(Point::Revision(2)), Ok(0));
+    for (point, error) in [
+        (Point::Time(999), "begins later"),
+        (Point::Revision(1), "begins later"),
+        (Point::Time(6001), "after 1970-01-01T00:00:06Z (revision 7)"),
+        (Point::Revision(8), "(revision 7)"),
+    ] {
+        assert!(source.second_at(point).unwrap_err().contains(error), "{point:?}");
+    }
+    assert_eq!(source.problems(), [""; 0]);
+}
+
+#[test]
+fn each_damage_is_reported_and_never_gives_a_wrong_state() {
+    let mut source = Source::new();
+    source.follow(1);
+    source.save_base();
+    source.follow(2);
+    for path in source.files() {
+        let whole = fs::read(&path).unwrap();
+        let is_gzip = path.extension().is_some();
+        let changed =
+            (0..whole.len()).map(|at| [&whole[..at], &[whole[at] ^ 0x41], &whole[at + 1..]].concat());
+        // The time and the system in the head of a gzip file mean nothing.
+        let changed = changed
+            .enumerate()
+            .filter(|(at, _)| !(is_gzip && (3..10).contains(at)))
+            .map(|(_, bytes)| Some(bytes));
+        for damaged in
+            changed.chain((0..whole.len()).map(|length| Some(whole[..length].to_vec()))).chain([None])
+        {
+            damaged.as_ref().map_or_else(|| fs::remove_file(&path), |bytes| fs::write(&path, bytes)).unwrap();
+            assert!(!source.problems().is_empty(), "{} as {damaged:?}", path.display());
+            for second in [1, 3] {
+                let found = source.second_at(Point::Time(second * 1000 + 600));
+                assert!(found.clone().is_ok_and(|found| found == second) || found.is_err(), "{found:?}");
+            }
+        }
+        fs::write(&path, whole).unwrap();
+    }
+}
+
+#[test]
+fn an_unfinished_write_is_no_damage() {
+    let mut source = Source::new();
+    source.follow(1);
+    let run = Run::open(run_path(source.path(), 1)).unwrap();
+    let last = run.segments.last().unwrap().path(&run.dir);
+    fs::write(&last, [fs::read(&last).unwrap(), vec![9; 7]].concat()).unwrap();
+    fs::write(run.dir.join("log-000000000002-000000000009"), "quor").unwrap();
+    assert_eq!(source.problems(), [""; 0]);
+    source.restart();
+    assert!(!source.writer().needs_base(2000));
+    source.follow(1);
+    assert_eq!((source.problems().len(), source.second_at(Point::Time(2600))), (0, Ok(2)));
+}
+
+#[test]
+fn a_damaged_log_gets_a_new_base_at_the_next_start() {
+    let mut source = Source::new();
+    source.follow(2);
+    let run = Run::open(run_path(source.path(), 1)).unwrap();
+    fs::write(run.segments.last().unwrap().path(&run.dir), "").unwrap();
+    source.restart();
+    source.follow(1);
+    assert!(source.writer().needs_base(4000));
+    source.save_base();
+    source.follow(1);
+    assert_eq!(source.second_at(Point::Time(4600)), Ok(4));
+}
+
+#[test]
+fn a_gap_is_reported_until_the_run_before_it_expires() {
+    let mut source = Source::new();
+    source.follow(1);
+    source.next_chunk();
+    source.writer().end_run();
+    source.follow(1);
+    source.save_base();
+    source.follow(1);
+    assert!(
+        matches!(&source.problems()[..], [gap] if gap.contains("00:00:02Z (revision 3) and 1970-01-01T00:00:04Z"))
+    );
+    assert!(source.second_at(Point::Time(3000)).unwrap_err().contains("gap"));
+    for (now, problems) in [(KEEP_MS + 3999, 1), (KEEP_MS + 4000, 0)] {
+        source.writer().expire(now).unwrap();
+        assert_eq!(
+            (source.problems().len(), source.second_at(Point::Time(1600)).is_ok()),
+            (problems, problems == 1)
+        );
+        assert_eq!(source.second_at(Point::Time(4600)), Ok(4));
+    }
+}
+
+#[test]
+fn points_stay_for_the_time_to_keep() {
+    let mut source = Source::new();
+    for _ in 0..3 {
+        source.follow(2);
+        source.save_base();
+    }
+    source.follow(1);
+    assert!(
+        !source.writer().needs_base(6999 + KEEP_MS / 4) && source.writer().needs_base(7000 + KEEP_MS / 4)
+    );
+    let before = source.files().len();
+    source.writer().expire(KEEP_MS + 6000).unwrap();
+    assert_eq!(source.files().len(), before - 5, "two bases and three segments");
+    assert_eq!([4999, 5000, 7600].map(|ms| source.second_at(Point::Time(ms)).ok()), [None, Some(4), Some(7)]);
+    assert_eq!(source.problems(), [""; 0]);
+}
+
+#[test]
+fn an_archive_has_one_writer() {
+    let source = Source::new();
+    assert!(Writer::open(source.path(), KEEP_MS).unwrap_err().to_string().contains("another"));
+}

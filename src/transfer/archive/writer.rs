@@ -1,0 +1,237 @@
+//! Adds chunks and bases to an archive, and removes old ones. A crash at any point leaves a valid archive.
+
+use super::run::{END, MAGIC, Run, Segment, base_path, list, run_numbers, run_path};
+use crate::proto::archive::{Base, Chunk, End, Position};
+use crate::storage::{TMP_SUFFIX, sync_parent, with_suffix, write_atomically};
+use crate::transfer::backup::BackupError;
+use crate::transfer::frames;
+use crate::transfer::report::warn;
+use prost::Message as _;
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::io::Write as _;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+
+/// A segment is complete at this size, in bytes. Damage in it hides the frames up to its end.
+const SEGMENT_BYTES: u64 = 64 << 20;
+
+/// The log after a base may have the size of that base or this size, in bytes, whichever is more.
+const LOG_BYTES_MIN: u64 = 64 << 20;
+
+/// Number of bases, at least, within the time that an archive keeps.
+const BASES_KEPT: u64 = 4;
+
+/// The only writer of an archive.
+#[derive(Debug)]
+pub(super) struct Writer {
+    archive: PathBuf,
+    /// How long a point stays, in milliseconds.
+    keep_ms: u64,
+    _lock: File,
+    /// 0 before the first run.
+    pub(super) run_number: u64,
+    /// 0 before the first run.
+    pub(super) cluster_id: u64,
+    /// `None` if the next chunk begins a run.
+    run: Option<Run>,
+    /// The open segment and its size.
+    segment: Option<(File, u64)>,
+    /// Size of the entries after the newest base; `u64::MAX` if they are damaged.
+    log_bytes: u64,
+}
+
+fn create_dir(path: &Path) -> Result<(), BackupError> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(|error| BackupError::io(path, error))
+}
+
+fn create_file(path: &Path) -> Result<File, BackupError> {
+    let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
+    file.map_err(|error| BackupError::io(path, error))
+}
+
+fn remove_file(path: &Path) -> Result<(), BackupError> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(BackupError::io(path, error)),
+        _ => Ok(()),
+    }
+}
+
+fn rename(from: &Path, to: &Path) -> Result<(), BackupError> {
+    fs::rename(from, to).map_err(|error| BackupError::io(from, error))?;
+    Ok(sync_parent(to)?)
+}
+
+fn save_end(dir: &Path, end: &End) -> Result<(), BackupError> {
+    Ok(write_atomically(&dir.join(END), &[MAGIC, &end.encode_to_vec()].concat())?)
+}
+
+impl Writer {
+    /// Continues the newest run, if there is one. Verifies its log after the newest base.
+    pub(super) fn open(archive: &Path, keep_ms: u64) -> Result<Self, BackupError> {
+        create_dir(archive)?;
+        let lock = create_file(&archive.join("lock"))?;
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::Error(error) => BackupError::io(archive, error),
+            TryLockError::WouldBlock => BackupError::State {
+                path: archive.to_owned(),
+                reason: "another `quorate archive` writes it".into(),
+            },
+        })?;
+        let run_number = run_numbers(archive)?.pop().unwrap_or(0);
+        let mut writer = Self {
+            archive: archive.to_owned(),
+            keep_ms,
+            _lock: lock,
+            run_number,
+            cluster_id: 0,
+            run: None,
+            segment: None,
+            log_bytes: 0,
+        };
+        if run_number > 0 {
+            writer.resume(Run::open(run_path(archive, run_number))?)?;
+        }
+        Ok(writer)
+    }
+
+    fn resume(&mut self, mut run: Run) -> Result<(), BackupError> {
+        self.cluster_id = run.end.cluster_id;
+        if let Some(damage) = &run.lost_end {
+            warn(&format!("{damage}. A new run begins"));
+            return Ok(());
+        }
+        for unfinished in run.segments.extract_if(.., |segment| segment.first_frame >= run.end.frames) {
+            remove_file(&unfinished.path(&run.dir))?;
+        }
+        for wall_ms in list(&run.dir, |name| name.strip_prefix("base-")?.strip_suffix(".gz")?.parse().ok())? {
+            if !run.end.bases.iter().any(|base| base.wall_ms == wall_ms) {
+                remove_file(&base_path(&run.dir, wall_ms))?;
+            }
+        }
+        let first = run.end.bases.last().and_then(|base| run.segment_after(base));
+        let sizes = run
+            .chunks(first.unwrap_or(usize::MAX))
+            .map(|chunk| chunk.map(|chunk| chunk.encoded_len() as u64));
+        self.log_bytes = match sizes.sum() {
+            Ok(bytes) if first.is_some() => bytes,
+            Ok(_) => u64::MAX,
+            Err(damage) => {
+                warn(&format!("{damage}. A new base follows, so that later points do not depend on it"));
+                u64::MAX
+            }
+        };
+        self.run = Some(run);
+        Ok(())
+    }
+
+    /// The position after which the next chunk must begin; `None` if it begins a run.
+    pub(super) fn position(&self) -> Option<Position> {
+        self.run.as_ref()?.end.position
+    }
+
+    pub(super) fn has_base(&self) -> bool {
+        self.run.as_ref().is_some_and(|run| !run.end.bases.is_empty())
+    }
+
+    /// The log cannot be continued.
+    pub(super) fn end_run(&mut self) {
+        (self.run, self.segment) = (None, None);
+    }
+
+    /// Returns when the chunk is durable. After an error, the writer must not be used.
+    pub(super) fn append(&mut self, chunk: &Chunk) -> Result<(), BackupError> {
+        let mut run = match self.run.take() {
+            Some(run) => run,
+            None => self.begin_run(chunk)?,
+        };
+        let mut bytes = frames::encode(run.end.frames, chunk);
+        let (mut file, size) =
+            if let Some(open) = self.segment.take().filter(|(_, size)| *size < SEGMENT_BYTES) {
+                open
+            } else {
+                let segment =
+                    Segment { first_frame: run.end.frames, after: chunk.after.unwrap_or_default().index };
+                let file = create_file(&segment.path(&run.dir))?;
+                sync_parent(&segment.path(&run.dir))?;
+                run.segments.push(segment);
+                bytes.splice(..0, MAGIC.iter().copied());
+                (file, 0)
+            };
+        file.write_all(&bytes)
+            .and_then(|()| file.sync_data())
+            .map_err(|error| BackupError::io(&run.dir, error))?;
+        (run.end.frames, run.end.position) = (run.end.frames + 1, Some(chunk.last()));
+        save_end(&run.dir, &run.end)?;
+        self.log_bytes = self.log_bytes.saturating_add(bytes.len() as u64);
+        (self.run, self.segment) = (Some(run), Some((file, size + bytes.len() as u64)));
+        Ok(())
+    }
+
+    /// The directory gets its name when it has an `end`.
+    fn begin_run(&mut self, first: &Chunk) -> Result<Run, BackupError> {
+        (self.run_number, self.cluster_id, self.log_bytes) = (self.run_number + 1, first.cluster_id, 0);
+        let dir = run_path(&self.archive, self.run_number);
+        let (tmp, end) = (
+            with_suffix(&dir, TMP_SUFFIX),
+            End { cluster_id: first.cluster_id, position: first.after, ..End::default() },
+        );
+        create_dir(&tmp)?;
+        save_end(&tmp, &end)?;
+        rename(&tmp, &dir)?;
+        Ok(Run { dir, end, segments: Vec::new(), lost_end: None })
+    }
+
+    /// Whether the log after the newest base is too long for a quick restore, or too old to expire in time.
+    pub(super) fn needs_base(&self, now_ms: u64) -> bool {
+        let Some(run) = &self.run else { return false };
+        let Some(newest) = run.end.bases.last() else { return true };
+        let Ok(file) = base_path(&run.dir, newest.wall_ms).metadata() else { return true };
+        self.log_bytes > file.len().max(LOG_BYTES_MIN)
+            || now_ms.saturating_sub(newest.wall_ms) >= self.keep_ms / BASES_KEPT
+    }
+
+    /// Returns where the next base must be written. The entries after it get a new segment, so that the
+    /// earlier ones can expire.
+    pub(super) fn begin_base(&mut self) -> PathBuf {
+        self.segment = None;
+        self.archive.join("next-base.gz")
+    }
+
+    /// Adds the base in `file` to the run that it was begun in, unless that has ended.
+    pub(super) fn add_base(&mut self, file: &Path, run_number: u64, base: Base) -> Result<(), BackupError> {
+        let Some(run) = self.run.as_mut().filter(|_| run_number == self.run_number) else {
+            return remove_file(file);
+        };
+        rename(file, &base_path(&run.dir, base.wall_ms))?;
+        run.end.bases.push(base);
+        let later = run.segment_after(&base).map_or(&[][..], |first| &run.segments[first..]);
+        self.log_bytes = later
+            .iter()
+            .filter_map(|segment| segment.path(&run.dir).metadata().ok())
+            .map(|file| file.len())
+            .sum();
+        save_end(&run.dir, &run.end)
+    }
+
+    /// Removes all that comes before the newest base that is older than the time to keep.
+    pub(super) fn expire(&mut self, now_ms: u64) -> Result<(), BackupError> {
+        let is_old = |base: &Base| now_ms.saturating_sub(base.wall_ms) >= self.keep_ms;
+        let Some(run) = &mut self.run else { return Ok(()) };
+        let Some(oldest_kept) = run.end.bases.iter().rposition(is_old) else { return Ok(()) };
+        let bases: Vec<Base> = run.end.bases.drain(..oldest_kept).collect();
+        if !bases.is_empty() {
+            save_end(&run.dir, &run.end)?;
+        }
+        bases.iter().try_for_each(|base| remove_file(&base_path(&run.dir, base.wall_ms)))?;
+        let needed = run.segment_after(&run.end.bases[0]).unwrap_or(0);
+        run.segments.drain(..needed).try_for_each(|segment| remove_file(&segment.path(&run.dir)))?;
+        for number in run_numbers(&self.archive)?.into_iter().filter(|number| *number < self.run_number) {
+            // Under another name, a half-removed run is no damage.
+            let expired = self.archive.join("expired");
+            let _ = fs::remove_dir_all(&expired);
+            rename(&run_path(&self.archive, number), &expired)?;
+            fs::remove_dir_all(&expired).map_err(|error| BackupError::io(&expired, error))?;
+        }
+        Ok(())
+    }
+}

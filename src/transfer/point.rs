@@ -1,0 +1,72 @@
+//! Points in the past of a cluster.
+
+/// The moment directly after a revision, or a time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Point {
+    /// The revision.
+    Revision(i64),
+    /// Milliseconds since 1970.
+    Time(u64),
+}
+
+#[cfg(feature = "server")]
+pub(super) use text::{now_ms, show_time};
+
+#[cfg(feature = "server")]
+mod text {
+    use super::Point;
+    use prost_types::Timestamp;
+    use std::str::FromStr;
+    use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+    /// Milliseconds since 1970.
+    pub(in crate::transfer) fn now_ms() -> u64 {
+        UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
+    }
+
+    /// Formats milliseconds since 1970 so that [`Point`] parses them.
+    pub(in crate::transfer) fn show_time(ms: u64) -> String {
+        let since = Duration::from_millis(ms);
+        Timestamp { seconds: since.as_secs().cast_signed(), nanos: since.subsec_nanos().cast_signed() }
+            .to_string()
+    }
+
+    impl FromStr for Point {
+        type Err = String;
+
+        /// A time needs its zone, because a wrong guess would silently choose another point.
+        fn from_str(text: &str) -> Result<Self, String> {
+            if let Ok(revision @ 1..) = text.parse() {
+                return Ok(Self::Revision(revision));
+            }
+            let has_zone =
+                text.get("2000-01-01T".len()..).is_some_and(|time| time.contains(['Z', 'z', '+', '-']));
+            let time = Some(text).filter(|text| has_zone && text.is_ascii()).and_then(|text| {
+                SystemTime::try_from(text.parse::<Timestamp>().ok()?).ok()?.duration_since(UNIX_EPOCH).ok()
+            });
+            time.map(|since| Self::Time(since.as_millis() as u64)).ok_or_else(|| {
+                format!(
+                    "{text:?} is neither a revision nor a time with its zone, such as 2030-05-01T14:30:00Z"
+                )
+            })
+        }
+    }
+
+    #[cfg(test)]
+    #[test]
+    fn points_are_revisions_or_times_with_a_zone() {
+        for (text, expected) in [
+            ("2030", Some(Point::Revision(2030))),
+            ("1970-01-01T00:00:01.5Z", Some(Point::Time(1500))),
+            ("1970-01-01 02:00:01+02:00", Some(Point::Time(1000))),
+            (&show_time(1_900_000_000_123), Some(Point::Time(1_900_000_000_123))),
+            ("2030-05-01T14:30:00", None),
+            ("2030-05-01", None),
+            ("1969-01-01T00:00:00Z", None),
+            ("0", None),
+            ("10m", None),
+        ] {
+            assert_eq!(text.parse().ok(), expected, "{text}");
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! What `quorate archive`, `quorate undo` and `quorate limit` share: their start, and their requests to
+//! one member after the other.
+
+use crate::text::{printable, root_cause};
+use crate::v2_client::{Client, ConnectionArgs};
+use bytes::{Bytes, BytesMut};
+use reqwest::{Method, Response, StatusCode};
+use std::error::Error;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+use tokio::runtime::Runtime;
+use tokio::time::timeout;
+
+/// Exit status for wrong arguments.
+const EXIT_USAGE: u8 = 2;
+
+/// How long a member may send nothing. A linearizable read fails earlier.
+pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Upper bound of a response that is kept in memory, in bytes.
+const BODY_BYTES_MAX: usize = 256 << 20;
+
+/// How long [`Remote::call`] repeats a request that no member serves.
+const PATIENCE: Duration = Duration::from_secs(15);
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Why a command failed.
+pub(crate) type Failure = Box<dyn Error>;
+
+/// Parses the arguments of a command, runs it, and prints its error.
+pub(crate) fn run_command<A: clap::Parser>(
+    args: &[String],
+    execute: fn(A, &Runtime) -> Result<(), Failure>,
+) -> ExitCode {
+    let name = A::command().get_name().to_owned();
+    let args = match A::try_parse_from(std::iter::once(&name).chain(args)) {
+        Ok(args) => args,
+        Err(message) => {
+            let _ = message.print();
+            return if message.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS };
+        }
+    };
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    match runtime.map_err(Failure::from).and_then(|runtime| execute(args, &runtime)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("{name}: {}", printable(&error.to_string()));
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// A member has not served a request.
+#[derive(Debug, thiserror::Error)]
+#[error("{endpoint}: {reason}")]
+pub(crate) struct Unserved {
+    endpoint: String,
+    /// `None` if it did not respond.
+    pub(super) status: Option<StatusCode>,
+    reason: String,
+}
+
+impl Unserved {
+    /// Whether every member would respond the same, also later.
+    pub(super) fn is_final(&self) -> bool {
+        self.status.is_some_and(|status| status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS)
+    }
+}
+
+/// The members of a cluster, and the one that gets the next request.
+#[derive(Clone)]
+pub(crate) struct Remote {
+    client: Client,
+    /// Not empty.
+    endpoints: Vec<String>,
+    path: &'static str,
+}
+
+impl Remote {
+    pub(crate) fn new(connection: &ConnectionArgs, path: &'static str) -> Result<Self, Failure> {
+        let client = connection.client()?;
+        Ok(Self { endpoints: client.endpoints(), client, path })
+    }
+
+    pub(super) fn members(&self) -> usize {
+        self.endpoints.len()
+    }
+
+    pub(super) fn next_member(&mut self) {
+        self.endpoints.rotate_left(1);
+    }
+
+    fn unserved(&self, status: Option<StatusCode>, reason: String) -> Unserved {
+        Unserved { endpoint: self.endpoints[0].clone(), status, reason }
+    }
+
+    /// Sends a request to the present member, and waits at most `wait` for the head of a success.
+    pub(super) async fn send(
+        &self,
+        method: Method,
+        query: &str,
+        body: Bytes,
+        wait: Duration,
+    ) -> Result<Response, Unserved> {
+        let request = self.client.raw_request(method, &self.endpoints[0], self.path, query);
+        let request =
+            request.map_err(|error| self.unserved(Some(StatusCode::BAD_REQUEST), error.to_string()))?;
+        let response = timeout(wait, request.body(body).send())
+            .await
+            .map_err(|_| self.unserved(None, "no answer".into()))?;
+        let response = response.map_err(|error| {
+            self.unserved(None, crate::tls::explain(&error).unwrap_or_else(|| root_cause(&error)))
+        })?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response);
+        }
+        let body = self.body(response).await?;
+        let json = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default();
+        let reason = match json["message"].as_str() {
+            Some(message) => message.to_owned(),
+            None if status == StatusCode::NOT_FOUND => {
+                "it is an etcd, or an older version of quorate".to_owned()
+            }
+            None => format!("{status}: {}", String::from_utf8_lossy(&body[..body.len().min(200)]).trim()),
+        };
+        Err(self.unserved(Some(status), reason))
+    }
+
+    /// The next piece of a response; `None` at its end.
+    pub(super) async fn piece(&self, response: &mut Response) -> Result<Option<Bytes>, Unserved> {
+        let piece = timeout(IDLE_TIMEOUT, response.chunk()).await;
+        let piece = piece.map_err(|_| self.unserved(None, "it stopped sending".into()))?;
+        piece.map_err(|error| self.unserved(None, root_cause(&error)))
+    }
+
+    pub(super) async fn body(&self, mut response: Response) -> Result<Bytes, Unserved> {
+        let mut body = BytesMut::new();
+        while let Some(piece) = self.piece(&mut response).await? {
+            if body.len() > BODY_BYTES_MAX {
+                return Err(self.unserved(None, "its response is too large".into()));
+            }
+            body.extend_from_slice(&piece);
+        }
+        Ok(body.freeze())
+    }
+
+    /// Repeats a request until a member serves or refuses it. It must not matter if several serve it.
+    pub(crate) async fn call(&mut self, method: Method, query: &str, body: Bytes) -> Result<Bytes, Unserved> {
+        let (mut first_failure, mut attempts) = (None, 0);
+        loop {
+            let served = match self.send(method.clone(), query, body.clone(), IDLE_TIMEOUT).await {
+                Ok(response) => self.body(response).await,
+                Err(error) => Err(error),
+            };
+            attempts += 1;
+            let is_late = first_failure.get_or_insert_with(Instant::now).elapsed() >= PATIENCE;
+            match served {
+                Err(error) if !(error.is_final() || (is_late && attempts >= self.members())) => {}
+                served => return served,
+            }
+            self.next_member();
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}

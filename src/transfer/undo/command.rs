@@ -1,0 +1,270 @@
+//! `quorate undo`: shows the steps, asks, and makes them.
+
+use super::report::{Report, say, writes};
+use super::{plan, saved};
+use crate::proto::undo::{Outcome, Page, Results, Step, Steps};
+use crate::text::parse_long_duration;
+use crate::transfer::point::{Point, now_ms};
+use crate::transfer::progress::Progress;
+use crate::transfer::remote::{Failure, Remote, run_command};
+use crate::transfer::report::warn;
+use crate::v2_client::{ConnectionArgs, form};
+use bytes::Bytes;
+use clap::{ArgGroup, Parser};
+use prost::Message as _;
+use reqwest::Method;
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::{self, IsTerminal as _};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use tokio::runtime::Runtime;
+
+/// The arguments after `quorate undo`.
+#[derive(Debug, Parser)]
+#[command(
+    name = "quorate undo",
+    max_term_width = 80,
+    disable_version_flag = true,
+    about = "Bring the keys of a prefix back to an earlier state, while the cluster runs. Shows the changes first, and \
+             never overwrites what somebody has changed after that.",
+    override_usage = "\n  \
+                      quorate undo PREFIX --to POINT                 from the history\n  \
+                      quorate undo PREFIX --from FILE                from a backup or a snapshot\n  \
+                      quorate undo PREFIX --from DIR --to POINT      from an archive\n  \
+                      quorate undo --apply PLAN                      confirm or continue an undo",
+    after_help = "Exit status: 0 all that the preview has shown is done, or --plan has saved it; 1 anything else; 2 wrong \
+                  arguments.",
+    group(ArgGroup::new("source").required(true).multiple(true).args(["to", "from", "apply"]))
+)]
+struct Args {
+    /// The beginning of the keys, such as /app/
+    #[arg(required_unless_present = "apply")]
+    prefix: Option<OsString>,
+    /// A revision, a time such as 2030-05-01T14:30:00Z, or how long ago, such as 10m
+    #[arg(long, value_name = "POINT", value_parser = parse_point)]
+    to: Option<Point>,
+    /// Take the keys from a backup, a snapshot or an archive
+    #[arg(long, value_name = "PATH")]
+    from: Option<PathBuf>,
+    /// Only bring missing keys back. Keys that exist stay as they are
+    #[arg(long)]
+    only_deleted: bool,
+    /// Also write the keys whose lease or TTL has ended. They become permanent
+    #[arg(long)]
+    revive: bool,
+    /// Include the hidden keys of the v2 API. Needs the role root
+    #[arg(long)]
+    hidden: bool,
+    /// Do not ask
+    #[arg(long, short)]
+    yes: bool,
+    /// Save the changes in this new file. Without --yes, nothing is changed
+    #[arg(long, value_name = "FILE")]
+    plan: Option<PathBuf>,
+    /// Make the changes of a plan that are not made yet
+    #[arg(long, value_name = "PLAN", conflicts_with_all = ["prefix", "to", "from", "only_deleted", "revive", "hidden", "plan"])]
+    apply: Option<PathBuf>,
+    /// List all keys
+    #[arg(long, short)]
+    verbose: bool,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+fn parse_point(text: &str) -> Result<Point, String> {
+    match parse_long_duration(text).filter(|ago| !ago.is_zero()) {
+        Some(ago) => {
+            Ok(Point::Time(now_ms().saturating_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX))))
+        }
+        None => text.parse().map_err(|error| format!("{error}, nor a duration such as 10m")),
+    }
+}
+
+/// Describes the command line.
+#[must_use]
+pub fn command() -> clap::Command {
+    <Args as clap::CommandFactory>::command()
+}
+
+/// Runs `quorate undo` with these arguments. Blocks until it ends.
+pub fn run(args: &[String]) -> ExitCode {
+    run_command(args, |args: Args, runtime: &Runtime| runtime.block_on(undo(&args)))
+}
+
+async fn undo(args: &Args) -> Result<(), Failure> {
+    let remote = &mut Remote::new(&args.connection, "/v2/undo")?;
+    if let Some(path) = &args.apply {
+        return apply(remote, plan::load(path)?, path, args.verbose).await;
+    }
+    let prefix = Bytes::copy_from_slice(args.prefix.as_deref().unwrap_or_default().as_bytes());
+    if prefix.is_empty() {
+        return Err("the prefix is empty".into());
+    }
+    let (batches, failed) =
+        preview(remote, args, find_steps(remote.clone(), args, &prefix).await?, prefix).await?;
+    let incomplete =
+        || if failed == 0 { Ok(()) } else { Err(format!("{failed} keys cannot be written").into()) };
+    if batches.is_empty() {
+        say("Nothing to change.")?;
+        return incomplete();
+    }
+    // The history may be compacted at any time, so only the plan keeps the old values safe.
+    let own = std::env::temp_dir().join(format!("quorate-undo-{:08x}.plan", rand::random::<u32>()));
+    let path = args.plan.as_deref().unwrap_or(&own);
+    if args.plan.is_some() && !args.yes {
+        plan::save(path, &batches)?;
+        return Ok(say(&format!(
+            "Nothing was changed. To make these changes: quorate undo --apply {}",
+            path.display()
+        ))?);
+    }
+    if !args.yes && !confirm()? {
+        return Err("nothing was changed".into());
+    }
+    plan::save(path, &batches)?;
+    say(&format!("If this is interrupted, continue with: quorate undo --apply {}", path.display()))?;
+    apply(remote, batches, path, args.verbose).await?;
+    if args.plan.is_none() {
+        std::fs::remove_file(path)?;
+    }
+    incomplete()
+}
+
+fn confirm() -> Result<bool, Failure> {
+    if !io::stdin().is_terminal() {
+        return Err("nothing was changed: there is no terminal to ask, so use --yes or --plan".into());
+    }
+    say("Make these changes? Type yes or no.")?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(answer.trim().eq_ignore_ascii_case("yes"))
+}
+
+/// Returns all steps in one page.
+async fn find_steps(mut remote: Remote, args: &Args, prefix: &Bytes) -> Result<Page, Failure> {
+    let Some(path) = &args.from else {
+        let page = all_pages(&mut remote, prefix, args.to, args.hidden).await?;
+        say(&format!("Back to revision {}:", page.revision))?;
+        return Ok(page);
+    };
+    let records = saved::open(path, args.to)?;
+    let present = all_pages(&mut remote, prefix, None, args.hidden).await?;
+    let mut steps: BTreeMap<_, _> = present.steps.into_iter().map(|step| (step.key, None)).collect();
+    let mut hidden = 0;
+    for (key, (version, is_shown)) in saved::versions(records, prefix, present.cluster_id)? {
+        if is_shown || args.hidden {
+            steps.insert(key, Some(version));
+        } else {
+            hidden += 1;
+            // It may no longer be hidden, and must not look like a new key then.
+            steps.remove(&key);
+        }
+    }
+    say(&format!("Back to {}:", path.display()))?;
+    let steps = steps.into_iter().map(|(key, wanted)| Step { key, wanted, ..Step::default() }).collect();
+    Ok(Page { cluster_id: present.cluster_id, steps, hidden: hidden.max(present.hidden), ..Page::default() })
+}
+
+/// The keys that have changed since `point`, or else all present keys.
+async fn all_pages(
+    remote: &mut Remote,
+    prefix: &Bytes,
+    mut point: Option<Point>,
+    hidden: bool,
+) -> Result<Page, Failure> {
+    let (mut all, mut progress) = (Page::default(), Progress::new("reading the keys"));
+    loop {
+        let past = match point {
+            Some(Point::Revision(revision)) => format!("&revision={revision}"),
+            Some(Point::Time(ms)) => {
+                format!("&ago={}", now_ms().checked_sub(ms).ok_or("this time is in the future")?)
+            }
+            None => String::new(),
+        };
+        let query = format!("{}&hidden={hidden}{past}", form([("prefix", prefix), ("from", &all.next)]));
+        let bytes = remote.call(Method::GET, &query, Bytes::new()).await?;
+        progress.add(bytes.len());
+        let mut page = Page::decode(bytes)?;
+        all.steps.append(&mut page.steps);
+        let (hidden, may_lack_expiries) =
+            (all.hidden + page.hidden, all.may_lack_expiries || page.may_lack_expiries);
+        all = Page { steps: all.steps, hidden, may_lack_expiries, ..page };
+        if all.next.is_empty() {
+            return Ok(all);
+        }
+        point = point.map(|_| Point::Revision(all.revision));
+    }
+}
+
+async fn send(remote: &mut Remote, batch: &Steps, progress: &mut Progress) -> Result<Results, Failure> {
+    let results = Results::decode(remote.call(Method::POST, "", batch.encode_to_vec().into()).await?)?;
+    progress.add(batch.encoded_len());
+    if results.results.len() == batch.steps.len() {
+        Ok(results)
+    } else {
+        Err("a response lacks results".into())
+    }
+}
+
+/// Shows what the steps would do. Returns those that write, and the number of those that cannot.
+async fn preview(
+    remote: &mut Remote,
+    args: &Args,
+    found: Page,
+    prefix: Bytes,
+) -> Result<(Vec<Steps>, usize), Failure> {
+    let template = Steps { cluster_id: found.cluster_id, prefix, revives: args.revive, ..Steps::default() };
+    let (mut report, mut progress, mut planned) =
+        (Report::new(true, args.verbose), Progress::new("comparing the keys"), Vec::new());
+    for batch in plan::batches(&Steps { is_preview: true, ..template.clone() }, found.steps) {
+        let Results { revision, results, .. } = send(remote, &batch, &mut progress).await?;
+        for (step, result) in batch.steps.into_iter().zip(results) {
+            let was_never_seen = step.wanted.is_none() && result.mod_revision == 0;
+            if was_never_seen || (args.only_deleted && result.mod_revision != 0) {
+                continue;
+            }
+            report.add(&step, &result)?;
+            if writes(result.outcome()) {
+                planned.push(Step {
+                    seen_revision: revision,
+                    seen_mod_revision: result.mod_revision,
+                    ..step
+                });
+            }
+        }
+    }
+    report.summarize()?;
+    if found.hidden > 0 {
+        say(&format!("{} left out, because they are hidden (see --hidden)", found.hidden))?;
+    }
+    if found.may_lack_expiries {
+        warn(
+            "the history of the v2 API is too short to tell whether some of these keys have expired with their directory",
+        );
+    }
+    Ok((plan::batches(&template, planned), report.count(&[Outcome::Failed])))
+}
+
+async fn apply(remote: &mut Remote, batches: Vec<Steps>, plan: &Path, verbose: bool) -> Result<(), Failure> {
+    let (mut report, mut progress, mut has_warned) =
+        (Report::new(false, verbose), Progress::new("writing the keys"), false);
+    let again = format!("quorate undo --apply {}", plan.display());
+    for batch in batches {
+        let sent = send(remote, &batch, &mut progress).await;
+        let results =
+            sent.map_err(|error| format!("{error}. The undo is not complete; continue it with: {again}"))?;
+        if results.is_history_short && !std::mem::replace(&mut has_warned, true) {
+            warn(
+                "the history no longer reaches back to the preview. A key that was created and deleted again since then comes back too",
+            );
+        }
+        batch.steps.iter().zip(&results.results).try_for_each(|(step, result)| report.add(step, result))?;
+    }
+    report.summarize()?;
+    match report.count(&[Outcome::Conflict, Outcome::Ended, Outcome::Failed]) {
+        0 => Ok(()),
+        count => Err(format!("{count} keys were not written. The plan stays in {}", plan.display()).into()),
+    }
+}

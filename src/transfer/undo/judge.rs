@@ -1,0 +1,153 @@
+//! Decides what each step does to the present keys.
+
+use crate::proto::undo::{Outcome, Step, StepResult, Steps, Version};
+use crate::store::v3::{self, KeyRange, Op, Put, Relation, Target, Txn, tree_key};
+use crate::store::{ClusterTime, Command, Compare, Node, Store};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Maximum number of steps in a request.
+pub(crate) const BATCH_STEPS: usize = 1_000;
+
+/// Maximum size of the steps in a request, unless there is only one, in bytes.
+pub(crate) const BATCH_BYTES: usize = 512 << 10;
+
+/// A write that fails if its key has changed since it was judged.
+#[derive(Debug)]
+pub(crate) enum Write {
+    V2(Command),
+    V3(Txn),
+}
+
+/// The result of a step if its write succeeds.
+#[derive(Debug)]
+pub(crate) struct Verdict {
+    pub(crate) result: StepResult,
+    /// With its size in bytes.
+    pub(crate) write: Option<(Write, usize)>,
+}
+
+/// Returns a verdict for each step, and whether the history no longer reaches back to the preview.
+/// `bytes_max` limits a key with its value.
+pub(crate) fn judge(
+    store: &Store,
+    now: ClusterTime,
+    steps: &Steps,
+    bytes_max: usize,
+    may_use_lease: &dyn Fn(i64) -> bool,
+) -> (Vec<Verdict>, bool) {
+    let (changed, is_history_short) = changes_after_preview(store, steps);
+    let mut leases = BTreeMap::new();
+    let verdicts = steps.steps.iter().map(|step| {
+        let present = store.pair(&step.key);
+        let mod_revision = present.map_or(0, Node::mod_revision);
+        let has_changed =
+            !steps.is_preview && (mod_revision != step.seen_mod_revision || changed.contains(&step.key[..]));
+        let bytes = step.key.len() + step.wanted.as_ref().map_or(0, |wanted| wanted.value.len());
+        let decided = match (&step.wanted, present) {
+            (None, None) => Ok((Outcome::Equal, None)),
+            (Some(wanted), Some(present)) if is_equal(wanted, present, has_ended(store, now, wanted)) => {
+                Ok((Outcome::Equal, None))
+            }
+            _ if has_changed => Ok((Outcome::Conflict, None)),
+            (None, Some(_)) => {
+                let delete = Op::Delete(KeyRange::single(step.key.clone()));
+                Ok((Outcome::Deleted, Some(if_unchanged(step, mod_revision, delete))))
+            }
+            _ if bytes > bytes_max => Err("it is larger than -max-request-bytes"),
+            (Some(wanted), _) if !has_ended(store, now, wanted) => {
+                let outcome = if present.is_some() { Outcome::Reverted } else { Outcome::Restored };
+                if wanted.lease == 0
+                    || *leases.entry(wanted.lease).or_insert_with(|| may_use_lease(wanted.lease))
+                {
+                    put(store, step, wanted, present, now).map(|write| (outcome, Some(write)))
+                } else {
+                    Err("its lease has keys that this user may not write")
+                }
+            }
+            (Some(wanted), _) if steps.revives => {
+                let permanent = Version { lease: 0, deadline_plus_one: 0, ..wanted.clone() };
+                put(store, step, &permanent, present, now).map(|write| (Outcome::Revived, Some(write)))
+            }
+            (Some(_), _) => Ok((Outcome::Ended, None)),
+        };
+        let reason = decided.as_ref().err().map(ToString::to_string).unwrap_or_default();
+        let (outcome, write) = decided.unwrap_or((Outcome::Failed, None));
+        let result = StepResult { outcome: outcome.into(), mod_revision, reason };
+        Verdict { result, write: write.map(|write| (write, bytes)) }
+    });
+    (verdicts.collect(), is_history_short)
+}
+
+/// The keys that the history shows as changed. A missing key has no revision, so only the history can
+/// tell that it was created and deleted again.
+fn changes_after_preview<'a>(store: &Store, steps: &'a Steps) -> (BTreeSet<&'a [u8]>, bool) {
+    let missing = steps.steps.iter().filter(|step| step.seen_mod_revision == 0 && !steps.is_preview);
+    let seen: BTreeMap<&[u8], i64> = missing.map(|step| (&step.key[..], step.seen_revision)).collect();
+    let (Some(first), Some(last), Some(since)) =
+        (seen.keys().next(), seen.keys().next_back(), seen.values().min())
+    else {
+        return (BTreeSet::new(), false);
+    };
+    let keys = KeyRange::new(first.to_vec().into(), [last, &b"\0"[..]].concat().into());
+    let events =
+        store.revisions().iter_from(since.saturating_add(1)).flat_map(|later| later.all_events_in(&keys));
+    let changed = events.filter_map(|event| {
+        seen.get_key_value(event.node().key())
+            .filter(|(_, seen)| event.revision > **seen)
+            .map(|(key, _)| *key)
+    });
+    (changed.collect(), *since < store.revisions().earliest_undoable())
+}
+
+fn has_ended(store: &Store, now: ClusterTime, wanted: &Version) -> bool {
+    (wanted.lease != 0 && store.lease(wanted.lease).is_none())
+        || (1..=now.0.saturating_add(1)).contains(&wanted.deadline_plus_one)
+}
+
+/// An owner that has written the same value with a new lease or TTL keeps it.
+fn is_equal(wanted: &Version, present: &Node, has_ended: bool) -> bool {
+    let same_life = present.lease() == wanted.lease
+        && (present.is_leased() || present.expires() == (wanted.deadline_plus_one > 0));
+    present.value() == Some(&wanted.value[..]) && (has_ended || same_life)
+}
+
+fn if_unchanged(step: &Step, mod_revision: i64, op: Op) -> Write {
+    let keys = KeyRange::single(step.key.clone());
+    let compare = v3::Compare { keys, relation: Relation::Equal, target: Target::Mod(mod_revision) };
+    Write::V3(Txn { compare: vec![compare], ..Txn::of(op) })
+}
+
+/// Only the v2 API can write a TTL, and create a key that stays hidden.
+fn put(
+    store: &Store,
+    step: &Step,
+    wanted: &Version,
+    present: Option<&Node>,
+    now: ClusterTime,
+) -> Result<Write, &'static str> {
+    let value = wanted.value.clone();
+    let ttl = wanted
+        .deadline_plus_one
+        .checked_sub(1)
+        .filter(|_| wanted.lease == 0)
+        .map(|deadline| deadline.saturating_sub(now.0));
+    let must_hide = wanted.by_v2 && present.is_none() && step.key.windows(2).any(|pair| pair == b"/_");
+    match (tree_key(step.key.clone()).filter(|_| wanted.lease == 0), present) {
+        (Some(key), None) if wanted.by_v2 || ttl.is_some() => {
+            if store.contains(&key) {
+                return Err("a directory has its name now");
+            }
+            Ok(Write::V2(Command::Create { key, value, dir: false, ttl, refresh: false }))
+        }
+        (Some(key), Some(file)) if ttl.is_some() && !file.is_flat() => {
+            let compare = Compare { prev_index: file.modified(), ..Compare::default() };
+            Ok(Write::V2(Command::CompareAndSwap { key, compare, value, ttl, refresh: false }))
+        }
+        _ if ttl.is_some() => Err("it cannot get its TTL, because v2 does not see it now"),
+        _ if must_hide => Err("a hidden key cannot be created with a lease"),
+        _ => {
+            let put = Put { key: step.key.clone(), value, lease: wanted.lease, ..Put::default() };
+            Ok(if_unchanged(step, present.map_or(0, Node::mod_revision), Op::Put(put)))
+        }
+    }
+}

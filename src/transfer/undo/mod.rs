@@ -1,0 +1,29 @@
+//! Brings the keys of a prefix back to an earlier state, with ordinary writes.
+//!
+//! 1. The command gets the wanted version of each key that may have changed: from the history of a
+//!    member (`past`), or from a backup (`saved`).
+//! 2. For the preview, a member compares these steps with its keys (`judge`). The command notes in each
+//!    step what the member has seen, and saves the steps as a `plan`.
+//! 3. After the confirmation, the member judges each step again. It writes the key on the condition that
+//!    it is still as seen.
+//!
+//! A step finds its key equal if it was made before. So a request can be repeated, and an interrupted
+//! plan can be applied again. The member keeps nothing between two requests.
+
+#[cfg(feature = "server")]
+mod command;
+mod judge;
+mod past;
+#[cfg(feature = "server")]
+mod plan;
+#[cfg(feature = "server")]
+mod report;
+#[cfg(feature = "server")]
+mod saved;
+#[cfg(test)]
+mod tests;
+
+#[cfg(feature = "server")]
+pub use command::{command, run};
+pub(crate) use judge::{BATCH_BYTES, BATCH_STEPS, Verdict, Write, judge};
+pub(crate) use past::{Hidden, Past, page};

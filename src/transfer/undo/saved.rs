@@ -1,0 +1,65 @@
+//! Finds the keys of a prefix in a backup, a snapshot or an archive.
+
+use crate::proto::state::record::Body;
+use crate::proto::state::{self, Head, Record};
+use crate::proto::undo::Version;
+use crate::replica::node_pages;
+use crate::store::v3::{Fields, KeyRange};
+use crate::store::{Node, Parts};
+use crate::transfer::backup::{BackupError, Records};
+use crate::transfer::{Point, archive, open_saved};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::path::Path;
+
+/// The keys of a prefix, and whether the prefix shows each of them.
+pub(super) type Versions = BTreeMap<Bytes, (Version, bool)>;
+
+/// Opens an archive at `point`, or a file if there is no point.
+pub(super) fn open(path: &Path, point: Option<Point>) -> Result<Records, BackupError> {
+    let wrong = |reason: &str| Err(BackupError::State { path: path.to_owned(), reason: reason.to_owned() });
+    match (archive::is_archive(path), point) {
+        (false, None) => Ok(open_saved(path, true)?.0),
+        (false, Some(_)) => wrong("it is no archive, so it has only one point; leave --to out"),
+        (true, None) => wrong("it is an archive; choose a point with --to"),
+        (true, Some(point)) => {
+            let state = archive::state_at(path, point)?;
+            let head =
+                Record { body: Some(Body::Head(Head { cluster_id: state.cluster_id, ..Head::default() })) };
+            Ok(Box::new(std::iter::once(head).chain(node_pages(state.store)).map(Ok)))
+        }
+    }
+}
+
+/// Deadlines of another cluster than `cluster_id` mean nothing there, so they count as passed.
+pub(super) fn versions(records: Records, prefix: &Bytes, cluster_id: u64) -> Result<Versions, BackupError> {
+    let (keys, mut versions, mut is_foreign) = (KeyRange::prefix(prefix.clone()), Versions::new(), true);
+    // The directories with a TTL above the present node, with a slash.
+    let mut expiring: Vec<(Vec<u8>, u64)> = Vec::new();
+    for record in records {
+        let nodes = match record?.body {
+            Some(Body::Head(head)) => {
+                is_foreign = head.cluster_id != cluster_id;
+                continue;
+            }
+            Some(Body::Page(page) | Body::Flat(page)) => page.nodes,
+            _ => continue,
+        };
+        for state::Node { key, value, directory, deadline_plus_one, created_index, lease, by_v3, .. } in nodes
+        {
+            expiring.retain(|(dir, _)| key.starts_with(dir) && created_index > 0);
+            let own = Some(deadline_plus_one).filter(|deadline| *deadline > 0);
+            if directory {
+                expiring.extend(own.map(|deadline| ([&key[..], b"/"].concat(), deadline)));
+            } else if key.starts_with(prefix) {
+                let v3 = Fields { by_v3, ..Fields::default() };
+                let node = Node::new(Parts { key: &key, created: created_index, v3, ..Parts::default() });
+                let deadline = expiring.iter().map(|(_, deadline)| *deadline).chain(own).min();
+                let deadline_plus_one = deadline.map_or(0, |deadline| if is_foreign { 1 } else { deadline });
+                let version = Version { value, lease, deadline_plus_one, by_v2: !by_v3 };
+                versions.extend(node.is_pair().then(|| (key, (version, keys.shows(&node)))));
+            }
+        }
+    }
+    Ok(versions)
+}
