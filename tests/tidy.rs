@@ -300,7 +300,7 @@ fn requests_for_keys_pass_the_gate() {
         // The functions in these files ask the gate first.
         (".member.watch(", &["v2/keys/watch.rs"]),
         (".read_v3(", &["v3/call.rs", "v3/services/queue.rs"]),
-        (".write_v3(", &["v3/call.rs", "v3/services/queue.rs"]),
+        (".write_v3(", &["shared/gate/ranges.rs", "v3/call.rs", "v3/services/queue.rs"]),
         // These create discovery tokens and alarms.
         (".member.write(", &["shared/registry.rs", "v2/discovery.rs", "v3/services/alarm.rs"]),
     ] {

@@ -2,7 +2,7 @@
 
 use crate::member::{BackendError, MembersError};
 use crate::replica::ChangeError;
-use crate::store::{ErrorCode, StoreError};
+use crate::store::{ErrorCode, OVER_QUOTA, StoreError};
 use crate::v2_client::{self, ApiError, EndpointError, FailureKind};
 
 /// What does not exist, if a request names an unknown member.
@@ -77,6 +77,14 @@ impl Error {
                 || code == number(ErrorCode::WatcherCleared) =>
             {
                 Self::EventsLost(cause)
+            }
+            _ if code == number(ErrorCode::RaftInternal) && cause.starts_with(OVER_QUOTA) => {
+                Self::NoSpace(cause)
+            }
+            _ if code == number(ErrorCode::RaftInternal)
+                && cause.starts_with(&BackendError::Overloaded.to_string()) =>
+            {
+                Self::Unavailable(cause)
             }
             _ => Self::Invalid(format!("{message}: {cause}")),
         }

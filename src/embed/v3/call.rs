@@ -135,6 +135,9 @@ pub(super) fn error(status: &Status, is_write: bool) -> Error {
         }
         _ if needs_login(status) || status.code() == Code::PermissionDenied => Error::PermissionDenied(text),
         "corrupt cluster" => Error::Unavailable(text),
+        // The limits of a tenant.
+        _ if text.starts_with("mvcc: database space exceeded") => Error::NoSpace(text),
+        _ if text.starts_with("too many requests") => Error::Unavailable(text),
         // Quorate has not started this API yet.
         _ if text.contains("the v3 API") => Error::Unavailable(text),
         _ if is_refusal && !(is_write && was_served) => Error::Invalid(text),

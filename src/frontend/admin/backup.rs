@@ -4,7 +4,7 @@ use crate::frontend::http::chunks::Aborted;
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::download::{self, Sender};
-use crate::member::Consistency;
+use crate::member::{Consistency, View};
 use crate::transfer::backup::{BackupStream, OMITTED_HEADER};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
@@ -41,16 +41,11 @@ pub(crate) async fn handle(app: &App, query: Option<&str>) -> Response {
         let text = "this cluster copies the keys of an etcd; back it up after the cut-over\n";
         return response::plain_error(StatusCode::SERVICE_UNAVAILABLE, text);
     }
-    let mut backup = BackupStream::new(&view, &app.member.status(), app.member.clock().cluster);
-    let encode = move |send: Sender<'_, Bytes>| {
-        std::iter::from_fn(|| backup.next_chunk()).map(Some).try_for_each(send)
-    };
-    let chunks = match download::start(app, &view, Box::new(encode)) {
-        Ok(chunks) => chunks,
+    let backup = BackupStream::new(&view, &app.member.status(), app.member.clock().cluster);
+    let mut response = match send(app, &view, backup) {
+        Ok(response) => response,
         Err(error) => return response::plain_error(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
     };
-    let mut response =
-        response::octets(Content::Stream(reqwest::Body::wrap_stream(chunks.map_err(|_| Aborted))));
     let (users, roles) = (view.summary.auth.users.len(), view.summary.auth.roles.len());
     if !view.summary.auth.enabled
         && users + roles > 0
@@ -59,4 +54,13 @@ pub(crate) async fn handle(app: &App, query: Option<&str>) -> Response {
         response.headers_mut().insert(OMITTED_HEADER, text);
     }
     response
+}
+
+/// Starts to send a backup of `view`, or of a later state.
+pub(super) fn send(app: &App, view: &View, mut backup: BackupStream) -> std::io::Result<Response> {
+    let encode = move |send: Sender<'_, Bytes>| {
+        std::iter::from_fn(|| backup.next_chunk()).map(Some).try_for_each(send)
+    };
+    let chunks = download::start(app, view, Box::new(encode))?;
+    Ok(response::octets(Content::Stream(reqwest::Body::wrap_stream(chunks.map_err(|_| Aborted)))))
 }

@@ -20,7 +20,8 @@ use std::time::{Duration, UNIX_EPOCH};
 const ROUND_TRIP_FIRST_BOUND: f64 = 0.0001;
 
 /// Responds to `/metrics`.
-pub(crate) fn handle(app: &App) -> Response {
+pub(crate) async fn handle(app: &App) -> Response {
+    let quotas = super::limits::quotas_for_metrics(app).await;
     let mut metrics = Metrics::default();
     member(&mut metrics, app);
     operations(&mut metrics, &app.counters);
@@ -31,6 +32,7 @@ pub(crate) fn handle(app: &App) -> Response {
     process(&mut metrics, app);
     certificates(&mut metrics, &app.config.tls_ports);
     app.member.metrics(&mut metrics);
+    super::limits::write_metrics(&mut metrics, app, &quotas);
     let text = match metrics.encode() {
         Ok(text) => text,
         Err(error) => return response::message(StatusCode::INTERNAL_SERVER_ERROR, &error),

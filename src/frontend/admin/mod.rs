@@ -1,14 +1,18 @@
-//! The endpoints for operators: health, metrics, backups, migrations, upgrades and the web page.
+//! The endpoints for operators: health, metrics, backups, undo, limits, migrations, upgrades and the web page.
 
+pub(super) mod archive;
 pub(super) mod backup;
 pub(super) mod health;
+pub(super) mod limits;
 pub(super) mod log_level;
 pub(super) mod member_status;
 pub(super) mod metrics;
 pub(super) mod migration;
+mod parameters;
 mod process;
 pub(super) mod requests;
 pub(super) mod status;
+pub(super) mod undo;
 pub(super) mod upgrade;
 pub(super) mod v3_lists;
 pub(super) mod web;

@@ -2,8 +2,8 @@
 
 use super::rights;
 use crate::frontend::admin::web::handler as web_page;
+use crate::frontend::admin::{archive, limits, requests, undo, v3_lists};
 use crate::frontend::admin::{backup, health, log_level, member_status, metrics, migration, status, upgrade};
-use crate::frontend::admin::{requests, v3_lists};
 use crate::frontend::http::compat::head;
 use crate::frontend::http::compat::url::percent_decode;
 use crate::frontend::http::cross_site;
@@ -128,7 +128,7 @@ async fn respond_to(
         Ok(Route::Ready(check)) => health::ready(app, check.as_deref(), request.uri().query()),
         Ok(Route::OkToStop) => health::ok_to_stop(app),
         Ok(Route::MemberStatus) => member_status::handle(app),
-        Ok(Route::Metrics) => metrics::handle(app),
+        Ok(Route::Metrics) => Box::pin(metrics::handle(app)).await,
         Ok(Route::LogLevel) => Box::pin(log_level::handle(app, request)).await,
         Ok(Route::DebugVars) => status::debug_vars(app),
         Ok(Route::DebugRequests) => requests::handle(app),
@@ -143,6 +143,11 @@ async fn respond_to(
             .await
         }
         Ok(Route::Backup) => Box::pin(backup::handle(app, request.uri().query())).await,
+        Ok(Route::Archive) => {
+            Box::pin(archive::handle(app, request.uri().query(), Caller::of(request, connection))).await
+        }
+        Ok(Route::Undo) => Box::pin(undo::handle(app, request, connection)).await,
+        Ok(Route::Limits) => Box::pin(limits::handle(app, request.method(), request.uri().query())).await,
         Ok(Route::Auth(route)) => Box::pin(auth::handle(app, route, request, connection)).await,
         Ok(Route::Upgrade) => Box::pin(upgrade::handle(app, request.method())).await,
         Ok(Route::Migration) => Box::pin(migration::handle(app, request, connection)).await,
@@ -233,6 +238,9 @@ fn is_for_monitoring(route: &Route) -> bool {
         | Route::Admin(_)
         | Route::DebugV3(_)
         | Route::Backup
+        | Route::Archive
+        | Route::Undo
+        | Route::Limits
         | Route::Auth(_)
         | Route::Migration
         | Route::Upgrade

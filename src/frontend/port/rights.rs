@@ -29,7 +29,7 @@ enum Requirement {
 /// Returns what a route requires. There is no default, so that nobody can forget it for a new route.
 fn requirement(route: &Route) -> Requirement {
     match route {
-        Route::Keys(_) | Route::Gateway => Requirement::Key,
+        Route::Keys(_) | Route::Gateway | Route::Undo => Requirement::Key,
         // Clients ask for the members before they send credentials.
         Route::Members(
             MembersRoute::List | MembersRoute::Leader | MembersRoute::Unknown | MembersRoute::MissingId,
@@ -66,6 +66,8 @@ fn requirement(route: &Route) -> Requirement {
         | Route::LogLevel
         | Route::Migration
         | Route::Upgrade
+        | Route::Archive
+        | Route::Limits
         | Route::Backup => Requirement::Root,
     }
 }
@@ -110,7 +112,7 @@ pub(crate) async fn check(
 fn needs_newest_rights(route: &Route, method: &Method, query: Option<&str>) -> bool {
     match route {
         Route::Backup => !backup::reads_own_state(query),
-        Route::NewToken => true,
+        Route::NewToken | Route::Archive => true,
         _ => !matches!(*method, Method::GET | Method::HEAD),
     }
 }
@@ -142,6 +144,9 @@ mod tests {
             (Method::GET, "/v2/auth/users", Requirement::Root),
             (Method::GET, "/v2/auth/roles/r", Requirement::Root),
             (Method::GET, "/v2/backup", Requirement::Root),
+            (Method::GET, "/v2/archive", Requirement::Root),
+            (Method::PUT, "/v2/limits", Requirement::Root),
+            (Method::POST, "/v2/undo", Requirement::Key),
             (Method::GET, "/new", Requirement::Tokens),
             (Method::GET, "/metrics", Requirement::User),
             (Method::PUT, "/config/local/log", Requirement::Root),

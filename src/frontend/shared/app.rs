@@ -6,6 +6,7 @@ use super::client_memory::ClientMemory;
 use super::config::ServeConfig;
 use super::granted::Granted;
 use super::new_tokens::NewTokens;
+use super::rates::Rates;
 use super::state::ConnectionState;
 use super::statistics::activity::Activity;
 use super::statistics::counters::Counters;
@@ -45,6 +46,7 @@ pub(crate) struct App {
     /// Limits the memory for slow clients.
     pub(crate) client_memory: Arc<ClientMemory>,
     pub(crate) write_turns: WriteTurns,
+    pub(crate) rates: Rates,
     /// Limits the number of backups at the same time.
     pub(crate) backups: Arc<Semaphore>,
     pub(crate) passwords: Passwords,
@@ -78,6 +80,7 @@ impl App {
             snapshots: Arc::new(Snapshots::new(config.client_memory_bytes as u64)),
             client_memory: ClientMemory::new(config.client_memory_bytes),
             write_turns: WriteTurns::new(),
+            rates: Rates::default(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             passwords: Passwords::new(),
             logins: Logins::new(config.auth_token_ttl, config.jwt.clone()),

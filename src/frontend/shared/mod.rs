@@ -11,6 +11,7 @@ mod granted;
 mod grpc_status;
 pub(super) mod new_tokens;
 pub(super) mod peer_urls;
+pub(super) mod rates;
 pub(super) mod readiness;
 pub(super) mod registry;
 pub(super) mod state;

@@ -6,6 +6,7 @@ use super::messages::{Encoded, Format, Messages};
 use super::methods::Method;
 use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::app::App;
+use crate::frontend::shared::gate;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::calls::{CallType, ObservedCall};
 use crate::member::BackendError;
@@ -36,6 +37,14 @@ pub(super) async fn invoke(
     let is_set = |name: &str| headers.get(name).is_some_and(|value| value == "true");
     let needs_leader = is_set("hasleader") || is_set("grpc-metadata-hasleader");
     admit(app, method, needs_leader).await.inspect_err(|status| observed.finish(status.code()))?;
+    let requests = if matches!(method.kind, CallType::BidiStream) {
+        at_rate(Arc::clone(app), caller.clone(), requests)
+    } else if let Some(refusal) = gate::refuse_flood(app, &caller) {
+        observed.finish(Code::ResourceExhausted);
+        return Err(Status::resource_exhausted(refusal.await.to_string()));
+    } else {
+        requests
+    };
 
     let timeout = headers.get("grpc-timeout").and_then(|value| parse_timeout(value.to_str().ok()?));
     // Other calls end by themselves within the timeout for requests.
@@ -51,6 +60,20 @@ pub(super) async fn invoke(
     let requests = requests.inspect_ok(move |request| counter.received(request.len())).boxed();
     let messages = Some((method.run)(call, requests));
     Ok(Responses { messages, interruption, observed, is_unary: matches!(method.kind, CallType::Unary) })
+}
+
+/// Delays the messages of a stream that exceed the rate of its user.
+fn at_rate(app: Arc<App>, caller: Caller, requests: Messages<Bytes>) -> Messages<Bytes> {
+    let delayed = requests.and_then(move |request| {
+        let delay = gate::delay_flood(&app, &caller);
+        async move {
+            if let Some(delay) = delay {
+                tokio::time::sleep(delay).await;
+            }
+            Ok(request)
+        }
+    });
+    delayed.boxed()
 }
 
 async fn admit(app: &App, method: &Method, needs_leader: bool) -> Result<()> {

@@ -1,10 +1,12 @@
-//! `/debug/v3/keys` and `/debug/v3/leases`: short pages of what a user may read, for the web page.
+//! `/debug/v3`: short pages of what a user may read, for the web page.
 //!
 //! The v3 API cannot do this cheaply. It does not know which keys are flat, returns all leases and
 //! all keys of a lease at once, and refuses a range if the user may read only a part of it.
 
+mod history;
 mod keys;
 mod leases;
+mod prefixes;
 mod query;
 
 use self::query::Query;
@@ -83,6 +85,8 @@ pub(crate) async fn handle(
         match list {
             V3List::Keys => keys::page(&view.store, &permit, &query),
             V3List::Leases => leases::page(&view.store, &permit, &query, now),
+            V3List::History => history::page(&view.store, &permit, &query, now),
+            V3List::Prefixes => prefixes::page(&view, &permit, &query),
         }
         .to_string()
     });

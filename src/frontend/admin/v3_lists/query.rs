@@ -23,6 +23,10 @@ pub(super) struct Query {
     pub(super) from_lease: Option<i64>,
     /// Only the first key, with more of its bytes.
     pub(super) detail: bool,
+    /// The key whose history is listed.
+    pub(super) key: Vec<u8>,
+    /// Only changes before this revision.
+    pub(super) before: Option<i64>,
 }
 
 impl Query {
@@ -40,13 +44,17 @@ impl Query {
     fn set(&mut self, list: V3List, name: &[u8], value: &[u8]) -> Option<()> {
         let text = str::from_utf8(value).ok();
         match (list, name) {
-            (_, b"lease") => self.lease = Some(i64::from_str_radix(text?, 16).ok()?),
+            (V3List::Keys | V3List::Leases, b"lease") => {
+                self.lease = Some(i64::from_str_radix(text?, 16).ok()?)
+            }
             (V3List::Leases, b"from") => self.from_lease = Some(i64::from_str_radix(text?, 16).ok()?),
             (V3List::Keys, b"from") if value.len() <= KEY_BYTES => self.from_key = value.to_vec(),
             (V3List::Keys, b"skip") => self.skip = text?.parse().ok()?,
-            (V3List::Keys, b"prefix") => self.prefix = value.to_vec(),
+            (V3List::Keys | V3List::Prefixes, b"prefix") => self.prefix = value.to_vec(),
             (V3List::Keys, b"flat") => self.flat = text?.parse().ok()?,
             (V3List::Keys, b"detail") => self.detail = text?.parse().ok()?,
+            (V3List::History, b"key") => self.key = value.to_vec(),
+            (V3List::History, b"before") => self.before = Some(text?.parse().ok()?),
             _ => return None,
         }
         Some(())

@@ -48,10 +48,16 @@ pub(crate) enum Route {
     DebugVars,
     /// `/debug/requests`.
     DebugRequests,
-    /// `/debug/v3/keys` and `/debug/v3/leases`.
+    /// `/debug/v3`: lists for the web page.
     DebugV3(V3List),
     /// `/v2/backup`.
     Backup,
+    /// `/v2/archive`: the state and the log, for a continuous backup.
+    Archive,
+    /// `/v2/undo`.
+    Undo,
+    /// `/v2/limits`: quotas and rates.
+    Limits,
     /// `/v2/auth`.
     Auth(AuthRoute),
     /// `/v2/migration`: a migration from an etcd.
@@ -85,6 +91,9 @@ impl Route {
             Self::DebugRequests => activity::PATH,
             Self::DebugV3(_) => "/debug/v3",
             Self::Backup => "/v2/backup",
+            Self::Archive => "/v2/archive",
+            Self::Undo => "/v2/undo",
+            Self::Limits => "/v2/limits",
             Self::Auth(_) => "/v2/auth",
             Self::Migration => "/v2/migration",
             Self::Upgrade => "/v2/upgrade",
@@ -100,6 +109,8 @@ impl Route {
 pub(crate) enum V3List {
     Keys,
     Leases,
+    History,
+    Prefixes,
 }
 
 /// A request to `/v2/admin` of etcd 0.4.
@@ -199,6 +210,9 @@ pub(crate) fn route(method: &Method, path: &str, query: Option<&str>) -> Result<
         b"/v2/stats/leader" => get(Route::StatsLeader),
         b"/v2/status" => get(Route::MemberStatus),
         b"/v2/backup" => get(Route::Backup),
+        b"/v2/archive" => get(Route::Archive),
+        b"/v2/undo" => allow(method, "GET,POST").map(|()| Route::Undo),
+        b"/v2/limits" => allow(method, "GET,PUT").map(|()| Route::Limits),
         b"/v2/auth/enable" => {
             allow(method, "GET,PUT,DELETE")?;
             Ok(Route::Auth(match *method {
@@ -220,6 +234,8 @@ pub(crate) fn route(method: &Method, path: &str, query: Option<&str>) -> Result<
         b"/debug/requests" => get(Route::DebugRequests),
         b"/debug/v3/keys" => get(Route::DebugV3(V3List::Keys)),
         b"/debug/v3/leases" => get(Route::DebugV3(V3List::Leases)),
+        b"/debug/v3/history" => get(Route::DebugV3(V3List::History)),
+        b"/debug/v3/prefixes" => get(Route::DebugV3(V3List::Prefixes)),
         b"/new" => Ok(Route::NewToken),
         _ => subtree(method, &path),
     }

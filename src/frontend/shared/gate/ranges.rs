@@ -2,7 +2,8 @@
 
 use crate::frontend::shared::access::{Caller, Permit, Refusal};
 use crate::frontend::shared::app::App;
-use crate::member::{BackendError, Consistency, Summary, View};
+use crate::member::{BackendError, Consistency, Summary, V3Error, View};
+use crate::store::v3::{Applied, Command, Txn, Write};
 use std::sync::Arc;
 
 /// Returns a state to read, if its users and roles allow the call.
@@ -30,6 +31,12 @@ pub(crate) async fn admit(
     }
     refuse_copy(&app.member.summary())?;
     permit(app, caller, is_allowed).await
+}
+
+/// Replicates a transaction that `permit` allows, also for its leases. It fails if the rights have changed.
+pub(crate) async fn write_txn(app: &App, permit: &Permit, txn: Txn) -> Result<Applied, V3Error> {
+    let write = Write { auth_revision: Some(permit.auth_revision()), ..Write::new(Command::Txn(txn)) };
+    app.member.write_v3(write).await
 }
 
 /// Admits a call that is not about keys, and only shows what this member knows.

@@ -4,6 +4,7 @@ use super::render;
 use crate::frontend::http::headers::{ETCD_INDEX, RAFT_INDEX, RAFT_TERM};
 use crate::frontend::http::response::{Content, JSON, Response, with_type};
 use crate::frontend::shared::access::Refusal;
+use crate::frontend::shared::rates::OverRate;
 use crate::member::{BackendError, Summary};
 use crate::store::{ErrorCode, StoreError};
 use bytes::Bytes;
@@ -79,6 +80,10 @@ pub(crate) fn error_with(status: StatusCode, error: &StoreError) -> Response {
 pub(crate) fn backend_error(failure: &BackendError) -> Response {
     let internal = || StoreError::new(ErrorCode::RaftInternal, failure.to_string(), 0);
     match failure {
+        // With a status of 500 or more, clients would drop the text, and try the other members.
+        BackendError::Store(over_quota) if over_quota.is_over_quota() => {
+            error_with(StatusCode::FORBIDDEN, over_quota)
+        }
         BackendError::Store(store_error) => error(store_error),
         BackendError::NoSpace | BackendError::Quota => {
             error_with(StatusCode::INSUFFICIENT_STORAGE, &internal())
@@ -97,6 +102,14 @@ pub(crate) fn backend_error(failure: &BackendError) -> Response {
             response
         }
     }
+}
+
+/// The response to a user who has sent too many requests.
+pub(crate) fn over_rate(refusal: &OverRate) -> Response {
+    let error = StoreError::new(ErrorCode::RaftInternal, refusal.to_string(), 0);
+    let mut response = error_with(StatusCode::TOO_MANY_REQUESTS, &error);
+    response.headers_mut().insert(RETRY_AFTER, HeaderValue::from_static("1"));
+    response
 }
 
 impl Refusal {

@@ -10,6 +10,7 @@ use crate::frontend::http::request_body;
 use crate::frontend::http::response::Response;
 use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::app::App;
+use crate::frontend::shared::gate;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::counters::{Operation, RequestKind};
 use crate::member::long_work::Work;
@@ -64,6 +65,11 @@ pub(super) async fn serve(
     let key = parsed.key();
     connection.describe_request(RequestKind::NAMES[kind as usize], key.as_bytes(), started);
     app.activity.count(connection.client_address(), key.as_bytes(), started);
+    if let Some(refusal) = gate::refuse_flood(app, caller) {
+        let response = reply::over_rate(&refusal.await);
+        app.counters.count_response(kind, response.status(), None);
+        return response;
+    }
     let response = match parsed {
         KeysRequest::Read(read) => match read::handle(app, caller, &read, request.uri(), affinity).await {
             Ok(response) => response,
