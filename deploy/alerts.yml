@@ -118,6 +118,33 @@ groups:
           summary: "The keys use {{ $value | humanizePercentage }} of the quota"
           description: Delete keys, or restart all members with a larger -quota-backend-bytes.
 
+      - alert: QuoratePrefixQuotaNearlyReached
+        expr: >-
+          max by (prefix) (quorate_prefix_bytes{job="quorate"} / quorate_prefix_quota_bytes{job="quorate"}) > 0.9
+          or max by (prefix) (quorate_prefix_keys{job="quorate"} / quorate_prefix_quota_keys{job="quorate"}) > 0.9
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The prefix {{ $labels.prefix }} uses {{ $value | humanizePercentage }} of its quota"
+          description: Ask its tenant to delete keys, or raise the quota with quorate limit.
+
+      - alert: QuorateArchiveBehind
+        expr: quorate_archive_lag_seconds{job="quorate-archive"} > 60 or up{job="quorate-archive"} == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The archive on {{ $labels.instance }} does not follow the cluster"
+          description: The newest writes have no backup. The log of quorate archive has the reason.
+
+      - alert: QuorateArchiveIncomplete
+        expr: >-
+          increase(quorate_archive_gaps_total{job="quorate-archive"}[1h]) > 0
+          or increase(quorate_archive_failed_bases_total{job="quorate-archive"}[1h]) > 3
+        labels: { severity: warning }
+        annotations:
+          summary: "The archive on {{ $labels.instance }} has a new gap, or cannot save a base"
+          description: quorate check shows the points that it has, and its log has the reason.
+
       - alert: QuorateDiskNearlyFull
         expr: quorate_disk_free_bytes{job="quorate"} < 3 * quorate_disk_reserve_bytes{job="quorate"}
         for: 10m
