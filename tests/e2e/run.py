@@ -49,6 +49,9 @@ import checks_probes  # noqa: F401
 import checks_sick  # noqa: F401
 import checks_revisions  # noqa: F401
 import checks_recovery  # noqa: F401
+import checks_undo  # noqa: F401
+import checks_archive  # noqa: F401
+import checks_tenants  # noqa: F401
 import checks_takeover  # noqa: F401
 import checks_rights  # noqa: F401
 import checks_refusals  # noqa: F401

@@ -1,0 +1,373 @@
+"""`quorate undo`. The checks of Patroni and Kubernetes also use it."""
+
+import contextlib
+import http.client
+import http.server
+import json
+import re
+import shlex
+import threading
+import time
+
+import programs
+from checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
+from checks_documented import blocks
+from cluster import ROOT, connect, free_port
+from operating import (
+    PATIENCE,
+    Archiver,
+    Client,
+    answer_on_terminal,
+    decoded,
+    endpoints,
+    put_op,
+    quorate,
+    shell_settings,
+    start_restored,
+    timestamp,
+)
+from watching import Stream
+
+MANY = 20_000
+
+
+class Undo:
+    """A cluster, and the command for it."""
+
+    def __init__(self, ctx, size=1, extra=()):
+        self.ctx, self.members = ctx, ctx.static_cluster(size, extra=extra)
+        self.client = Client(self.members[0])
+
+    def __call__(self, *arguments, **expected):
+        return quorate(self.ctx, "undo", *arguments, *endpoints(self.members), **expected)
+
+    def on_terminal(self, *arguments, answer, **options):
+        return answer_on_terminal(self.ctx, ["quorate", "undo", *arguments, *endpoints(self.members)], answer, **options)
+
+
+def listed(output, word):
+    """The keys that the output lists with a word."""
+    return re.findall(rf"^  {word} +(\S+?):?(?: .*)?\r?$", output, re.MULTILINE)
+
+
+class Relay(http.server.ThreadingHTTPServer):
+    """Stands before a member. `on_sent` runs when the member has a request; if it returns true, the response is dropped."""
+
+    def __init__(self, ctx, member, on_sent):
+        class Handler(http.server.BaseHTTPRequestHandler):
+            def forward(self):
+                body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+                with contextlib.suppress(OSError, http.client.HTTPException), contextlib.closing(connect(member, PATIENCE)) as connection:
+                    connection.request(self.command, self.path, body)
+                    if not on_sent():
+                        response = connection.getresponse()
+                        content = response.read()
+                        self.wfile.write(f"HTTP/1.0 {response.status} -\r\nContent-Length: {len(content)}\r\n\r\n".encode() + content)
+
+            do_GET = do_POST = forward
+
+        super().__init__(("127.0.0.1", free_port()), Handler)
+        self.url = f"http://127.0.0.1:{self.server_port}"
+        threading.Thread(target=self.serve_forever, args=[0.05], daemon=True).start()
+        ctx.cleanups += [self.server_close, self.shutdown]
+
+
+@check("undo-preview", timeout=300)
+def preview(ctx):
+    """Nothing changes without a confirmation. Then watchers follow, and later changes stay."""
+    undo = Undo(ctx)
+    client, odd = undo.client, "/app/odd\x1b[2J\n\u202e"
+    for key in ("/app/v2", "/app/dir/deep", "/app/changed", "/application"):
+        client.set(key, "old")
+    for key in ("/app/v3", "/app//flat", odd):
+        revision = client.put(key, "old")
+    before = client.values("/app/")
+    client.delete("/app")
+    client.set("/app/changed", "wrong")
+    wrong = client.put("/app/new", "wrong")
+
+    output = undo("/app/", "--to", revision, code=1, says=["no terminal", "5 to restore", r"/app/odd\u{1b}[2J\n\u{202e}"])
+    expect_equal((listed(output, "revert"), listed(output, "delete")), (["/app/changed"], ["/app/new"]), "the preview")
+    for answer in ("no\n", "\n", "\x04"):
+        code, output = undo.on_terminal("/app/", "--to", revision, answer=answer)
+        expect(code == 1 and "nothing was changed" in output and not set(output) & set("\x1b\u202e"), f"after {answer!r}: {output!r}")
+    plan = ctx.dir / "plan"
+    undo("/app/", "--to", revision, "--plan", plan, says="Nothing was changed")
+    expect_equal(plan.stat().st_mode & 0o777, 0o600, "the mode of a plan")
+    undo("/app/", "--to", revision, "--plan", plan, "--yes", code=1, says="exists")
+    (ctx.dir / "cut").write_bytes(plan.read_bytes()[:-5])
+    undo("--apply", ctx.dir / "cut", code=1, says="cut")
+    undo("/app/", "--to", wrong + 1, "--yes", code=1, says="future")
+    undo("", "--to", revision, "--yes", code=1, says="empty")
+    for point in ("0", "yesterday", "2030-05-01T14:30:00"):
+        undo("/app/", "--to", point, "--yes", code=2)
+    expect_equal(client.revision(), wrong, "the revision after previews and errors")
+
+    v2_watch = Stream(undo.members[0], "/app", recursive="true")
+    watch = ["watch", "--prefix", "/app/", f"--rev={wrong + 1}", "--write-out=json"]
+    v3_watch = programs.start(ctx, "watch", *programs.etcdctl_command(ctx, undo.members), *watch)
+    code, output = undo.on_terminal("/app/", "--to", revision, answer="yes\n")
+    expect_equal((code, client.values("/app")), (0, before), f"the exit code and the keys ({output!r})")
+    expect_equal(client.v2("GET", "/app/dir/deep")["value"], "old", "a key through v2")
+    expect(not list(ctx.dir.glob("quorate-undo-*")), "the plan of a complete undo stays")
+    expected = before | {"/app/new": None}
+    seen = {event["node"]["key"]: event["node"].get("value") for event, _ in v2_watch.take(len(expected) - 1, PATIENCE)}
+    expect_equal(seen | {"/app//flat": "old"}, expected, "the events of v2")
+
+    def v3_events():
+        events = [event["kv"] for line in v3_watch.output().split("\n")[:-1] for event in json.loads(line)["Events"]]
+        return {decoded(pair["key"]): pair.get("value") and decoded(pair["value"]) for pair in events}
+
+    eventually(lambda: v3_events() == expected, PATIENCE, "the events of v3")
+    undo("/app/", "--to", revision, says="Nothing to change")
+
+    def change_after_the_preview():
+        client.set("/app/v2", "later")
+        client.put("/app/changed", "later")
+        client.put("/app/new", "later")
+        client.put("/app/v3", "later")
+        client.delete("/app/v3")
+
+    client.v2("DELETE", "/app", recursive="true")
+    client.put("/app/changed", "wrong")
+    client.put("/app/new", "wrong")
+    code, output = undo.on_terminal("/app/", "--to", revision, answer="yes\n", before_answer=change_after_the_preview)
+    later = ["/app/changed", "/app/new", "/app/v2"]
+    expect_equal((code, sorted(listed(output, "changed"))), (1, [*later, "/app/v3"]), f"the conflicts in {output!r}")
+    expected = {key: "old" for key in ("/app//flat", "/app/dir/deep", odd)} | dict.fromkeys(later, "later")
+    expect_equal(client.values("/app/"), expected, "the keys that changed after the preview")
+    undo("/app/", "--to", revision, "--only-deleted", "--yes")
+    expect_equal(client.values("/app/"), expected | {"/app/v3": "old"}, "the keys after --only-deleted")
+
+    # A key and a directory have exchanged their places.
+    client.set("/swap/was-key", "old")
+    client.set("/swap/was-dir/key", "old")
+    revision = client.revision()
+    client.v2("DELETE", "/swap", recursive="true")
+    client.put("/swap/was-key/key", "wrong")
+    client.set("/swap/was-dir", "wrong")
+    undo("/swap/", "--to", revision, "--yes")
+    expect_equal([client.v2("GET", key)["value"] for key in ("/swap/was-key", "/swap/was-dir/key")], ["old"] * 2, "the exchanged keys")
+
+
+@check("undo-lifetimes", timeout=300)
+def lifetimes(ctx):
+    """A key gets its lease or the rest of its TTL. If that has ended, it needs `--revive`."""
+    undo = Undo(ctx)
+    client = undo.client
+    lasting, revoked = client.grant(3600), client.grant(3600)
+    client.put("/app/lease", "v", lease=lasting)
+    client.put("/app/revoked", "v", lease=revoked)
+    client.set("/app/ttl", "v", ttl=3600)
+    client.set("/app/expired", "v", ttl=3600)
+    for directory in ("/app/dir", "/app/expired-dir"):
+        client.v2("PUT", directory, dir="true", ttl=3600)
+        client.set(f"{directory}/key", "v")
+    revision = client.revision()
+    quorate(ctx, "backup", "--out", ctx.dir / "keys.gz", *endpoints(undo.members))
+    undo("/app/", "--from", ctx.dir / "keys.gz", "--yes", says="Nothing to change")
+
+    client.v3("lease/revoke", ID=revoked)
+    client.v2("PUT", "/app/expired", refresh="true", ttl=1)
+    client.v2("PUT", "/app/expired-dir", dir="true", prevExist="true", ttl=1)
+    eventually(lambda: client.count("/app/") == 3, PATIENCE, "the keys expire")
+    client.v2("DELETE", "/app", recursive="true")
+    ended = ["/app/expired", "/app/expired-dir/key", "/app/revoked"]
+    expect_equal(listed(undo("/app/", "--to", revision, "--yes", says="--revive"), "ended"), ended, "the keys that have ended")
+    leases = {key: pair.get("lease") for key, pair in client.pairs("/app/").items()}
+    expect_equal(leases, {"/app/dir/key": None, "/app/lease": lasting, "/app/ttl": None}, "the keys and their leases")
+    for key in ("/app/ttl", "/app/dir/key"):
+        expect(3000 < client.v2("GET", key).get("ttl", 0) < 3600, f"{key} lacks the rest of its TTL")
+    expect_equal(listed(undo("/app/", "--to", revision, "--yes", "--revive"), "revive"), ended, "the revived keys")
+    expect_equal([client.v2("GET", key).get("ttl") for key in ended], [None] * 3, "the TTLs of revived keys")
+
+    client.delete("/app/lease")
+    undo("/app/lease", "--to", revision, "--plan", ctx.dir / "plan")
+    client.v3("lease/revoke", ID=lasting)
+    undo("--apply", ctx.dir / "plan", code=1, says="has ended")
+    expect_equal(client.count("/app/lease"), 0, "keys whose lease has ended after the preview")
+
+
+@check("undo-rights", timeout=300)
+def rights(ctx):
+    """A user needs the whole prefix, and learns nothing about hidden keys. A quota applies."""
+    undo, owner, reader, writer = Undo(ctx), "owner:password", "reader:password", "writer:password"
+    undo.client.add_user(owner, {"/app/": "READWRITE"})
+    undo.client.add_user(reader, {"/app/": "READ", "/app/open": "READWRITE"})
+    undo.client.add_user(writer, {"/app/": "WRITE"})
+    root = undo.client.enable_users()
+    for key in ("/app/open", "/app/_secret/key", "/app/_other", "/foreign"):
+        root.set(key, "v")
+    revision = root.revision()
+    root.v2("DELETE", "/app", recursive="true")
+    root.delete("/foreign")
+    undo("/app/", "--to", revision, "--plan", ctx.dir / "plan", "--hidden", "-u", ROOT)
+    for login in ([], ["-u", "owner:wrong"], ["-u", reader], ["-u", writer]):
+        for arguments in (["/app/", "--to", revision, "--yes"], ["--apply", ctx.dir / "plan"]):
+            output = undo(*arguments, *login, code=1)
+            expect("/app/open" not in output, f"{login} learns a key: {output!r}")
+    undo("/", "--to", revision, "--yes", "-u", owner, code=1)
+    undo("/app/", "--to", revision, "--yes", "--hidden", "-u", owner, code=1, says="root")
+    expect_equal(root.revision(), revision + 2, "the revision after the refusals")
+
+    output = undo("/app/", "--to", revision, "--yes", "-u", owner, says="1 restored")
+    expect("hidden" not in output and "/_" not in output, f"a user learns of hidden keys: {output!r}")
+    undo("/app/", "--to", revision, "--yes", "-u", ROOT, says=["2 left out", "Nothing to change"])
+    undo("/app/_secret/", "--to", revision, "--yes", "-u", owner, says="1 restored")
+    quorate(ctx, "limit", "--prefix", "/app/", "--keys", 1, *endpoints(undo.members), "-u", ROOT)
+    undo("/app/", "--to", revision, "--yes", "--hidden", "-u", ROOT, code=1, says='the quota of the prefix "/app/"')
+    quorate(ctx, "limit", "--prefix", "/app/", "--remove", *endpoints(undo.members), "-u", ROOT)
+    undo("/app/", "--to", revision, "--yes", "--hidden", "-u", ROOT, says="1 restored")
+    expect_equal(root.values("/"), {"/app/open": "v"}, "the keys that are not hidden")
+    expect_equal([root.v2("GET", key)["value"] for key in ("/app/_secret/key", "/app/_other")], ["v", "v"], "the hidden keys")
+
+
+@check("undo-from-backups", timeout=300)
+def from_backups(ctx):
+    """The history is too short. A backup, a snapshot, an archive and an older plan still have the keys."""
+    undo = Undo(ctx)
+    client, archiver = undo.client, Archiver(ctx, undo.members).catch_up()
+    client.set("/app/v2", "old")
+    client.set("/app/_hidden", "old")
+    client.set("/app/ttl", "old", ttl=3600)
+    client.put("/app//flat", "old")
+    revision = client.put("/app/lease", "old", lease=client.grant(3600))
+    before, backup, snapshot, plan = client.values("/app/"), ctx.dir / "keys.gz", ctx.dir / "keys.db", ctx.dir / "plan"
+    quorate(ctx, "backup", "--out", backup, *endpoints(undo.members))
+    programs.etcdctl(ctx, undo.members, "snapshot", "save", snapshot)
+    moment = timestamp(time.time())
+    archiver.catch_up()
+
+    def lose_the_keys():
+        client.v2("DELETE", "/app", recursive="true")
+        client.delete("/app/")
+
+    lose_the_keys()
+    undo("/app/", "--to", revision, "--plan", plan)
+    compacted = client.put("/other", "stays")
+    client.v3("kv/compaction", revision=compacted)
+    for point in (revision, "1h"):
+        undo("/app/", "--to", point, "--yes", code=1, says=[f"only to revision {compacted}", "--from"])
+    undo("--apply", plan, says="no longer reaches back")
+    expect_equal(client.values("/app/"), before, "the keys from a plan")
+
+    for source in ([backup], [snapshot], [archiver.dir, "--to", revision], [archiver.dir, "--to", moment]):
+        lose_the_keys()
+        client.put("/app/new", "wrong")
+        undo("/app/", "--from", *source, "--yes", says="1 left out, because")
+        expect_equal(client.values("/"), before | {"/other": "stays"}, f"the keys from {source}")
+        expect(all("ttl" in client.v2("GET", key) for key in ("/app/ttl", "/app/lease")), f"a key from {source} is permanent")
+        undo("/app/", "--from", *source, "--yes", "--hidden", says=["restore /app/_hidden", "1 restored"])
+        expect_equal(client.values("/app/"), before, f"the keys that are not hidden, from {source}")
+    undo("/app/", "--from", archiver.dir, code=1, says="--to")
+    undo("/app/", "--from", backup, "--to", revision, code=1, says="no archive")
+
+    other = start_restored(ctx, backup)
+    Client(other).delete("/app/")
+    quorate(ctx, "undo", "--apply", plan, *endpoints([other]), code=1, says="the plan is for")
+    output = quorate(ctx, "undo", "/app/", "--from", backup, "--yes", *endpoints([other]))
+    expect_equal(listed(output, "ended"), ["/app/ttl"], "the keys with a TTL of another cluster")
+    backup.write_bytes(backup.read_bytes()[:-4])
+    undo("/app/", "--from", backup, "--yes", code=1, says=backup.name)
+
+
+@check("undo-to-a-time", timeout=300)
+def to_a_time(ctx):
+    """The point does not move while the command waits for a member."""
+    undo = Undo(ctx)
+
+    def attempt(number):
+        key = f"/app{number}/key"
+        undo.client.put(key, "old")
+        time.sleep(0.5)
+        moment = time.time()
+        time.sleep(1.5)
+        undo.client.put(key, "wrong")
+        silent = Relay(ctx, undo.members[0], lambda: time.sleep(2) or True)
+        output = quorate(ctx, "undo", key, "--to", timestamp(moment), "--yes", *endpoints([silent, *undo.members]))
+        expect_unless_busy(undo.client.values(key) == {key: "old"}, f"the undo went to another time: {output!r}")
+
+    def with_duration(number):
+        key = f"/ago{number}/key"
+        undo.client.put(key, "old")
+        time.sleep(2.2)
+        undo.client.put(key, "wrong")
+        output = undo(key, "--to", "2s", "--yes")
+        expect_unless_busy(undo.client.values(key) == {key: "old"}, f"the undo went to another time: {output!r}")
+
+    retry(attempt)
+    retry(with_duration)
+
+
+@check("undo-interrupted", timeout=600)
+def interrupted(ctx):
+    """First the command is killed in the middle of a request, and then the leader that serves it."""
+    undo = Undo(ctx, 3)
+    leader = ctx.leader(undo.members)
+    others = [member for member in undo.members if member is not leader]
+    client, expected = Client(others[0]), {f"/many/{number:05}": str(number) for number in range(MANY)}
+    puts = [put_op(key, value) for key, value in expected.items()]
+    for first in range(0, MANY, 125):
+        client.v3("kv/txn", success=puts[first : first + 125])
+    revision = client.revision()
+    client.delete("/many/")
+
+    def killing(program, count):
+        def on_sent():
+            if client.count("/many/") < count:
+                return False
+            program().kill()
+            return True
+
+        return Relay(ctx, leader, on_sent)
+
+    relay = killing(lambda: command, MANY // 4)
+    argv = [ctx.programs["quorate"], "undo", "/many/", "--to", revision, "--yes", *endpoints([relay])]
+    command = programs.start(ctx, "undo", *argv, env={"TMPDIR": str(ctx.dir)})
+    expect_equal(command.wait_for_exit(3 * PATIENCE), -9, "exit code of the killed command")
+    expect(len(command.output().splitlines()) < 30, "the preview lists all keys")
+    expect(MANY // 4 <= client.count("/many/") < MANY // 2, "the undo was not interrupted")
+    client.v3("kv/compaction", revision=client.revision())
+
+    advice = shlex.split(re.search("continue with: quorate (.*)", command.output())[1])
+    quorate(ctx, *advice, *endpoints([killing(lambda: leader, MANY // 2), *others]), says="already right")
+    expect(not leader.alive, "the leader was not killed")
+    expect(client.values("/many/") == expected, "the keys differ after the undo")
+    expect_equal(client.revision(), revision + 1 + MANY, "the revision if each key is written once")
+
+
+@check("documented-mistakes", timeout=300)
+def documented(ctx):
+    """Runs the commands of deploy/mistakes.md, with points that this cluster has. The check `packages` starts the unit."""
+    members = ctx.static_cluster()
+    client, env = Client(members[0]), shell_settings(ctx) | {"ETCDCTL_ENDPOINTS": members[0].url}
+
+    def run(commands):
+        done = ctx.run("bash", "-ec", f"cd {ctx.dir}\n{commands}", env=env, timeout=PATIENCE)
+        expect_equal(done.returncode, 0, f"exit code of {commands!r}: {done.stdout!r} {done.stderr!r}")
+
+    [follow, _, verify] = blocks("Keep an archive")
+    follow = re.sub(r"http://10\.0\.0\.(\d):4001", lambda url: members[int(url[1]) - 1].url, follow)
+    archiver = programs.start(ctx, "archive", "bash", "-c", f"exec {follow}", env=env)
+    eventually(lambda: "saved a base" in archiver.output(), PATIENCE, "the first base")
+    revision = client.put("/app/key", "old")
+    run("quorate backup --out keys.gz")
+    moment = time.time()
+    eventually(lambda: f"(revision {revision})" in quorate(ctx, "check", ctx.dir / "archive"), PATIENCE, "the archive has the key", 0.3)
+
+    [asking, planning], [from_files] = blocks("Undo"), blocks("Undo from a backup")
+    from_backup, from_archive = from_files.splitlines()
+    for commands in (asking, planning, from_backup, from_archive):
+        client.delete("/app/")
+        commands = re.sub("10m|2h", str(revision), commands)
+        if commands.count("\n") > 1:
+            run(commands)
+        else:
+            code, output = answer_on_terminal(ctx, ["bash", "-c", commands], "yes\n", env=env)
+            expect_equal(code, 0, f"exit code of {commands!r}: {output!r}")
+        expect_equal(client.values("/app/"), {"/app/key": "old"}, f"the keys after {commands!r}")
+    eventually(lambda: f"(revision {revision})" not in quorate(ctx, "check", ctx.dir / "archive"), PATIENCE, "the archive continues", 0.3)
+    run(verify)
+    [restore] = blocks("Restore a point")
+    run(re.sub(r"2030\S+", timestamp(moment), restore))
+    run("quorate backup --data-dir n1 --out n1.gz; quorate check --json n1.gz | grep /app/key")
