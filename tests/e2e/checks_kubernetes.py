@@ -6,8 +6,9 @@ import shutil
 from concurrent.futures import ThreadPoolExecutor
 
 import kubeadm
-from checking import check, eventually, expect, expect_equal
+from checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
 from control_plane import CONFIG_MAPS, ControlPlane
+from operating import Client, endpoints, quorate
 from programs import etcdctl, etcdctl_command, v3_directory
 
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
@@ -87,6 +88,32 @@ def expect_lists_from_the_cache(plane):
     expect(reads and all('fallback="false"' in line for line in reads), f"consistent lists: {reads}")
 
 
+def delete_and_undo(ctx, members, plane, events):
+    """A ConfigMap is deleted in the store. `events` are those of a watch of the API server."""
+    client, files = Client(members[0]), ctx.certificates
+    options = [*endpoints(members), "--ca-file", files.ca, "--cert-file", files.cert, "--key-file", files.key]
+
+    def attempt(number):
+        name = f"undone-{number}"
+        path, key = f"{CONFIG_MAPS}/{name}", f"/registry/configmaps/default/{name}"
+        plane.create(CONFIG_MAPS, {"metadata": {"name": name}, "binaryData": {"a": "AP8A"}})
+        before, revision, plan = plane.get(path), client.revision(), ctx.dir / f"{name}.plan"
+        client.delete(key)
+        done = ctx.run(ctx.programs["quorate"], "undo", "/registry/configmaps/", "--to", revision, "--plan", plan, *options)
+        # This API server compacts every ten seconds.
+        expect_unless_busy("history reaches back" not in done.stderr, done.stderr)
+        expect(done.returncode == 0 and f"restore {key}" in done.stdout, f"the preview: {done.stdout}{done.stderr}")
+        plane.until((404,), "GET", path)
+        quorate(ctx, "undo", "--apply", plan, *options)
+        after = plane.get(path)
+        expect_equal((after["metadata"]["uid"], after["binaryData"]), (before["metadata"]["uid"], before["binaryData"]), "the ConfigMap")
+        expected = [(kind, name) for kind in ("ADDED", "DELETED", "ADDED")]
+        eventually(lambda: [event for event in events if event[1] == name] == expected, 30, "the events of the undo")
+        plane.until((200,), "PUT", path, after | {"data": {"b": "later"}})
+
+    retry(attempt)
+
+
 def run_control_plane(ctx, members, plane, cache):
     plane.start_controllers()
     scale(plane, 2)
@@ -114,6 +141,7 @@ def run_control_plane(ctx, members, plane, cache):
     eventually(lambda: ("ADDED", names[-1]) in events, 30, "the last event")
     seen = [event for event in events if event[1].startswith("test-")]
     expect_equal(seen, [("ADDED", name) for name in names], "the events")
+    delete_and_undo(ctx, members, plane, events)
 
 
 @check("kubernetes-with-cache", modes=("tls",), timeout=400)

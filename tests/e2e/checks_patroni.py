@@ -13,7 +13,8 @@ import threading
 
 import psycopg2
 from checking import check, eventually, expect, expect_equal
-from cluster import free_port
+from cluster import free_port, request
+from operating import Client, endpoints, quorate
 from programs import start
 
 CLONE_NEWNET = 0x40000000
@@ -93,6 +94,12 @@ class Node:
     def is_primary(self):
         return self.query("select not pg_is_in_recovery()")
 
+    def rest(self, path, body=None):
+        return request("POST" if body else "GET", f"http://127.0.0.1:{self.rest_port}{path}", body=body and json.dumps(body).encode(), timeout=30)
+
+    def sees_switchover(self):
+        return "scheduled_switchover" in self.rest("/cluster").text
+
     def has_address(self):
         return VIRTUAL_ADDRESS in self.ctx.run("ip", "-brief", "address", "show", self.name).stdout
 
@@ -122,6 +129,47 @@ def look_for_two_primaries(ctx, first, second):
     return found
 
 
+def delete_and_undo(ctx, members, leader, replica, api):
+    """All keys are deleted in the store. Running nodes write most of them again, but not a scheduled switchover."""
+    client, nodes, prefix = Client(members[0]), (leader, replica), "/service/db/"
+
+    def delete():
+        revision = client.revision()
+        client.v2("DELETE", prefix, recursive="true") if api == "v2" else client.delete(prefix)
+        return revision
+
+    def expect_switchover(is_seen):
+        eventually(lambda: all(node.sees_switchover() == is_seen for node in nodes), 90, f"both nodes see a switchover: {is_seen}", 0.5)
+
+    switchover = {"leader": leader.name, "scheduled_at": "2099-01-01T00:00:00+00:00"}
+    eventually(lambda: leader.rest("/switchover", switchover).status == 202, 90, "a switchover is scheduled", interval=0.5)
+    expect_switchover(True)
+
+    # Stopped nodes cannot write their keys again, so all keys are those of the undo, with their TTLs and leases.
+    for node in nodes:
+        node.patroni.pause()
+    revision = delete()
+    quorate(ctx, "undo", prefix, "--to", revision, "--yes", *endpoints(members), says=f"restore {prefix}leader")
+    expect_equal(client.values(prefix), client.values(prefix, revision=revision), "the keys of Patroni after the undo")
+    expect("ttl" in client.v2("GET", f"{prefix}leader"), "the key of the leader has become permanent")
+    for node in nodes:
+        node.patroni.resume()
+    expect_replication(leader, replica)
+
+    revision = delete()
+    expect_switchover(False)
+    # Patroni clears a switchover that it sees when it takes the lock.
+    eventually(lambda: f"{prefix}leader" in client.values(prefix), 90, "the leader takes its lock again")
+    done = ctx.run(ctx.programs["quorate"], "undo", prefix, "--to", revision, "--only-deleted", "--yes", *endpoints(members))
+    # A node may write one of its keys between the preview and the undo.
+    is_done = done.returncode == 0 or "changed since the preview" in done.stdout
+    expect(is_done and f"restore {prefix}failover" in done.stdout, f"the undo: {done.stdout}{done.stderr}")
+    expect_switchover(True)
+    expect_leader(leader, replica)
+    expect_replication(leader, replica)
+    client.delete(f"{prefix}failover")
+
+
 @check("v3-patroni", timeout=400)
 def patroni_moves_to_v3(ctx):
     enter_own_network(ctx)
@@ -137,12 +185,14 @@ def patroni_moves_to_v3(ctx):
     second.start("etcd3")
     expect_replication(first, second)
     expect_leader(first, second)
+    delete_and_undo(ctx, members, first, second, "v2")
 
     # The v3 node must see that the v2 key of the leader expires.
     first.crash()
     expect_leader(second, first)
     first.start("etcd")
     expect_replication(second, first)
+    delete_and_undo(ctx, members, second, first, "v3")
 
     first.patroni.stop(60)
     first.start("etcd3")
@@ -151,5 +201,5 @@ def patroni_moves_to_v3(ctx):
     ctx.leader(members)
     second.patroni.stop(60)
     expect_leader(first, second)
-    expect_equal(first.query("select count(*) from t"), 4, "the rows after two failovers")
+    expect_equal(first.query("select count(*) from t"), 8, "the rows after two failovers")
     expect(not two_primaries.is_set(), "both nodes were primaries at the same time")
