@@ -9,17 +9,19 @@ import urllib.parse
 from checking import check, eventually, expect, expect_equal
 from checks_disk import FaultyDisk
 from cluster import Member, can_write, connect, free_port, request
+from operating import Archiver, Client, endpoints, quorate
 
 DEPLOY = pathlib.Path(__file__).parents[2] / "deploy"
-# Replaces the ranges of the rules, which are minutes.
+# Replaces the ranges of the rules, which are minutes or hours.
 RANGE = "20s"
 
 
 def rules():
-    """The alert rules, without delays and with short ranges."""
+    """The alert rules, without delays, and with short ranges and a short lag."""
     text = (DEPLOY / "alerts.yml").read_text()
     text = re.sub(r"\n +for: \w+", "", text)
-    return re.sub(r"\[\d+m\]", f"[{RANGE}]", text)
+    text = re.sub(r"(quorate_archive_lag_seconds\S+ >) 60", r"\1 10", text)
+    return re.sub(r"\[\d+[mh]\]", f"[{RANGE}]", text)
 
 
 def dashboard_expressions():
@@ -31,16 +33,19 @@ class Prometheus:
     """Scrapes and evaluates once a second."""
 
     def __init__(self, ctx):
-        self.targets = ctx.dir / "targets.json"
-        self.set_targets([])
+        self.targets = {job: ctx.dir / f"{job}.json" for job in ("quorate", "quorate-archive")}
+        for job in self.targets:
+            self.set_targets([], job)
         (ctx.dir / "rules.yml").write_text(rules())
         (ctx.dir / "prometheus.yml").write_text(
             f"""global: {{scrape_interval: 1s, evaluation_interval: 1s}}
 rule_files: [rules.yml]
 scrape_configs:
   - job_name: quorate
-    file_sd_configs: [{{files: [{self.targets}], refresh_interval: 1s}}]
+    file_sd_configs: [{{files: [{self.targets["quorate"]}], refresh_interval: 1s}}]
     tls_config: {{insecure_skip_verify: true}}
+  - job_name: quorate-archive
+    file_sd_configs: [{{files: [{self.targets["quorate-archive"]}], refresh_interval: 1s}}]
 """
         )
         port = free_port()
@@ -51,11 +56,11 @@ scrape_configs:
         self.url = f"http://127.0.0.1:{port}/api/v1"
         eventually(lambda: self.ask("/query?query=1"), 30, "Prometheus runs")
 
-    def set_targets(self, members):
+    def set_targets(self, members, job="quorate"):
         groups = [{"targets": [member.address], "labels": {"__scheme__": member.url.split(":")[0]}} for member in members]
-        new = self.targets.with_suffix(".new")
+        new = self.targets[job].with_suffix(".new")
         new.write_text(json.dumps(groups))
-        new.rename(self.targets)
+        new.rename(self.targets[job])
 
     def ask(self, path):
         try:
@@ -119,9 +124,15 @@ def alerts(ctx):
         member.start()
     ctx.wait_healthy(members)
     prometheus.set_targets(members)
+    for prefix, limit in (("/bytes/", ["--bytes", 1000]), ("/keys/", ["--keys", 2])):
+        quorate(ctx, "limit", "--prefix", prefix, *limit, *endpoints(members))
+        ctx.put(members[0], f"{prefix}first", "v")
+    forgetful = standalone(ctx, "forgetful", "-snapshot-count", 20, "-log-bytes-min", 4096).start()
+    archivers = [Archiver(ctx, members), Archiver(ctx, [forgetful], name="with-gap")]
+    prometheus.set_targets([archiver.catch_up() for archiver in archivers], "quorate-archive")
     for number in range(50):
         ctx.put(members[number % 3], "/before", number, ttl=1)
-    eventually(lambda: prometheus.ask("/query?query=" + urllib.parse.quote("count(up==1)==3"))["result"], 20, "three members")
+    eventually(lambda: prometheus.ask("/query?query=" + urllib.parse.quote("count(up==1)==5"))["result"], 20, "all targets")
     time.sleep(5)
     # The election at the start is a new leader for each member, but not more than three. A delay of the machine leaves the
     # ranges of the rules soon; a wrong rule keeps firing.
@@ -129,6 +140,16 @@ def alerts(ctx):
     while firing := prometheus.firing():
         expect(time.monotonic() < deadline, f"alerts of a healthy cluster: {firing}")
         time.sleep(1)
+
+    for prefix, value in (("/bytes/", "v" * 930), ("/keys/", "v")):
+        ctx.put(members[0], f"{prefix}second", value)
+    archivers[1].make_gap([forgetful])
+    prometheus.expect_alert("QuorateArchiveIncomplete", archivers[1])
+    nearly_full = "/query?query=" + urllib.parse.quote('count(ALERTS{alertname="QuoratePrefixQuotaNearlyReached"}) == 2')
+    eventually(lambda: prometheus.ask(nearly_full)["result"], 45, "both prefixes have an alert", interval=0.5)
+    # The lag grows while the next faults are created.
+    forgetful.kill()
+    archivers[0].process.stop()
 
     full = standalone(ctx, "full", "-disk-reserve-bytes", 1 << 60).start()
     crowded = standalone(ctx, "crowded", "-quota-backend-bytes", 2000).start()
@@ -208,5 +229,7 @@ def alerts(ctx):
     prometheus.expect_alert("QuorateRequestsFail", last)
     last.kill()
     prometheus.expect_alert("QuorateDown")
+    for archiver in archivers:
+        prometheus.expect_alert("QuorateArchiveBehind", archiver)
     tested = set(re.findall(r'"(Quorate\w+)"', pathlib.Path(__file__).read_text()))
     expect_equal(set(re.findall(r"alert: (\w+)", rules())) - tested, set(), "alerts without a test")

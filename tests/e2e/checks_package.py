@@ -142,10 +142,14 @@ def run_cluster(ctx, packages):
     n3.power_off()
     replace(network, n4)
     use(network, n1)
+    # n1 has the Debian package, and n2 the archive.
+    for machine in (n1, n2):
+        keep_archive(network, machine)
 
     firewall(network, n1)
     restore_service(n1)
     n1.run("dpkg --remove quorate; ! systemctl is-active quorate; test -d /var/lib/quorate/member", timeout=180)
+    expect(n1.try_run("systemctl is-active quorate-archive").returncode != 0, "the archiver runs without its package")
 
 
 def replace(network, new):
@@ -198,10 +202,23 @@ def use(network, member):
     member.run("systemctl start quorate-backup; quorate check /var/lib/quorate-backup/*.gz")
 
 
+def keep_archive(network, machine):
+    """Starts the unit of the archive, and restores a key from its directory."""
+    [_, enable, _] = blocks("Keep an archive")
+    machine.run(f"mkdir -p /etc/quorate; echo ETCDCTL_ENDPOINTS={network.env['ETCDCTL_ENDPOINTS']} > /etc/quorate/backup.env; {enable}")
+    has_point = "quorate check /var/lib/quorate-archive"
+    eventually(lambda: machine.try_run(has_point).returncode == 0 and "revision" in machine.run(has_point), 60, "the first base", 0.5)
+    revision = re.search(r"revision (\d+)", machine.run(has_point))[1]
+    machine.run(f"quorate restore /var/lib/quorate-archive --until {revision} -name n1 -data-dir /tmp/point")
+    machine.run("cd /tmp; quorate backup --data-dir point --out point.gz; quorate check --json point.gz | grep /before")
+    machine.run("curl --fail --silent http://127.0.0.1:4003/metrics | grep ^quorate_archive_lag_seconds")
+    expect_equal(machine.run("stat --format '%U %a' /var/lib/quorate-archive"), "quorate 700\n", "the owner and the mode of the archive")
+
+
 @check("documented-completely")
 def completely(ctx):
     """Each block of commands or settings is run by a check, or listed in `NOT_RUN`."""
-    names = ("checks_documented.py", "checks_package.py", "checks_runbooks.py")
+    names = ("checks_documented.py", "checks_package.py", "checks_runbooks.py", "checks_tenants.py", "checks_undo.py")
     source = "".join((pathlib.Path(__file__).parent / name).read_text() for name in names)
     for section in re.split(r"^(?=#+ )", MANUAL, flags=re.MULTILINE)[1:]:
         heading = section.splitlines()[0].lstrip("# ")
