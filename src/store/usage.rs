@@ -3,7 +3,7 @@
 
 use super::key_range::KeyRange;
 use super::state_machine::Store;
-use super::v2::error::OVER_QUOTA;
+use super::v2::error::{ErrorCode, StoreError};
 use bytes::Bytes;
 
 /// The size of the keys that begin with a prefix, including hidden ones. As a limit, 0 means none.
@@ -23,6 +23,16 @@ pub struct OverQuota {
     prefix: Bytes,
     limit: u64,
     unit: &'static str,
+}
+
+/// The beginning of the text of an [`OverQuota`].
+pub const OVER_QUOTA: &str = "etcdserver: mvcc: database space exceeded";
+
+impl StoreError {
+    /// Whether the cause is an [`OverQuota`].
+    pub(crate) fn is_over_quota(&self) -> bool {
+        self.code == ErrorCode::RaftInternal && self.cause.starts_with(OVER_QUOTA.as_bytes())
+    }
 }
 
 impl Usage {

@@ -14,6 +14,7 @@ pub(crate) mod limits;
 pub(crate) mod members;
 pub(crate) mod migration;
 mod node_record;
+mod quotas;
 pub(crate) mod records;
 pub(crate) mod records_v3;
 pub(crate) mod sessions;

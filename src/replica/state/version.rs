@@ -114,3 +114,18 @@ pub struct Unreadable {
     /// Why it cannot be applied.
     pub reason: String,
 }
+
+#[cfg(test)]
+#[test]
+fn what_version_2_would_apply_differently_needs_version_3() {
+    use crate::proto::command::{Auth, LimitChange, WriteV3};
+    for (body, version) in [
+        (Body::Limit(LimitChange::default()), 3),
+        (Body::WriteV3(WriteV3 { puts_reserved: true, ..WriteV3::default() }), 3),
+        (Body::WriteV3(WriteV3::default()), 2),
+        (Body::Auth(Auth { has_added_root: true, ..Auth::default() }), 3),
+        (Body::Auth(Auth::default()), 1),
+    ] {
+        assert_eq!(needed_by(&body), version, "{body:?}");
+    }
+}

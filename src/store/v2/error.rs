@@ -2,9 +2,6 @@
 
 use bytes::Bytes;
 
-/// The beginning of the cause if the quota of a prefix refuses a write.
-pub const OVER_QUOTA: &str = "etcdserver: mvcc: database space exceeded";
-
 /// Error codes of the v2 API, from etcd's `error/error.go`. Clients match on the numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u16)]
@@ -81,10 +78,5 @@ impl StoreError {
     /// An error at the store's `index`.
     pub fn new(code: ErrorCode, cause: impl Into<Bytes>, index: u64) -> Self {
         Self { code, cause: cause.into(), index }
-    }
-
-    /// Whether the quota of a prefix has refused the write.
-    pub(crate) fn is_over_quota(&self) -> bool {
-        self.code == ErrorCode::RaftInternal && self.cause.starts_with(OVER_QUOTA.as_bytes())
     }
 }
