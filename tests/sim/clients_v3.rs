@@ -127,6 +127,11 @@ impl ClientV3 {
                 self.lease = 0;
                 return;
             }
+            (Err(Error::OverQuota(_)), Command::Txn(txn))
+                if txn.compare[0].keys.start() == &shared_key(0) =>
+            {
+                return coverage.note("refused by a quota");
+            }
             (Err(Error::Compacted), Command::Compact(_)) => return,
             (Err(Error::NotStarted), _) if request.observed == 0 => return,
             (Err(error), _) => panic!("{command:?} failed: {error}"),

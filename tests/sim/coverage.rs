@@ -57,6 +57,7 @@ pub const REQUIRED: &[&str] = &[
     "pauses",
     "reads",
     "refreshes",
+    "refused by a quota",
     "refused by the leader: no space",
     "refused: no space",
     "refused: not supported by all members",

@@ -4,7 +4,9 @@ use crate::clock::Clock;
 use crate::disk::{Copy, Disk};
 use quorate::internals::proto::command::{Operation, request::Body};
 use quorate::internals::proto::peer::Report;
-use quorate::internals::replica::{CommandVersions, Input, LogRead, RaftStatus, Replica, State};
+use quorate::internals::replica::{
+    COMMAND_VERSION, CommandVersions, Input, LogRead, RaftStatus, Replica, State,
+};
 use quorate::internals::store::Store;
 use raft::eraftpb::{ConfState, Message};
 use std::collections::{BTreeSet, VecDeque};
@@ -118,13 +120,13 @@ impl Member {
     }
 
     /// Returns the commands that the member's program supports. The older program does not support
-    /// in-order creation and the v3 API.
+    /// in-order creation, the v3 API and limits.
     pub fn versions(&self) -> CommandVersions {
         let needed_by = |body: &Body| match body {
             Body::Write(write) if write.operation() == Operation::CreateInOrder => 2,
             other => (CommandVersions::default().needed_by)(other),
         };
-        CommandVersions { newest: if self.upgraded { 2 } else { 1 }, needed_by }
+        CommandVersions { newest: if self.upgraded { COMMAND_VERSION } else { 1 }, needed_by }
     }
 
     pub fn is_wiped(&self) -> bool {
