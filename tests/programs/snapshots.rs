@@ -368,7 +368,7 @@ fn the_operator_decides_conflicts_between_the_two_apis() {
     etcd.stop();
     for api in ["2", "3"] {
         let output = import(&format!("--users v{api} --prefer v{api}")).unwrap();
-        for text in ["reserved: 1 (/_etcd/x)", "only v3 sees: 3", "not imported from", "can now access"] {
+        for text in ["only v3 sees: 4", "not imported from", "can now access"] {
             assert!(output.contains(text), "{text}: {output}");
         }
         let mut new = Member::restored(dir, api, "import.gz");
@@ -381,7 +381,7 @@ fn the_operator_decides_conflicts_between_the_two_apis() {
         assert_eq!(new.v2(Request::get("/v2/keys/a/b"))["node"]["value"], "3");
         assert_eq!(new.v2(Request::get("/v2/keys/file")), file);
         new.log_in("root");
-        assert_eq!(new.keys("\0").1.as_array().unwrap().len(), 6);
+        assert_eq!(new.keys("\0").1.as_array().unwrap().len(), 7);
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod cluster;
 mod cluster_v3;
+mod limits;
 mod v3;
 
 use crate::support::http::{Connection, Request, Response};

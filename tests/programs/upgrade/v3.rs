@@ -17,7 +17,7 @@ pub(super) fn encoded(text: &str) -> String {
     BASE64_STANDARD.encode(text)
 }
 
-fn call(connection: &mut Connection, method: &str, body: &Value) -> Value {
+pub(super) fn call(connection: &mut Connection, method: &str, body: &Value) -> Value {
     connection.request(&Request::new("POST", format!("/v3/{method}")).json(body)).unwrap().json()
 }
 

@@ -124,10 +124,10 @@ async fn v2_creates_a_discovery_token() {
     }
     let is_absent = json!({"compare": [{"key": b64(&size), "target": "CREATE"}]});
     assert_eq!(both.v3.ok("Txn", is_absent).await["succeeded"], true);
-    assert_eq!(both.v3.call("Put", json!({"key": b64(&size)})).await["code"], 7);
+    both.v3.put(&size, "5").await;
     assert_eq!(both.v2("GET", &size)["node"]["value"], "3");
-    both.v3.put("/a", "").await;
-    both.expect_v3_events(&["2 PUT /a"]).await;
+    assert_eq!(both.v3.keys("/_etcd/").await, [size.as_str()]);
+    both.expect_v3_events(&[&format!("2 PUT {size}")]).await;
 }
 
 #[tokio::test]

@@ -3,7 +3,7 @@
 use super::members::{connect, eventually};
 use crate::support::certificates::Authority;
 use crate::support::cluster::Cluster;
-use crate::support::http::Connection;
+use crate::support::http::{Connection, Request};
 use crate::support::process::free_port;
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ fn row(family: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_page_lists_all_metrics() {
-    // Some metrics need a peer, a leader, a certificate or an earlier request.
+    // Some metrics need a peer, a leader, a certificate, a limit or an earlier request.
     let (mut cluster, dir) = (Cluster::start(2).await, tempfile::tempdir().unwrap());
     Authority::new(dir.path(), "ca").issue("member", 1, &["127.0.0.1"]);
     let config = &mut cluster.members[0].config;
@@ -34,6 +34,11 @@ async fn the_page_lists_all_metrics() {
     cluster.check("the restart").await;
     connect(&cluster, 0).await.put("/k", "v").await;
     http.get("/version").unwrap();
+    let user = serde_json::json!({"name": "u", "options": {"no_password": true}});
+    http.request(&Request::new("POST", "/v3/auth/user/add").json(&user)).unwrap();
+    for limit in ["prefix=/k&bytes=100&keys=1", "user=u&rate=1"] {
+        assert_eq!(http.request(&Request::new("PUT", format!("/v2/limits?{limit}"))).unwrap().status, 200);
+    }
     let of_leader = async || {
         let port = cluster.members[cluster.leader().await].config.listen_client_urls[0].port();
         Connection::new(([127, 0, 0, 1], port).into()).get("/metrics").unwrap().text()

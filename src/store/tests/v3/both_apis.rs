@@ -148,6 +148,28 @@ fn hidden_keys_need_their_name_and_tokens_do_not_exist() {
 }
 
 #[test]
+fn each_api_has_its_own_keys_below_etcd() {
+    let mut store = started();
+    let put_own = |store: &mut Store, name: &str| {
+        let write =
+            crate::store::v3::Write { puts_reserved: true, ..crate::store::v3::Write::new(put(name, 0)) };
+        store.apply_v3(ClusterTime(0), &write, &mut crate::store::v3::Changes::default()).unwrap();
+    };
+    ok(&mut store, &set("/_etcd/r/first", "v2"));
+    for name in ["/_etcd/r/first", "/_etcd/r/second", "/_etcd/other/third"] {
+        put_own(&mut store, name);
+    }
+    ok(&mut store, &set("/_etcd/r/second", "v2"));
+    assert!(!store.contains(&key("/_etcd/other")));
+    for keys in [KeyRange::all(), prefix("/_etcd/")] {
+        assert_eq!(names(&store, keys), ["/_etcd/other/third", "/_etcd/r/first", "/_etcd/r/second"]);
+    }
+    apply(&mut store, delete(prefix("/_etcd/r/"))).unwrap();
+    assert_eq!(names(&store, KeyRange::all()), ["/_etcd/other/third"]);
+    assert!(store.children(&key("/_etcd/r")).map(|file| file.to_value()).eq(["v2", "v2"]));
+}
+
+#[test]
 fn keys_from_before_the_start_get_revisions_from_their_indexes() {
     let mut store = store();
     for command in [set("/a", ""), set("/b", ""), refresh("/a")] {

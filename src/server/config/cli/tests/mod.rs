@@ -410,7 +410,10 @@ fn commands_are_parsed() {
     );
     assert_eq!(run("check --json b.gz", &[]), Ok(Invocation::Check { path: "b.gz".into(), json: true }));
     let config = Config { name: "n1".into(), ..Config::default() };
-    assert_eq!(run("restore b.gz -name n1", &[]), Ok(Invocation::Restore("b.gz".into(), config.into())));
+    assert_eq!(
+        run("restore b.gz -name n1", &[]),
+        Ok(Invocation::Restore("b.gz".into(), None, config.into()))
+    );
     assert_eq!(run("demo --fast 3", &[]), Ok(Invocation::Demo(vec!["--fast".to_owned(), "3".to_owned()])));
     assert_eq!(run("cert renew", &[]), Ok(Invocation::Cert(vec!["renew".to_owned()])));
     for version in ["version", "-version", "--version", "-name x --version"] {
