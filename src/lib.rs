@@ -81,6 +81,8 @@ mod transfer;
 mod transport;
 mod url;
 mod v2_client;
+#[cfg(feature = "v3")]
+mod v3_client;
 
 /// The commit of the source, if this program was built from a git repository. It ends with `+` if the
 /// source may contain later changes.

@@ -23,11 +23,18 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &["member", "auth", "discovery", "limits", "logging", "proto", "replica", "store", "tls", "transfer"],
     ),
     ("transfer", &["member", "auth", "v2_client", "proto", "replica", "storage", "store", "tls"]),
-    ("discovery", &["v2_client", "tls"]),
+    ("discovery", &["v2_client", "v3_client", "proto", "tls"]),
     ("legacy", &["member", "v2_client", "replica", "server", "store"]),
-    ("embed", &["member", "frontend", "v2_client", "proto", "replica", "server", "store", "tls"]),
+    (
+        "embed",
+        &["member", "frontend", "v2_client", "v3_client", "proto", "replica", "server", "store", "tls"],
+    ),
     ("v2_client", &["tls"]),
-    ("tools", &["v2_client", "discovery", "embed", "proto", "server", "storage", "tls", "transfer"]),
+    ("v3_client", &["proto", "tls"]),
+    (
+        "tools",
+        &["v2_client", "v3_client", "discovery", "embed", "proto", "server", "storage", "tls", "transfer"],
+    ),
     ("crash", &[]),
     ("server", &SERVER),
 ];

@@ -1,10 +1,11 @@
 //! The client, and its two ways to a member.
 
-use super::call::{self, Call, Kind, Messages};
+use super::call;
 use super::remote::Remote;
 use crate::embed::error::Error;
 use crate::frontend::InProcess;
 use crate::v2_client;
+use crate::v3_client::{Call, Kind, Messages, decode};
 use bytes::Bytes;
 use prost::Message;
 use std::fmt;
@@ -56,7 +57,7 @@ impl Client {
         match &self.0 {
             Transport::Member(member) => {
                 let responses = member.call(call.path, call.requests());
-                call.receive(responses).await.map_err(|status| call.error(&status))
+                call.receive(responses).await.map_err(|status| call::failed(call, &status))
             }
             Transport::Grpc(remote) => {
                 remote.follow_members();
@@ -74,7 +75,7 @@ impl Client {
     ) -> Result<R, Error> {
         let call = Call::new(path, kind, request);
         let (response, _) = self.start(&call).await?;
-        call::decode(response).map_err(|status| call.error(&status))
+        decode(response).map_err(|status| call::failed(&call, &status))
     }
 }
 

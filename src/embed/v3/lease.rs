@@ -1,10 +1,11 @@
 //! Leases: a time to live that any number of keys share.
 
-use super::call::{self, Kind, LEASE};
+use super::call::{self, LEASE};
 use super::client::Client;
 use super::types::{Lease, LeaseId};
 use crate::embed::error::Error;
 use crate::proto::v3::etcdserverpb as pb;
+use crate::v3_client::Kind;
 use bytes::Bytes;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};

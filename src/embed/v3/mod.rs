@@ -44,13 +44,12 @@
 //! Each request that changes keys increases the *revision* of the cluster by one. A revision is not an
 //! index of the v2 API, so never compare the two.
 
-// Requests are protobuf messages, whichever way they take. `call` describes one and its errors. `client`
-// passes it to the services of an embedded member, or to `remote`, which chooses a `link`.
+// Requests are protobuf messages, whichever way they take. `call` translates their errors. `client`
+// passes them to the services of an embedded member, or to `remote`, which chooses a connection.
 mod call;
 mod client;
 mod keys;
 mod lease;
-mod link;
 mod remote;
 mod requests;
 mod txn;
@@ -65,13 +64,6 @@ pub use types::{
     DeleteResult, Event, EventKind, KeyValue, Lease, LeaseId, OpResult, PutResult, RangeResult, TxnResult,
 };
 pub use watch::Watch;
-
-/// Connections and encoded calls, for `quorate ctl`.
-#[cfg(feature = "server")]
-pub(crate) mod raw {
-    pub(crate) use crate::embed::v3::call::{Call, Kind, LOGINS_MAX, Messages, decode, needs_login};
-    pub(crate) use crate::embed::v3::link::{Failure, Link};
-}
 
 /// The requests that the methods of a [`Client`] return. They are sent when they are awaited.
 pub mod request {

@@ -1,10 +1,12 @@
 //! Calls to a cluster elsewhere: chooses the member, logs in, and decides what is sent again.
 
-use super::call::{self, Call, Kind, LOGINS_MAX, Messages};
-use super::link::{Failure, Link, origin};
+use super::call;
 use crate::embed::error::Error;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::v2_client;
+use crate::v3_client::{
+    Call, Failure, Kind, LOGINS_MAX, Link, Messages, decode, has_no_users, needs_login, origin, token,
+};
 use bytes::Bytes;
 use hyper::header::HeaderValue;
 use std::sync::{Arc, OnceLock, PoisonError};
@@ -135,10 +137,10 @@ impl Remote {
             let late = |_| Err(Failure::Sent(Status::deadline_exceeded("request timed out")));
             match sent.unwrap_or_else(late) {
                 Ok(responses) => return Ok(responses),
-                Err(Failure::NotSent(error)) => return Err(error),
+                Err(Failure::NotSent(error)) => return Err(error.into()),
                 Err(Failure::Sent(status)) => {
-                    if login.is_none() || logins == LOGINS_MAX || !call::needs_login(&status) {
-                        return Err(call.error(&status));
+                    if login.is_none() || logins == LOGINS_MAX || !needs_login(&status) {
+                        return Err(call::failed(call, &status));
                     }
                 }
             }
@@ -152,15 +154,12 @@ impl Remote {
         let mut current = self.login.lock().await;
         current.take_if(|current| stale.is_some_and(|stale| Arc::ptr_eq(current, &stale)));
         if current.is_none() {
-            let request = pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
-            let call = Call::new("/etcdserverpb.Auth/Authenticate", Kind::Repeatable, &request);
+            let call = Call::login(name, password);
             let token = match link.send(&call, None).await {
-                Ok((response, _)) => Some(token(response).map_err(|status| call.error(&status))?),
-                Err(Failure::NotSent(error)) => return Err(error),
-                Err(Failure::Sent(status)) if status.message().ends_with("authentication is not enabled") => {
-                    None
-                }
-                Err(Failure::Sent(status)) => return Err(call.error(&status)),
+                Ok((response, _)) => Some(token(response).map_err(|status| call::failed(&call, &status))?),
+                Err(Failure::NotSent(error)) => return Err(error.into()),
+                Err(Failure::Sent(status)) if has_no_users(&status) => None,
+                Err(Failure::Sent(status)) => return Err(call::failed(&call, &status)),
             };
             *current = Some(Arc::new(Login { token }));
         }
@@ -190,17 +189,10 @@ impl Remote {
         let request = pb::MemberListRequest::default();
         let call = Call::new("/etcdserverpb.Cluster/MemberList", Kind::Repeatable, &request);
         let Ok(((response, _), link)) = self.start_with_link(&call).await else { return };
-        let Ok(list) = call::decode::<pb::MemberListResponse>(response) else { return };
+        let Ok(list) = decode::<pb::MemberListResponse>(response) else { return };
         // A learner of etcd refuses most calls.
         let voters = list.members.into_iter().filter(|member| !member.is_learner);
         let urls: Vec<String> = voters.flat_map(|member| member.client_ur_ls).collect();
         self.settings.learn_members(given, link.endpoint.clone(), &urls);
     }
-}
-
-fn token(response: Bytes) -> Result<HeaderValue, Status> {
-    let response: pb::AuthenticateResponse = call::decode(response)?;
-    let mut token = HeaderValue::try_from(response.token).map_err(|_| Status::internal("invalid token"))?;
-    token.set_sensitive(true);
-    Ok(token)
 }

@@ -1,12 +1,12 @@
 //! Requests for keys. Each is a builder that sends the request when it is awaited.
 
-use super::call::Kind;
 use super::client::Client;
 use super::keys::Keys;
 use super::types::{DeleteResult, KeyValue, LeaseId, PutResult, RangeResult};
 use crate::embed::awaited::send_when_awaited;
 use crate::embed::error::Error;
 use crate::proto::v3::etcdserverpb as pb;
+use crate::v3_client::Kind;
 use bytes::Bytes;
 
 impl Client {

@@ -1,6 +1,5 @@
 //! Transactions: comparisons, and the operations that depend on them.
 
-use super::call::Kind;
 use super::client::Client;
 use super::keys::Keys;
 use super::requests::{Delete, Put, Range};
@@ -8,6 +7,7 @@ use super::types::{self, LeaseId, TxnResult};
 use crate::embed::awaited::send_when_awaited;
 use crate::embed::error::Error;
 use crate::proto::v3::etcdserverpb as pb;
+use crate::v3_client::Kind;
 use bytes::Bytes;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;

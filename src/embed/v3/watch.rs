@@ -3,7 +3,7 @@
 //! Each watch has its own call. It passes on only whole revisions, so after a failure it can ask another
 //! member for everything after the last one.
 
-use super::call::{self, Call, Kind, Messages};
+use super::call;
 use super::client::Client;
 use super::keys::Keys;
 use super::types::{self, Event};
@@ -11,6 +11,7 @@ use crate::embed::awaited::send_when_awaited;
 use crate::embed::error::Error;
 use crate::frontend::InProcess;
 use crate::proto::v3::etcdserverpb as pb;
+use crate::v3_client::{Call, Kind, Messages, decode};
 use futures_util::stream::{self, BoxStream, Stream, StreamExt as _};
 use std::collections::VecDeque;
 use std::fmt;
@@ -107,7 +108,7 @@ impl Source {
         let mut events = Vec::new();
         loop {
             let response = self.responses.next().await;
-            match response.map(|response| call::decode::<pb::WatchResponse>(response?)) {
+            match response.map(|response| decode::<pb::WatchResponse>(response?)) {
                 Some(Ok(response)) if response.compact_revision > 0 => {
                     return Err(Error::EventsLost(format!(
                         "the watch has reached revision {}, but the history before {} was compacted",

@@ -6,9 +6,9 @@
 use super::error::{BAD_CONNECTION, Error, FAILED, Result};
 use super::methods::{AUTHENTICATE, Method, Reply};
 use super::settings::{COMMAND_TIMEOUT, Endpoint, Login, Settings};
-use crate::embed::v3::raw::{self, Call, Failure, Kind, Link, Messages};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::ctl::failure::print_stderr;
+use crate::v3_client::{self, Call, Failure, Kind, Link, Messages};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, select_all};
 use hyper::header::HeaderValue;
@@ -141,7 +141,7 @@ impl Cluster {
         loop {
             let token = self.token.borrow().clone();
             match self.send(call, token.as_ref()).await {
-                Err(status) if logins < raw::LOGINS_MAX && raw::needs_login(&status) => {
+                Err(status) if logins < v3_client::LOGINS_MAX && v3_client::needs_login(&status) => {
                     if !matches!(self.settings.login, Login::Password { .. }) {
                         return Err(status.into());
                     }
@@ -160,7 +160,7 @@ impl Cluster {
             Login::Password { name, password } => {
                 let request = pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
                 match self.send(&Call::new(AUTHENTICATE.path, AUTHENTICATE.kind, &request), None).await {
-                    Ok((response, _)) => raw::decode::<pb::AuthenticateResponse>(response)?.token,
+                    Ok((response, _)) => v3_client::decode::<pb::AuthenticateResponse>(response)?.token,
                     Err(status) if status.message().ends_with("authentication is not enabled") => {
                         self.token.take();
                         return Ok(());

@@ -107,7 +107,7 @@ impl Context<'_> {
     fn call_encoded(&self, method: Method, request: Vec<u8>) -> LocalBoxFuture<'_, Result<Reply>> {
         Box::pin(async move {
             let cluster = self.cluster().await?;
-            let call = crate::embed::v3::raw::Call::encoded(method.path, method.kind, request.into());
+            let call = crate::v3_client::Call::encoded(method.path, method.kind, request.into());
             cluster.call_within(call, cluster.limit(method)).await
         })
     }

@@ -1,8 +1,8 @@
 //! The methods of the API, and their responses.
 
 use super::error::Result;
-use crate::embed::v3::raw::Kind::{self, Repeatable, Stream, Watch, Write};
-use crate::embed::v3::raw::decode;
+use crate::v3_client::Kind::{self, Repeatable, Stream, Watch, Write};
+use crate::v3_client::decode;
 use bytes::Bytes;
 use prost::Message;
 

@@ -8,7 +8,7 @@ use crate::tools::ctl::failure::print_stderr;
 use crate::tools::ctl::flags::{Flag, Kind, Parsed};
 use crate::tools::ctl::password;
 use crate::v2_client::go_text;
-use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use crate::v3_client::parse_endpoint;
 use reqwest::Url;
 use std::sync::Arc;
 use std::time::Duration;
@@ -138,21 +138,6 @@ impl Settings {
     }
 }
 
-fn parse_endpoint(name: &str, prefers_tls: bool) -> std::result::Result<Url, String> {
-    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#').add(b' ');
-    let s = if prefers_tls || name.starts_with("unixs:") { "s" } else { "" };
-    let text = match name.split_once(':') {
-        Some(("unix" | "unixs", path)) => {
-            format!("unix{s}:{}", utf8_percent_encode(path.strip_prefix("//").unwrap_or(path), ESCAPED))
-        }
-        Some(("http" | "https", rest)) if rest.starts_with("//") => name.replacen("://:", "://127.0.0.1:", 1),
-        Some((scheme, rest)) if rest.starts_with("//") => return Err(format!("unknown scheme {scheme}")),
-        Some(("", port)) => format!("http{s}://127.0.0.1:{port}"),
-        _ => format!("http{s}://{name}"),
-    };
-    Url::parse(&text).map_err(|error| error.to_string())
-}
-
 /// The name that certificates must have, because a forged SRV record could name any host.
 fn certified_domain(line: &Line) -> Option<&str> {
     let is_secure = line.flags.optional_bool("insecure-discovery") == Some(false);
@@ -243,26 +228,4 @@ async fn discover(line: &Line) -> Result<Vec<String>> {
         print_stderr(format_args!("ignoring discovered insecure endpoint {url:?}"));
     }
     Ok(used)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn certificates_decide_if_the_scheme_does_not() {
-        for (name, plain, secure) in [
-            ("h:1", "http://h:1/", "https://h:1/"),
-            (":1", "http://127.0.0.1:1/", "https://127.0.0.1:1/"),
-            ("[::1]:1", "http://[::1]:1/", "https://[::1]:1/"),
-            ("http://h:1", "http://h:1/", "http://h:1/"),
-            ("https://h:1", "https://h:1/", "https://h:1/"),
-            ("unix://h:1", "unix:h:1", "unixs:h:1"),
-            ("unixs:///a/b?", "unixs:/a/b%3F", "unixs:/a/b%3F"),
-        ] {
-            let parsed = [false, true].map(|tls| String::from(parse_endpoint(name, tls).unwrap()));
-            assert_eq!(parsed, [plain, secure]);
-        }
-        assert!(parse_endpoint("ftp://h", false).is_err() && parse_endpoint("h:x", false).is_err());
-    }
 }

@@ -1,7 +1,6 @@
 //! `get`, `put` and `del`. `txn` uses their requests and their output too.
 
 use crate::embed::v3::Keys;
-use crate::embed::v3::raw::{self, Call};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::tools::ctl::failure::print_stderr;
@@ -13,6 +12,7 @@ use crate::tools::ctl_v3::go;
 use crate::tools::ctl_v3::line::Line;
 use crate::tools::ctl_v3::methods::{self, Reply};
 use crate::tools::ctl_v3::printer::{Format, Printer};
+use crate::v3_client::{self, Call};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use std::io::Read as _;
@@ -163,7 +163,7 @@ async fn get_in_parts(cluster: &Cluster, request: &pb::RangeRequest) -> Result<R
     let (first, rest) = cluster.open(&call, None).await?;
     let (mut parts, mut all) = (stream::iter([Ok(first)]).chain(rest), pb::RangeResponse::default());
     while let Some(part) = parts.next().await {
-        let part = raw::decode::<pb::RangeStreamResponse>(part?)?.range_response.unwrap_or_default();
+        let part = v3_client::decode::<pb::RangeStreamResponse>(part?)?.range_response.unwrap_or_default();
         all.kvs.extend(part.kvs);
         // Only the last part has these.
         (all.header, all.more, all.count) = (part.header, part.more, part.count);

@@ -1,6 +1,5 @@
 //! `lease`, and the renewal of the leases of `lock` and `elect`.
 
-use crate::embed::v3::raw::Call;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::ctl::flags::Flag;
 use crate::tools::ctl_v3::cluster::{Cluster, PAUSE};
@@ -9,6 +8,7 @@ use crate::tools::ctl_v3::error::{BAD_CONNECTION, Error, Result};
 use crate::tools::ctl_v3::methods::{self, LEASE_KEEP_ALIVE, Reply};
 use crate::tools::ctl_v3::printer::{Format, Printer};
 use crate::tools::ctl_v3::{go, json};
+use crate::v3_client::Call;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 

@@ -2,7 +2,6 @@
 
 use super::keys;
 use super::lease::Kept;
-use crate::embed::v3::raw::{self, Call};
 use crate::proto::v3::{etcdserverpb as pb, v3electionpb, v3lockpb};
 use crate::tools::ctl::commands::lock::held_command::HeldCommand;
 use crate::tools::ctl::commands::lock::signals::Signals;
@@ -12,6 +11,7 @@ use crate::tools::ctl_v3::cluster::{Cluster, PAUSE};
 use crate::tools::ctl_v3::command::{Command, Context, MANY};
 use crate::tools::ctl_v3::error::{Error, FAILED, Result};
 use crate::tools::ctl_v3::methods::{self, CAMPAIGN, OBSERVE, Reply};
+use crate::v3_client::{self, Call};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use std::time::Duration;
@@ -160,7 +160,7 @@ async fn observe(context: &Context<'_>, cluster: &Cluster) -> Result {
         let (first, rest) = cluster.open(&call, None).await?;
         let mut responses = stream::iter([Ok(first)]).chain(rest);
         while let Some(Ok(response)) = responses.next().await {
-            let v3electionpb::LeaderResponse { header, kv } = raw::decode(response)?;
+            let v3electionpb::LeaderResponse { header, kv } = v3_client::decode(response)?;
             // A new call begins with the current leader.
             let revision = kv.as_ref().map(|leader| leader.mod_revision);
             if std::mem::replace(&mut printed, revision) != revision {

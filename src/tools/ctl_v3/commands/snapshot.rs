@@ -1,6 +1,5 @@
 //! `snapshot save`. The file gets its name when it is complete, verified and durable.
 
-use crate::embed::v3::raw::{self, Call};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::ctl::commands::lock::signals::Signals;
 use crate::tools::ctl_v3::cluster::Cluster;
@@ -8,6 +7,7 @@ use crate::tools::ctl_v3::command::{Command, Context};
 use crate::tools::ctl_v3::error::{Error, INTERRUPTED, Result};
 use crate::tools::ctl_v3::methods::SNAPSHOT;
 use crate::transfer::progress::Progress;
+use crate::v3_client::{self, Call};
 use futures_util::{StreamExt as _, stream};
 use ring::digest::{self, SHA256, SHA256_OUTPUT_LEN};
 use std::ffi::OsStr;
@@ -112,10 +112,10 @@ async fn download(cluster: &Cluster, path: &Path) -> Result<String> {
             Err(_) => progress.add(0),
         }
     };
-    let version = raw::decode::<pb::SnapshotResponse>(first.clone())?.version;
+    let version = v3_client::decode::<pb::SnapshotResponse>(first.clone())?.version;
     let mut parts = stream::iter([Ok(first)]).chain(rest);
     while let Some(part) = parts.next().await {
-        let blob = raw::decode::<pb::SnapshotResponse>(part?)?.blob;
+        let blob = v3_client::decode::<pb::SnapshotResponse>(part?)?.blob;
         progress.add(blob.len());
         file.write(&blob).map_err(failed)?;
     }

@@ -1,7 +1,6 @@
 //! `watch`: prints changes, and can run a program for each.
 
 use super::keys;
-use crate::embed::v3::raw::Call;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::mvccpb::Event;
 use crate::tools::ctl::failure::print_stderr;
@@ -13,6 +12,7 @@ use crate::tools::ctl_v3::line::Line;
 use crate::tools::ctl_v3::methods::{Reply, WATCH};
 use crate::tools::ctl_v3::printer::{Format, Printer};
 use crate::tools::ctl_v3::{go, json};
+use crate::v3_client::Call;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, FuturesUnordered};

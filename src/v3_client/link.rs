@@ -3,7 +3,6 @@
 //! It uses hyper, because a channel of tonic reconnects by itself, and so hides whether a write was sent.
 
 use super::call::{Call, Kind, Messages};
-use crate::embed::error::Error;
 use bytes::{Buf as _, Bytes};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http_body_util::{BodyExt as _, StreamBody};
@@ -43,29 +42,43 @@ const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 const RESPONSE_BYTES_MAX: usize = 512 << 20;
 
 pub(crate) struct Link {
-    pub(super) endpoint: Url,
+    pub(crate) endpoint: Url,
     sender: SendRequest<Body>,
     is_left: AtomicBool,
 }
 
+/// Why a request has not reached a member.
+#[derive(Debug, thiserror::Error)]
+#[error("not available: {0}")]
+pub(crate) struct Unreachable(pub(crate) String);
+
 /// Why a call has no response.
 pub(crate) enum Failure {
     /// The member has not received the request.
-    NotSent(Error),
+    NotSent(Unreachable),
     Sent(Status),
 }
 
 impl Link {
     /// Connects, and waits until the member has responded to a health check. So no write is sent to a
     /// member that is frozen or refuses the client's certificate, where its fate would be unknown.
-    pub(crate) async fn open(endpoint: &Url, tls: Option<TlsConnector>) -> Result<Self, Error> {
-        let handshake = connect(endpoint, tls).await.map_err(|error| unavailable(endpoint, &error))?;
+    pub(crate) async fn open(endpoint: &Url, tls: Option<TlsConnector>) -> Result<Self, Unreachable> {
+        Self::open_with(endpoint, tls, CONNECT_TIMEOUT).await
+    }
+
+    /// Like [`Self::open`], with another timeout for the TCP handshake.
+    pub(crate) async fn open_with(
+        endpoint: &Url,
+        tls: Option<TlsConnector>,
+        timeout: Duration,
+    ) -> Result<Self, Unreachable> {
+        let handshake =
+            connect(endpoint, tls, timeout).await.map_err(|error| unavailable(endpoint, &error))?;
         let sender = handshake.map_err(|error| rejected(endpoint, &describe(endpoint, &error)))?;
         let link = Self { endpoint: endpoint.clone(), sender, is_left: AtomicBool::new(false) };
         let check = Call::new("/grpc.health.v1.Health/Check", Kind::Repeatable, &());
         match link.send(&check, None).await {
-            Err(Failure::NotSent(Error::Unavailable(text))) => Err(rejected(endpoint, &text)),
-            Err(Failure::NotSent(error)) => Err(error),
+            Err(Failure::NotSent(Unreachable(text))) => Err(rejected(endpoint, &text)),
             Err(Failure::Sent(status)) if status.code() == Code::Unavailable => {
                 Err(rejected(endpoint, status.message()))
             }
@@ -140,7 +153,11 @@ impl Link {
 }
 
 /// Opens the socket, and returns the result of the handshake of HTTP/2.
-async fn connect(endpoint: &Url, tls: Option<TlsConnector>) -> io::Result<hyper::Result<SendRequest<Body>>> {
+async fn connect(
+    endpoint: &Url,
+    tls: Option<TlsConnector>,
+    timeout: Duration,
+) -> io::Result<hyper::Result<SendRequest<Body>>> {
     if !endpoint.has_host() {
         let path = percent_decode_str(endpoint.path()).decode_utf8_lossy();
         // As in etcd's client, the certificate must be for the name of the file, without a port.
@@ -149,7 +166,7 @@ async fn connect(endpoint: &Url, tls: Option<TlsConnector>) -> io::Result<hyper:
     }
     let host = endpoint.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let socket = TcpStream::connect((host, endpoint.port_or_known_default().unwrap_or_default()));
-    let socket = tokio::time::timeout(CONNECT_TIMEOUT, socket).await??;
+    let socket = tokio::time::timeout(timeout, socket).await??;
     socket.set_nodelay(true)?;
     secure(Box::new(socket), host, tls).await
 }
@@ -190,23 +207,23 @@ fn frame(message: &[u8]) -> Frame<Bytes> {
 }
 
 /// The scheme, host and port. A Unix socket has the scheme `unix` or `unixs` and a path instead.
-pub(super) fn origin(endpoint: &Url) -> String {
+pub(crate) fn origin(endpoint: &Url) -> String {
     if endpoint.has_host() { endpoint.origin().ascii_serialization() } else { endpoint.to_string() }
 }
 
 /// A new connection has ended. With TLS 1.3, a client learns only now that its certificate was refused,
 /// and the reason is lost if the member closes the socket first.
-fn rejected(endpoint: &Url, text: &str) -> Error {
+fn rejected(endpoint: &Url, text: &str) -> Unreachable {
     let hint = if matches!(endpoint.scheme(), "http" | "unix") {
         "if it uses TLS, its URL begins with https://"
     } else {
         "it may require another client certificate"
     };
-    Error::Unavailable(format!("{text}; {hint}"))
+    Unreachable(format!("{text}; {hint}"))
 }
 
-fn unavailable(endpoint: &Url, error: &(dyn std::error::Error + 'static)) -> Error {
-    Error::Unavailable(describe(endpoint, error))
+fn unavailable(endpoint: &Url, error: &(dyn std::error::Error + 'static)) -> Unreachable {
+    Unreachable(describe(endpoint, error))
 }
 
 fn describe(endpoint: &Url, error: &(dyn std::error::Error + 'static)) -> String {
