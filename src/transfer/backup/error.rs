@@ -29,6 +29,16 @@ pub enum BackupError {
         /// What is wrong.
         reason: String,
     },
+    /// The content of a snapshot does not have the hash at its end. The first words are those of etcd.
+    #[error("expected sha256 {expected}, but found {found}: {path} is damaged; use another backup")]
+    WrongHash {
+        /// The file.
+        path: PathBuf,
+        /// The hash at its end, in hexadecimal.
+        expected: String,
+        /// The hash of its content.
+        found: String,
+    },
     /// The data directory of the stopped member cannot be read.
     #[error(transparent)]
     DataDir(#[from] StorageError),

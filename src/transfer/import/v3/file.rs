@@ -14,7 +14,7 @@ use crate::transfer::report::{self, warn};
 use crate::transfer::snapshot::{OWN_BUCKET, is_shared};
 use crate::transfer::source::BLOCK_BYTES;
 use bytes::Buf as _;
-use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
+use ring::digest::{Context, Digest, SHA256, SHA256_OUTPUT_LEN};
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
@@ -26,7 +26,12 @@ pub(in crate::transfer) fn open_snapshot(
 ) -> Result<(Records, u64), BackupError> {
     let failed = |error| BackupError::reading(path, error);
     let file = File::open(path).map_err(failed)?;
-    let checksum = hash(&file, checks_hash).map_err(failed)?;
+    let (found, expected) = hashes(&file, checks_hash).map_err(failed)?;
+    if checks_hash && found.as_ref() != expected {
+        let (expected, found) = (hex(&expected), hex(found.as_ref()));
+        return Err(BackupError::WrongHash { path: path.to_owned(), expected, found });
+    }
+    let checksum = found.as_ref().get_u64();
     let database = Database::read(file).map_err(failed)?;
     let has_bucket = |name| database.file.has_bucket(name).map_err(failed);
     if !has_bucket("key")? {
@@ -55,8 +60,8 @@ pub(in crate::transfer::import) fn with_path(records: Converted, path: &Path) ->
     Box::new(records.map(move |record| record.map_err(|error| BackupError::reading(&path, error))))
 }
 
-/// Returns the beginning of the hash of the pages. If `verifies`, the file must end with that hash.
-fn hash(mut file: &File, verifies: bool) -> io::Result<u64> {
+/// Returns the hash of the pages, and the bytes after them. If `verifies`, these must have the length of a hash.
+fn hashes(mut file: &File, verifies: bool) -> io::Result<(Digest, Vec<u8>)> {
     let length = file.metadata()?.len();
     if verifies && length % BLOCK_BYTES != SHA256_OUTPUT_LEN as u64 {
         return Err(invalid(
@@ -72,10 +77,11 @@ fn hash(mut file: &File, verifies: bool) -> io::Result<u64> {
     }
     let (hash, mut expected) = (hash.finish(), Vec::new());
     file.read_to_end(&mut expected)?;
-    if verifies && hash.as_ref() != expected {
-        return Err(invalid("its SHA-256 hash is wrong"));
-    }
-    Ok(hash.as_ref().get_u64())
+    Ok((hash, expected))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().concat()
 }
 
 /// The records that a Quorate cluster has saved, with the values from etcd's bucket.
