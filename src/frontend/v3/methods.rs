@@ -86,6 +86,7 @@ methods! {
     "/etcdserverpb.Maintenance/Alarm" => unary(alarm::alarm),
     "/etcdserverpb.Maintenance/Status" => unary(maintenance::status),
     "/etcdserverpb.Maintenance/Defragment" => unary(maintenance::defragment),
+    "/etcdserverpb.Maintenance/Downgrade" => unary(maintenance::downgrade),
     "/etcdserverpb.Maintenance/Hash" => unary(maintenance::hash),
     "/etcdserverpb.Maintenance/HashKV" => unary(maintenance::hash_kv),
     "/etcdserverpb.Maintenance/MoveLeader" => unary(maintenance::move_leader),

@@ -9,6 +9,7 @@ use crate::member::long_work::Work;
 use crate::member::{BackendError, Consistency};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::store::v3::{KeyRange, Range};
+use tonic::Status;
 use xxhash_rust::xxh3::Xxh3;
 
 pub(crate) async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::StatusResponse> {
@@ -40,10 +41,41 @@ pub(crate) async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::Statu
     })
 }
 
-/// Has nothing to do, because each checkpoint is a new file.
+/// Has nothing to do, because each checkpoint is a new file. etcd's response has no header.
 pub(crate) async fn defragment(call: Call, _: pb::DefragmentRequest) -> Result<pb::DefragmentResponse> {
     call.permit(Permit::is_root).await?;
-    Ok(pb::DefragmentResponse { header: call.current_header() })
+    Ok(pb::DefragmentResponse { header: call.current_header().filter(|_| !call.app.config.is_etcd3) })
+}
+
+/// Always fails, because the data directory has no format of etcd. Invalid requests get the errors of etcd.
+pub(crate) async fn downgrade(call: Call, request: pb::DowngradeRequest) -> Result<pb::DowngradeResponse> {
+    call.permit(Permit::is_root).await?;
+    if request.action() == pb::downgrade_request::DowngradeAction::Cancel {
+        return Err(error::precondition("no inflight downgrade job"));
+    }
+    Err(downgrade_error(call.app.config.v3_version().cluster, &request.version))
+}
+
+/// etcd can go back by exactly one minor version.
+fn downgrade_error(current: &str, target: &str) -> Status {
+    let Some((major, minor)) = major_and_minor(target) else {
+        return error::invalid("wrong downgrade target version format");
+    };
+    if major_and_minor(current) != Some((major, minor.saturating_add(1))) {
+        return error::invalid("invalid downgrade target version");
+    }
+    Status::unimplemented(
+        "a downgrade is not supported: this is Quorate; restore a snapshot to go back to etcd",
+    )
+}
+
+/// Reads `MAJOR.MINOR` or `MAJOR.MINOR.PATCH`, which may have a suffix such as `-rc.1`.
+fn major_and_minor(version: &str) -> Option<(u64, u64)> {
+    let numbers = version.split(['-', '+']).next()?.split('.').map(|number| number.parse().ok());
+    match numbers.collect::<Option<Vec<u64>>>()?[..] {
+        [major, minor] | [major, minor, _] => Some((major, minor)),
+        _ => None,
+    }
 }
 
 /// Returns a part of the digest that the members compare.
@@ -100,4 +132,18 @@ pub(crate) async fn move_leader(
         return Err(BackendError::Timeout.into());
     }
     Ok(pb::MoveLeaderResponse { header: call.current_header() })
+}
+
+#[cfg(test)]
+#[test]
+fn only_the_previous_minor_version_is_a_valid_target_of_a_downgrade() {
+    for (targets, words) in [
+        (&["3.6", "3.6.4", "3.6.0-rc.1"][..], "not supported"),
+        (&["3.0", "3.7", "3.8.0", "2.6"], "invalid downgrade target"),
+        (&["", "3", "v3.6", "3.6.0.0"], "version format"),
+    ] {
+        for target in targets {
+            assert!(downgrade_error("3.7.0", target).message().contains(words), "{target}");
+        }
+    }
 }
