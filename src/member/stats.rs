@@ -6,6 +6,7 @@ use crate::store::v3::Revision;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 #[derive(Debug, Default)]
 pub(crate) struct ServerStats {
@@ -30,11 +31,13 @@ pub(crate) struct ServerStats {
     lag: Mutex<BTreeMap<u64, u64>>,
     /// See `-quota-backend-bytes`. 0 means no limit.
     pub quota_bytes: u64,
+    /// See `-warning-unary-request-duration`.
+    pub slow_request: Option<Duration>,
 }
 
 impl ServerStats {
-    pub(crate) fn new(quota_bytes: u64) -> Self {
-        Self { quota_bytes, ..Self::default() }
+    pub(crate) fn new(quota_bytes: u64, slow_request: Option<Duration>) -> Self {
+        Self { quota_bytes, slow_request, ..Self::default() }
     }
 
     /// Reads the statistics of the replica. Called with each tick.

@@ -42,6 +42,9 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping leader waits for the transfer of its leadership.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// etcd's default of `--warning-unary-request-duration`.
+const SLOW_CALL: Duration = Duration::from_millis(300);
+
 /// A running member of a cluster.
 ///
 /// The member serves clients on the tokio runtime that calls [`Server::start`], and starts threads
@@ -164,7 +167,9 @@ impl Server {
     ) -> Result<Self, StartError> {
         let checked = super::preflight::check(&mut config, &mut warnings);
         for warning in warnings {
-            tracing::warn!("{warning}");
+            let ignored = config.ignored_numbers.iter().find(|ignored| ignored.warning == warning);
+            let (flag, flag_value) = ignored.map(|ignored| (ignored.flag, ignored.value)).unzip();
+            tracing::warn!(flag, flag_value, "{warning}");
         }
         checked?;
         // Listen first: a port in use is the most common mistake, and must be noticed before the
@@ -204,6 +209,8 @@ impl Server {
             enable_v2: config.enable_v2,
             report_v3: config.report_v3,
             is_etcd3: config.is_etcd3,
+            slow_call: config.is_etcd3.then(|| config.slow_request.unwrap_or(SLOW_CALL)),
+            needs_stable_peers: config.is_etcd3 && config.strict_reconfig_check,
             auth_token_ttl: config.auth_token_ttl,
             // The checks above have warned about an error.
             jwt: config

@@ -138,7 +138,7 @@ impl StartedMember {
             StateBuilder { driver: driver_sender.clone(), limits, published: Arc::clone(&published), memory };
         let snapshots = SnapshotReceiver::new(data_dir, log_reserve_bytes, builder);
         let checkpoints = Arc::new(storage.checkpoints);
-        let stats = Arc::new(ServerStats::new(quota_bytes));
+        let stats = Arc::new(ServerStats::new(quota_bytes, config.slow_request));
         let (log, (log_reads, reads)) = (Arc::new(storage.log), crossbeam_channel::unbounded());
         let convert =
             (identity.format != Identity::FORMAT).then_some(keyless::convert_for_follower as Convert);
@@ -211,7 +211,7 @@ impl StartedMember {
             space,
             alarms: Arc::clone(&alarms),
             peers: peers.clone(),
-            slow_reads: SlowReads::new(),
+            slow_reads: SlowReads::new(config.slow_request),
         });
         Ok(Self {
             cluster_id: identity.cluster_id,

@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
 use super::shared::lock;
 
@@ -11,6 +11,8 @@ use super::shared::lock;
 pub struct PeerStats {
     /// When the current connection to the peer was accepted; `None` if there is none.
     pub connected_since: Option<SystemTime>,
+    /// Since when the peer is connected without a failure. A renewed connection does not change it.
+    pub active_since: Option<Instant>,
     /// The URL of the last connection.
     pub url: Option<String>,
     /// Whether the peer has an open stream to this member.
@@ -103,6 +105,7 @@ pub(super) struct Counters {
 #[derive(Debug, Default)]
 struct State {
     connected_since: Option<SystemTime>,
+    active_since: Option<Instant>,
     url: Option<String>,
     inbound: u32,
     version: Option<String>,
@@ -126,6 +129,7 @@ impl Counters {
     pub(super) fn connected(&self, url: &str) {
         let mut state = lock(&self.state);
         state.connected_since = Some(SystemTime::now());
+        state.active_since.get_or_insert_with(Instant::now);
         state.url = Some(url.to_owned());
         state.last_error = None;
         state.errors.clear();
@@ -136,6 +140,7 @@ impl Counters {
     pub(super) fn failed(&self, error: &str) -> bool {
         let mut state = lock(&self.state);
         state.connected_since = None;
+        state.active_since = None;
         state.round_trip = None;
         state.failures += 1;
         state.last_error = Some(error.to_owned());
@@ -168,6 +173,7 @@ impl Counters {
         let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         PeerStats {
             connected_since: state.connected_since,
+            active_since: state.active_since,
             url: state.url.clone(),
             inbound: state.inbound > 0,
             version: state.version.clone(),

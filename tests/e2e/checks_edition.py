@@ -16,6 +16,7 @@ from programs import v3_directory
 READY = "ready to serve client requests"
 CONNECTED = "established TCP streaming connection with remote peer"
 REMOVED = "the member has been permanently removed from the cluster"
+SLOW = "--warning-unary-request-duration=1us"
 
 
 def succeed(ctx, *argv, **options):
@@ -67,10 +68,13 @@ def defaults(ctx):
 
     for program, version, v3, metrics, lists in ((programs, printed.split()[2], "3.7.0", 200, 400), (ctx.dir, "2.3.8", "3.5.0", 401, 200)):
         is_edition = program == programs
-        member = ctx.member("m", *ctx.urls(), "--quota-backend-bytes", "1000000", program=program / "etcd").start()
+        member = ctx.member("m", *ctx.urls(), "--quota-backend-bytes", "1000000", SLOW, program=program / "etcd").start()
         wait_for_line(member, READY)
         gateway.put(member, "a", "1")
         expect_equal(member.output().startswith("{"), is_edition, "whether the log is JSON")
+        wait_for_line(member, "a write was slow")
+        expect_equal("header" in gateway.call(member, "maintenance/defragment", {}), not is_edition, "whether Defragment has a header")
+        expect_equal("request stats" in member.output(), is_edition, "whether a slow call is logged with the words of etcd")
         answer = ctx.http("GET", f"{member.url}/version")
         expect_equal(answer.json["etcdserver"], version, "/version")
         expect_equal(answer.headers.get("Server", "").startswith("quorate/"), is_edition, "whether the header names Quorate")
@@ -111,6 +115,8 @@ def log_lines(ctx):
     removed = gateway.call(third, "maintenance/status", {})["header"]["member_id"]
     third.stop()
     ctx.wait_healthy([first, second])
+    learner = gateway.attempt(first, "cluster/member/add", {"peerURLs": ["http://127.0.0.1:9"], "isLearner": True})
+    expect_equal(learner.json.get("message"), "etcdserver: unhealthy cluster", "adding a learner while a voter is down")
     eventually(lambda: gateway.attempt(first, "cluster/member/remove", {"ID": removed}).status in (200, 404), 20, "the removal")
     for member in (first, second):
         eventually(lambda member=member: len(gateway.call(member, "cluster/member/list", {})["members"]) == 2, 10, "two members")

@@ -81,6 +81,10 @@ pub struct ServeConfig {
     /// Whether this is the edition for etcd 3. It has etcd's version, and etcd's rules for who may read
     /// the metrics, the members and the alarms.
     pub is_etcd3: bool,
+    /// Slower v3 calls with one response are logged with the words of etcd. `None` logs none.
+    pub slow_call: Option<Duration>,
+    /// Whether the v3 API refuses changes of the members like etcd's `--strict-reconfig-check`.
+    pub needs_stable_peers: bool,
     /// How long a token of the v3 API is valid after its last use.
     pub auth_token_ttl: Duration,
     /// The keys for signed tokens. Their lifetime replaces `auth_token_ttl`.
@@ -143,6 +147,8 @@ impl Default for ServeConfig {
             enable_v2: true,
             report_v3: false,
             is_etcd3: false,
+            slow_call: None,
+            needs_stable_peers: false,
             auth_token_ttl: Duration::from_secs(300),
             jwt: None,
             max_streams: 10_000,

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Slower requests are logged.
+/// Slower requests are logged, unless the operator has chosen another time.
 const SLOW: Duration = Duration::from_secs(1);
 
 /// Maximum number of these lines in a minute, for reads and for writes.
@@ -49,7 +49,7 @@ impl SlowWrites {
     /// The write has succeeded or failed.
     pub(crate) fn end(&self, timing: &Timing) {
         let took = timing.submitted.elapsed();
-        if took < SLOW || !self.limit.allows() {
+        if took < self.stats.slow_request.unwrap_or(SLOW) || !self.limit.allows() {
             return;
         }
         let disk = self.stats.log_syncs.sum().saturating_sub(timing.synced);
@@ -66,18 +66,21 @@ impl SlowWrites {
 }
 
 /// Logs the slow ones among the linearizable reads of this member's clients.
-pub(crate) struct SlowReads(LogLimit);
+pub(crate) struct SlowReads {
+    slow: Duration,
+    limit: LogLimit,
+}
 
 impl SlowReads {
-    pub(crate) fn new() -> Self {
-        Self(LogLimit::new(LINES_PER_MINUTE))
+    pub(crate) fn new(slow: Option<Duration>) -> Self {
+        Self { slow: slow.unwrap_or(SLOW), limit: LogLimit::new(LINES_PER_MINUTE) }
     }
 
     /// A read has succeeded or failed. `taken` is when the core thread took it from the queue; `None` if the
     /// read has failed.
     pub(crate) fn end(&self, key: &Key, submitted: Instant, taken: Option<Instant>) {
         let took = submitted.elapsed();
-        if took < SLOW || !self.0.allows() {
+        if took < self.slow || !self.limit.allows() {
             return;
         }
         let queued = taken.map(|taken| taken.saturating_duration_since(submitted));

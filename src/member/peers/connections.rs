@@ -146,6 +146,7 @@ fn traffic_of(stats: &PeerStats) -> PeerTraffic {
     let RoundTrips { count, last, mean, deviation, min, max, sum, buckets } = stats.round_trips;
     PeerTraffic {
         connected: stats.connected_since.is_some(),
+        connected_for: stats.active_since.map(|since| since.elapsed()).unwrap_or_default(),
         enforces_alarms: stats.enforces_alarms,
         receipts: count,
         latency: Latency { last, mean, deviation, min, max },

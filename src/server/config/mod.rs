@@ -203,6 +203,19 @@ pub struct Config {
     pub(crate) jwt_options: Option<String>,
     /// The history that the operator expects. The member warns if it keeps less.
     pub(crate) retention: Option<Retention>,
+    /// Slower requests are logged. `None` if the operator has not chosen a time.
+    pub(crate) slow_request: Option<Duration>,
+    /// Only the edition for etcd 3 has these, for its log.
+    pub(crate) ignored_numbers: Vec<IgnoredNumber>,
+}
+
+/// A flag without effect whose value is a number.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct IgnoredNumber {
+    pub(crate) flag: &'static str,
+    pub(crate) value: i64,
+    /// The warning about it.
+    pub(crate) warning: String,
 }
 
 impl Default for Config {
@@ -278,6 +291,8 @@ impl Default for Config {
             advertise_client_sockets: Vec::new(),
             jwt_options: None,
             retention: None,
+            slow_request: None,
+            ignored_numbers: Vec::new(),
         }
     }
 }

@@ -175,6 +175,7 @@ async fn follow(
                 tracing::info!("ready: the cluster has a leader and knows this member");
                 // The words of etcd, for which Testcontainers, pifpaf and Bitnami's scripts wait.
                 tracing::info!("ready to serve client requests");
+                tracing::info!(urls = join(server.client_urls()), "serving client traffic");
             }
             ended = server.ended() => return ended,
             _ = status_due.tick() => {}

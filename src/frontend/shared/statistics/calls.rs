@@ -10,8 +10,11 @@ use crate::frontend::shared::state::RunningRequest;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tonic::Code;
+
+/// These calls wait for other clients, so they are not slow however long they take.
+const WAITING_CALLS: [&str; 2] = ["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"];
 
 /// A call in progress. It ends when this is dropped.
 #[derive(Debug)]
@@ -22,6 +25,8 @@ pub(crate) struct ObservedCall {
     number: Option<u64>,
     client: IpAddr,
     started: Instant,
+    /// The call is logged if it takes longer.
+    slow: Option<Duration>,
     code: OnceLock<Code>,
 }
 
@@ -32,7 +37,16 @@ impl ObservedCall {
         counters.started.fetch_add(1, Ordering::Relaxed);
         let request = RunningRequest::new(counters.names().1, b"", started);
         let number = (kind == CallType::Unary).then(|| app.activity.begin_call(request, client));
-        Self { counters, activity: Arc::clone(&app.activity), number, client, started, code: OnceLock::new() }
+        let slow = app.config.slow_call.filter(|_| kind == CallType::Unary && !WAITING_CALLS.contains(&path));
+        Self {
+            counters,
+            activity: Arc::clone(&app.activity),
+            number,
+            client,
+            started,
+            slow,
+            code: OnceLock::new(),
+        }
     }
 
     /// Counts a request for a key, or for a range that begins with it.
@@ -69,11 +83,16 @@ impl Drop for ObservedCall {
             if code == Code::Ok as usize { &self.counters.succeeded } else { &self.counters.failed };
         durations.record(took);
         let request = self.number.and_then(|number| self.activity.end_call(number));
+        let key = || request.as_ref().map(|request| shown_key(request.name()));
+        if self.slow.is_some_and(|slow| took > slow) && self.activity.slow_log.allows() {
+            // The message of etcd, by which operators search for slow requests.
+            tracing::warn!(client = %self.client, method = self.counters.path, key = key(), status = CODES[code], took_ms = took.as_millis() as u64, "request stats");
+        }
         tracing::debug!(
             target: "access",
             client = %self.client,
             method = self.counters.path,
-            key = request.map(|request| shown_key(request.name())),
+            key = key(),
             status = CODES[code],
             took_ms = took.as_millis() as u64,
             "call"

@@ -1,5 +1,6 @@
 //! The service Cluster. A learner of etcd is a standby: it gets no vote until it is promoted.
 
+use super::reconfiguration;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::gate;
 use crate::frontend::shared::peer_urls;
@@ -44,6 +45,7 @@ fn check_urls(urls: &[String]) -> Result<Vec<String>> {
 
 async fn change(call: &Call, change: MemberChange) -> Result<Member> {
     gate::root(&call.app, &call.caller).await?;
+    reconfiguration::check(call, &change)?;
     Ok(call.app.member.change_members(change).await?)
 }
 

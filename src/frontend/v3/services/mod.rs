@@ -10,6 +10,7 @@ pub(super) mod lease;
 pub(super) mod lock;
 pub(super) mod maintenance;
 mod queue;
+mod reconfiguration;
 mod render;
 pub(super) mod snapshot;
 pub(super) mod watch;

@@ -8,6 +8,7 @@ mod frequent;
 pub(crate) mod page;
 
 use crate::frontend::shared::state::{ConnectionState, RunningRequest};
+use crate::limits::LogLimit;
 use frequent::Frequent;
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -21,6 +22,9 @@ const WINDOW: Duration = Duration::from_secs(10);
 /// This many requests of a window are all counted. Of the others, one in [`SAMPLE`] is.
 const ALL_COUNTED: u64 = 4_096;
 const SAMPLE: u64 = 16;
+
+/// Maximum number of log lines in a minute about slow calls.
+const SLOW_LINES_PER_MINUTE: u32 = 10;
 
 /// The clients and keys with the most requests in a period.
 #[derive(Debug)]
@@ -66,6 +70,8 @@ pub(crate) struct Activity {
     /// The running calls of the v3 API. A connection may have many.
     calls: Mutex<HashMap<u64, (RunningRequest, IpAddr)>>,
     next_number: AtomicU64,
+    /// For the lines about slow calls.
+    pub(super) slow_log: LogLimit,
 }
 
 impl Default for Activity {
@@ -77,6 +83,7 @@ impl Default for Activity {
             connections: Mutex::default(),
             calls: Mutex::default(),
             next_number: AtomicU64::new(0),
+            slow_log: LogLimit::new(SLOW_LINES_PER_MINUTE),
         }
     }
 }

@@ -210,16 +210,35 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
+    text(
+        Clients,
+        "warning-unary-request-duration",
+        "DURATION",
+        "1s, and 300ms for v3 calls in the edition for etcd 3",
+        "3.6",
+        "Requests that take longer are logged as slow",
+        slow_request,
+    ),
 ];
+
+#[expect(clippy::unnecessary_wraps, reason = "the signature of all flags")]
+pub(super) fn slow_request(draft: &mut Draft, text: &str) -> Result<(), String> {
+    draft.config.slow_request = positive_duration(draft, "warning-unary-request-duration", text);
+    Ok(())
+}
 
 /// As with [`positive`], 0 means the default.
 #[expect(clippy::unnecessary_wraps, reason = "the signature of all flags")]
 pub(super) fn progress_interval(draft: &mut Draft, text: &str) -> Result<(), String> {
-    let interval = duration(draft, "watch-progress-notify-interval", text);
-    if let Some(interval) = interval.filter(|interval| !interval.is_zero()) {
+    if let Some(interval) = positive_duration(draft, "watch-progress-notify-interval", text) {
         draft.config.watch_progress_interval = interval;
     }
     Ok(())
+}
+
+/// Like [`duration`], but 0 means the default.
+pub(super) fn positive_duration(draft: &mut Draft, flag: &str, text: &str) -> Option<Duration> {
+    duration(draft, flag, text).filter(|time| !time.is_zero())
 }
 
 /// Parses a duration. Released versions accept any value for these flags, so an invalid one is no error.

@@ -1,6 +1,6 @@
 //! Flags of etcd that the help text only names. Most have no effect here, and cause a warning.
 
-use super::clients::progress_interval;
+use super::clients::{progress_interval, slow_request};
 use super::flag::{DefaultValue, Effect, Flag, Group, also};
 use crate::server::config::cli::draft::list;
 
@@ -47,7 +47,7 @@ const FILES: &str = "quorate removes old files itself";
 const COMPARED: &str = "members always compare their states";
 const NO_TRACES: &str = "quorate sends no traces";
 const ROTATION: &str = "use logrotate with copytruncate";
-const SLOW: &str = "quorate reports slow requests itself";
+const SLOW: &str = "use -warning-unary-request-duration";
 const TIMEOUTS: &str = "quorate chooses its timeouts itself";
 
 const V3_DISCOVERY: &str = "it is for the v3 discovery protocol, which quorate does not use";
@@ -216,7 +216,13 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
         "3.5",
         "requests always wait until the member is ready",
     ),
-    ignored("experimental-warning-unary-request-duration", "TIME", "3.5", SLOW),
+    accepted(
+        "experimental-warning-unary-request-duration",
+        "DURATION",
+        "3.5",
+        "The same as -warning-unary-request-duration",
+        Effect::Text(slow_request),
+    ),
     ignored("discovery-proxy", "URL", "2.3", "quorate calls the discovery service directly"),
     ignored("experimental-v3demo", "", "2.3", "the client port serves the v3 API"),
     ignored("experimental-gRPC-addr", "ADDRESS", "2.3", "the client port serves the v3 API"),
@@ -238,7 +244,6 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
     ignored("compaction-sleep-interval", "TIME", "3.6", NO_BOLT),
     ignored("downgrade-check-time", "TIME", "3.6", NO_DOWNGRADE),
     ignored("warning-apply-duration", "TIME", "3.6", SLOW),
-    ignored("warning-unary-request-duration", "TIME", "3.6", SLOW),
     ignored("memory-mlock", "", "3.6", "quorate does not lock its memory"),
     ignored("bootstrap-defrag-threshold-megabytes", "MB", "3.6", NO_BOLT),
     ignored("max-learners", "N", "3.6", "quorate does not limit the number of learners"),
