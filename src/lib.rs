@@ -79,6 +79,7 @@ mod tls;
 mod tools;
 mod transfer;
 mod transport;
+mod unix_socket;
 mod url;
 mod v2_client;
 #[cfg(feature = "v3")]

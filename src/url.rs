@@ -12,6 +12,8 @@ pub struct HttpUrl {
     host: String,
     port: u16,
     is_https: bool,
+    /// See [`HttpUrl::parse_peer`].
+    is_socket: bool,
 }
 
 /// The reason why a text is not a valid [`HttpUrl`].
@@ -30,6 +32,34 @@ pub enum UrlError {
 }
 
 impl HttpUrl {
+    /// Reads a peer URL. As in etcd, it may also be `unix://name:number`, or `unixs://` with TLS. This is
+    /// the Unix socket `name:number` in the working directory. The public constructors create no such URL.
+    pub(crate) fn parse_peer(text: &str) -> Result<Self, UrlError> {
+        let text = text.trim();
+        let Some(rest) = text.strip_prefix("unix") else { return text.parse() };
+        match format!("http{rest}").parse::<Self>() {
+            Ok(url) if !url.host.is_empty() => Ok(Self { text: text.to_owned(), is_socket: true, ..url }),
+            Err(UrlError::Scheme(_)) => Err(UrlError::Scheme(text.to_owned())),
+            _ => Err(UrlError::HostPort(text.to_owned())),
+        }
+    }
+
+    /// Returns the path of the Unix socket that a peer URL names, and the URL for requests on it.
+    pub(crate) fn socket_of(peer_url: &str) -> Option<(String, Self)> {
+        let url = Self::parse_peer(peer_url).ok().filter(Self::is_socket)?;
+        Some((url.listen_address(), url.with_port(url.port)))
+    }
+
+    /// Whether [`Self::listen_address`] is the path of a Unix socket.
+    pub(crate) fn is_socket(&self) -> bool {
+        self.is_socket
+    }
+
+    /// Whether the URL says where to connect.
+    pub(crate) fn is_dialable(&self) -> bool {
+        self.is_socket || self.port != 0 && !self.host.is_empty()
+    }
+
     /// The host. An IPv6 address has no brackets. Empty for `http://:port`.
     #[must_use]
     pub fn host(&self) -> &str {
@@ -72,7 +102,9 @@ impl HttpUrl {
     /// Whether only this machine can reach the URL.
     #[must_use]
     pub fn is_loopback(&self) -> bool {
-        self.host.eq_ignore_ascii_case("localhost") || self.ip().is_some_and(|ip| ip.is_loopback())
+        self.is_socket
+            || self.host.eq_ignore_ascii_case("localhost")
+            || self.ip().is_some_and(|ip| ip.is_loopback())
     }
 
     /// The same URL with another port.
@@ -102,11 +134,11 @@ impl HttpUrl {
 
     fn with_scheme(is_https: bool, host: &str, port: u16) -> Self {
         let text = format!("{}://{}", scheme(is_https), host_port(host, port));
-        Self { text, host: host.to_owned(), port, is_https }
+        Self { text, host: host.to_owned(), port, is_https, is_socket: false }
     }
 
     pub(crate) fn ip(&self) -> Option<IpAddr> {
-        self.host.parse().ok()
+        self.host.parse().ok().filter(|_| !self.is_socket)
     }
 }
 
@@ -157,7 +189,7 @@ impl FromStr for HttpUrl {
             return Err(UrlError::Path(text.to_owned()));
         }
         let text = format!("{}://{authority}", scheme(is_https));
-        Ok(Self { text, host: host.to_owned(), port, is_https })
+        Ok(Self { text, host: host.to_owned(), port, is_https, is_socket: false })
     }
 }
 
@@ -235,6 +267,20 @@ mod tests {
         for (text, expected) in cases {
             let error = text.parse::<HttpUrl>().expect_err(text);
             assert_eq!(error.to_string(), *expected);
+        }
+    }
+
+    #[test]
+    fn only_a_peer_url_can_name_a_unix_socket() {
+        for (text, requests) in [("unix://m1:0", "http://m1:0"), ("unixs://m1:0", "https://m1:0")] {
+            assert!(text.parse::<HttpUrl>().is_err());
+            let url = HttpUrl::parse_peer(text).unwrap();
+            assert!(url.as_str() == text && url.is_dialable() && url.is_loopback(), "{text}");
+            assert_eq!(HttpUrl::socket_of(text), Some(("m1:0".to_owned(), requests.parse().unwrap())));
+        }
+        assert_eq!(HttpUrl::socket_of("http://m1:1"), None);
+        for text in ["unix://m1", "unix://:1", "unix:///run/m1:1", "unix://../m1:1", "unixx://m1:1"] {
+            assert!(HttpUrl::parse_peer(text).is_err(), "{text}");
         }
     }
 

@@ -2,8 +2,9 @@
 
 use super::error::DiscoveryError;
 use super::join::DiscoveryRequest;
+use super::registrar::Registrar;
 use super::registry::registration_value;
-use super::service::{Service, Timing};
+use super::service::Timing;
 use std::collections::BTreeMap;
 
 /// Updates the registration of this member if its name or peer URLs have changed. Returns the registered
@@ -15,11 +16,11 @@ pub async fn exchange_addresses(
     request: &DiscoveryRequest,
 ) -> Result<BTreeMap<u64, Vec<String>>, DiscoveryError> {
     let value = registration_value(&request.name, &request.peer_urls);
-    let mut service = Service::new(&request.url, &request.tls, Timing::default())?;
+    let mut service = Registrar::new(&request.service, Timing::default())?;
     let (registry, _) = service.registry().await?;
     if registry.is_outdated(request.member_id, &value) {
         service.update(request.member_id, &value).await?;
-        tracing::info!(url = service.display_url(), %value, "discovery: updated the address of this member");
+        tracing::info!(url = registry.url, %value, "discovery: updated the address of this member");
     }
     Ok(registry.addresses())
 }

@@ -48,6 +48,21 @@ pub enum DiscoveryError {
         /// The discovery URL.
         url: String,
     },
+    /// The settings for a service with the v3 API are invalid.
+    #[error("discovery: {reason}")]
+    BadSettings {
+        /// The problem.
+        reason: String,
+    },
+    /// The token does not exist at a service with the v3 API.
+    #[error(
+        "discovery: size key not found: {url} does not exist; check -discovery-token, or create it with \
+         `etcdctl put /_etcd/registry/TOKEN/_config/size N` at the service"
+    )]
+    TokenMissing {
+        /// The endpoints and the directory of the token.
+        url: String,
+    },
     /// The size of the cluster is not a positive number.
     #[error("discovery: size key is bad: {url}/_config/size is {size:?}, it must be a positive number")]
     SizeBad {

@@ -1,29 +1,26 @@
 //! Registers the local member and waits for the others.
 
 use super::error::DiscoveryError;
+use super::registrar::Registrar;
 use super::registry::{FoundMember, LocalMember, Progress, registration_value};
-use super::response::Reply;
-use super::service::{Service, Timing};
-use crate::tls::TlsFiles;
+use super::service::Timing;
+use super::settings::DiscoveryService;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
-/// The local member and its discovery URL.
+/// The local member and its discovery service.
 #[derive(Clone, Debug)]
 pub struct DiscoveryRequest {
-    /// The discovery URL, which includes the token.
-    pub url: String,
+    /// The service and the token.
+    pub service: DiscoveryService,
     /// This member's name.
     pub name: String,
     /// The URLs at which other members reach this member.
     pub peer_urls: Vec<String>,
-    /// This member's ID, derived from its peer URLs and the discovery URL.
+    /// This member's ID, derived from its peer URLs and the token.
     pub member_id: u64,
-    /// The certificates of this member for the client port. They are used if the discovery URL begins
-    /// with `https://`.
-    pub tls: TlsFiles,
     /// Gets a description of what [`join`] waits for.
     pub phase: watch::Sender<String>,
 }
@@ -53,32 +50,31 @@ pub(super) async fn join_with(
 ) -> Result<BTreeMap<u64, FoundMember>, DiscoveryError> {
     let value = registration_value(&request.name, &request.peer_urls);
     let local = LocalMember { id: request.member_id, name: &request.name, value: &value };
-    let mut service = Service::new(&request.url, &request.tls, timing)?;
+    let mut service = Registrar::new(&request.service, timing)?;
+    let place = if matches!(request.service, DiscoveryService::V2 { .. }) { "URL" } else { "service" };
     let mut logged: Option<(usize, Instant)> = None;
     request.phase.send_replace("waiting for the discovery service".to_owned());
     loop {
         let (registry, index) = service.registry().await?;
-        let (url, size) = (service.display_url().to_owned(), registry.size);
+        let (url, size) = (&registry.url, registry.size);
         match registry.progress(local)? {
-            Progress::NotRegistered => match service.register(local.id, &value).await? {
-                Reply::Node(node, _) => {
+            Progress::NotRegistered => {
+                if service.register(local.id, &value).await? {
                     tracing::info!(%url, size, %value, "discovery: registered as {:x}", local.id);
                     crash_point!("discover.registered");
-                    service.wait_for_registration(local.id, node.created_index).await;
-                }
-                // The key was created after the registry was read: by an earlier request of this
-                // member whose response was lost, or by another member with this ID. The next
-                // iteration distinguishes the two cases.
-                Reply::Exists | Reply::NotFound => {
+                } else {
+                    // The key was created after the registry was read: by an earlier request of this
+                    // member whose response was lost, or by another member with this ID. The next
+                    // iteration distinguishes the two cases.
                     tracing::warn!(%url, "discovery: {:x} is already registered; reading the registrations again", local.id);
-                    service.pause().await;
+                    sleep(timing.poll_interval).await;
                 }
-            },
+            }
             Progress::Waiting { registered } => {
                 let missing = size - registered;
                 request
                     .phase
-                    .send_replace(format!("waiting for {missing} more members at the discovery URL"));
+                    .send_replace(format!("waiting for {missing} more members at the discovery {place}"));
                 if logged.is_none_or(|(count, at)| count != registered || at.elapsed() >= LOG_INTERVAL) {
                     tracing::info!(%url, registered, size, "discovery: waiting for {missing} more members");
                     logged = Some((registered, Instant::now()));

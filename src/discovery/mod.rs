@@ -6,6 +6,10 @@
 //! member registers itself: it creates the key `<id>` with the value `<name>=<peer url>`. The first
 //! `size` registrations, in the order of creation, form the cluster.
 //!
+//! With etcd's v3 discovery, the service is called with gRPC, and the token is a setting of its own. The
+//! keys are `/_etcd/registry/<token>/_config/size` and `/_etcd/registry/<token>/members/<id>`, with the
+//! same values.
+//!
 //! Invariants:
 //! - All successful calls of [`join`] with the same URL return the same members.
 //! - A member does not register if the cluster is full or if another member has registered its
@@ -24,14 +28,20 @@ pub(crate) mod dns;
 mod error;
 mod join;
 mod redact;
+mod registrar;
 mod registry;
 mod response;
 mod service;
+mod settings;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "v3")]
+mod v3;
 
 pub use addresses::exchange_addresses;
 pub use error::DiscoveryError;
 pub use join::{DiscoveryRequest, join};
 pub use redact::redact;
+pub(crate) use redact::{redact_arguments, redact_setting};
 pub use registry::{FoundMember, parse_members};
+pub use settings::{DiscoveryService, V3Settings};

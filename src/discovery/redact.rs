@@ -1,8 +1,49 @@
-//! Hides the secrets in discovery URLs, so that they can be logged.
+//! Hides the secrets in discovery URLs and flags, so that they can be logged.
+
+use std::ffi::OsStr;
 
 /// Number of characters of a token that are shown. They are enough to tell tokens apart, but not to
 /// use them.
 const SHOWN_CHARS: usize = 8;
+
+/// What is shown instead of a password.
+pub(super) const HIDDEN: &str = "xxxxx";
+
+/// Hides the secrets in the value of a flag. `flag` is its name without dashes.
+#[must_use]
+pub(crate) fn redact_setting(flag: &str, value: &str) -> String {
+    match (flag, value.split_once(':')) {
+        ("discovery-token", _) => shorten(value),
+        ("discovery-password", _) => HIDDEN.to_owned(),
+        ("discovery-user", Some((name, _))) => format!("{name}:{HIDDEN}"),
+        _ => redact(value),
+    }
+}
+
+/// Hides the secrets in a command line.
+pub(crate) fn redact_arguments(arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Vec<String> {
+    let mut shown: Vec<String> = Vec::new();
+    for argument in arguments {
+        let argument = argument.as_ref().to_string_lossy();
+        let before = shown.last().filter(|before| before.starts_with('-'));
+        let as_value = redact_setting(before.map_or("", |flag| flag.trim_start_matches('-')), &argument);
+        shown.push(match as_value.split_once('=') {
+            Some((flag, value)) if flag.starts_with('-') => {
+                format!("{flag}={}", redact_setting(flag.trim_start_matches('-'), value))
+            }
+            _ => as_value,
+        });
+    }
+    shown
+}
+
+/// The beginning of a token.
+pub(super) fn shorten(token: &str) -> String {
+    match token.char_indices().nth(SHOWN_CHARS) {
+        Some((end, _)) => format!("{}...", &token[..end]),
+        None => token.to_owned(),
+    }
+}
 
 /// Replaces the passwords in the URLs of a text, and shortens their last path segments, which are
 /// the tokens of discovery URLs. The text is a URL, or an argument of the command line.
@@ -20,14 +61,14 @@ fn redact_url(text: &str) -> String {
     // In an invalid URL, the password may contain any character.
     let (credentials, address) = match rest.rsplit_once('@') {
         Some((credentials, address)) => match credentials.split_once(':') {
-            Some((user, _password)) => (format!("{user}:xxxxx@"), address),
+            Some((user, _password)) => (format!("{user}:{HIDDEN}@"), address),
             None => (format!("{credentials}@"), address),
         },
         None => (String::new(), rest),
     };
     let shown = match address.trim_end_matches('/').rsplit_once('/') {
         Some((before, token)) if token.chars().count() > SHOWN_CHARS => {
-            format!("{before}/{}...", token.chars().take(SHOWN_CHARS).collect::<String>())
+            format!("{before}/{}", shorten(token))
         }
         _ => address.to_owned(),
     };
@@ -37,6 +78,15 @@ fn redact_url(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_flags_of_v3_discovery_are_hidden() {
+        let line = "etcd --discovery-token 0123456789 -discovery-password=a=b --discovery-password -c=d \
+                    --discovery-user=u:p -discovery=http://d/0123456789 --name discovery-password n1";
+        let shown = "etcd --discovery-token 01234567... -discovery-password=xxxxx --discovery-password xxxxx \
+                     --discovery-user=u:xxxxx -discovery=http://d/01234567... --name discovery-password n1";
+        assert_eq!(redact_arguments(line.split(' ')).join(" "), shown);
+    }
 
     #[test]
     fn passwords_and_tokens_are_hidden() {

@@ -1,6 +1,7 @@
 //! The registrations of a discovery URL, and the next step of the local member. Contains no I/O.
 
 use super::error::DiscoveryError;
+use crate::url::HttpUrl;
 use crate::v2_client::Node;
 use std::collections::BTreeMap;
 
@@ -45,7 +46,7 @@ pub(super) struct Registration {
     /// The last segment of the key: the member's ID in hexadecimal.
     pub(super) id: String,
     pub(super) value: String,
-    /// The index at which the key was created.
+    /// The index or revision at which the key was created.
     pub(super) created: u64,
 }
 
@@ -79,8 +80,10 @@ pub(super) enum Progress {
 
 impl Registry {
     pub(super) fn new(url: &str, size: usize, directory: Node) -> Self {
-        let mut registrations: Vec<Registration> =
-            directory.nodes.into_iter().filter_map(Registration::from_node).collect();
+        Self::sorted(url, size, directory.nodes.into_iter().filter_map(Registration::from_node).collect())
+    }
+
+    pub(super) fn sorted(url: &str, size: usize, mut registrations: Vec<Registration>) -> Self {
         registrations.sort_by(|a, b| (a.created, &a.id).cmp(&(b.created, &b.id)));
         Self { url: url.to_owned(), size, registrations }
     }
@@ -204,7 +207,7 @@ impl Registration {
             let valid = reqwest::Url::parse(url).is_ok_and(|parsed| {
                 matches!(parsed.scheme(), "http" | "https") && parsed.port_or_known_default().is_some()
             });
-            if !valid {
+            if !valid && HttpUrl::parse_peer(url).is_err() {
                 return Err(bad(format!("invalid URL {url:?}")));
             }
         }

@@ -1,4 +1,4 @@
-//! Requests to a discovery service, with retries.
+//! Requests to a discovery service with the v2 API, with retries.
 
 use super::error::DiscoveryError;
 use super::redact::redact;
@@ -45,7 +45,7 @@ impl Default for Timing {
 }
 
 /// Minimum time between two log lines about a service that stopped responding.
-const LOG_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A client for one discovery URL.
 pub(super) struct Service {
@@ -53,7 +53,7 @@ pub(super) struct Service {
     /// The discovery URL without a trailing slash.
     url: String,
     /// The URL without its secrets, for messages.
-    display_url: String,
+    pub(super) display_url: String,
     timing: Timing,
     /// Whether the service has returned a usable response. If it has, the URL is right and later
     /// errors are temporary.
@@ -91,11 +91,6 @@ impl Service {
             contacted: false,
             started: Instant::now(),
         })
-    }
-
-    /// The discovery URL, for messages.
-    pub(super) fn display_url(&self) -> &str {
-        &self.display_url
     }
 
     /// Reads the registrations. Also returns the store's index at that time.
@@ -155,11 +150,6 @@ impl Service {
             }
         }
         sleep(self.timing.poll_interval.saturating_sub(started.elapsed())).await;
-    }
-
-    /// Waits for one poll interval.
-    pub(super) async fn pause(&self) {
-        sleep(self.timing.poll_interval).await;
     }
 
     /// Sends a request, and repeats it until there is a usable response or a permanent error.

@@ -232,13 +232,12 @@ fn fast() -> Timing {
     }
 }
 
-fn request(url: String) -> DiscoveryRequest {
+fn request(url: impl AsRef<str>) -> DiscoveryRequest {
     DiscoveryRequest {
-        url,
+        service: DiscoveryService::at_url(url.as_ref(), &TlsFiles::default()),
         name: "b".to_owned(),
         peer_urls: vec!["http://b:1".to_owned()],
         member_id: 0xb,
-        tls: TlsFiles::default(),
         phase: tokio::sync::watch::Sender::default(),
     }
 }
@@ -348,7 +347,7 @@ async fn invalid_urls_are_rejected() {
 #[tokio::test]
 async fn the_display_url_hides_secrets() {
     let service = Service::new("http://u:secret@d/v2/keys/t/", &TlsFiles::default(), fast()).unwrap();
-    assert_eq!(service.display_url(), "http://u:xxxxx@d/v2/keys/t");
+    assert_eq!(service.display_url, "http://u:xxxxx@d/v2/keys/t");
 }
 
 #[tokio::test]

@@ -4,7 +4,7 @@
 //! moved, they need the addresses in `-initial-cluster` or at the discovery service. These are only
 //! hints: each member proves its identity wherever it answers.
 
-use crate::discovery::{self, DiscoveryRequest};
+use crate::discovery::{self, DiscoveryRequest, DiscoveryService};
 use crate::member::Member;
 use crate::member::core::input::DriverInput;
 use crate::member::handle::Handle;
@@ -41,8 +41,8 @@ pub(crate) async fn find_members(
 ) {
     let search = async {
         stop_if_copied(&handle, &peers, &driver).await;
-        match &config.discovery {
-            Some(url) => ask_discovery_service(url, &config, &handle, &peers).await,
+        match config.discovery_service() {
+            Some(service) => ask_discovery_service(service, &config, &handle, &peers).await,
             None => std::future::pending().await,
         }
     };
@@ -63,13 +63,12 @@ async fn stop_if_copied(handle: &Handle, peers: &Peers, driver: &mpsc::Sender<Dr
 }
 
 /// While there is no leader, exchanges addresses with the other members at the discovery service.
-async fn ask_discovery_service(url: &str, config: &Config, handle: &Handle, peers: &Peers) {
+async fn ask_discovery_service(service: DiscoveryService, config: &Config, handle: &Handle, peers: &Peers) {
     let request = DiscoveryRequest {
-        url: url.to_owned(),
+        service,
         name: config.name.clone(),
         peer_urls: config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect(),
         member_id: handle.status().id,
-        tls: config.client_tls.clone(),
         phase: watch::Sender::default(),
     };
     loop {

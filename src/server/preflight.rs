@@ -57,7 +57,7 @@ pub fn dry_run(mut config: Config, warnings: &mut Vec<String>) -> Result<(), Sta
         (&config.listen_peer_urls, config.peer_listen_fallback, "peers"),
         (&config.listen_metrics_urls, false, "metrics"),
     ] {
-        for url in urls {
+        for url in urls.iter().filter(|url| !url.is_socket()) {
             let address = url.listen_address();
             let bound = match try_to_bind(&address) {
                 Ok(bound) => bound,
@@ -127,5 +127,7 @@ fn is_same(one: &HttpUrl, other: &HttpUrl) -> bool {
     let addresses = |url: &HttpUrl| -> BTreeSet<SocketAddr> {
         url.listen_address().to_socket_addrs().into_iter().flatten().collect()
     };
-    one == other || one.is_https() == other.is_https() && !addresses(one).is_disjoint(&addresses(other))
+    let are_ports = !one.is_socket() && !other.is_socket();
+    one == other
+        || are_ports && one.is_https() == other.is_https() && !addresses(one).is_disjoint(&addresses(other))
 }

@@ -66,7 +66,7 @@ pub(crate) fn client_config(
 }
 
 /// Lets a client accept every certificate, for `--insecure-skip-tls-verify`.
-#[cfg(all(feature = "server", feature = "v3"))]
+#[cfg(feature = "v3")]
 pub(crate) fn accept_any_server(config: &mut ClientConfig) {
     config.dangerous().set_certificate_verifier(Arc::new(Servers::Any));
 }

@@ -43,7 +43,7 @@ pub(crate) use credentials::Credentials;
 pub use error::TlsError;
 pub use expiry::Expiry;
 pub(crate) use explain::explain;
-#[cfg(all(feature = "server", feature = "v3"))]
+#[cfg(feature = "v3")]
 pub(crate) use http_client::accept_any_server;
 pub(crate) use http_client::{client_config, discovery_client, http_client, read_authorities, read_identity};
 pub use port::{Listener, TlsPort};

@@ -23,6 +23,8 @@ use super::shared::Shared;
 use crate::proto::peer::peer_client::PeerClient;
 use crate::proto::peer::{IdentifyRequest, IdentifyResponse, Identity};
 use crate::tls::{SecureStream, TlsPort};
+use crate::unix_socket;
+use crate::url::HttpUrl;
 
 /// The largest answer, in bytes. It has space for 64 members with their URLs, and thousands of ids
 /// of removed members.
@@ -154,10 +156,11 @@ impl From<String> for DialError {
     }
 }
 
-/// Connects to `http://host:port` or `https://host:port`. Resolves the host name each time.
+/// Connects to `http://host:port`, `https://host:port` or a Unix socket. Resolves the host name each time.
 pub(super) async fn dial(url: &str, config: &TransportConfig) -> Result<Channel, DialError> {
-    let endpoint =
-        Endpoint::from_shared(url.to_owned()).map_err(|error| format!("{url:?} is not a URL: {error}"))?;
+    let (path, target) = HttpUrl::socket_of(url).unzip();
+    let target = target.map_or_else(|| url.to_owned(), String::from);
+    let endpoint = Endpoint::from_shared(target).map_err(|error| format!("{url:?} is not a URL: {error}"))?;
     let endpoint = endpoint
         .connect_timeout(config.connect_timeout)
         .tcp_nodelay(true)
@@ -165,10 +168,17 @@ pub(super) async fn dial(url: &str, config: &TransportConfig) -> Result<Channel,
         .keep_alive_timeout(config.ping_timeout)
         .keep_alive_while_idle(true);
     let connected = match (endpoint.uri().scheme_str(), &config.tls) {
-        (Some("http"), _) => endpoint.connect().await,
+        (Some("http"), _) => match path {
+            Some(path) => {
+                let connect =
+                    |path: String| async move { unix_socket::connect(&path).await.map(TokioIo::new) };
+                endpoint.connect_with_connector(service_fn(move |_| connect(path.clone()))).await
+            }
+            None => endpoint.connect().await,
+        },
         (Some("https"), Some(tls)) => {
             let tls = tls.clone();
-            let connector = service_fn(move |url| connect_with_tls(tls.clone(), url));
+            let connector = service_fn(move |url| connect_with_tls(tls.clone(), url, path.clone()));
             endpoint.connect_with_connector(connector).await
         }
         (Some("https"), None) => return Err("this member has no -peer-cert-file".to_owned().into()),
@@ -183,10 +193,20 @@ pub(super) async fn dial(url: &str, config: &TransportConfig) -> Result<Channel,
     })
 }
 
-async fn connect_with_tls(tls: Arc<TlsPort>, url: Uri) -> io::Result<TokioIo<SecureStream>> {
+/// With `path`, the host of the URL is only the name in the certificate.
+async fn connect_with_tls(
+    tls: Arc<TlsPort>,
+    url: Uri,
+    path: Option<String>,
+) -> io::Result<TokioIo<SecureStream>> {
     let host = host(&url).unwrap_or_default();
-    let socket = TcpStream::connect((host, url.port_u16().unwrap_or(443))).await?;
-    socket.set_nodelay(true)?;
+    let socket = if let Some(path) = path {
+        unix_socket::connect(&path).await?
+    } else {
+        let socket = TcpStream::connect((host, url.port_u16().unwrap_or(443))).await?;
+        socket.set_nodelay(true)?;
+        socket
+    };
     tls.connect(host, socket).await.map(TokioIo::new)
 }
 

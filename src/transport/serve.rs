@@ -26,6 +26,7 @@ use super::logging::{LINES_PER_MINUTE, error_text};
 use crate::limits::LogLimit;
 use crate::limits::browser::is_browser;
 use crate::tls::{Listener, Socket, TlsPort};
+use crate::unix_socket::Acceptor;
 
 /// The first bytes of every HTTP/2 connection. No HTTP/1 method starts with them.
 const HTTP2_PREFIX: &[u8] = b"PRI";
@@ -63,18 +64,22 @@ impl Port {
 
     /// Accepts connections until `stop` is set, then waits until they have ended. Dropping the
     /// future closes all connections.
-    pub(super) async fn serve(mut self, listener: Listener) {
+    pub(super) async fn serve(mut self, Listener { socket, tls }: Listener) {
+        let listener = match Acceptor::new(socket) {
+            Ok(listener) => listener,
+            Err(error) => return tracing::error!(%error, "cannot accept connections on the peer port"),
+        };
         let mut tasks = JoinSet::new();
         loop {
             let accepted = tokio::select! {
-                accepted = listener.socket.accept() => accepted,
+                accepted = listener.accept() => accepted,
                 Some(_) = tasks.join_next() => continue,
                 () = stopped(&mut self.stop) => break,
             };
             match accepted {
                 Ok((stream, address)) => match self.connections.add(address.ip()) {
                     Some(connection) => {
-                        let stream = (stream, listener.tls.clone());
+                        let stream = (stream, tls.clone());
                         tasks.spawn(self.clone().serve_connection(stream, address, connection));
                         yield_now().await; // many new connections must not delay other tasks
                     }

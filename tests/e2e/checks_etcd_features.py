@@ -146,6 +146,24 @@ def unix_socket_with_tls(ctx):
     expect(f"{secure} has no effect" in member.output(), "no warning about a socket that lacks a certificate")
 
 
+@check("features-unix-socket-between-members")
+def unix_socket_between_members(ctx):
+    """A second member joins through the socket of the first, which then restarts after a crash."""
+    for scheme, tls in (("unix", []), ("unixs", ["--peer-auto-tls"])):
+        urls = {name: f"{scheme}://{scheme}-{name}:0" for name in "ab"}
+        flags = ["--listen-client-urls", "http://{client}", *tls]
+        first = ctx.member("a", "--name", "a", "--listen-peer-urls", urls["a"], *flags).start()
+        wait_for_line(first, READY)
+        gateway.call(first, "cluster/member/add", {"peerURLs": [urls["b"]]})
+        cluster = ["--initial-cluster", f"a={urls['a']},b={urls['b']}", "--initial-cluster-state", "existing"]
+        second = ctx.member("b", "--name", "b", "--listen-peer-urls", urls["b"], *cluster, *flags).start()
+        ctx.wait_healthy([first, second])
+        first.kill()
+        ctx.wait_healthy([first.start(), second])
+        eventually(lambda member=second: gateway.attempt(member, "kv/put", {"key": b64("a")}).status == 200, 20, "a write")
+        expect((ctx.dir / f"{scheme}-b:0").is_socket(), "the socket is not in the working directory")
+
+
 def may_read(member, token):
     return call_as(member, token, "kv/range", {"key": b64("a")}).status == 200
 

@@ -19,6 +19,7 @@ NOT_RUN = {
     "openssl pkcs12": "It asks for a password at the terminal.",
     "rule_files:": "The check `alerts` uses the rules with Prometheus.",
     "curl http://127.0.0.1:4001/v3/maintenance/alarm": "The checks `alarms-*` raise and disarm alarms.",
+    "etcdctl --endpoints http://HOST:2379 put /_etcd": "The checks `discovery-v3-*` form clusters like this.",
     "quoratectl announce": "The check `announce` runs this command.",
     "quoratectl lock": "The checks `lock-*` run this command.",
     "quoratectl elect": "The checks `elect-*` run this command.",

@@ -36,6 +36,7 @@ import checks_package  # noqa: F401
 import checks_runbooks  # noqa: F401
 import checks_edition  # noqa: F401
 import checks_etcd_features  # noqa: F401
+import checks_v3_discovery  # noqa: F401
 import checks_alarms  # noqa: F401
 import checks_operator  # noqa: F401
 import checks_faults  # noqa: F401

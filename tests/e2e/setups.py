@@ -160,7 +160,8 @@ FLAGS = [
     Setup("one port for both", "--listen-peer-urls http://127.0.0.1:{client}", outcome=REFUSED, message="cannot listen"),
     Setup("one port by two names", "--listen-metrics-urls http://localhost:{client}", outcome=REFUSED, message="cannot listen"),
     Setup("port 0", "--advertise-client-urls http://127.0.0.1:0", refusal="port 0", message="cannot be dialled"),
-    Setup("Unix socket for members", "--listen-peer-urls unix://socket:0", refusal="Unix socket", message="no Unix sockets"),
+    Setup("Unix socket for members", "--listen-peer-urls http://127.0.0.1:{peer},unix://socket:0",
+          probe=lambda member: (member.dir / "socket:0").is_socket()),
 ]
 
 FILES = [

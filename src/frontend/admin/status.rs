@@ -1,7 +1,7 @@
 //! `/version` and `/debug/vars`.
 
 use super::process::Process;
-use crate::discovery::redact;
+use crate::discovery::redact_arguments;
 use crate::frontend::http::compat::json;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
@@ -48,8 +48,7 @@ pub(crate) fn version(app: &App, headers: &HeaderMap) -> Response {
 /// of the process as the operating system reports it.
 pub(crate) fn debug_vars(app: &App) -> Response {
     let status = app.member.status();
-    let command_line: Vec<String> =
-        std::env::args_os().map(|argument| redact(&argument.to_string_lossy())).collect();
+    let command_line = redact_arguments(std::env::args_os());
     let mut out = BytesMut::from(&b"{\n\"cmdline\": "[..]);
     json::strings(&mut out, &command_line);
     let process = Process::read();

@@ -9,10 +9,10 @@ use crate::frontend::shared::state::{Client, ServerState};
 use crate::limits::LogLimit;
 use crate::member::Handle;
 use crate::tls::{Listener, TlsPort};
+use crate::unix_socket;
 use rustix::process::{Resource, getrlimit};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::os::fd::OwnedFd;
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -47,15 +47,10 @@ enum Source {
 }
 
 impl Source {
-    /// A Unix socket is served as a `TcpStream`, which uses the same system calls. So the types and the
-    /// futures of a connection exist only once. Its client counts as one on the loopback interface.
     async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         match self {
             Self::Tcp(listener) => listener.socket.accept().await,
-            Self::Unix((listener, _)) => {
-                let socket = OwnedFd::from(listener.accept().await?.0.into_std()?);
-                Ok((TcpStream::from_std(socket.into())?, (Ipv4Addr::LOCALHOST, 0).into()))
-            }
+            Self::Unix((listener, _)) => unix_socket::accept(listener).await,
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::url::{HttpUrl, UrlError};
 const URLS_MAX: usize = 16;
 const URL_BYTES_MAX: usize = 1024;
 
-/// Checks URLs as etcd does: each must be `http(s)://host:port`. Returns them sorted.
+/// Checks URLs as etcd does: each must be `http(s)://host:port` or `unix(s)://name:number`. Returns them sorted.
 pub(crate) fn check(mut urls: Vec<String>) -> Result<Vec<String>, String> {
     if urls.is_empty() {
         return Err("no valid URLs given".to_owned());
@@ -16,8 +16,8 @@ pub(crate) fn check(mut urls: Vec<String>) -> Result<Vec<String>, String> {
     }
     for url in &mut urls {
         let parsed =
-            url.trim().trim_end_matches('/').parse::<HttpUrl>().map_err(|error| error.to_string())?;
-        if parsed.host().is_empty() || parsed.port() == 0 {
+            HttpUrl::parse_peer(url.trim().trim_end_matches('/')).map_err(|error| error.to_string())?;
+        if !parsed.is_dialable() {
             return Err(UrlError::HostPort(url.clone()).to_string());
         }
         *url = parsed.into();
@@ -34,7 +34,8 @@ mod tests {
     #[test]
     fn urls_are_checked_as_etcd_does() {
         type Checked = Result<&'static [&'static str], &'static str>;
-        let table: [(&[&str], Checked); 9] = [
+        let table: [(&[&str], Checked); 10] = [
+            (&["unix://m1:0"], Ok(&["unix://m1:0"])),
             (&["http://b:2", "http://a:1/"], Ok(&["http://a:1", "http://b:2"])),
             (&["https://[::1]:7001"], Ok(&["https://[::1]:7001"])),
             (&[], Err("no valid URLs given")),

@@ -73,7 +73,7 @@ impl Config {
     pub fn join(mut self, members: impl IntoIterator<Item = Member>) -> Self {
         let own = &self.initial_advertise_peer_urls;
         let member = |member: Member| {
-            let urls = member.peer_urls.iter().filter_map(|url| url.parse().ok());
+            let urls = member.peer_urls.iter().filter_map(|url| HttpUrl::parse_peer(url).ok());
             let peer_urls: Vec<HttpUrl> = urls.collect();
             let is_own = peer_urls.iter().any(|url| own.contains(url));
             // A member that has not started has no name yet.
@@ -102,7 +102,8 @@ impl Config {
             (&mut self.listen_client_urls, &mut self.advertise_client_urls, clients),
             (&mut self.listen_peer_urls, &mut self.initial_advertise_peer_urls, peers),
         ] {
-            for (url, address) in listen.iter_mut().zip(bound).filter(|(url, _)| url.port() == 0) {
+            let ports = listen.iter_mut().filter(|url| !url.is_socket());
+            for (url, address) in ports.zip(bound).filter(|(url, _)| url.port() == 0) {
                 let with_port = url.with_port(address.port());
                 advertise
                     .iter_mut()

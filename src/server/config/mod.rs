@@ -23,6 +23,7 @@ pub use crate::url::{HttpUrl, UrlError};
 pub use cli::{Invocation, ReadFile, UsageError, command, parse, parse_as_etcd3, read_text};
 pub(super) use port::Port;
 
+use crate::discovery::{DiscoveryService, V3Settings};
 use crate::frontend::ServeConfig;
 use crate::member::core::short_history::Retention;
 use crate::tls::{AllowedNames, TlsFiles, TlsProtocol};
@@ -101,6 +102,8 @@ pub struct Config {
     /// The URL of a discovery service, with a token. The members of a new cluster find each other
     /// there.
     pub discovery: Option<String>,
+    /// A discovery service with the v3 API. It counts only if there is no other way to find the cluster.
+    pub(crate) discovery_v3: V3Settings,
     /// A domain whose DNS SRV records list the initial members of the cluster.
     pub discovery_srv: Option<String>,
     /// Selects one of several clusters in this domain: the records are those of the service
@@ -249,6 +252,7 @@ impl Default for Config {
             initial_cluster_state: ClusterState::New,
             initial_cluster_token: "etcd-cluster".to_owned(),
             discovery: None,
+            discovery_v3: V3Settings::default(),
             discovery_srv: None,
             discovery_srv_name: None,
             standby: true,
@@ -349,8 +353,8 @@ pub enum Bootstrap {
     },
     /// The members register at a discovery service.
     Discovery {
-        /// The discovery URL. It is also the token of the cluster.
-        url: String,
+        /// The service, and the token of the cluster.
+        service: DiscoveryService,
     },
 }
 
@@ -390,6 +394,21 @@ impl Config {
             return self.advertise_client_sockets.clone();
         }
         self.advertise_client_urls.iter().map(ToString::to_string).collect()
+    }
+
+    /// Whether a setting other than those of v3 discovery says how to find the cluster.
+    fn has_other_bootstrap(&self) -> bool {
+        !self.initial_cluster.is_empty() || self.discovery.is_some() || self.discovery_srv.is_some()
+    }
+
+    /// The discovery service that the settings name, if any.
+    pub(super) fn discovery_service(&self) -> Option<DiscoveryService> {
+        if let Some(url) = &self.discovery {
+            return Some(DiscoveryService::at_url(url, &self.client_tls));
+        }
+        let v3 = &self.discovery_v3;
+        let is_complete = !v3.token.is_empty() && !v3.endpoints.is_empty();
+        (is_complete && !self.has_other_bootstrap()).then(|| DiscoveryService::V3(Box::new(v3.clone())))
     }
 
     /// Time after which a request of a client fails. It is long enough for two elections.

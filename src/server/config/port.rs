@@ -196,11 +196,13 @@ impl Port<'_> {
         {
             return Some(format!("clients need no certificate at {url}: remove it from -listen-client-urls"));
         }
+        let mut urls =
+            self.sockets.iter().map(String::as_str).chain(self.listen.iter().map(|url| url.as_str()));
         if self.restricts_callers()
-            && let Some(url) = self.sockets.iter().find(|url| url.starts_with("unix:"))
+            && let Some(url) = urls.find(|url| url.starts_with("unix:"))
         {
             return Some(format!(
-                "clients need no certificate at {url}: only the permissions of its directory protect it"
+                "{name}s need no certificate at {url}: only the permissions of its directory protect it"
             ));
         }
         let problem = match (self.verified(), self.role) {

@@ -1,7 +1,7 @@
 //! Checks a [`Config`].
 
 use super::{Bootstrap, ClusterState, Config, ConfigError, HttpUrl, InitialMember};
-use crate::discovery::redact;
+use crate::discovery::{DiscoveryService, redact};
 use crate::store::COMMAND_BYTES_MAX;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -114,7 +114,10 @@ impl Config {
                     redact(url)
                 ));
             }
-            return Ok(Bootstrap::Discovery { url: url.clone() });
+            return Ok(Bootstrap::Discovery { service: DiscoveryService::at_url(url, &self.client_tls) });
+        }
+        if self.initial_cluster.is_empty() && self.discovery_v3.is_set() {
+            return self.v3_discovery();
         }
         if self.initial_cluster.is_empty() {
             if self.initial_cluster_state == ClusterState::Existing {
@@ -129,6 +132,15 @@ impl Config {
             return Ok(Bootstrap::Single { member, token });
         }
         self.listed_members()
+    }
+
+    fn v3_discovery(&self) -> Result<Bootstrap, String> {
+        if self.initial_cluster_state == ClusterState::Existing {
+            return Err("-discovery-token creates a new cluster: to join an existing one, set -initial-cluster instead".to_owned());
+        }
+        let service =
+            self.discovery_service().ok_or("-discovery-token and -discovery-endpoints need each other")?;
+        Ok(Bootstrap::Discovery { service })
     }
 
     fn listed_members(&self) -> Result<Bootstrap, String> {
@@ -204,7 +216,9 @@ fn check_urls(flag: &str, urls: &[HttpUrl]) -> Result<(), String> {
         return Err(format!("-{flag} has no URL"));
     }
     // A program can create a URL from a host without parsing it.
-    if let Some(error) = urls.iter().find_map(|url| url.as_str().parse::<HttpUrl>().err()) {
+    if let Some(error) =
+        urls.iter().filter(|url| !url.is_socket()).find_map(|url| url.as_str().parse::<HttpUrl>().err())
+    {
         return Err(format!("-{flag}: {error}"));
     }
     let distinct: BTreeSet<&HttpUrl> = urls.iter().collect();
@@ -215,7 +229,7 @@ fn check_urls(flag: &str, urls: &[HttpUrl]) -> Result<(), String> {
 }
 
 fn check_dialable<'a>(flag: &str, urls: impl IntoIterator<Item = &'a HttpUrl>) -> Result<(), String> {
-    match urls.into_iter().find(|url| url.port() == 0 || url.host().is_empty()) {
+    match urls.into_iter().find(|url| !url.is_dialable()) {
         Some(url) => Err(format!("-{flag} has {url}, which cannot be dialled")),
         None => Ok(()),
     }

@@ -49,6 +49,11 @@ impl Config {
                         -discovery-srv";
             warnings.push(text.to_owned());
         }
+        if self.discovery_v3.is_set() && self.has_other_bootstrap() {
+            let text = "-discovery-token and -discovery-endpoints have no effect beside -initial-cluster, -discovery or \
+                        -discovery-srv: keep one way to find the cluster";
+            warnings.push(text.to_owned());
+        }
         warnings.extend(self.ports().iter().flat_map(Port::warnings));
         warnings
     }

@@ -111,7 +111,7 @@ async fn create_member(
     phase: &watch::Sender<String>,
 ) -> Result<RecoveredMember, StartError> {
     let mut own_urls = own_peer_urls(config);
-    let (members, token) = match bootstrap {
+    let (members, token): (_, &str) = match bootstrap {
         Bootstrap::Single { member, token } => (with_ids(vec![name_and_urls(member)], token), token),
         Bootstrap::Static { members, state: ClusterState::Existing, .. } => {
             let others: Vec<String> = members.iter().flat_map(|m| name_and_urls(m).1).collect();
@@ -134,18 +134,17 @@ async fn create_member(
             let members = found.urls.into_iter().map(|url| (String::new(), vec![url])).collect();
             (with_ids(members, token), token)
         }
-        Bootstrap::Discovery { url } => {
+        Bootstrap::Discovery { service } => {
             let request = DiscoveryRequest {
-                url: url.clone(),
+                service: service.clone(),
                 name: config.name.clone(),
                 peer_urls: own_urls.clone(),
-                member_id: ids::member_id(&own_urls, url),
-                tls: config.client_tls.clone(),
+                member_id: ids::member_id(&own_urls, service.token()),
                 phase: phase.clone(),
             };
-            tracing::info!(url = discovery::redact(url), "looking for the other members");
+            tracing::info!(url = %service, "looking for the other members");
             match discovery::join(&request).await {
-                Ok(members) => (members, url),
+                Ok(members) => (members, service.token()),
                 Err(DiscoveryError::Full { holders, .. }) if config.standby => {
                     let joined = join::join_as_standby(config, &own_urls, &holders, tls).await?;
                     return create_joining_member(config, dir, limits, joined);

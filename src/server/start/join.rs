@@ -7,13 +7,14 @@
 use crate::discovery::parse_members;
 use crate::replica::MemberInfo;
 use crate::server::StartError;
-use crate::server::config::Config;
+use crate::server::config::{Config, HttpUrl};
 use crate::server::tls::TlsPorts;
 use crate::tls::{self, TlsPort};
 use rustls::ClientConfig;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -74,7 +75,7 @@ pub(crate) async fn find_added(
         return Err(StartError::NoAnswer("-initial-cluster names no other member".into()));
     }
     let others: Vec<&str> = others.map(String::as_str).collect();
-    let client = http_client(tls.members.as_deref())?;
+    let client = PeerClient::new(tls.members.as_deref())?;
     let started = Instant::now();
     let mut first_answer = None;
     let mut is_logged = false;
@@ -126,7 +127,7 @@ pub(crate) async fn join_as_standby(
     let peers: Vec<String> = registered.flat_map(|(_, urls)| urls).collect();
     let for_clients =
         tls::http_client(&config.client_tls, |client| client.timeout(REQUEST_TIMEOUT).no_proxy())?;
-    let clients = (http_client(tls.members.as_deref())?, for_clients);
+    let clients = (PeerClient::new(tls.members.as_deref())?, for_clients);
     let deadline = Instant::now() + TIMEOUT;
     tracing::info!("the cluster is full: joining it as a standby without a vote");
     loop {
@@ -150,7 +151,7 @@ pub(crate) async fn join_as_standby(
 /// Gets client URLs from the member at `peer`, and adds this member through one of them. Succeeds
 /// if it was added before.
 async fn request_standby(
-    (for_peers, for_clients): &(reqwest::Client, reqwest::Client),
+    (for_peers, for_clients): &(PeerClient, reqwest::Client),
     peer: &str,
     own_urls: &[String],
 ) -> Result<(), String> {
@@ -172,25 +173,47 @@ async fn request_standby(
     Err(failure)
 }
 
-/// Returns a client for peer ports.
-pub(super) fn http_client(port: Option<&TlsPort>) -> Result<reqwest::Client, StartError> {
-    let builder = reqwest::Client::builder().timeout(REQUEST_TIMEOUT).no_proxy();
-    let builder = if let Some(config) = port.map(TlsPort::client_config) {
-        builder.tls_backend_preconfigured(ClientConfig::clone(&config))
-    } else {
+/// An HTTP client for peer ports.
+pub(super) struct PeerClient {
+    tls: Option<Arc<ClientConfig>>,
+    tcp: reqwest::Client,
+}
+
+impl PeerClient {
+    pub(super) fn new(port: Option<&TlsPort>) -> Result<Self, StartError> {
+        let tls = port.map(TlsPort::client_config);
+        let tcp =
+            Self::builder(tls.as_deref()).build().map_err(|error| StartError::NoAnswer(error.to_string()))?;
+        Ok(Self { tls, tcp })
+    }
+
+    fn builder(tls: Option<&ClientConfig>) -> reqwest::ClientBuilder {
+        let builder = reqwest::Client::builder().timeout(REQUEST_TIMEOUT).no_proxy();
+        if let Some(config) = tls {
+            return builder.tls_backend_preconfigured(config.clone());
+        }
         // Without TLS, reqwest needs a crypto provider too.
         let _ = rustls::crypto::ring::default_provider().install_default();
         builder.tls_certs_only([])
-    };
-    let client = builder.build();
-    client.map_err(|error| StartError::NoAnswer(error.to_string()))
+    }
+
+    /// Requests a path from the member with this peer URL.
+    pub(super) async fn get(&self, peer: &str, path: &str) -> reqwest::Result<reqwest::Response> {
+        let request = match HttpUrl::socket_of(peer) {
+            // A client of reqwest is bound to one socket.
+            Some((socket, url)) => {
+                Self::builder(self.tls.as_deref()).unix_socket(socket).build()?.get(format!("{url}{path}"))
+            }
+            None => self.tcp.get(format!("{}{path}", peer.trim_end_matches('/'))),
+        };
+        request.send().await
+    }
 }
 
-async fn fetch_members(client: &reqwest::Client, peer: &str) -> Result<MemberList, String> {
+async fn fetch_members(client: &PeerClient, peer: &str) -> Result<MemberList, String> {
     let failed = |error: reqwest::Error| format!("{peer}: {error}");
-    let url = format!("{}/members", peer.trim_end_matches('/'));
     let response =
-        client.get(url).send().await.and_then(reqwest::Response::error_for_status).map_err(failed)?;
+        client.get(peer, "/members").await.and_then(reqwest::Response::error_for_status).map_err(failed)?;
     let cluster_id = response.headers().get(CLUSTER_ID_HEADER).and_then(|value| value.to_str().ok());
     let cluster_id = cluster_id.and_then(|text| u64::from_str_radix(text, 16).ok());
     let cluster_id = cluster_id

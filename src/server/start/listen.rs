@@ -3,6 +3,7 @@
 use crate::server::StartError;
 use crate::server::config::HttpUrl;
 use crate::tls::{Listener, TlsPort};
+use crate::unix_socket;
 use std::io;
 use std::net::SocketAddr;
 use std::os::unix::fs::FileTypeExt as _;
@@ -28,8 +29,17 @@ pub(crate) async fn listen(
     for url in urls {
         let address = url.listen_address();
         let listener = |socket| Listener { socket, tls: tls.filter(|_| url.is_https()).cloned() };
-        match bind(&address).await {
+        let bound = if url.is_socket() {
+            bind_socket(&address).await.and_then(unix_socket::into_tcp_listener)
+        } else {
+            bind(&address).await
+        };
+        match bound {
             Ok(socket) => listeners.push(listener(socket)),
+            // Released versions ignore such a URL.
+            Err(error) if url.is_socket() && urls.iter().any(|other| !other.is_socket()) => {
+                tracing::warn!("cannot listen for {what} on {url}: {error}");
+            }
             Err(error) if fallback && error.kind() == io::ErrorKind::AddrNotAvailable => {
                 let everywhere = url.on_all_interfaces().listen_address();
                 tracing::warn!(

@@ -136,7 +136,7 @@ fn restore(args: RestoreArgs) -> Result<(), Failure> {
 }
 
 fn parse_urls(texts: impl IntoIterator<Item: AsRef<str>>) -> Result<Vec<HttpUrl>, Failure> {
-    texts.into_iter().map(|text| text.as_ref().parse().map_err(failed)).collect()
+    texts.into_iter().map(|text| HttpUrl::parse_peer(text.as_ref()).map_err(failed)).collect()
 }
 
 /// The root of a new file system counts as empty.

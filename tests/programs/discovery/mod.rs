@@ -7,7 +7,7 @@ mod with_data;
 
 use crate::support::process::{ETCD_FLAGS, Process, flags, free_port};
 use crate::support::single::{Product, Single};
-use quorate::internals::discovery::{DiscoveryError, DiscoveryRequest, join, redact};
+use quorate::internals::discovery::{DiscoveryError, DiscoveryRequest, DiscoveryService, join, redact};
 use quorate::internals::member::ids::member_id;
 use quorate::internals::tls::TlsFiles;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -45,11 +45,10 @@ fn request(url: &str, name: &str, peer_url: &str) -> DiscoveryRequest {
     let peer_urls = vec![peer_url.to_owned()];
     let member_id = member_id(&peer_urls, url);
     DiscoveryRequest {
-        url: url.to_owned(),
+        service: DiscoveryService::at_url(url, &TlsFiles::default()),
         name: name.to_owned(),
         peer_urls,
         member_id,
-        tls: TlsFiles::default(),
         phase: tokio::sync::watch::Sender::default(),
     }
 }

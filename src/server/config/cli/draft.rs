@@ -3,12 +3,12 @@
 
 use crate::discovery;
 use crate::member::core::short_history::Retention;
-use crate::server::config::{Config, HttpUrl, InitialMember};
+use crate::server::config::{Config, HttpUrl, InitialMember, UrlError};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
-const NO_SOCKETS: &str = "quorate has no Unix sockets except in the URLs for clients";
+const NO_SOCKETS: &str = "quorate has no Unix sockets for this flag";
 
 /// The settings that were read so far. Settings that do not depend on others are already in
 /// `config`.
@@ -98,6 +98,21 @@ impl Draft {
         Ok(urls)
     }
 
+    /// Reads `-listen-peer-urls`. Beside other URLs, an invalid Unix socket only causes a warning, because
+    /// released versions ignore it.
+    pub(super) fn peer_listen_urls(&mut self, text: &str) -> Result<Vec<HttpUrl>, String> {
+        let is_unusable = |url: &&str| url.starts_with("unix") && HttpUrl::parse_peer(url).is_err();
+        let (unusable, others): (Vec<&str>, Vec<&str>) =
+            text.split(',').map(str::trim).partition(is_unusable);
+        if others.is_empty() {
+            return peer_urls(text);
+        }
+        let warning =
+            |url| format!("{url} has no effect: write a Unix socket for members as unix://NAME:NUMBER");
+        self.warnings.extend(unusable.into_iter().map(warning));
+        peer_urls(&others.join(","))
+    }
+
     /// Reads `URL[,URL...]` for clients. Returns the URLs with `unix:` or `unixs:` separately.
     pub(super) fn client_urls(&mut self, text: &str) -> Result<(Vec<HttpUrl>, Vec<String>), String> {
         let is_socket = |url: &&str| {
@@ -126,8 +141,7 @@ impl Draft {
     /// Returns the configuration, and warnings for the user.
     pub(super) fn resolve(mut self) -> (Config, Vec<String>) {
         let mut config = self.config;
-        let is_alone =
-            config.initial_cluster.is_empty() && config.discovery.is_none() && config.discovery_srv.is_none();
+        let is_alone = !config.has_other_bootstrap() && !config.discovery_v3.is_set();
         if is_alone && config.initial_cluster_error.is_none() {
             config.initial_cluster_error = self.unsupported_discovery;
         }
@@ -148,7 +162,8 @@ impl Draft {
         config.peer_listen_fallback = peer.fallback;
         (config.listen_peer_urls, config.initial_advertise_peer_urls) = (peer.listen, peer.advertise);
         // Other machines can reach the advertised peer address, so clients probably can too.
-        let host = config.initial_advertise_peer_urls.first().map_or("127.0.0.1", HttpUrl::host);
+        let host = config.initial_advertise_peer_urls.iter().find(|url| !url.is_socket());
+        let host = host.map_or("127.0.0.1", HttpUrl::host);
         let client = self.client.resolve(&CLIENT, &config.listen_client_urls, host, &mut self.warnings);
         config.client_listen_fallback = client.fallback;
         (config.listen_client_urls, config.advertise_client_urls) = (client.listen, client.advertise);
@@ -158,6 +173,15 @@ impl Draft {
             let unusable = config.listen_client_sockets.extract_if(.., |url| url.starts_with("unixs:"));
             self.warnings
                 .extend(unusable.map(|url| format!("{url} has no effect: set -cert-file and -key-file")));
+        }
+        if config.peer_tls.cert.is_none()
+            && !config.peer_auto_tls
+            && config.listen_peer_urls.iter().any(|url| !url.is_socket())
+        {
+            let unusable = config.listen_peer_urls.extract_if(.., |url| url.is_socket() && url.is_https());
+            self.warnings.extend(
+                unusable.map(|url| format!("{url} has no effect: set -peer-cert-file and -peer-key-file")),
+            );
         }
         if config.advertise_client_sockets.is_empty() {
             config.advertise_client_sockets.clone_from(&config.listen_client_sockets);
@@ -256,7 +280,9 @@ fn listen_for(addr: &HttpUrl, serves_loopback: bool) -> Vec<HttpUrl> {
 /// Replaces `localhost` with 127.0.0.1, where etcd listens and `etcdctl` connects. The system may
 /// prefer `::1`. A URL with port 0 must stay equal to the advertised one.
 fn prefer_ipv4(listen: &mut Vec<HttpUrl>) {
-    for url in listen.iter_mut().filter(|url| url.host() == "localhost" && url.port() != 0) {
+    for url in
+        listen.iter_mut().filter(|url| url.host() == "localhost" && url.port() != 0 && !url.is_socket())
+    {
         *url = url.with_host("127.0.0.1");
     }
     let mut seen = BTreeSet::new();
@@ -274,10 +300,12 @@ fn retention(text: &str, in_revisions: bool) -> Result<Option<Retention>, &'stat
     }
 }
 
-/// Replaces unspecified addresses, which mean all interfaces, with `host`.
+/// Replaces unspecified addresses, which mean all interfaces, with `host`. Keeps Unix sockets only if
+/// there is nothing else, because members on other machines cannot reach them.
 fn dialable(listen: &[HttpUrl], host: &str) -> Vec<HttpUrl> {
     let mut urls: Vec<HttpUrl> = Vec::with_capacity(listen.len());
-    for url in listen {
+    let has_ports = listen.iter().any(|url| !url.is_socket());
+    for url in listen.iter().filter(|url| !(has_ports && url.is_socket())) {
         let url = if url.is_unspecified() { url.with_host(host) } else { url.clone() };
         if !urls.contains(&url) {
             urls.push(url);
@@ -320,9 +348,18 @@ pub(super) fn bind_address(text: &str) -> Result<HttpUrl, String> {
 
 /// `URL[,URL...]`
 pub(super) fn urls(text: &str) -> Result<Vec<HttpUrl>, String> {
+    distinct_urls(text, str::parse)
+}
+
+/// Like [`urls`], with Unix sockets.
+pub(super) fn peer_urls(text: &str) -> Result<Vec<HttpUrl>, String> {
+    distinct_urls(text, HttpUrl::parse_peer)
+}
+
+fn distinct_urls(text: &str, parse: fn(&str) -> Result<HttpUrl, UrlError>) -> Result<Vec<HttpUrl>, String> {
     let mut urls = Vec::new();
     for url in text.split(',') {
-        urls.push(url.parse::<HttpUrl>().map_err(|error| error.to_string())?);
+        urls.push(parse(url).map_err(|error| error.to_string())?);
     }
     let mut seen = BTreeSet::new();
     urls.retain(|url| seen.insert(url.clone()));
@@ -337,7 +374,7 @@ pub(super) fn list(text: &str) -> Vec<String> {
 /// `name=URL[,name=URL...]`
 fn members(text: &str) -> Result<Vec<InitialMember>, String> {
     let member = |(name, urls): (String, Vec<String>)| {
-        let urls = urls.iter().map(|url| url.parse::<HttpUrl>().map_err(|error| error.to_string()));
+        let urls = urls.iter().map(|url| HttpUrl::parse_peer(url).map_err(|error| error.to_string()));
         Ok(InitialMember { name, peer_urls: urls.collect::<Result<_, String>>()? })
     };
     discovery::parse_members(text)?.into_iter().map(member).collect()

@@ -2,7 +2,7 @@
 
 use super::setting::{Setting, Source};
 use super::table::{self, Flag, Group};
-use crate::discovery::redact;
+use crate::discovery::redact_setting;
 use crate::server::config::{Config, HttpUrl};
 use std::fmt::Write;
 
@@ -75,7 +75,7 @@ fn line(flag: &Flag, config: &Config, defaults: &Config, settings: &[Setting]) -
                 origin.map_or_else(|| "default".to_owned(), |setting| origin_of(setting, flag)),
             )
         }
-        (None, Some(setting)) => (redact(&setting.value), origin_of(setting, flag)),
+        (None, Some(setting)) => (redact_setting(flag.name, &setting.value), origin_of(setting, flag)),
         (None, None) => match flag.default.text(defaults) {
             value if flag.default.is_value() => (value, "default".to_owned()),
             words if words == "none" => (String::new(), "default".to_owned()),

@@ -3,7 +3,7 @@
 use super::election::{Answer, Log, Wait, best, decide};
 use crate::member::handle::Handle;
 use crate::server::StartError;
-use crate::server::start::join::{http_client, read_json};
+use crate::server::start::join::{PeerClient, read_json};
 use crate::server::tls::TlsPorts;
 use crate::storage::{DataDir, StorageError};
 use crate::text::root_cause;
@@ -45,7 +45,7 @@ pub(super) async fn elect(
     let listeners = listeners.iter().map(duplicate).collect::<Result<_, _>>().map_err(StartError::Thread)?;
     let config = TransportConfig { tls: tls.members.clone(), ..TransportConfig::default() };
     let _serving = serve_routes(listeners, answering(own.clone(), || false), config);
-    let client = http_client(tls.members.as_deref())?;
+    let client = PeerClient::new(tls.members.as_deref())?;
     let (mut newest, mut logged) = (own.log.clone(), None::<(Wait, Instant)>);
     loop {
         let (others, failures) = ask_all(&client, own, &newest).await;
@@ -111,11 +111,7 @@ fn duplicate(listener: &Listener) -> std::io::Result<Listener> {
 }
 
 /// Asks the members that the own or the newest log lists. Also returns why some have not answered.
-async fn ask_all(
-    client: &reqwest::Client,
-    own: &Answer,
-    newest: &Log,
-) -> (Vec<Answer>, BTreeMap<u64, String>) {
+async fn ask_all(client: &PeerClient, own: &Answer, newest: &Log) -> (Vec<Answer>, BTreeMap<u64, String>) {
     let seats = own.log.members.iter().chain(&newest.members).filter(|(id, _)| **id != own.log.member);
     let urls: BTreeSet<(u64, &String)> =
         seats.flat_map(|(id, seat)| seat.peer_urls.iter().map(|url| (*id, url))).collect();
@@ -130,9 +126,8 @@ async fn ask_all(
     (answers.into_values().collect(), failures)
 }
 
-async fn ask(client: &reqwest::Client, cluster: u64, id: u64, url: &str) -> Result<Answer, String> {
-    let request = client.get(format!("{}{PATH}", url.trim_end_matches('/')));
-    let response = request.send().await.map_err(|error| root_cause(&error))?;
+async fn ask(client: &PeerClient, cluster: u64, id: u64, url: &str) -> Result<Answer, String> {
+    let response = client.get(url, PATH).await.map_err(|error| root_cause(&error))?;
     if !response.status().is_success() {
         return Err("it still runs etcd, or was started without the data of etcd".to_owned());
     }

@@ -20,9 +20,13 @@ use yaml::{Entry, Node, Value};
 const SECTIONS: [(&str, &[&str]); 4] = [
     ("client-transport-security", &["", "client-cert-", "client-"]),
     ("peer-transport-security", &["peer-", "peer-cert-"]),
-    ("discovery-config", &["", "discovery-"]),
+    ("discovery-config", &["", DISCOVERY]),
     ("socket-options", &["socket-"]),
 ];
+
+/// The start of the flags of v3 discovery, and the sections that group them in `discovery-config`.
+const DISCOVERY: &str = "discovery-";
+const DISCOVERY_SECTIONS: [&str; 3] = ["client", "secure", "auth"];
 
 /// Later warnings suggest no name, because the search would delay a file with thousands of them.
 const SUGGESTIONS_MAX: usize = 20;
@@ -75,6 +79,7 @@ fn normalized(key: &str) -> String {
 }
 
 fn find_flag(key: &str) -> Option<&'static Flag> {
+    let key = if key == "discovery-username" { "discovery-user" } else { key };
     // coreos-cloudinit turned keys into variables, such as `verbose` into `ETCD_VERBOSE`.
     let variable = format!("ETCD_{}", key.to_ascii_uppercase().replace('-', "_"));
     let named = table::find(key).or_else(|| table::find(&normalized(key))).map(|(flag, _)| flag);
@@ -141,6 +146,8 @@ impl Reader<'_> {
             let name = normalized(key);
             if let Some((_, prefixes)) = SECTIONS.iter().find(|(section, _)| *section == name) {
                 self.add_entries(node, prefixes)?;
+            } else if prefixes.contains(&DISCOVERY) && DISCOVERY_SECTIONS.contains(&name.as_str()) {
+                self.add_entries(node, &[DISCOVERY])?;
             } else if let Some(flag) = prefixes.iter().find_map(|prefix| find_flag(&format!("{prefix}{key}")))
             {
                 self.add_setting(flag, node)?;

@@ -2,7 +2,7 @@
 
 use super::flag::{Flag, Group, switch, text, valued};
 use crate::server::config::ClusterState;
-use crate::server::config::cli::draft::{address, bind_address, number, urls};
+use crate::server::config::cli::draft::{address, bind_address, list, number, peer_urls};
 use Group::{Cluster, Etcd04};
 
 pub(super) static CLUSTER_FLAGS: &[Flag] = &[
@@ -14,7 +14,7 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
         "2.0",
         "URLs that other members use to reach this one",
         |d, v| {
-            d.peer.advertise = Some(urls(v)?);
+            d.peer.advertise = Some(peer_urls(v)?);
             Ok(())
         },
     ),
@@ -72,6 +72,30 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
     ),
     text(
         Cluster,
+        "discovery-endpoints",
+        "URLS",
+        "none",
+        "3.6",
+        "Client URLs of a discovery service with the v3 API",
+        |d, v| {
+            d.config.discovery_v3.endpoints = list(v);
+            Ok(())
+        },
+    ),
+    text(
+        Cluster,
+        "discovery-token",
+        "TOKEN",
+        "none",
+        "3.6",
+        "The token of the new cluster at -discovery-endpoints",
+        |d, v| {
+            v.clone_into(&mut d.config.discovery_v3.token);
+            Ok(())
+        },
+    ),
+    text(
+        Cluster,
         "discovery-srv",
         "DOMAIN",
         "none",
@@ -100,7 +124,7 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
         "WHAT",
         |c| if c.standby { "standby" } else { "exit" }.into(),
         "2.0",
-        "What to do if the cluster at the discovery URL is full: standby (or proxy) joins it without a vote, exit ends with an error",
+        "What to do if the cluster at the discovery service is full: standby (or proxy) joins it without a vote, exit ends with an error",
         |d, v| {
             // A standby can replace an etcd proxy, because it serves clients too.
             d.config.standby = match v {

@@ -29,7 +29,7 @@ fn must(condition: bool, error: &str) -> Result<(), String> {
     if condition { Ok(()) } else { Err(error.to_owned()) }
 }
 
-const fn accepted(
+pub(super) const fn accepted(
     name: &'static str,
     value: &'static str,
     since: &'static str,
@@ -50,7 +50,6 @@ const ROTATION: &str = "use logrotate with copytruncate";
 const SLOW: &str = "use -warning-unary-request-duration";
 const TIMEOUTS: &str = "quorate chooses its timeouts itself";
 
-const V3_DISCOVERY: &str = "it is for the v3 discovery protocol, which quorate does not use";
 const NO_PEERS: &str = "use -initial-cluster or -discovery";
 
 pub(super) static ETCD_FLAGS: &[Flag] = &[
@@ -248,20 +247,9 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
     ignored("bootstrap-defrag-threshold-megabytes", "MB", "3.6", NO_BOLT),
     ignored("max-learners", "N", "3.6", "quorate does not limit the number of learners"),
     ignored("snapshot-catchup-entries", "N", "3.6", "-log-bytes-min sets the size of the log"),
-    ignored("discovery-dial-timeout", "TIME", "3.6", V3_DISCOVERY),
-    ignored("discovery-request-timeout", "TIME", "3.6", V3_DISCOVERY),
-    ignored("discovery-keepalive-time", "TIME", "3.6", V3_DISCOVERY),
-    ignored("discovery-keepalive-timeout", "TIME", "3.6", V3_DISCOVERY),
-    ignored("discovery-insecure-transport", "", "3.6", V3_DISCOVERY),
-    ignored("discovery-insecure-skip-tls-verify", "", "3.6", V3_DISCOVERY),
-    ignored("discovery-cert", "FILE", "3.6", V3_DISCOVERY),
-    ignored("discovery-key", "FILE", "3.6", V3_DISCOVERY),
-    ignored("discovery-cacert", "FILE", "3.6", V3_DISCOVERY),
-    ignored("discovery-user", "NAME", "3.6", V3_DISCOVERY),
-    ignored("discovery-password", "PASSWORD", "3.6", V3_DISCOVERY),
+    ignored("discovery-keepalive-time", "TIME", "3.6", TIMEOUTS),
+    ignored("discovery-keepalive-timeout", "TIME", "3.6", TIMEOUTS),
     // The operator relies on these.
-    rejected("discovery-token", "TOKEN", "3.6", NO_PEERS),
-    rejected("discovery-endpoints", "URLS", "3.6", NO_PEERS),
     rejected("peers", "HOSTS", "0.4", NO_PEERS),
     rejected("peers-file", "FILE", "0.4", NO_PEERS),
 ];

@@ -67,9 +67,9 @@ pub(super) static MEMBER_FLAGS: &[Flag] = &[
         "URLS",
         |c| c.listen_peer_urls[0].to_string(),
         "2.0",
-        "Where to listen for other members",
+        "Where to listen for other members. unix://NAME:NUMBER is a Unix socket in the working directory",
         |d, v| {
-            d.peer.listen = Some(d.tcp_urls(v)?);
+            d.peer.listen = Some(d.peer_listen_urls(v)?);
             Ok(())
         },
     ),

@@ -2,6 +2,7 @@
 
 mod clients;
 mod cluster;
+mod discovery;
 mod etcd;
 mod flag;
 mod member;
@@ -12,13 +13,16 @@ pub(super) use flag::{Effect, Flag, Group};
 
 use clients::CLIENT_FLAGS;
 use cluster::CLUSTER_FLAGS;
+use discovery::DISCOVERY_FLAGS;
 use etcd::ETCD_FLAGS;
 use member::MEMBER_FLAGS;
 use tls::TLS_FLAGS;
 use tuning::TUNING_FLAGS;
 
 pub(super) fn all() -> impl Iterator<Item = &'static Flag> + Clone {
-    [MEMBER_FLAGS, CLUSTER_FLAGS, TLS_FLAGS, CLIENT_FLAGS, TUNING_FLAGS, ETCD_FLAGS].into_iter().flatten()
+    [MEMBER_FLAGS, CLUSTER_FLAGS, TLS_FLAGS, CLIENT_FLAGS, TUNING_FLAGS, DISCOVERY_FLAGS, ETCD_FLAGS]
+        .into_iter()
+        .flatten()
 }
 
 /// Finds a flag by its name or by an old name. Also returns the old name if it was used.

@@ -1,4 +1,5 @@
 mod addresses;
+mod discovery;
 mod files;
 mod flag_lists;
 mod reference;
@@ -178,7 +179,10 @@ fn a_cloud_config_of_2014_works() {
     assert_eq!(
         config.bootstrap(),
         Ok(Bootstrap::Discovery {
-            url: "https://discovery.etcd.io/0123456789abcdef0123456789abcdef".to_owned()
+            service: crate::discovery::DiscoveryService::at_url(
+                "https://discovery.etcd.io/0123456789abcdef0123456789abcdef",
+                &config.client_tls
+            )
         })
     );
     assert_eq!(

@@ -1,6 +1,6 @@
 //! Settings that etcd accepts, although they are unusual, unwise or without effect.
 
-use super::{bootstrap_error, config, error_message, parse_config};
+use super::{bootstrap_error, config, error_message, parse_config, texts};
 use crate::server::config::cli::draft::number;
 
 #[test]
@@ -18,9 +18,11 @@ fn each_unwise_setting_causes_one_warning() {
         ("-addr h:1 -advertise-client-urls http://127.0.0.1:1", "-addr has no effect"),
         ("-snapshot=/backups/etcd.db", "-snapshot has no effect"),
         ("-listen-metrics-urls unix://metrics:0", "no Unix sockets"),
-        ("-listen-peer-urls http://127.0.0.1:1,unix://peers:0", "no Unix sockets"),
+        ("-listen-peer-urls http://127.0.0.1:1,unix:///run/peers", "unix://NAME:NUMBER"),
+        ("-listen-peer-urls http://127.0.0.1:1,unixs://peers:0", "set -peer-cert-file"),
         ("-max-request-bytes 1e9", "lower -max-request-bytes"),
         ("-peers a:1 -discovery http://localhost/t", "-peers is not supported"),
+        ("-discovery-token t -discovery-endpoints a:1 -discovery http://localhost/t", "keep one way"),
         ("-cors https://UI.example:443/", "write https://ui.example"),
         ("-cors ui.example:80,http://[::1]:81", "can never match"),
         ("-cors https://*.example", "can never match"),
@@ -33,7 +35,7 @@ fn each_unwise_setting_causes_one_warning() {
 
 #[test]
 fn a_new_member_does_not_ignore_its_only_way_to_the_cluster() {
-    for flag in ["-peers", "-discovery-token"] {
+    for flag in ["-peers", "-peers-file"] {
         assert_eq!(
             bootstrap_error(&format!("{flag} x")),
             format!("{flag} is not supported: use -initial-cluster or -discovery")
@@ -51,6 +53,16 @@ fn a_variable_in_another_encoding_is_not_ignored() {
 fn the_defaults_of_etcd_are_known() {
     assert_eq!(config("-snapshot-count 0 -max-request-bytes 0 --"), config(""));
     assert!(config("-initial-cluster default=http://localhost:2380").bootstrap().is_ok());
+}
+
+#[test]
+fn a_unix_socket_for_members_is_advertised_only_if_there_is_no_port() {
+    let alone = config("-listen-peer-urls unix://m1:0");
+    assert_eq!(texts(&alone.initial_advertise_peer_urls), ["unix://m1:0"]);
+    assert_eq!(texts(&alone.advertise_client_urls), ["http://127.0.0.1:4001"]);
+    let both = config("-listen-peer-urls unix://m1:0,http://127.0.0.1:1");
+    assert_eq!(texts(&both.initial_advertise_peer_urls), ["http://127.0.0.1:1"]);
+    assert_eq!(both.listen_peer_urls.len(), 2);
 }
 
 #[test]

@@ -1,0 +1,296 @@
+//! Requests to a discovery service with the v3 API, with retries.
+
+use super::error::DiscoveryError;
+use super::redact::redact;
+use super::registry::{Registration, Registry, parse_size};
+use super::service::{LOG_INTERVAL, Timing};
+use super::settings::{V3Settings, directory};
+use crate::proto::v3::etcdserverpb as pb;
+use crate::tls;
+use crate::v3_client::{
+    self, Call, Failure, Kind, LOGINS_MAX, Link, Messages, decode, origin, parse_endpoint,
+};
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use hyper::header::HeaderValue;
+use pb::compare::{CompareResult, CompareTarget, TargetUnion};
+use prost::Message;
+use reqwest::Url;
+use std::sync::Arc;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_rustls::TlsConnector;
+use tonic::{Code, Status};
+
+/// Upper bound of the registrations that are read. The oldest ones form the cluster.
+const REGISTRATIONS_MAX: i64 = 4096;
+
+/// A client for one token.
+pub(super) struct V3Service {
+    settings: Box<V3Settings>,
+    endpoints: Vec<Url>,
+    /// `None` if no endpoint uses TLS.
+    tls: Option<TlsConnector>,
+    timing: Timing,
+    /// The position of the endpoint in use.
+    current: usize,
+    session: Option<Session>,
+    /// Whether the service has returned a usable response. If it has, the settings are right and later
+    /// errors are temporary.
+    contacted: bool,
+    started: Instant,
+}
+
+/// A connection, and the login on it.
+struct Session {
+    link: Link,
+    token: Option<HeaderValue>,
+}
+
+impl V3Service {
+    pub(super) fn new(settings: &V3Settings, timing: Timing) -> Result<Self, DiscoveryError> {
+        let bad = |reason| DiscoveryError::BadSettings { reason };
+        let parse = |name: &String| {
+            parse_endpoint(name, settings.prefers_tls())
+                .map_err(|reason| bad(format!("-discovery-endpoints has {:?}: {reason}", redact(name))))
+        };
+        let endpoints: Vec<Url> = settings.endpoints.iter().map(parse).collect::<Result<_, _>>()?;
+        if endpoints.is_empty() {
+            return Err(bad("-discovery-endpoints is empty".to_owned()));
+        }
+        let tls = endpoints.iter().any(uses_tls).then(|| connector(settings)).transpose().map_err(bad)?;
+        Ok(Self {
+            settings: Box::new(settings.clone()),
+            endpoints,
+            tls,
+            timing,
+            current: 0,
+            session: None,
+            contacted: false,
+            started: Instant::now(),
+        })
+    }
+
+    /// Reads the registrations. Also returns the revision of the service at that time.
+    pub(super) async fn registry(&mut self) -> Result<(Registry, Option<u64>), DiscoveryError> {
+        const RANGE: &str = "/etcdserverpb.KV/Range";
+        let url = self.settings.display_url();
+        let request = pb::RangeRequest { key: self.key("_config/size"), ..Default::default() };
+        let size: pb::RangeResponse = self.request(RANGE, &request).await?;
+        let Some(size) = size.kvs.first() else { return Err(DiscoveryError::TokenMissing { url }) };
+        let size = text(&size.value);
+        let Some(size) = parse_size(&size) else { return Err(DiscoveryError::SizeBad { url, size }) };
+        let (key, range_end) = self.members();
+        let prefix = key.len();
+        let request = pb::RangeRequest {
+            key,
+            range_end,
+            limit: REGISTRATIONS_MAX,
+            sort_order: pb::range_request::SortOrder::Ascend.into(),
+            sort_target: pb::range_request::SortTarget::Create.into(),
+            ..Default::default()
+        };
+        let members: pb::RangeResponse = self.request(RANGE, &request).await?;
+        let registrations = members.kvs.iter().map(|pair| Registration {
+            id: text(pair.key.get(prefix..).unwrap_or_default()),
+            value: text(&pair.value),
+            created: pair.create_revision.unsigned_abs(),
+        });
+        let revision = members.header.map(|header| header.revision.unsigned_abs());
+        Ok((Registry::sorted(&url, size, registrations.collect()), revision))
+    }
+
+    /// Creates the registration of the member `id`. Returns `false` if the key exists, also if an
+    /// earlier attempt whose response was lost has created it.
+    pub(super) async fn register(&mut self, id: u64, value: &str) -> Result<bool, DiscoveryError> {
+        self.put_if_created(CompareResult::Equal, id, value).await
+    }
+
+    /// Replaces the registration of the member `id`, if there is one.
+    pub(super) async fn update(&mut self, id: u64, value: &str) -> Result<(), DiscoveryError> {
+        self.put_if_created(CompareResult::Greater, id, value).await.map(drop)
+    }
+
+    /// Writes a registration if its `create_revision` has this relation to 0.
+    async fn put_if_created(
+        &mut self,
+        relation: CompareResult,
+        id: u64,
+        value: &str,
+    ) -> Result<bool, DiscoveryError> {
+        let key = self.key(&format!("members/{id:x}"));
+        let compare = pb::Compare {
+            key: key.clone(),
+            result: relation.into(),
+            target: CompareTarget::Create.into(),
+            target_union: Some(TargetUnion::CreateRevision(0)),
+            ..Default::default()
+        };
+        let put = pb::PutRequest { key, value: value.to_owned().into(), ..Default::default() };
+        let put = pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) };
+        let request = pb::TxnRequest { compare: vec![compare], success: vec![put], failure: Vec::new() };
+        Ok(self.request::<pb::TxnResponse>("/etcdserverpb.KV/Txn", &request).await?.succeeded)
+    }
+
+    /// Waits for a change of the registrations after `revision`. Also returns if the watch fails, but
+    /// not before the poll interval has passed.
+    pub(super) async fn wait_for_change(&self, revision: u64) {
+        let started = Instant::now();
+        match timeout(self.timing.watch, self.next_event(revision)).await {
+            Ok(Ok(())) => return,
+            Ok(Err(status)) => tracing::debug!(reason = status.message(), "discovery: a watch has failed"),
+            Err(_) => {}
+        }
+        sleep(self.timing.poll_interval.saturating_sub(started.elapsed())).await;
+    }
+
+    async fn next_event(&self, revision: u64) -> Result<(), Status> {
+        let (key, range_end) = self.members();
+        let start_revision = revision.cast_signed().saturating_add(1);
+        let create = pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
+        let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+        let call = Call::new("/etcdserverpb.Watch/Watch", Kind::Watch, &pb::WatchRequest { request_union });
+        let session = self.session.as_ref().ok_or_else(|| Status::unavailable("there is no connection"))?;
+        let (_created, mut responses) = self.send(session, &call).await?;
+        while let Some(response) = responses.next().await {
+            let response: pb::WatchResponse = decode(response?)?;
+            if !response.events.is_empty() {
+                return Ok(());
+            }
+            if response.canceled {
+                break;
+            }
+        }
+        Err(Status::unavailable("the service has ended it"))
+    }
+
+    fn key(&self, name: &str) -> Bytes {
+        format!("{}/{name}", directory(&self.settings.token)).into()
+    }
+
+    /// The range of all registrations. `0` is the byte after `/`.
+    fn members(&self) -> (Bytes, Bytes) {
+        (self.key("members/"), self.key("members0"))
+    }
+
+    /// Sends a request to one endpoint after the other, until there is a response or a permanent error.
+    async fn request<R: Message + Default>(
+        &mut self,
+        path: &'static str,
+        request: &impl Message,
+    ) -> Result<R, DiscoveryError> {
+        let call = Call::new(path, Kind::Repeatable, request);
+        let url = self.settings.display_url();
+        let mut delay = self.timing.backoff_min;
+        let mut logged: Option<Instant> = None;
+        loop {
+            let mut reasons = Vec::new();
+            for _ in 0..self.endpoints.len() {
+                match Box::pin(self.attempt(&call)).await.and_then(decode) {
+                    Ok(response) => {
+                        self.contacted = true;
+                        return Ok(response);
+                    }
+                    Err(status) if is_permanent(&status) => {
+                        return Err(DiscoveryError::Refused { url, reason: status.message().to_owned() });
+                    }
+                    Err(status) => reasons.push(status.message().to_owned()),
+                }
+                (self.session, self.current) = (None, (self.current + 1) % self.endpoints.len());
+            }
+            let (reason, waited) = (reasons.join("; "), self.started.elapsed());
+            if !self.contacted && waited + delay > self.timing.first_contact {
+                return Err(DiscoveryError::Unreachable { url, waited, reason });
+            }
+            if !self.contacted || logged.is_none_or(|at| at.elapsed() >= LOG_INTERVAL) {
+                tracing::warn!(%url, %reason, retry_in = ?delay, "discovery: no answer");
+                logged = Some(Instant::now());
+            }
+            sleep(delay).await;
+            delay = (delay * 2).min(self.timing.backoff_max);
+        }
+    }
+
+    /// Sends a call to the current endpoint, and again with a new login if the old one has expired.
+    async fn attempt(&mut self, call: &Call) -> Result<Bytes, Status> {
+        let mut logins = 0;
+        loop {
+            let session = match self.session.take().filter(|session| session.link.is_usable()) {
+                Some(session) => session,
+                None => self.connect().await?,
+            };
+            match self.send(&session, call).await {
+                Err(status) if logins < LOGINS_MAX && v3_client::needs_login(&status) => logins += 1,
+                sent => {
+                    self.session = Some(session);
+                    return sent.map(|(response, _)| response);
+                }
+            }
+        }
+    }
+
+    async fn connect(&self) -> Result<Session, Status> {
+        let (endpoint, limit) = (&self.endpoints[self.current], self.settings.dial_timeout);
+        let tls = self.tls.clone().filter(|_| uses_tls(endpoint));
+        let link =
+            timeout(limit, Link::open_with(endpoint, tls, limit)).await.map_err(|_| silent(endpoint))?;
+        let link = link.map_err(|unreachable| Status::unavailable(unreachable.0))?;
+        let mut session = Session { link, token: None };
+        if let Some((name, password)) = self.settings.credentials() {
+            match self.send(&session, &Call::login(name, password)).await {
+                Ok((response, _)) => session.token = Some(v3_client::token(response)?),
+                Err(status) if v3_client::has_no_users(&status) => {}
+                Err(status) => return Err(status),
+            }
+        }
+        Ok(session)
+    }
+
+    /// Returns the first response, and the later ones.
+    async fn send(&self, session: &Session, call: &Call) -> Result<(Bytes, Messages), Status> {
+        let sent =
+            timeout(self.settings.request_timeout, session.link.send(call, session.token.as_ref())).await;
+        sent.map_err(|_| silent(&session.link.endpoint))?.map_err(|failure| match failure {
+            Failure::NotSent(unreachable) => Status::unavailable(unreachable.0),
+            Failure::Sent(status) => status,
+        })
+    }
+}
+
+fn uses_tls(endpoint: &Url) -> bool {
+    matches!(endpoint.scheme(), "https" | "unixs")
+}
+
+fn connector(settings: &V3Settings) -> Result<TlsConnector, String> {
+    let identity = match (&settings.cert, &settings.key) {
+        (None, None) => None,
+        (Some(cert), Some(key)) => {
+            let (cert, key) = tls::read_identity(cert, key).map_err(|error| error.to_string())?;
+            Some([cert, key].join(&b'\n'))
+        }
+        _ => return Err("-discovery-cert and -discovery-key need each other".to_owned()),
+    };
+    let ca = settings.cacert.as_deref().map(tls::read_authorities).transpose();
+    let mut config =
+        tls::client_config(ca.map_err(|error| error.to_string())?.as_deref(), identity.as_deref(), None)?;
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    if settings.skips_verification {
+        tls::accept_any_server(&mut config);
+    }
+    Ok(Arc::new(config).into())
+}
+
+/// Whether the service has refused the request itself, so that neither time nor another member helps.
+fn is_permanent(status: &Status) -> bool {
+    matches!(
+        status.code(),
+        Code::InvalidArgument | Code::PermissionDenied | Code::Unauthenticated | Code::Unimplemented
+    )
+}
+
+fn silent(endpoint: &Url) -> Status {
+    Status::deadline_exceeded(format!("{} does not respond", origin(endpoint)))
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).trim().to_owned()
+}

@@ -1,0 +1,60 @@
+"""etcd's v3 discovery, with etcd 3.7 and with Quorate as the service."""
+
+import gateway
+from checking import check, eventually, expect, expect_equal
+from checks_edition import READY, call_as, enable_users, launchers, wait_for_line
+from cluster import free_port
+from programs import v3_directory
+
+TOKEN = "8a591fab-1d72-41fa-bdf2"
+
+
+def service_with_token(ctx, program, size):
+    service = ctx.member("service", *ctx.urls(), "--initial-cluster", "default=http://{peer}", program=program).start()
+    wait_for_line(service, READY)
+    gateway.put(service, f"/_etcd/registry/{TOKEN}/_config/size", str(size))
+    return service
+
+
+def founder(ctx, name, endpoints, *flags, token=TOKEN):
+    discovery = ["--discovery-token", token, "--discovery-endpoints", endpoints]
+    return ctx.member(name, "--name", name, *ctx.urls(), *discovery, *flags)
+
+
+@check("discovery-v3-at-etcd")
+def at_etcd(ctx):
+    """The service needs a user, and one of its endpoints is down. No secret is shown."""
+    service = service_with_token(ctx, v3_directory() / "etcd", 2)
+    root, endpoints = enable_users(service), f"127.0.0.1:{free_port()},{service.url}"
+    login = ["--discovery-user", "root", "--discovery-password", "secret"]
+    ctx.expect_refusal(founder(ctx, "a", endpoints, "--discovery-user=root:wrong").start(), "authentication failed", one_line=False)
+    ctx.expect_refusal(founder(ctx, "a", endpoints, *login, token="other").start(), "size key not found", one_line=False)
+    first = founder(ctx, "a", endpoints, *login).start()
+    wait_for_line(first, "waiting for 1 more members")
+    ctx.expect_refusal(founder(ctx, "a", endpoints, *login).start(), "duplicate name", one_line=False)
+    first.kill()
+    wait_for_line(first.start(), "waiting for 1 more members")
+    second = founder(ctx, "b", endpoints, *login).start()
+    ctx.wait_healthy([first, second])
+    ctx.expect_refusal(founder(ctx, "c", endpoints, *login, "--discovery-fallback=exit").start(), "cluster is full", one_line=False)
+    members = {"key": gateway.b64(f"/_etcd/registry/{TOKEN}/members/"), "range_end": gateway.b64(f"/_etcd/registry/{TOKEN}/members0")}
+    expect_equal(call_as(service, root, "kv/range", members).json["count"], "2", "the number of registrations")
+    shown = second.output() + ctx.http("GET", f"{second.url}/debug/vars").text
+    expect(TOKEN not in shown and '"secret"' not in shown and "--discovery-password" in shown, f"a secret is shown: {shown}")
+    service.kill()
+    second.kill()
+    ctx.wait_healthy([first, second.start()])
+
+
+@check("discovery-v3-at-quorate")
+def at_quorate(ctx):
+    """A member that comes too late joins without a vote."""
+    service = service_with_token(ctx, launchers(ctx) / "etcd", 1)
+    first = founder(ctx, "a", service.address).start()
+    wait_for_line(first, READY)
+    wait_for_line(founder(ctx, "b", service.address).start(), READY)
+
+    def learners():
+        return {member.get("name"): member.get("isLearner", False) for member in gateway.call(first, "cluster/member/list", {})["members"]}
+
+    eventually(lambda: learners() == {"a": False, "b": True}, 10, "a voter and a standby")
