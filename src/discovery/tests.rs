@@ -339,7 +339,7 @@ async fn invalid_urls_are_rejected() {
         ("http://d/", "it contains no token"),
         ("http://d/t?x=1", "it must not have a query or a fragment"),
     ] {
-        let error = join_with(&request(url.to_owned()), fast()).await.unwrap_err();
+        let error = join_with(&request(url), fast()).await.unwrap_err();
         assert_eq!(error, DiscoveryError::BadUrl { url: url.to_owned(), reason: reason.to_owned() });
     }
 }
@@ -360,7 +360,7 @@ async fn joining_fails_if_the_size_is_invalid_or_missing() {
     }
     let missing = r#"{"errorCode":100,"message":"Key not found","cause":"/token/_config","index":5}"#;
     let (url, server) = scripted(vec![(404, missing.to_owned())]).await;
-    let error = join_with(&request(url.clone()), fast()).await.unwrap_err();
+    let error = join_with(&request(&url), fast()).await.unwrap_err();
     assert_eq!(error, DiscoveryError::SizeMissing { url });
     server.abort();
 }
