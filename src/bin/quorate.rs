@@ -144,8 +144,9 @@ fn restore(file: &Path, until: Option<Point>, config: &Config) -> ExitCode {
     match restored {
         Ok(Restored { cluster_id, nodes }) => print(&format!(
             "{}: a member of the new cluster {cluster_id:x} with {nodes} keys and directories. Restore the other \
-             members from the same file, then start all of them with the same flags\n",
-            config.data_dir().display()
+             members from the same {}, then start all of them with the same flags\n",
+            config.data_dir().display(),
+            if until.is_some() { "archive and point" } else { "file" }
         )),
         Err(error) => fail(&error),
     }

@@ -108,7 +108,9 @@ async fn limit(args: Args) -> Result<(), Failure> {
         (_, Some(user)) => (Method::PUT, format!("{}&rate={rate}", form([("user", user)]))),
         (None, None) => (Method::GET, String::new()),
     };
-    let json = Remote::new(&args.connection, "/v2/limits")?.call(method, &query, Bytes::new()).await?;
+    let json = Remote::new(&args.connection, "/v2/limits", "the role root")?
+        .call(method, &query, Bytes::new())
+        .await?;
     let (limits, mut out) = (serde_json::from_slice::<Limits>(&json)?, std::io::stdout().lock());
     if !limits.auth_enabled && !limits.rates.is_empty() {
         eprintln!(

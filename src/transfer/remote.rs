@@ -74,12 +74,18 @@ pub(crate) struct Remote {
     /// Not empty.
     endpoints: Vec<String>,
     path: &'static str,
+    /// What the route needs, for an error.
+    rights: &'static str,
 }
 
 impl Remote {
-    pub(crate) fn new(connection: &ConnectionArgs, path: &'static str) -> Result<Self, Failure> {
+    pub(crate) fn new(
+        connection: &ConnectionArgs,
+        path: &'static str,
+        rights: &'static str,
+    ) -> Result<Self, Failure> {
         let client = connection.client()?;
-        Ok(Self { endpoints: client.endpoints(), client, path })
+        Ok(Self { endpoints: client.endpoints(), client, path, rights })
     }
 
     pub(super) fn members(&self) -> usize {
@@ -118,6 +124,9 @@ impl Remote {
         let body = self.body(response).await?;
         let json = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default();
         let reason = match json["message"].as_str() {
+            Some(message) if status == StatusCode::UNAUTHORIZED => {
+                format!("{message}: this needs {}; see --username", self.rights)
+            }
             Some(message) => message.to_owned(),
             None if status == StatusCode::NOT_FOUND => {
                 "it is an etcd, or an older version of quorate".to_owned()

@@ -105,6 +105,7 @@ pub fn restore_point(
         }
         let mut saved = crate::transfer::archive::state_at(archive, point)?;
         let store = &mut saved.store;
+        eprintln!("this point has the revision {}", store.revision());
         // Members that were restored to different points must not form one cluster.
         let identity =
             [saved.cluster_id, saved.applied.index, saved.time.0, store.digest()].map(u64::to_le_bytes);

@@ -56,7 +56,8 @@ pub fn run(args: &[String]) -> ExitCode {
 }
 
 async fn follow(args: Args) -> Result<(), Failure> {
-    let (remote, lag) = (Remote::new(&args.connection, "/v2/archive")?, Arc::new(Lag::new()));
+    let (remote, lag) =
+        (Remote::new(&args.connection, "/v2/archive", "the role root")?, Arc::new(Lag::new()));
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let writer = Writer::open(&args.dir, u64::try_from(args.keep.as_millis()).unwrap_or(u64::MAX))?;
     if let Some(address) = args.listen_metrics.filter(|address| !address.is_empty()) {

@@ -25,6 +25,10 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// How long a member may take at first. The time doubles when all members have failed.
 const WAIT_MIN: Duration = Duration::from_secs(2);
 
+/// How long to wait for a member that is down, if the others lack the next entries. It may have them, but
+/// meanwhile the newest writes have no backup.
+const GONE_PATIENCE: Duration = Duration::from_secs(30);
+
 /// The time between a failed base and the next attempt.
 const BASE_PAUSE: Duration = Duration::from_secs(5);
 
@@ -42,8 +46,11 @@ pub(super) struct Follower {
     writer: Writer,
     remote: Remote,
     lag: Arc<Lag>,
-    /// The failures since the last chunk, and how many of them say that the log is gone.
-    failures: (usize, usize),
+    /// The failures since the last chunk.
+    failures: usize,
+    /// How many of the last members have said that they lack the next entries, and when the first one did.
+    gone_in_a_row: usize,
+    gone_since: Option<Instant>,
     wait: Duration,
     /// A failure that lasts is logged once a minute.
     logged: Option<Instant>,
@@ -61,7 +68,9 @@ impl Follower {
             writer,
             remote,
             lag,
-            failures: (0, 0),
+            failures: 0,
+            gone_in_a_row: 0,
+            gone_since: None,
             wait: WAIT_MIN,
             logged: None,
             base: None,
@@ -92,7 +101,7 @@ impl Follower {
             return Err("a member has sent other entries than the next ones".into());
         }
         self.writer.append(&chunk)?;
-        self.failures = (0, 0);
+        (self.failures, self.gone_in_a_row, self.gone_since) = (0, 0, None);
         self.wait = (2 * asked.elapsed()).clamp(WAIT_MIN, IDLE_TIMEOUT);
         if self.logged.take().is_some() {
             log("the archive follows the cluster again");
@@ -125,27 +134,29 @@ impl Follower {
         self.remote.body(self.remote.send(Method::GET, &query, Bytes::new(), self.wait).await?).await
     }
 
-    /// Decides after each round through all members. One that is down may still have the entries, but
-    /// waiting for it would leave the newest writes without a backup.
+    /// Fails if a member refuses for good, and no other one serves.
     fn on_failure(&mut self, error: Unserved) -> Result<(), Failure> {
-        let is_gone = error.status == Some(StatusCode::GONE);
-        let (failed, gone) = (self.failures.0 + 1, self.failures.1 + usize::from(is_gone));
-        self.failures = (failed, gone);
+        let (is_gone, members) = (error.status == Some(StatusCode::GONE), self.remote.members());
         self.remote.next_member();
-        let members = self.remote.members();
-        if failed >= 2 * members && gone > 0 {
-            log(
-                "GAP: no member has the next entries any more. A new run begins; the points between the runs are lost",
-            );
-            self.writer.end_run();
-            self.lag.on_gap();
-            self.failures = (0, 0);
-        } else if failed >= members && !is_gone {
-            if error.is_final() && gone == 0 {
-                return Err(error.into());
+        self.failures += 1;
+        self.gone_in_a_row = if is_gone { self.gone_in_a_row + 1 } else { 0 };
+        if self.failures % members == 0 {
+            self.wait = (2 * self.wait).min(IDLE_TIMEOUT);
+        }
+        if is_gone {
+            if self.gone_since.get_or_insert_with(Instant::now).elapsed() >= GONE_PATIENCE
+                || self.gone_in_a_row >= members
+            {
+                log(
+                    "GAP: no member sends the next entries. A new run begins; the points between the runs are lost",
+                );
+                self.writer.end_run();
+                self.lag.on_gap();
+                (self.failures, self.gone_in_a_row, self.gone_since) = (0, 0, None);
             }
-            if failed % members == 0 {
-                self.wait = (2 * self.wait).min(IDLE_TIMEOUT);
+        } else if self.failures >= members {
+            if error.is_final() && self.gone_since.is_none() {
+                return Err(error.into());
             }
             if self.logged.is_none_or(|logged| logged.elapsed() >= Duration::from_secs(60)) {
                 log(&format!("no member sends its log: {error}"));

@@ -3,6 +3,7 @@
 use super::report::{Report, say, writes};
 use super::{plan, saved};
 use crate::proto::undo::{Outcome, Page, Results, Step, Steps};
+use crate::store::v3::KeyRange;
 use crate::text::parse_long_duration;
 use crate::transfer::point::{Point, now_ms};
 use crate::transfer::progress::Progress;
@@ -19,7 +20,12 @@ use std::io::{self, IsTerminal as _};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
+
+/// How much later than the given time the chosen revision may be.
+const TIME_ERROR_MAX: Duration = Duration::from_secs(1);
+const TIME_ATTEMPTS: usize = 10;
 
 /// The arguments after `quorate undo`.
 #[derive(Debug, Parser)]
@@ -94,20 +100,26 @@ pub fn run(args: &[String]) -> ExitCode {
 }
 
 async fn undo(args: &Args) -> Result<(), Failure> {
-    let remote = &mut Remote::new(&args.connection, "/v2/undo")?;
+    let remote =
+        &mut Remote::new(&args.connection, "/v2/undo", "the rights to read and write the whole prefix")?;
     if let Some(path) = &args.apply {
         return apply(remote, plan::load(path)?, path, args.verbose).await;
     }
     let prefix = Bytes::copy_from_slice(args.prefix.as_deref().unwrap_or_default().as_bytes());
+    let has_slash = prefix.starts_with(b"/");
     if prefix.is_empty() {
         return Err("the prefix is empty".into());
     }
     let (batches, failed) =
         preview(remote, args, find_steps(remote.clone(), args, &prefix).await?, prefix).await?;
     let incomplete =
-        || if failed == 0 { Ok(()) } else { Err(format!("{failed} keys cannot be written").into()) };
+        || if failed == 0 { Ok(()) } else { Err(format!("{failed} of the keys cannot be written").into()) };
     if batches.is_empty() {
-        say("Nothing to change.")?;
+        say(if has_slash {
+            "Nothing to change."
+        } else {
+            "Nothing to change. Keys of the v2 API begin with a slash."
+        })?;
         return incomplete();
     }
     // The history may be compacted at any time, so only the plan keeps the old values safe.
@@ -167,22 +179,35 @@ async fn find_steps(mut remote: Remote, args: &Args, prefix: &Bytes) -> Result<P
     Ok(Page { cluster_id: present.cluster_id, steps, hidden: hidden.max(present.hidden), ..Page::default() })
 }
 
+/// Asks a member for the revision of a time. The clocks need not agree, because the request says how long
+/// ago that was. But then it must be served at once, or it would name a later moment.
+async fn revision_at(remote: &mut Remote, prefix: &Bytes, ms: u64) -> Result<i64, Failure> {
+    let no_keys = form([("prefix", prefix), ("from", &KeyRange::prefix(prefix.clone()).range_end())]);
+    for _ in 0..TIME_ATTEMPTS {
+        let (asked, ago) = (Instant::now(), now_ms().checked_sub(ms).ok_or("this time is in the future")?);
+        let page =
+            Page::decode(remote.call(Method::GET, &format!("{no_keys}&ago={ago}"), Bytes::new()).await?)?;
+        if asked.elapsed() <= TIME_ERROR_MAX {
+            return Ok(page.revision);
+        }
+    }
+    Err("the members respond too slowly to find the revision of this time; give --to a revision".into())
+}
+
 /// The keys that have changed since `point`, or else all present keys.
 async fn all_pages(
     remote: &mut Remote,
     prefix: &Bytes,
-    mut point: Option<Point>,
+    point: Option<Point>,
     hidden: bool,
 ) -> Result<Page, Failure> {
     let (mut all, mut progress) = (Page::default(), Progress::new("reading the keys"));
+    let past = match point {
+        Some(Point::Revision(revision)) => format!("&revision={revision}"),
+        Some(Point::Time(ms)) => format!("&revision={}", revision_at(remote, prefix, ms).await?),
+        None => String::new(),
+    };
     loop {
-        let past = match point {
-            Some(Point::Revision(revision)) => format!("&revision={revision}"),
-            Some(Point::Time(ms)) => {
-                format!("&ago={}", now_ms().checked_sub(ms).ok_or("this time is in the future")?)
-            }
-            None => String::new(),
-        };
         let query = format!("{}&hidden={hidden}{past}", form([("prefix", prefix), ("from", &all.next)]));
         let bytes = remote.call(Method::GET, &query, Bytes::new()).await?;
         progress.add(bytes.len());
@@ -194,7 +219,6 @@ async fn all_pages(
         if all.next.is_empty() {
             return Ok(all);
         }
-        point = point.map(|_| Point::Revision(all.revision));
     }
 }
 
@@ -265,6 +289,8 @@ async fn apply(remote: &mut Remote, batches: Vec<Steps>, plan: &Path, verbose: b
     report.summarize()?;
     match report.count(&[Outcome::Conflict, Outcome::Ended, Outcome::Failed]) {
         0 => Ok(()),
-        count => Err(format!("{count} keys were not written. The plan stays in {}", plan.display()).into()),
+        count => {
+            Err(format!("not written: {count} of the keys. The plan stays in {}", plan.display()).into())
+        }
     }
 }

@@ -1,8 +1,9 @@
 //! Decides what each step does to the present keys.
 
-use crate::proto::undo::{Outcome, Step, StepResult, Steps, Version};
+use crate::proto::undo::{Directory, Outcome, Step, StepResult, Steps, Version};
 use crate::store::v3::{self, KeyRange, Op, Put, Relation, Target, Txn, tree_key};
-use crate::store::{ClusterTime, Command, Compare, Node, Store};
+use crate::store::{ClusterTime, Command, Compare, Key, Node, Store};
+use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of steps in a request.
@@ -10,6 +11,9 @@ pub(crate) const BATCH_STEPS: usize = 1_000;
 
 /// Maximum size of the steps in a request, unless there is only one, in bytes.
 pub(crate) const BATCH_BYTES: usize = 512 << 10;
+
+/// Maximum number of directories with a TTL that count for one key. Each takes a search.
+const DIRECTORIES_MAX: usize = 64;
 
 /// A write that fails if its key has changed since it was judged.
 #[derive(Debug)]
@@ -43,7 +47,11 @@ pub(crate) fn judge(
         let has_changed =
             !steps.is_preview && (mod_revision != step.seen_mod_revision || changed.contains(&step.key[..]));
         let bytes = step.key.len() + step.wanted.as_ref().map_or(0, |wanted| wanted.value.len());
-        let decided = match (&step.wanted, present) {
+        let wanted = step.wanted.as_ref().map(|wanted| with_ended_directories(store, &step.key, wanted));
+        // The deletions before this step will remove a directory of v3.
+        let is_directory =
+            |key: &Key| store.node(key).is_some_and(|dir| !(steps.is_preview && dir.is_by_v3()));
+        let decided = match (&wanted, present) {
             (None, None) => Ok((Outcome::Equal, None)),
             (Some(wanted), Some(present)) if is_equal(wanted, present, has_ended(store, now, wanted)) => {
                 Ok((Outcome::Equal, None))
@@ -59,14 +67,15 @@ pub(crate) fn judge(
                 if wanted.lease == 0
                     || *leases.entry(wanted.lease).or_insert_with(|| may_use_lease(wanted.lease))
                 {
-                    put(store, step, wanted, present, now).map(|write| (outcome, Some(write)))
+                    put(step, wanted, present, now, &is_directory).map(|write| (outcome, Some(write)))
                 } else {
                     Err("its lease has keys that this user may not write")
                 }
             }
             (Some(wanted), _) if steps.revives => {
                 let permanent = Version { lease: 0, deadline_plus_one: 0, ..wanted.clone() };
-                put(store, step, &permanent, present, now).map(|write| (Outcome::Revived, Some(write)))
+                put(step, &permanent, present, now, &is_directory)
+                    .map(|write| (Outcome::Revived, Some(write)))
             }
             (Some(_), _) => Ok((Outcome::Ended, None)),
         };
@@ -99,6 +108,28 @@ fn changes_after_preview<'a>(store: &Store, steps: &'a Steps) -> (BTreeSet<&'a [
     (changed.collect(), *since < store.revisions().earliest_undoable())
 }
 
+/// Gives a key the deadlines of those directories above it that no longer exist.
+fn with_ended_directories(store: &Store, key: &Bytes, wanted: &Version) -> Version {
+    let lives = |dir: &&Directory| {
+        let path = tree_key(key.slice(..key.len().min(dir.path_len as usize)));
+        path.and_then(|path| store.node(&path))
+            .is_some_and(|node| node.is_dir() && node.created() == dir.created_index)
+    };
+    let ended = wanted
+        .expiring_above
+        .iter()
+        .take(DIRECTORIES_MAX)
+        .filter(|dir| !lives(dir))
+        .map(|dir| dir.deadline_plus_one);
+    let deadline = ended.chain([wanted.deadline_plus_one]).filter(|deadline| *deadline > 0).min();
+    Version {
+        deadline_plus_one: deadline.unwrap_or(0),
+        expiring_above: Vec::new(),
+        value: wanted.value.clone(),
+        ..*wanted
+    }
+}
+
 fn has_ended(store: &Store, now: ClusterTime, wanted: &Version) -> bool {
     (wanted.lease != 0 && store.lease(wanted.lease).is_none())
         || (1..=now.0.saturating_add(1)).contains(&wanted.deadline_plus_one)
@@ -119,11 +150,11 @@ fn if_unchanged(step: &Step, mod_revision: i64, op: Op) -> Write {
 
 /// Only the v2 API can write a TTL, and create a key that stays hidden.
 fn put(
-    store: &Store,
     step: &Step,
     wanted: &Version,
     present: Option<&Node>,
     now: ClusterTime,
+    is_directory: &dyn Fn(&Key) -> bool,
 ) -> Result<Write, &'static str> {
     let value = wanted.value.clone();
     let ttl = wanted
@@ -134,8 +165,8 @@ fn put(
     let must_hide = wanted.by_v2 && present.is_none() && step.key.windows(2).any(|pair| pair == b"/_");
     match (tree_key(step.key.clone()).filter(|_| wanted.lease == 0), present) {
         (Some(key), None) if wanted.by_v2 || ttl.is_some() => {
-            if store.contains(&key) {
-                return Err("a directory has its name now");
+            if is_directory(&key) {
+                return Err("a directory has its name now; remove that, and undo again");
             }
             Ok(Write::V2(Command::Create { key, value, dir: false, ttl, refresh: false }))
         }

@@ -1,6 +1,6 @@
 //! Finds in the history of a store which keys have changed, and what they were before.
 
-use crate::proto::undo::{Page, Step, Version};
+use crate::proto::undo::{Directory, Page, Step, Version};
 use crate::store::v3::KeyRange;
 use crate::store::{ClusterTime, Node, Store};
 use bytes::Bytes;
@@ -117,17 +117,17 @@ fn revision_of(store: &Store, now: ClusterTime, past: Past) -> Result<i64, Strin
     };
     revision.ok_or_else(|| {
         let until = revisions.get(earliest + 1).map(|next| now.0.saturating_sub(next.time.0) / 1000);
-        let until = until.map_or("is the present one".to_owned(), |seconds| format!("lasted until {seconds} s ago"));
+        let age = until.map_or("the present one".to_owned(), |seconds| format!("{seconds} s ago"));
         format!(
-            "the history reaches back only to revision {earliest}, which {until}. Use --to {earliest}, or take the \
-             keys from a backup with --from"
+            "the history reaches back only to revision {earliest} ({age}). Choose a later point, or take the keys \
+             from a backup with --from"
         )
     })
 }
 
-/// The deadlines of the directories that have expired or were removed after a revision, and whether
+/// The directories with a TTL that have expired or were removed after a revision, and whether
 /// these are all. Only the history of the v2 API has directories.
-fn directories_with_ttl(store: &Store, revision: i64) -> (BTreeMap<&[u8], ClusterTime>, bool) {
+fn directories_with_ttl(store: &Store, revision: i64) -> (BTreeMap<&[u8], Directory>, bool) {
     let Some(since) = store.revisions().get(revision + 1).map(|next| next.time) else {
         return (BTreeMap::new(), true);
     };
@@ -137,7 +137,11 @@ fn directories_with_ttl(store: &Store, revision: i64) -> (BTreeMap<&[u8], Cluste
         if let Some(dir) = event.prev_node.as_ref().filter(|node| node.is_dir())
             && let Some(deadline) = dir.deadline()
         {
-            directories.entry(dir.key()).or_insert(deadline);
+            directories.entry(dir.key()).or_insert(Directory {
+                path_len: dir.key().len() as u32,
+                created_index: dir.created(),
+                deadline_plus_one: deadline.0.saturating_add(1),
+            });
         }
     }
     let is_complete =
@@ -145,15 +149,14 @@ fn directories_with_ttl(store: &Store, revision: i64) -> (BTreeMap<&[u8], Cluste
     (directories, is_complete)
 }
 
-/// A key also ends with a directory above it.
-fn version(node: &Node, directories: &BTreeMap<&[u8], ClusterTime>) -> Version {
+fn version(node: &Node, directories: &BTreeMap<&[u8], Directory>) -> Version {
     let key = node.key();
     let above = (1..key.len()).filter(|end| key[*end] == b'/' && !node.is_flat());
-    let deadline = above.filter_map(|end| directories.get(&key[..end]).copied()).chain(node.deadline()).min();
     Version {
         value: node.to_value(),
         lease: node.lease(),
-        deadline_plus_one: deadline.map_or(0, |deadline| deadline.0.saturating_add(1)),
+        deadline_plus_one: node.deadline().map_or(0, |deadline| deadline.0.saturating_add(1)),
         by_v2: !node.is_by_v3(),
+        expiring_above: above.filter_map(|end| directories.get(&key[..end]).copied()).collect(),
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::proto::state::record::Body;
 use crate::proto::state::{self, Head, Record};
-use crate::proto::undo::Version;
+use crate::proto::undo::{Directory, Version};
 use crate::replica::node_pages;
 use crate::store::v3::{Fields, KeyRange};
 use crate::store::{Node, Parts};
@@ -35,7 +35,7 @@ pub(super) fn open(path: &Path, point: Option<Point>) -> Result<Records, BackupE
 pub(super) fn versions(records: Records, prefix: &Bytes, cluster_id: u64) -> Result<Versions, BackupError> {
     let (keys, mut versions, mut is_foreign) = (KeyRange::prefix(prefix.clone()), Versions::new(), true);
     // The directories with a TTL above the present node, with a slash.
-    let mut expiring: Vec<(Vec<u8>, u64)> = Vec::new();
+    let mut expiring: Vec<(Vec<u8>, Directory)> = Vec::new();
     for record in records {
         let nodes = match record?.body {
             Some(Body::Head(head)) => {
@@ -48,15 +48,15 @@ pub(super) fn versions(records: Records, prefix: &Bytes, cluster_id: u64) -> Res
         for state::Node { key, value, directory, deadline_plus_one, created_index, lease, by_v3, .. } in nodes
         {
             expiring.retain(|(dir, _)| key.starts_with(dir) && created_index > 0);
-            let own = Some(deadline_plus_one).filter(|deadline| *deadline > 0);
-            if directory {
-                expiring.extend(own.map(|deadline| ([&key[..], b"/"].concat(), deadline)));
-            } else if key.starts_with(prefix) {
+            let deadline_plus_one = if is_foreign { deadline_plus_one.min(1) } else { deadline_plus_one };
+            if directory && deadline_plus_one > 0 {
+                let dir = Directory { path_len: key.len() as u32, created_index, deadline_plus_one };
+                expiring.push(([&key[..], b"/"].concat(), dir));
+            } else if !directory && key.starts_with(prefix) {
                 let v3 = Fields { by_v3, ..Fields::default() };
                 let node = Node::new(Parts { key: &key, created: created_index, v3, ..Parts::default() });
-                let deadline = expiring.iter().map(|(_, deadline)| *deadline).chain(own).min();
-                let deadline_plus_one = deadline.map_or(0, |deadline| if is_foreign { 1 } else { deadline });
-                let version = Version { value, lease, deadline_plus_one, by_v2: !by_v3 };
+                let expiring_above = expiring.iter().map(|(_, dir)| *dir).collect();
+                let version = Version { value, lease, deadline_plus_one, by_v2: !by_v3, expiring_above };
                 versions.extend(node.is_pair().then(|| (key, (version, keys.shows(&node)))));
             }
         }

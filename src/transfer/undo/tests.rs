@@ -1,5 +1,5 @@
 use super::{Hidden, Past, Write, judge, page};
-use crate::proto::undo::{Outcome, Step, Steps};
+use crate::proto::undo::{Directory, Outcome, Step, Steps, Version};
 use crate::store::v3::{self, Changes, KeyRange, Op, Put, Txn};
 use crate::store::{ClusterTime, Command, HistoryLimits, Key, Store};
 use bytes::Bytes;
@@ -207,7 +207,7 @@ fn a_short_history_says_how_far_it_reaches() {
         assert_eq!(value(past), Ok("3".into()), "{past:?}");
     }
     for past in [Past::Revision(2), Past::Revision(0), Past::Ago(3001), Past::Ago(u64::MAX)] {
-        assert!(value(past).unwrap_err().contains("revision 3, which lasted until 2 s ago"), "{past:?}");
+        assert!(value(past).unwrap_err().contains("revision 3 (2 s ago)"), "{past:?}");
     }
     assert!(value(Past::Revision(6)).unwrap_err().contains("future"));
 }
@@ -222,4 +222,46 @@ fn many_keys_come_in_pages() {
         let steps = cluster.steps(past, Hidden::Secret).unwrap();
         assert!(steps.iter().map(|step| &step.key[..]).eq(cluster.keys().keys().map(Vec::as_slice)));
     }
+}
+
+#[test]
+fn a_file_gets_its_name_back_from_a_directory_of_v3() {
+    let mut cluster = Cluster::new();
+    cluster.set("/a/file", "old", None);
+    let (revision, expected) = (cluster.store.revision(), cluster.keys());
+    cluster.remove("/a/file");
+    cluster.put("/a/file/new", "", 0);
+    let plan = cluster.preview(revision, false);
+    let (verdicts, _) =
+        judge(&cluster.store, cluster.now, &Steps { is_preview: true, ..plan.clone() }, 100, &|_| true);
+    assert!(
+        verdicts.iter().map(|verdict| verdict.result.outcome()).eq([Outcome::Deleted, Outcome::Restored])
+    );
+    for step in plan.steps {
+        cluster.apply(&Steps { steps: vec![step], ..Steps::default() });
+    }
+    assert_eq!(cluster.keys(), expected);
+}
+
+#[test]
+fn the_old_deadline_of_a_directory_that_still_lives_does_not_count() {
+    let mut cluster = Cluster::new();
+    cluster.set("/a/dir/", "", Some(9000));
+    cluster.set("/a/dir/kept", "", None);
+    let step = |key: &'static str, created_index| {
+        let expiring_above = vec![Directory { path_len: 6, created_index, deadline_plus_one: 1 }];
+        Step {
+            key: key.into(),
+            wanted: Some(Version { expiring_above, ..Version::default() }),
+            ..Step::default()
+        }
+    };
+    let steps = vec![step("/a/dir/kept", 1), step("/a/dir/lost", 1), step("/a/dir/of-another", 7)];
+    let outcomes = cluster.apply(&Steps { steps, ..Steps::default() });
+    assert!(outcomes.iter().map(|(_, outcome)| *outcome).eq([
+        Outcome::Equal,
+        Outcome::Restored,
+        Outcome::Ended
+    ]));
+    assert_eq!(cluster.store.ttl_count(), 1);
 }
