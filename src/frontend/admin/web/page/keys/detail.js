@@ -4,12 +4,14 @@ import { count, printable } from "../lib/format.js";
 import { keyPath } from "../lib/client.js";
 import { html, useEffect, useState } from "../lib/ui.js";
 import { Commands, quote } from "../help/commands.js";
+import { encode } from "../v3/bytes.js";
+import { linkTo } from "../v3/parts.js";
 import { KEY_NOT_FOUND } from "./browser.js";
 import { DeleteDialog, EditDialog } from "./editor.js";
 import { TimeToLive } from "./list.js";
 import { Value, kindOf } from "./value.js";
 
-export function Detail({ browser, selected, isEditable, onClose }) {
+export function Detail({ browser, selected, isEditable, hasHistory, onClose }) {
   const { key, node, error } = selected;
   const [dialog, setDialog] = useState(null);
   useEffect(() => setDialog(null), [key]);
@@ -23,6 +25,7 @@ export function Detail({ browser, selected, isEditable, onClose }) {
     ${error && html`<p class="message warning" role="status">${error.message}</p>`}
     ${node && html`<${Fields} node=${node} />`}
     ${node && !isDir && html`<${Value} key=${key} client=${browser.client} node=${node} />`}
+    ${hasHistory && !isDir && html`<p><a href=${linkTo("history", encode(key))}>History of this key</a></p>`}
     ${isEditable && html`<div class="actions">
       ${node && !isDir && html`<button type="button" disabled=${kindOf(node.value) === "binary"}
         title=${kindOf(node.value) === "binary" ? "Binary values cannot be edited as text" : ""}

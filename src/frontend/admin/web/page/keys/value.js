@@ -29,15 +29,15 @@ function parseJson(value) {
   }
 }
 
-/** Indents JSON. Numbers and strings stay as they are: JavaScript would round large numbers. */
+/** Indents JSON, which may be cut. Numbers and strings stay as they are: JavaScript would round large numbers. */
 export function indent(json) {
   const isOpening = (token) => token === "{" || token === "[";
   const isClosing = (token) => token === "}" || token === "]";
   let [result, level, last] = ["", 0, ""];
-  for (const token of json.match(/"(?:[^"\\]|\\.)*"|[[\]{},:]|[^\s[\]{},:"]+/g)) {
+  for (const token of json.match(/"(?:[^"\\]|\\.)*"?|[[\]{},:]|[^\s[\]{},:"]+/g)) {
     if (isClosing(token)) level--;
     const isEmpty = isOpening(last) && isClosing(token);
-    if (!isEmpty && (isOpening(last) || last === "," || isClosing(token))) result += `\n${"  ".repeat(Math.min(level, LEVELS_INDENTED))}`;
+    if (!isEmpty && (isOpening(last) || last === "," || isClosing(token))) result += `\n${"  ".repeat(Math.min(Math.max(level, 0), LEVELS_INDENTED))}`;
     if (isOpening(token)) level++;
     result += token === ":" ? ": " : token;
     last = token;

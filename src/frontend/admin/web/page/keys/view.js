@@ -31,7 +31,7 @@ export function KeysView({ browser, monitor, path, navigate }) {
     <div class="panes">
       <${KeyList} browser=${browser} selected=${selected?.key} onSelect=${navigate} />
       ${selected && html`<${Detail} browser=${browser} selected=${selected} isEditable=${monitor.isEditable}
-        onClose=${() => navigate("")} />`}
+        hasHistory=${monitor.own.status.v3?.state === "on"} onClose=${() => navigate("")} />`}
     </div>
     ${isCreating && html`<${EditDialog} browser=${browser} path=${directoryOf(selected, directory)} onClose=${() => setCreating(false)} />`}
   </section>`;

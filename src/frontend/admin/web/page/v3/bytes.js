@@ -23,6 +23,11 @@ export function toArray(bytes) {
   return Uint8Array.from(bytes, (byte) => byte.charCodeAt(0));
 }
 
+/** Encodes text as UTF-8. */
+export function encode(text) {
+  return Array.from(new TextEncoder().encode(text), (byte) => String.fromCharCode(byte)).join("");
+}
+
 /** Decodes UTF-8. Invalid bytes become U+FFFD. */
 export function decode(bytes) {
   return decoder.decode(toArray(bytes));
@@ -40,7 +45,7 @@ export function unescapeBytes(text) {
     if (byte) return String.fromCharCode(parseInt(byte, 16));
     const number = parseInt(codePoint, 16);
     const character = number <= 0x10ffff ? String.fromCodePoint(number) : (LETTERS[letter] ?? all);
-    return String.fromCharCode(...new TextEncoder().encode(character));
+    return encode(character);
   });
 }
 

@@ -3,9 +3,9 @@
 import { bytes, count } from "../lib/format.js";
 import { html, useEffect, useRef, useState } from "../lib/ui.js";
 import { Value, kindOf } from "../keys/value.js";
-import { decode, percentEncode, toArray, unescapeBytes } from "./bytes.js";
+import { percentEncode, toArray, unescapeBytes } from "./bytes.js";
 import { positionOf } from "./pages.js";
-import { LeaseLink, Notice, Numbers, Pager, keyText, usePages } from "./parts.js";
+import { LeaseLink, Notice, Numbers, Pager, keyText, linkTo, usePages, valueText } from "./parts.js";
 
 /** `filter` contains parameters of `/debug/v3/keys`. `empty` is the text for a list without keys. */
 export function Keys({ client, filter, empty }) {
@@ -49,12 +49,6 @@ function List({ items, selected, onSelect }) {
   </table></div>`;
 }
 
-/** The value as text. If the member has cut it, its last character may be incomplete. */
-function valueText({ value, valueSize }) {
-  const start = atob(value);
-  return start.length < valueSize ? decode(start).replace(/\ufffd$/, "") : decode(start);
-}
-
 function preview(item) {
   const text = valueText(item);
   return kindOf(text) === "binary" ? `binary, ${bytes(item.valueSize)}` : text.replace(/\s+/g, " ");
@@ -78,7 +72,7 @@ function Detail({ client, path, listed, onClose }) {
 }
 
 function Contents({ item }) {
-  const value = atob(item.value);
+  const [key, value] = [atob(item.key), atob(item.value)];
   return html`
     <${Numbers} items=${[
       ["Modified at revision", count(item.modRevision)],
@@ -89,5 +83,6 @@ function Contents({ item }) {
       ["Seen by", item.flat ? "only v3" : "v2 and v3"],
       ...(item.lease ? [["Lease", html`<${LeaseLink} id=${item.lease} />`]] : []),
     ]} />
-    <${Value} node=${{ value: valueText(item), bytes: toArray(value), size: item.valueSize }} />`;
+    <${Value} node=${{ value: valueText(item), bytes: toArray(value), size: item.valueSize }} />
+    ${key.length === item.keySize && html`<p><a href=${linkTo("history", key)}>History of this key</a></p>`}`;
 }

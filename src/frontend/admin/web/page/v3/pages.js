@@ -9,15 +9,18 @@ const INTERVAL = 2000;
 const PAUSE_FACTOR = 10;
 const PAUSE_MAX = 10_000;
 
-/** The parameters with which a list begins at this key or lease. */
-export function positionOf({ id, key, skip }) {
+/** The parameters with which a list begins at this key or lease, or before this revision. */
+export function positionOf({ id, key, skip, before }) {
+  if (before) return `before=${before}`;
   return id ? `from=${id}` : `from=${percentEncode(atob(key))}&skip=${skip}`;
 }
 
 export class Pages extends Store {
-  /** The keys or leases of the page; `null` before the first response, and after a failure. */
+  /** The items of the page; `null` before the first response, and after a failure. */
   items = null;
-  /** When they arrived. */
+  /** The whole response. */
+  json = null;
+  /** When it arrived. */
   readAt = 0;
   error = null;
   /** The position of the next page; `null` on the last one. */
@@ -71,6 +74,7 @@ export class Pages extends Store {
       .catch((error) => ({ error }));
     if (signal.aborted) return;
     this.error = error;
+    this.json = json ?? null;
     this.items = json?.items ?? null;
     this.next = json?.next ? positionOf(json.next) : null;
     this.readAt = Date.now();

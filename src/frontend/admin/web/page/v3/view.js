@@ -1,13 +1,16 @@
-// What clients of the v3 API see: the history, the keys and the leases.
+// What clients of the v3 API see: the history, the keys, the leases and the prefixes.
 
 import { count, duration, plural } from "../lib/format.js";
 import { html, useStore } from "../lib/ui.js";
 import { Commands } from "../help/commands.js";
+import { unescapeBytes } from "./bytes.js";
+import { KeyHistory } from "./history.js";
 import { Keys } from "./keys.js";
 import { Lease, Leases } from "./leases.js";
 import { Numbers } from "./parts.js";
+import { Prefixes } from "./prefixes.js";
 
-/** `path` is `/flat`, `/keys`, `/leases` or `/leases/ID`. */
+/** `path` is `/flat`, `/keys`, `/leases`, `/leases/ID`, `/prefixes/PREFIX` or `/history/KEY`. */
 export function V3View({ monitor, path }) {
   const { client, members } = useStore(monitor);
   // The lists come from the same member. Each member has its own history.
@@ -51,17 +54,23 @@ function Lists({ client, v3, hasV2, path }) {
     ...(hasV2 ? [["flat", "Keys only in v3", v3.flatKeys]] : []),
     ["keys", "All keys", v3.keys],
     ["leases", "Leases", v3.leases],
+    ["prefixes", "Prefixes and quotas"],
+    ["history", "History of a key"],
   ];
-  const [, wanted, id] = path.split("/");
+  const [, wanted, ...rest] = path.split("/");
+  const [id] = rest;
+  const bytes = unescapeBytes(rest.join("/"));
   const [shown] = lists.find(([name]) => name === wanted) ?? lists[0];
   const readable = client.user ? " that this user may read" : "";
   return html`
     <nav class="tabs" aria-label="Lists">${lists.map(([name, label, number]) => html`
-      <a href="#/v3/${name}" aria-current=${name === shown ? "page" : undefined}>${label} <small>${count(number)}</small></a>`)}</nav>
+      <a href="#/v3/${name}" aria-current=${name === shown ? "page" : undefined}>${label} ${number !== undefined && html`<small>${count(number)}</small>`}</a>`)}</nav>
     ${client.user && client.user !== "root" && html`<p class="note">The numbers are those of the cluster. The lists contain only what ${client.user} may read.</p>`}
     ${shown === "flat" && html`
       <p class="note">These keys have no place in the tree of v2: they are no clean path, name a directory, or are below another key.</p>
       <${Keys} client=${client} filter="flat=true" empty="There are no such keys${readable}." />`}
     ${shown === "keys" && html`<${Keys} client=${client} filter="flat=false" empty="There are no keys${readable}." />`}
+    ${shown === "prefixes" && html`<${Prefixes} client=${client} prefix=${bytes} />`}
+    ${shown === "history" && html`<${KeyHistory} client=${client} name=${bytes} />`}
     ${shown === "leases" && (id ? html`<${Lease} key=${id} client=${client} id=${id} />` : html`<${Leases} client=${client} />`)}`;
 }
