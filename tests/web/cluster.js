@@ -6,7 +6,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-const PROGRAM = process.env.QUORATE ?? "target/release/quorate";
+export const PROGRAM = process.env.QUORATE ?? "target/release/quorate";
 
 export class Cluster {
   /**
