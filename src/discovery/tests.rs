@@ -232,13 +232,12 @@ fn fast() -> Timing {
     }
 }
 
-fn request(url: String) -> DiscoveryRequest {
+fn request(url: impl AsRef<str>) -> DiscoveryRequest {
     DiscoveryRequest {
-        url,
+        service: DiscoveryService::at_url(url.as_ref(), &TlsFiles::default()),
         name: "b".to_owned(),
         peer_urls: vec!["http://b:1".to_owned()],
         member_id: 0xb,
-        tls: TlsFiles::default(),
         phase: tokio::sync::watch::Sender::default(),
     }
 }
@@ -340,7 +339,7 @@ async fn invalid_urls_are_rejected() {
         ("http://d/", "it contains no token"),
         ("http://d/t?x=1", "it must not have a query or a fragment"),
     ] {
-        let error = join_with(&request(url.to_owned()), fast()).await.unwrap_err();
+        let error = join_with(&request(url), fast()).await.unwrap_err();
         assert_eq!(error, DiscoveryError::BadUrl { url: url.to_owned(), reason: reason.to_owned() });
     }
 }
@@ -348,7 +347,7 @@ async fn invalid_urls_are_rejected() {
 #[tokio::test]
 async fn the_display_url_hides_secrets() {
     let service = Service::new("http://u:secret@d/v2/keys/t/", &TlsFiles::default(), fast()).unwrap();
-    assert_eq!(service.display_url(), "http://u:xxxxx@d/v2/keys/t");
+    assert_eq!(service.display_url, "http://u:xxxxx@d/v2/keys/t");
 }
 
 #[tokio::test]
@@ -361,7 +360,7 @@ async fn joining_fails_if_the_size_is_invalid_or_missing() {
     }
     let missing = r#"{"errorCode":100,"message":"Key not found","cause":"/token/_config","index":5}"#;
     let (url, server) = scripted(vec![(404, missing.to_owned())]).await;
-    let error = join_with(&request(url.clone()), fast()).await.unwrap_err();
+    let error = join_with(&request(&url), fast()).await.unwrap_err();
     assert_eq!(error, DiscoveryError::SizeMissing { url });
     server.abort();
 }

@@ -1,4 +1,5 @@
 mod addresses;
+mod discovery;
 mod files;
 mod flag_lists;
 mod reference;
@@ -178,7 +179,10 @@ fn a_cloud_config_of_2014_works() {
     assert_eq!(
         config.bootstrap(),
         Ok(Bootstrap::Discovery {
-            url: "https://discovery.etcd.io/0123456789abcdef0123456789abcdef".to_owned()
+            service: crate::discovery::DiscoveryService::at_url(
+                "https://discovery.etcd.io/0123456789abcdef0123456789abcdef",
+                &config.client_tls
+            )
         })
     );
     assert_eq!(
@@ -410,7 +414,10 @@ fn commands_are_parsed() {
     );
     assert_eq!(run("check --json b.gz", &[]), Ok(Invocation::Check { path: "b.gz".into(), json: true }));
     let config = Config { name: "n1".into(), ..Config::default() };
-    assert_eq!(run("restore b.gz -name n1", &[]), Ok(Invocation::Restore("b.gz".into(), config.into())));
+    assert_eq!(
+        run("restore b.gz -name n1", &[]),
+        Ok(Invocation::Restore("b.gz".into(), None, config.into()))
+    );
     assert_eq!(run("demo --fast 3", &[]), Ok(Invocation::Demo(vec!["--fast".to_owned(), "3".to_owned()])));
     assert_eq!(run("cert renew", &[]), Ok(Invocation::Cert(vec!["renew".to_owned()])));
     for version in ["version", "-version", "--version", "-name x --version"] {
