@@ -9,7 +9,7 @@ import urllib.parse
 from checking import check, eventually, expect, expect_equal
 from checks_disk import FaultyDisk
 from cluster import Member, can_write, connect, free_port, request
-from operating import Archiver, Client, endpoints, quorate
+from operating import Archiver, endpoints, quorate
 
 DEPLOY = pathlib.Path(__file__).parents[2] / "deploy"
 # Replaces the ranges of the rules, which are minutes or hours.

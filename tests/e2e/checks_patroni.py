@@ -95,7 +95,8 @@ class Node:
         return self.query("select not pg_is_in_recovery()")
 
     def rest(self, path, body=None):
-        return request("POST" if body else "GET", f"http://127.0.0.1:{self.rest_port}{path}", body=body and json.dumps(body).encode(), timeout=30)
+        url = f"http://127.0.0.1:{self.rest_port}{path}"
+        return request("POST" if body else "GET", url, body=body and json.dumps(body).encode(), timeout=30)
 
     def sees_switchover(self):
         return "scheduled_switchover" in self.rest("/cluster").text

@@ -144,7 +144,8 @@ def at_the_quota(ctx):
     tenant.v3("kv/txn", success=[put_op("/team-a//FLAT", "v"), {"request_delete_range": prefix_range("/team-a//flat")}])
 
     limit(ctx, members, "--prefix", "/team-a/", "--bytes", used, "--keys", 100, says=f"{used} of {used} bytes, 4 of 100 keys")
-    expect_equal(refusal(tenant.try_v2("PUT", "/team-a/ttl", value="vv"))[2], NO_SPACE.format("/team-a/", f"{used} bytes"), "a longer value")
+    longer = tenant.try_v2("PUT", "/team-a/ttl", value="vv")
+    expect_equal(refusal(longer), (403, 300, NO_SPACE.format("/team-a/", f"{used} bytes")), "the error for a longer value")
     limit(ctx, members, "--prefix", "/team-a/", "--bytes", 10, "--keys", 2)
     samples = {"bytes": used, "keys": 4, "quota_bytes": 10, "quota_keys": 2}
     for name, value in samples.items():

@@ -80,7 +80,8 @@ def put_op(key, value, **fields):
 
 
 def prefix_range(prefix):
-    return {"key": b64(prefix), "range_end": b64(prefix[:-1] + chr(ord(prefix[-1]) + 1))} if prefix else {"key": "AA==", "range_end": "AA=="}
+    first, end = (prefix, prefix[:-1] + chr(ord(prefix[-1]) + 1)) if prefix else ("\0", "\0")
+    return {"key": b64(first), "range_end": b64(end)}
 
 
 def decoded(text):
