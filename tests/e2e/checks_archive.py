@@ -224,7 +224,7 @@ def restore_random_points(ctx, seed):
     moment = choose.uniform(oldest + 0.001, newest)
     expect_point(ctx, client, short.dir, timestamp(moment), load.revisions_at(moment))
     expect(len(list(short.dir.glob("run-*/base-*"))) <= 6, f"old bases stay: {sorted(short.dir.glob('*/*'))}")
-    ctx.note(f"seed {seed}, {last} revisions")
+    ctx.note(f"seed {seed}, {last} revisions in {client.v3('maintenance/status')['raftIndex']} entries")
 
 
 @check("archive-gap", timeout=400)

@@ -81,7 +81,7 @@ def flooding(ctx):
     no_space, too_many = NO_SPACE.format("/team-a/", f"{keys} keys"), TOO_MANY.format(rate)
     expected = {(403, 300, no_space), (429, 300, too_many), (429, RESOURCE_EXHAUSTED, no_space), (429, RESOURCE_EXHAUSTED, too_many)}
     noisy, quiet = ([Client(member, user) for member in members] for user in (NOISY, QUIET))
-    stop, refusals, rounds = threading.Event(), [], collections.Counter()
+    stop, refusals, rounds, lease = threading.Event(), [], collections.Counter(), noisy[0].grant(3600)
     with ThreadPoolExecutor(30) as threads:
         tasks = [threads.submit(announce_and_look_up, client, stop, rounds) for client in quiet]
         tasks += [threads.submit(flood, client, api, stop, refusals) for client in noisy for api in ("v2", "v3") * 4]
@@ -93,6 +93,8 @@ def flooding(ctx):
             wait_until(lambda: expected <= set(refusals), "both limits refuse requests of both APIs")
             rounds.clear()
             expect_printed(ctx, members[0], too_many)
+            for _ in range(3):
+                expect_equal(noisy[0].v3("lease/keepalive", ID=lease)["result"].get("TTL"), "3600", "a keep-alive beyond the rate")
             wait_until(lambda: all(rounds[member.name] >= 20 for member in members), "the other tenant is served")
         finally:
             stop.set()
