@@ -61,6 +61,9 @@ pub struct End {
     /// The oldest comes first.
     #[prost(message, repeated, tag = "4")]
     pub bases: ::prost::alloc::vec::Vec<Base>,
+    /// The number of frames that have expired.
+    #[prost(uint64, tag = "5")]
+    pub first_frame: u64,
 }
 /// The numbers in the head of a base.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -53,6 +53,12 @@ impl Removed {
         })
     }
 
+    /// The directories with a TTL. A checkpoint does not keep them.
+    pub(super) fn expiring_directories(&self) -> impl Iterator<Item = &Node> {
+        let runs = self.runs.iter().filter(|run| run.totals().expiring > 0);
+        runs.flat_map(|run| run.nodes()).filter(|node| node.is_dir() && node.expires())
+    }
+
     /// The part of [`Self::pairs`] that is within a range.
     pub(super) fn within(&self, keys: &KeyRange) -> &[Node] {
         let pairs = self.pairs();

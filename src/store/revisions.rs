@@ -113,6 +113,15 @@ impl Revision {
         self.select(|removed| removed.within(keys)).filter(|event| keys.contains(event.node().key()))
     }
 
+    /// The directories with a TTL below one that was removed, if this member has applied the removal.
+    pub fn removed_directories(&self) -> impl Iterator<Item = &Node> {
+        let removed = self.changes.as_slice().iter().filter_map(|change| match change {
+            Change::DeleteMany(removed) => Some(removed),
+            _ => None,
+        });
+        removed.flat_map(|removed| removed.expiring_directories())
+    }
+
     /// All events, including those of hidden keys.
     pub fn all_events(&self) -> impl DoubleEndedIterator<Item = Event<'_>> {
         self.select(Removed::pairs)

@@ -2,6 +2,7 @@
 //! not visit the keys.
 
 use super::key_range::KeyRange;
+use super::node::is_reserved;
 use super::state_machine::Store;
 use super::v2::error::{ErrorCode, StoreError};
 use bytes::Bytes;
@@ -72,8 +73,30 @@ impl Store {
             };
             let longer = Bytes::copy_from_slice(&key[..=known + slash]);
             from = KeyRange::prefix(longer.clone()).end().cloned();
-            let is_hidden = !node.is_by_v3() && longer[known.saturating_sub(1)..].starts_with(b"/_");
+            let name = key[..known + slash].rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+            let is_hidden = !node.is_by_v3() && (name.starts_with(b"_") || is_reserved(&longer));
             Some((!is_hidden).then_some(longer))
         })
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn hidden_names_and_tokens_are_no_prefixes() {
+    use super::tests::{ok, set, store};
+    let mut store = store();
+    for key in ["/a/_secret/in/k", "/a/b/k", "/a/b-c/k", "/a/file", "/_etcd/registry/token/k"] {
+        ok(&mut store, &set(key, ""));
+    }
+    for (prefix, expected) in [
+        ("", "/"),
+        ("/", "/a/"),
+        ("/a/", "/a/b-c/ /a/b/"),
+        ("/a/_", ""),
+        ("/a/_secret/", "/a/_secret/in/"),
+        ("/_etcd/registry/", ""),
+    ] {
+        let found: Vec<_> = store.prefixes_below(&prefix.into()).flatten().collect();
+        assert_eq!(found.join(&b' '), expected.as_bytes(), "{prefix}");
     }
 }

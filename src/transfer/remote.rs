@@ -63,7 +63,9 @@ pub(crate) struct Unserved {
 impl Unserved {
     /// Whether every member would respond the same, also later.
     pub(super) fn is_final(&self) -> bool {
-        self.status.is_some_and(|status| status.is_client_error() && status != StatusCode::TOO_MANY_REQUESTS)
+        // During an upgrade, only some members have the route.
+        let may_differ = [StatusCode::TOO_MANY_REQUESTS, StatusCode::NOT_FOUND];
+        self.status.is_some_and(|status| status.is_client_error() && !may_differ.contains(&status))
     }
 }
 

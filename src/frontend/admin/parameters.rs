@@ -49,7 +49,7 @@ impl Parameters {
     pub(super) fn parse(query: Option<&str>, known: &[&str]) -> Result<Self, Failure> {
         let mut all = BTreeMap::new();
         form::pairs(query.unwrap_or_default().as_bytes(), |name, value| {
-            _ = all.insert(name.into_owned(), value.into_owned())
+            all.insert(name.into_owned(), value.into_owned());
         })
         .map_err(Failure::invalid)?;
         match all.keys().find(|name| !known.iter().any(|known| known.as_bytes() == *name)) {

@@ -172,7 +172,11 @@ async fn execute(
 #[cfg(test)]
 #[test]
 fn steps_are_counted_without_decoding_them() {
-    let steps =
-        Steps { cluster_id: 7, prefix: "/a".into(), steps: vec![Default::default(); 5], ..Steps::default() };
+    let steps = Steps {
+        cluster_id: 7,
+        prefix: "/a".into(),
+        steps: vec![crate::proto::undo::Step::default(); 5],
+        ..Steps::default()
+    };
     assert_eq!(count_steps(&steps.encode_to_vec()), 5);
 }

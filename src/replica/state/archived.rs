@@ -27,7 +27,7 @@ pub(crate) fn without_passwords(entry: &Entry) -> Bytes {
         match &mut request.body {
             Some(Body::Auth(auth)) => clear_passwords(auth),
             Some(Body::Migration(MigrationStep { step: Some(Step::Begin(source)) })) => {
-                source.authorization.clear()
+                source.authorization.clear();
             }
             _ => continue,
         }

@@ -72,6 +72,12 @@ pub(crate) fn check(config: &Config, joins: bool) -> Result<(), StorageError> {
         );
         return Err(refusal(&data_dir, &problem, &restore_file(config, &data_dir, kind, &new)));
     }
+    #[cfg(feature = "server")]
+    if crate::transfer::archive::is_archive(&data_dir) {
+        let new = data_dir.with_extension("restored");
+        let problem = format!("it is an archive; change -data-dir to {}", quoted(&new));
+        return Err(refusal(&data_dir, &problem, &(restore(config, &data_dir, &new) + " --until POINT")));
+    }
     if joins || backup_to_restore(config).is_some() {
         return Ok(());
     }

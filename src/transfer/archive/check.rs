@@ -22,18 +22,33 @@ pub struct Report {
 /// # Errors
 /// The directory cannot be read.
 pub fn check(archive: &Path) -> Result<Report, BackupError> {
+    let beginning = |runs: &[Run]| {
+        runs.first().map(|run| (run.dir.clone(), run.end.bases.first().copied(), run.end.first_frame))
+    };
+    let mut runs = Run::all(archive)?;
+    loop {
+        let (report, later) = (check_runs(&runs), Run::all(archive)?);
+        // A file that has expired meanwhile looks like a missing one.
+        if report.problems.is_empty() || beginning(&later) == beginning(&runs) {
+            return Ok(report);
+        }
+        runs = later;
+    }
+}
+
+fn check_runs(runs: &[Run]) -> Report {
     let (mut report, mut previous_end) = (Report::default(), None);
-    for run in Run::all(archive)? {
+    for run in runs {
         let (name, known) = (run.dir.display(), report.problems.len());
         report.problems.extend(run.lost_end.as_ref().map(ToString::to_string));
         report.problems.extend(
             run.end
                 .bases
                 .iter()
-                .filter_map(|base| check_base(&run, base).err())
+                .filter_map(|base| check_base(run, base).err())
                 .map(|error| error.to_string()),
         );
-        let confirmed = check_log(&run, &mut report.problems);
+        let confirmed = check_log(run, &mut report.problems);
         let (Some(first), Some(newest)) = (run.end.bases.first(), run.end.bases.last()) else {
             report.problems.push(format!("{name} has no base, so nothing can be restored from it"));
             continue;
@@ -49,7 +64,7 @@ pub fn check(archive: &Path) -> Result<Report, BackupError> {
                 .push(format!("there is a gap: the points between {before} and {from} are missing"));
         }
     }
-    Ok(report)
+    report
 }
 
 fn check_base(run: &Run, base: &Base) -> Result<(), BackupError> {
@@ -67,6 +82,9 @@ fn check_base(run: &Run, base: &Base) -> Result<(), BackupError> {
 /// Returns the last confirmation. The numbers of the frames show that none is missing between the others.
 fn check_log(run: &Run, problems: &mut Vec<String>) -> Confirmation {
     let (mut confirmed, mut progress) = (Confirmation::default(), Progress::new("verifying the log"));
+    if let Some(first) = run.segments.first().filter(|first| first.first_frame > run.end.first_frame) {
+        problems.push(format!("the file before {} is missing", first.path(&run.dir).display()));
+    }
     for chunk in run.chunks(0) {
         match chunk {
             Ok(chunk) => {

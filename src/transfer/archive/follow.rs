@@ -140,7 +140,7 @@ impl Follower {
         self.remote.next_member();
         self.failures += 1;
         self.gone_in_a_row = if is_gone { self.gone_in_a_row + 1 } else { 0 };
-        if self.failures % members == 0 {
+        if self.failures.is_multiple_of(members) {
             self.wait = (2 * self.wait).min(IDLE_TIMEOUT);
         }
         if is_gone {

@@ -219,11 +219,12 @@ impl Writer {
         let Some(run) = &mut self.run else { return Ok(()) };
         let Some(oldest_kept) = run.end.bases.iter().rposition(is_old) else { return Ok(()) };
         let bases: Vec<Base> = run.end.bases.drain(..oldest_kept).collect();
-        if !bases.is_empty() {
+        let needed = run.segment_after(&run.end.bases[0]).unwrap_or(0);
+        if !bases.is_empty() || needed > 0 {
+            run.end.first_frame = run.segments.get(needed).map_or(0, |segment| segment.first_frame);
             save_end(&run.dir, &run.end)?;
         }
         bases.iter().try_for_each(|base| remove_file(&base_path(&run.dir, base.wall_ms)))?;
-        let needed = run.segment_after(&run.end.bases[0]).unwrap_or(0);
         run.segments.drain(..needed).try_for_each(|segment| remove_file(&segment.path(&run.dir)))?;
         for number in run_numbers(&self.archive)?.into_iter().filter(|number| *number < self.run_number) {
             // Under another name, a half-removed run is no damage.

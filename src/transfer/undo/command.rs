@@ -5,6 +5,7 @@ use super::{plan, saved};
 use crate::proto::undo::{Outcome, Page, Results, Step, Steps};
 use crate::store::v3::KeyRange;
 use crate::text::parse_long_duration;
+use crate::transfer::backup::BackupError;
 use crate::transfer::point::{Point, now_ms};
 use crate::transfer::progress::Progress;
 use crate::transfer::remote::{Failure, Remote, run_command};
@@ -15,9 +16,7 @@ use clap::{ArgGroup, Parser};
 use prost::Message as _;
 use reqwest::Method;
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::io::{self, IsTerminal as _};
-use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -47,7 +46,7 @@ const TIME_ATTEMPTS: usize = 10;
 struct Args {
     /// The beginning of the keys, such as /app/
     #[arg(required_unless_present = "apply")]
-    prefix: Option<OsString>,
+    prefix: Option<String>,
     /// A revision, a time such as 2030-05-01T14:30:00Z, or how long ago, such as 10m
     #[arg(long, value_name = "POINT", value_parser = parse_point)]
     to: Option<Point>,
@@ -103,7 +102,13 @@ async fn undo(args: &Args) -> Result<(), Failure> {
     let remote =
         &mut Remote::new(&args.connection, "/v2/undo", "the rights to read and write the whole prefix")?;
     if let Some(path) = &args.apply {
-        return apply(remote, plan::load(path)?, path, args.verbose).await;
+        let batches = plan::load(path).map_err(|error| match error {
+            BackupError::Damaged { reason, .. } => {
+                format!("{} is no complete plan: {reason}", path.display())
+            }
+            other => other.to_string(),
+        })?;
+        return apply(remote, batches, path, args.verbose).await;
     }
     let prefix = Bytes::copy_from_slice(args.prefix.as_deref().unwrap_or_default().as_bytes());
     let has_slash = prefix.starts_with(b"/");

@@ -126,22 +126,27 @@ fn revision_of(store: &Store, now: ClusterTime, past: Past) -> Result<i64, Strin
 }
 
 /// The directories with a TTL that have expired or were removed after a revision, and whether
-/// these are all. Only the history of the v2 API has directories.
+/// these are all.
 fn directories_with_ttl(store: &Store, revision: i64) -> (BTreeMap<&[u8], Directory>, bool) {
     let Some(since) = store.revisions().get(revision + 1).map(|next| next.time) else {
         return (BTreeMap::new(), true);
     };
     let history = store.history();
+    let removals = history.iter_from(0).filter(|event| event.time >= since && event.action.removes());
+    let named = removals.filter_map(|event| event.prev_node.as_ref()).filter(|node| node.is_dir());
+    let below = store.revisions().iter_from(revision + 1).flat_map(|later| later.removed_directories());
     let mut directories = BTreeMap::new();
-    for event in history.iter_from(0).filter(|event| event.time >= since && event.action.removes()) {
-        if let Some(dir) = event.prev_node.as_ref().filter(|node| node.is_dir())
-            && let Some(deadline) = dir.deadline()
-        {
-            directories.entry(dir.key()).or_insert(Directory {
-                path_len: dir.key().len() as u32,
-                created_index: dir.created(),
-                deadline_plus_one: deadline.0.saturating_add(1),
-            });
+    for dir in named.chain(below) {
+        let Some(deadline) = dir.deadline() else { continue };
+        let found = Directory {
+            path_len: dir.key().len() as u32,
+            created_index: dir.created(),
+            deadline_plus_one: deadline.0.saturating_add(1),
+        };
+        // Of several with one name, the first one had the old keys.
+        let known = directories.entry(dir.key()).or_insert(found);
+        if found.created_index < known.created_index {
+            *known = found;
         }
     }
     let is_complete =
@@ -157,6 +162,9 @@ fn version(node: &Node, directories: &BTreeMap<&[u8], Directory>) -> Version {
         lease: node.lease(),
         deadline_plus_one: node.deadline().map_or(0, |deadline| deadline.0.saturating_add(1)),
         by_v2: !node.is_by_v3(),
-        expiring_above: above.filter_map(|end| directories.get(&key[..end]).copied()).collect(),
+        expiring_above: above
+            .filter_map(|end| directories.get(&key[..end]).copied())
+            .filter(|dir| dir.created_index <= node.created())
+            .collect(),
     }
 }

@@ -26,12 +26,12 @@ pub(super) fn batches(template: &Steps, steps: Vec<Step>) -> Vec<Steps> {
         let mut bytes = BATCH_BYTES;
         for step in steps {
             bytes += step.encoded_len();
-            match batches.last_mut().filter(|batch| batch.steps.len() < BATCH_STEPS && bytes <= BATCH_BYTES) {
-                Some(batch) => batch.steps.push(step),
-                None => {
-                    bytes = step.encoded_len();
-                    batches.push(Steps { steps: vec![step], ..template.clone() });
-                }
+            let has_room = |batch: &&mut Steps| batch.steps.len() < BATCH_STEPS && bytes <= BATCH_BYTES;
+            if let Some(batch) = batches.last_mut().filter(has_room) {
+                batch.steps.push(step);
+            } else {
+                bytes = step.encoded_len();
+                batches.push(Steps { steps: vec![step], ..template.clone() });
             }
         }
     }

@@ -1,7 +1,7 @@
 use super::{Hidden, Past, Write, judge, page};
 use crate::proto::undo::{Directory, Outcome, Step, Steps, Version};
 use crate::store::v3::{self, Changes, KeyRange, Op, Put, Txn};
-use crate::store::{ClusterTime, Command, HistoryLimits, Key, Store};
+use crate::store::{ClusterTime, Command, HistoryLimits, Key, Node, Store};
 use bytes::Bytes;
 use rand::{RngExt as _, SeedableRng as _};
 use std::collections::BTreeMap;
@@ -64,7 +64,7 @@ impl Cluster {
         steps.sort_by_key(|step| step.wanted.is_some());
         for step in &mut steps {
             step.seen_revision = self.store.revision();
-            step.seen_mod_revision = self.store.pair(&step.key).map_or(0, |node| node.mod_revision());
+            step.seen_mod_revision = self.store.pair(&step.key).map_or(0, Node::mod_revision);
         }
         Steps { steps, revives, ..Steps::default() }
     }
@@ -152,15 +152,17 @@ fn keys_that_have_ended_come_back_only_on_request() {
     }
     cluster.set("/a/dir/", "", Some(1000));
     cluster.set("/a/dir/key", "", None);
+    cluster.set("/a/live/", "", Some(8000));
+    cluster.set("/a/live/key", "", None);
     cluster.set("/a/ttl1", "", Some(1000));
     cluster.set("/a/ttl2", "", Some(9000));
     let revision = cluster.store.revision();
     cluster.wait(2000);
     cluster.remove("/a");
-    let keys = ["/a/dir/key", "/a/lease1", "/a/lease2", "/a/ttl1", "/a/ttl2"];
+    let keys = ["/a/dir/key", "/a/lease1", "/a/lease2", "/a/live/key", "/a/ttl1", "/a/ttl2"];
     for (revives, expected) in [
-        (false, [Ended, Ended, Restored, Ended, Restored]),
-        (true, [Revived, Revived, Equal, Revived, Equal]),
+        (false, [Ended, Ended, Restored, Restored, Ended, Restored]),
+        (true, [Revived, Revived, Equal, Equal, Revived, Equal]),
     ] {
         let plan = cluster.preview(revision, revives);
         assert_outcomes(&cluster.apply(&plan), &keys.into_iter().zip(expected).collect::<Vec<_>>());
@@ -168,7 +170,15 @@ fn keys_that_have_ended_come_back_only_on_request() {
     let life = |key: &str| cluster.store.pair(key.as_bytes()).map(|node| (node.lease(), node.deadline()));
     assert_eq!(
         keys.map(life),
-        [(0, None), (0, None), (2, None), (0, None), (0, Some(ClusterTime(10_000)))].map(Some)
+        [
+            (0, None),
+            (0, None),
+            (2, None),
+            (0, Some(ClusterTime(9000))),
+            (0, None),
+            (0, Some(ClusterTime(10_000)))
+        ]
+        .map(Some)
     );
 }
 

@@ -87,7 +87,11 @@ impl World {
             member.backlog.push(Input::FinishUpgrade { token: FINISH_UPGRADE });
         } else if member.upgraded && choice == 2 {
             // Refuses the transactions that would create this flat key, or lifts that.
-            let quota = Quota { prefix: "/shared/0/".into(), bytes: u64::from(member.run % 2 == 0), keys: 0 };
+            let quota = Quota {
+                prefix: "/shared/0/".into(),
+                bytes: u64::from(member.run.is_multiple_of(2)),
+                keys: 0,
+            };
             let change = LimitChange { limit: Some(limit_change::Limit::Quota(quota)) };
             member.backlog.push(Input::ChangeLimit { token: FINISH_UPGRADE, change });
         }

@@ -29,21 +29,13 @@ pub(super) fn page(view: &View, permit: &Permit, query: &Query) -> Value {
         })
     };
     let mut below = view.store.prefixes_below(&prefix);
-    let is_secret = reveals_secrets(&prefix);
-    let visited = below.by_ref().take(if is_secret { 0 } else { VISITS_MAX });
-    let mut largest: Vec<Bytes> = visited.flatten().filter(may_read).collect();
+    let mut largest: Vec<Bytes> = below.by_ref().take(VISITS_MAX).flatten().filter(may_read).collect();
     largest.sort_by_cached_key(|prefix| Reverse(view.store.usage(prefix).bytes));
     let limited = quotas.keys().filter(|limited| limited.starts_with(&prefix) && may_read(limited));
     json!({
         "items": largest.iter().take(PAGE_LEN).map(describe).collect::<Vec<_>>(),
         "count": largest.len(),
-        "complete": is_secret || below.next().is_none(),
+        "complete": below.next().is_none(),
         "quotas": limited.map(describe).collect::<Vec<_>>(),
     })
-}
-
-/// Whether the prefixes below `prefix` would complete a hidden name, or name discovery tokens.
-fn reveals_secrets(prefix: &[u8]) -> bool {
-    let last_slash = prefix.iter().rposition(|byte| *byte == b'/');
-    prefix.starts_with(b"/_etcd/") || last_slash.is_some_and(|slash| prefix[slash..].starts_with(b"/_"))
 }

@@ -45,7 +45,7 @@ impl Query {
         let text = str::from_utf8(value).ok();
         match (list, name) {
             (V3List::Keys | V3List::Leases, b"lease") => {
-                self.lease = Some(i64::from_str_radix(text?, 16).ok()?)
+                self.lease = Some(i64::from_str_radix(text?, 16).ok()?);
             }
             (V3List::Leases, b"from") => self.from_lease = Some(i64::from_str_radix(text?, 16).ok()?),
             (V3List::Keys, b"from") if value.len() <= KEY_BYTES => self.from_key = value.to_vec(),

@@ -418,6 +418,13 @@ fn commands_are_parsed() {
         run("restore b.gz -name n1", &[]),
         Ok(Invocation::Restore("b.gz".into(), None, config.into()))
     );
+    for line in ["restore dir --until 7 -name n1", "restore dir -name n1 -until=7"] {
+        let point = Some(crate::transfer::Point::Revision(7));
+        assert!(
+            matches!(run(line, &[]), Ok(Invocation::Restore(_, until, config)) if until == point && config.name == "n1")
+        );
+    }
+    assert!(run("restore dir --until 10m", &[]).is_err() && run("restore dir --until", &[]).is_err());
     assert_eq!(run("demo --fast 3", &[]), Ok(Invocation::Demo(vec!["--fast".to_owned(), "3".to_owned()])));
     assert_eq!(run("cert renew", &[]), Ok(Invocation::Cert(vec!["renew".to_owned()])));
     for version in ["version", "-version", "--version", "-name x --version"] {
