@@ -271,6 +271,13 @@ def damage(ctx):
     expect_no_point(ctx, archiver.dir, revision + 1, "does not have this point")
     expect_no_point(ctx, archiver.dir, timestamp(time.time()), "does not have this point")
 
+    on_archive = ctx.member("mistaken", "--name", "mistaken", *ctx.urls(), "--data-dir", archiver.dir, data=False)
+    ctx.expect_refusal(on_archive.start(), "it is an archive.*--until POINT", PATIENCE)
+    for path in sorted(run.iterdir()):
+        path.rename(ctx.dir / "missing")
+        quorate(ctx, "check", archiver.dir, code=1, says=run.name)
+        (ctx.dir / "missing").rename(path)
+
     for path in (base, run / "end", log):
         whole = path.read_bytes()
         at = whole.index(b"the-first-value") if path == log else len(whole) // 2
