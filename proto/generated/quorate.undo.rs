@@ -55,7 +55,7 @@ pub struct Page {
     /// The number of hidden keys that were left out. Only root learns it.
     #[prost(uint64, tag = "5")]
     pub hidden: u64,
-    /// The history of the v2 API is too short to tell whether a directory has expired since.
+    /// The history may lack the TTLs of some directories that were removed since.
     #[prost(bool, tag = "6")]
     pub may_lack_expiries: bool,
 }

@@ -53,6 +53,11 @@ impl Removed {
         })
     }
 
+    /// Whether [`Self::expiring_directories`] is complete.
+    pub(super) fn has_directories(&self) -> bool {
+        !self.runs.is_empty()
+    }
+
     /// The directories with a TTL. A checkpoint does not keep them.
     pub(super) fn expiring_directories(&self) -> impl Iterator<Item = &Node> {
         let runs = self.runs.iter().filter(|run| run.totals().expiring > 0);

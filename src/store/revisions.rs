@@ -113,13 +113,15 @@ impl Revision {
         self.select(|removed| removed.within(keys)).filter(|event| keys.contains(event.node().key()))
     }
 
-    /// The directories with a TTL below one that was removed, if this member has applied the removal.
-    pub fn removed_directories(&self) -> impl Iterator<Item = &Node> {
-        let removed = self.changes.as_slice().iter().filter_map(|change| match change {
-            Change::DeleteMany(removed) => Some(removed),
+    /// The directories with a TTL below the one that this revision has removed. `None` if it has removed
+    /// none, or if it was loaded from a checkpoint.
+    pub fn removed_directories(&self) -> Option<impl Iterator<Item = &Node>> {
+        match self.changes.as_slice() {
+            [Change::DeleteMany(removed)] if removed.has_directories() => {
+                Some(removed.expiring_directories())
+            }
             _ => None,
-        });
-        removed.flat_map(|removed| removed.expiring_directories())
+        }
     }
 
     /// All events, including those of hidden keys.

@@ -18,7 +18,7 @@ const MAGIC: &[u8] = b"quorate archive 1\n";
 /// The recorded run with only its base.
 static RUN: LazyLock<(TempDir, PathBuf)> = LazyLock::new(|| {
     let dir = TempDir::new().expect("a directory is created");
-    let recorded = concat!(env!("CARGO_MANIFEST_DIR"), "/../recorded/limits.tar.gz");
+    let recorded = concat!(env!("CARGO_MANIFEST_DIR"), "/../recorded/limits/3.tar.gz");
     let mut tar = Command::new("tar");
     tar.args(["--extract", "--gzip", "--wildcards", "--file", recorded, "--directory"]).arg(dir.path());
     assert!(tar.arg("data/archive/*/base-*").status().is_ok_and(|status| status.success()));

@@ -83,6 +83,9 @@ fn load(run: &Run, base: &Base) -> Result<State, BackupError> {
 }
 
 /// The inner error says where the run ends.
+///
+/// A confirmation shows that the archive has a time, but it is by the clock of any member. So the replay
+/// continues to the first entry that is later by the leader's clock.
 fn replay(
     run: &Run,
     base: &Base,
@@ -90,27 +93,51 @@ fn replay(
     point: Point,
 ) -> Result<Result<State, String>, BackupError> {
     let (mut progress, mut reached_ms) = (Progress::new("applying the log"), base.wall_ms);
+    // The cluster time at the point, once the archive is known to have it.
+    let mut time = (point == Point::Time(base.wall_ms)).then_some(state.time);
     let mut chunks = run.chunks(run.segment_after(base).unwrap_or(0));
-    while point != Point::Time(base.wall_ms) {
+    loop {
         let reached = format!("{} (revision {})", show_time(reached_ms), state.store.revision());
-        let Some(chunk) = chunks.next() else {
-            return Ok(Err(format!("it ends or has a gap after {reached}")));
+        let chunk = match chunks.next() {
+            Some(Ok(chunk)) => chunk,
+            Some(Err(damage)) if time.is_some() => {
+                warn(&format!("{damage}. That is after the point"));
+                break;
+            }
+            Some(Err(damage)) => {
+                warn(&format!("the points up to {reached} can be restored"));
+                return Err(damage);
+            }
+            None if time.is_some() => break,
+            None => return Ok(Err(format!("it ends or has a gap after {reached}"))),
         };
-        let chunk = chunk.inspect_err(|_| warn(&format!("the points up to {reached} can be restored")))?;
         progress.add(chunk.encoded_len());
-        if apply(&mut state, &chunk, point).map_err(|reason| BackupError::damaged(&run.dir, reason))? {
+        if apply(&mut state, &chunk, point, &mut time)
+            .map_err(|reason| BackupError::damaged(&run.dir, reason))?
+        {
             break;
         }
         reached_ms = reached_ms.max(chunk.confirmation.map_or(0, |confirmation| confirmation.wall_ms));
     }
+    // TTLs count from the point, not from the last entry before it.
+    state.time = state.time.max(time.unwrap_or_default());
     Ok(Ok(state))
 }
 
-/// Applies the entries of a chunk that come before `point`. Returns whether that is reached.
-fn apply(state: &mut State, chunk: &Chunk, point: Point) -> Result<bool, String> {
+/// Applies the entries of a chunk that come before `point`. Returns whether it has found a later one, or
+/// the revision. The first clocks after a point in time set `time`.
+fn apply(
+    state: &mut State,
+    chunk: &Chunk,
+    point: Point,
+    time: &mut Option<ClusterTime>,
+) -> Result<bool, String> {
     let after = chunk.after.unwrap_or_default().index;
     let Some(known) = state.applied.index.checked_sub(after) else {
         return Err(format!("the entries {} to {after} are missing", state.applied.index + 1));
+    };
+    let mut note = |later_by_ms: u64, cluster_ms: u64| {
+        time.get_or_insert(ClusterTime(cluster_ms.saturating_sub(later_by_ms).min(COUNTER_MAX)));
     };
     for saved in chunk.entries.iter().skip(usize::try_from(known).unwrap_or(usize::MAX)) {
         let entry_type =
@@ -120,7 +147,10 @@ fn apply(state: &mut State, chunk: &Chunk, point: Point) -> Result<bool, String>
         match point {
             Point::Revision(revision) => state.replay_until(&entry, revision)?,
             Point::Time(ms) => match clocks_of(&entry) {
-                later if later.0 > ms => return Ok(stop_at(state, ms, later)),
+                (wall_ms, cluster_ms) if wall_ms > ms => {
+                    note(wall_ms - ms, cluster_ms);
+                    return Ok(true);
+                }
                 _ => state.replay(&[entry])?,
             },
         }
@@ -136,11 +166,10 @@ fn apply(state: &mut State, chunk: &Chunk, point: Point) -> Result<bool, String>
     if (revision, store_index, store_bytes) != (store.revision(), store.index(), store.byte_count()) {
         return Err(format!("entry {} does not lead to the state that the cluster had", state.applied.index));
     }
-    Ok(matches!(point, Point::Time(ms) if ms <= wall_ms && stop_at(state, ms, (wall_ms, cluster_ms))))
-}
-
-/// Advances the cluster time to that at `ms`, so that TTLs count from there. The clocks are later ones.
-fn stop_at(state: &mut State, ms: u64, (wall_ms, cluster_ms): (u64, u64)) -> bool {
-    state.time = state.time.max(ClusterTime(cluster_ms.saturating_sub(wall_ms - ms).min(COUNTER_MAX)));
-    true
+    if let Point::Time(ms) = point
+        && ms <= wall_ms
+    {
+        note(wall_ms - ms, cluster_ms);
+    }
+    Ok(false)
 }

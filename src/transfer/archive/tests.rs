@@ -247,3 +247,14 @@ fn an_archive_has_one_writer() {
     let source = Source::new();
     assert!(Writer::open(source.path(), KEEP_MS).unwrap_err().to_string().contains("another"));
 }
+
+#[test]
+fn the_clock_of_the_leader_decides_which_entries_are_before_a_time() {
+    let mut source = Source::new();
+    for _ in 0..4 {
+        let mut chunk = source.next_chunk();
+        chunk.confirmation.as_mut().unwrap().wall_ms += 3000;
+        source.writer().append(&chunk).unwrap();
+    }
+    assert_eq!(source.second_at(Point::Time(4000)), Ok(3));
+}

@@ -270,7 +270,7 @@ async fn preview(
     }
     if found.may_lack_expiries {
         warn(
-            "the history of the v2 API is too short to tell whether some of these keys have expired with their directory",
+            "the history cannot tell whether a directory of these keys had a TTL. If so, they come back without it",
         );
     }
     Ok((plan::batches(&template, planned), report.count(&[Outcome::Failed])))

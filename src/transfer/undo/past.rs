@@ -133,10 +133,21 @@ fn directories_with_ttl(store: &Store, revision: i64) -> (BTreeMap<&[u8], Direct
     };
     let history = store.history();
     let removals = history.iter_from(0).filter(|event| event.time >= since && event.action.removes());
-    let named = removals.filter_map(|event| event.prev_node.as_ref()).filter(|node| node.is_dir());
-    let below = store.revisions().iter_from(revision + 1).flat_map(|later| later.removed_directories());
+    let named = removals
+        .filter_map(|event| Some((event.time, event.prev_node.as_ref().filter(|node| node.is_dir())?)));
+    let named: Vec<(ClusterTime, &Node)> = named.collect();
+    let (mut below, mut has_lost_some) = (Vec::new(), false);
+    for later in store.revisions().iter_from(revision + 1) {
+        if let Some(directories) = later.removed_directories() {
+            below.extend(directories);
+        } else if let Some(first) = later.all_events().next().filter(|event| event.after.is_none()) {
+            let same_time = &named[named.partition_point(|(time, _)| *time < later.time)..];
+            let mut same_time = same_time.iter().take_while(|(time, _)| *time == later.time);
+            has_lost_some |= same_time.any(|(_, dir)| dir.path().contains(&first.node().path()));
+        }
+    }
     let mut directories = BTreeMap::new();
-    for dir in named.chain(below) {
+    for dir in named.into_iter().map(|(_, dir)| dir).chain(below) {
         let Some(deadline) = dir.deadline() else { continue };
         let found = Directory {
             path_len: dir.key().len() as u32,
@@ -151,7 +162,7 @@ fn directories_with_ttl(store: &Store, revision: i64) -> (BTreeMap<&[u8], Direct
     }
     let is_complete =
         history.first_index() <= 1 || history.iter_from(0).next().is_some_and(|first| first.time < since);
-    (directories, is_complete)
+    (directories, is_complete && !has_lost_some)
 }
 
 fn version(node: &Node, directories: &BTreeMap<&[u8], Directory>) -> Version {

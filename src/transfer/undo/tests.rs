@@ -1,5 +1,6 @@
 use super::{Hidden, Past, Write, judge, page};
 use crate::proto::undo::{Directory, Outcome, Step, Steps, Version};
+use crate::replica::{MemberInfo, State};
 use crate::store::v3::{self, Changes, KeyRange, Op, Put, Txn};
 use crate::store::{ClusterTime, Command, HistoryLimits, Key, Node, Store};
 use bytes::Bytes;
@@ -180,6 +181,26 @@ fn keys_that_have_ended_come_back_only_on_request() {
         ]
         .map(Some)
     );
+}
+
+#[test]
+fn a_page_says_if_a_checkpoint_has_lost_the_directories() {
+    let mut cluster = Cluster::new();
+    cluster.set("/a/dir/", "", Some(9000));
+    cluster.set("/a/dir/key", "", None);
+    cluster.remove("/a");
+    let limits = cluster.store.history().limits();
+    let state = State {
+        store: cluster.store.clone(),
+        ..State::founding(7, [(1, MemberInfo::default())].into(), limits)
+    };
+    let loaded = State::from_records(&state.into_records().collect::<Vec<_>>(), limits).unwrap().store;
+    let warns = |store| {
+        page(store, cluster.now, (&"/a/".into(), &Bytes::new()), Past::Revision(2), Hidden::Secret)
+            .unwrap()
+            .may_lack_expiries
+    };
+    assert_eq!([&cluster.store, &loaded].map(warns), [false, true]);
 }
 
 #[test]

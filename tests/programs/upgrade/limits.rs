@@ -72,12 +72,12 @@ fn record() {
     wait_until(|| quorate(dir, url, "check archive").is_ok_and(|report| report.contains("(revision 8)")));
     archiver.kill();
     member.process.kill();
-    let file = recorded().join("limits.tar.gz");
+    let file = recorded().join("limits/3.tar.gz");
     tar(&["--create", "--gzip", "--sparse", "--owner=0", "--group=0"], &file, dir.parent().unwrap());
 }
 
 fn extract(dir: &Path) {
-    tar(&["--extract", "--gzip", "--no-same-owner"], &recorded().join("limits.tar.gz"), dir);
+    tar(&["--extract", "--gzip", "--no-same-owner"], &recorded().join("limits/3.tar.gz"), dir);
 }
 
 fn check_limits(member: &Single) {

@@ -184,7 +184,8 @@ async fn not_even_root_sees_a_discovery_token() {
         assert_eq!(watch.next().await["watch_id"], "-1", "progress comes after all events");
         assert!(root.ok("DeleteRange", keys).await["deleted"].is_null());
     }
-    assert_eq!(root.call("Put", json!({"key": b64(&key)})).await["message"], DENIED);
+    // This is another key with the same name.
+    assert!(root.ok("Put", json!({"key": b64(&key), "prev_kv": true})).await["prev_kv"].is_null());
     root.ok("AuthDisable", json!({})).await;
     assert_eq!(member.connect().get(&format!("/{token}/m1")).unwrap().json()["node"]["value"], "v");
 }
