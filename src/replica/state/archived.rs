@@ -19,7 +19,8 @@ pub(crate) fn clocks_of(entry: &Entry) -> (u64, u64) {
     decode(entry).map_or((0, 0), |entry| (entry.wall_ms, entry.time_ms))
 }
 
-/// The data of an entry without the hashes of passwords, and without the password of a migration.
+/// The data of an entry without the hashes of passwords, the password of a migration, and the number
+/// from which a member of the first release derives its key.
 pub(crate) fn without_passwords(entry: &Entry) -> Bytes {
     let Some(mut decoded) = decode(entry) else { return entry.data.clone() };
     let mut has_changed = false;
@@ -29,6 +30,7 @@ pub(crate) fn without_passwords(entry: &Entry) -> Bytes {
             Some(Body::Migration(MigrationStep { step: Some(Step::Begin(source)) })) => {
                 source.authorization.clear();
             }
+            Some(Body::Announce(announce)) if announce.command_version == 0 => announce.incarnation = 0,
             _ => continue,
         }
         has_changed = true;
@@ -94,7 +96,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::command::{Batch, Request, User};
+    use crate::proto::command::{Announce, Batch, Request, User};
     use crate::replica::MemberInfo;
     use crate::replica::state::codec;
     use crate::store::{Command, HistoryLimits, Key};
@@ -133,7 +135,12 @@ mod tests {
     fn only_passwords_are_removed_from_an_entry() {
         let with = |password: &str| {
             let users = vec![User { name: "u".into(), password: password.into(), roles: None }];
-            entry(2, 5, vec![set("/a", None), Body::Auth(Auth { users, ..Auth::default() })])
+            let keyless = Announce { incarnation: password.len() as u64, ..Announce::default() };
+            entry(
+                2,
+                5,
+                vec![set("/a", None), Body::Auth(Auth { users, ..Auth::default() }), Body::Announce(keyless)],
+            )
         };
         assert_eq!(without_passwords(&with("hash")), with("").data);
     }
