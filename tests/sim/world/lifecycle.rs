@@ -5,7 +5,7 @@ use crate::bugs::Bug;
 use crate::member::Member;
 use crate::network::{Packet, Wire};
 use prost::Message as _;
-use quorate::internals::proto::command::{Entry, LimitChange, Quota, limit_change};
+use quorate::internals::proto::command::Entry;
 use quorate::internals::replica::{Input, Participation, Recovered, Replica, ReplicaConfig, Token};
 use raft::eraftpb;
 use rand::{Rng as _, RngExt as _};
@@ -69,8 +69,8 @@ impl World {
         self.flush(at);
     }
 
-    /// The operator upgrades a member, goes back to the older program if it can read the disk,
-    /// finishes the upgrade, or changes a quota.
+    /// The operator upgrades a member, goes back to the older program if it can read the disk, or
+    /// finishes the upgrade.
     fn choose_program(&mut self, at: usize, disk: &Recovered) {
         let needs =
             |entry: &eraftpb::Entry| Entry::decode(entry.data.clone()).map_or(1, |entry| entry.version);
@@ -85,15 +85,6 @@ impl World {
             self.coverage.note("members downgraded");
         } else if member.upgraded && choice == 1 {
             member.backlog.push(Input::FinishUpgrade { token: FINISH_UPGRADE });
-        } else if member.upgraded && choice == 2 {
-            // Refuses the transactions that would create this flat key, or lifts that.
-            let quota = Quota {
-                prefix: "/shared/0/".into(),
-                bytes: u64::from(member.run.is_multiple_of(2)),
-                keys: 0,
-            };
-            let change = LimitChange { limit: Some(limit_change::Limit::Quota(quota)) };
-            member.backlog.push(Input::ChangeLimit { token: FINISH_UPGRADE, change });
         }
     }
 

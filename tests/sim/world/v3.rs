@@ -5,11 +5,18 @@ use crate::bugs::Bug;
 use crate::clients_v3::{ClientV3, Request};
 use crate::invariants::range_watches::RangeWatcher;
 use crate::options::Options;
+use quorate::internals::proto::command::{LimitChange, Quota, limit_change};
 use quorate::internals::replica::{Input, Reply, State, Token};
 use quorate::internals::store::HistoryLimits;
 use quorate::internals::store::v3::{Command, Revision, Txn, Write};
 use rand::RngExt as _;
 use std::sync::Arc;
+
+/// The operator changes a quota after this many requests.
+const QUOTA_INTERVAL: u64 = 16;
+
+/// The token of these changes. Their answers are ignored.
+const CHANGE_QUOTA: Token = Token((1 << 61) + 1);
 
 /// The tokens of v3 clients begin here.
 const FIRST_TOKEN: u64 = 1 << 50;
@@ -73,6 +80,13 @@ impl World {
     fn send_v3_request(&mut self, number: usize, at: usize) {
         let token = Token(self.v3.next_token);
         self.v3.next_token += 1;
+        if token.0.is_multiple_of(QUOTA_INTERVAL) {
+            // Refuses the transactions that would create this flat key, or lifts that.
+            let bytes = u64::from(token.0.is_multiple_of(3 * QUOTA_INTERVAL));
+            let quota = Quota { prefix: "/shared/0/".into(), bytes, keys: 0 };
+            let change = LimitChange { limit: Some(limit_change::Limit::Quota(quota)) };
+            self.members[at].backlog.push(Input::ChangeLimit { token: CHANGE_QUOTA, change });
+        }
         let client = &mut self.v3.clients[number];
         let mut command = client.next_command(token, &mut self.rng, &mut self.invariants);
         let (since, observed) = (self.invariants.ttl.now(), self.invariants.observed_revision);
