@@ -32,15 +32,19 @@ pub(super) fn range_end(prefix: &str) -> Bytes {
 }
 
 /// Writes `count` keys below a prefix.
-pub(super) async fn fill(members: &[Member], prefix: &str, count: usize) -> Result<(), Failure> {
+pub(super) async fn fill(members: &[Member], prefix: &'static str, count: usize) -> Result<(), Failure> {
     const PUTS_PER_TXN: usize = 100;
-    let mut connection = Connection::open(&members[0].client).await?;
-    for first in (0..count).step_by(PUTS_PER_TXN) {
-        let puts = (first..count.min(first + PUTS_PER_TXN)).map(|number| put_op(key(prefix, number), VALUE));
-        let txn = pb::TxnRequest { success: puts.collect(), ..pb::TxnRequest::default() };
-        connection.call::<pb::TxnResponse>(TXN, &txn).await?;
-    }
-    Ok(())
+    const WRITERS: usize = 8;
+    let write = |(writer, mut connection): (usize, Connection)| async move {
+        for first in (0..count).step_by(PUTS_PER_TXN).skip(writer).step_by(WRITERS) {
+            let numbers = first..count.min(first + PUTS_PER_TXN);
+            let success = numbers.map(|number| put_op(key(prefix, number), VALUE)).collect();
+            let txn = pb::TxnRequest { success, ..pb::TxnRequest::default() };
+            connection.call::<pb::TxnResponse>(TXN, &txn).await?;
+        }
+        Ok(())
+    };
+    join(connect(&members[..1], WRITERS).await?.into_iter().enumerate().map(write)).await.map(drop)
 }
 
 /// Opens connections to all members in turn, beginning with the leader.

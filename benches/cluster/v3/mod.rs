@@ -3,6 +3,7 @@
 mod calls;
 mod grpc;
 mod leases;
+mod observer;
 mod pages;
 mod requests;
 mod results;

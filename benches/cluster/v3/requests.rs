@@ -2,8 +2,9 @@
 
 use super::calls::{PUT, RANGE, TXN, VALUE, connect, fill, join, key, put, put_op};
 use super::grpc::Connection;
+use super::observer::Observer;
 use super::results::Results;
-use super::work::{CONNECTIONS_MAX, Kind, Work};
+use super::work::{CONNECTIONS_MAX, Kind, Setting, Work};
 use crate::failure::Failure;
 use crate::figures::Unit;
 use crate::histogram::Histogram;
@@ -14,6 +15,9 @@ use bytes::Bytes;
 use pb::compare::{CompareTarget, TargetUnion};
 use prost::Message as _;
 use quorate::internals::proto::v3::etcdserverpb as pb;
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom as _;
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
@@ -101,28 +105,44 @@ async fn drive(
 }
 
 /// All clients of one kind of work.
-pub(crate) struct Clients(Vec<Shared>);
+pub(crate) struct Clients {
+    connections: Vec<Shared>,
+    observer: Option<Observer>,
+}
 
 impl Clients {
     /// Writes the keys, and connects.
     pub(crate) async fn prepare(members: &[Member], work: Work) -> Result<Self, Failure> {
         let (kind, clients) = work.requests().ok_or("this work has no rate of requests")?;
+        let count = if work.setting() == Setting::Million { 1_000_000 } else { KEYS };
         // The first swap of a key creates it.
-        fill(members, PREFIX, if kind == Kind::Swap { 0 } else { KEYS }).await?;
-        let client = |number| {
-            let keys = (number..KEYS).step_by(clients).map(|at| (key(PREFIX, at), 0)).collect();
+        fill(members, PREFIX, if kind == Kind::Swap { 0 } else { count }).await?;
+        let client = |number: usize| {
+            let mut keys: Vec<_> = (number..count).step_by(clients).map(|at| (key(PREFIX, at), 0)).collect();
+            if work.setting() == Setting::Million {
+                keys.shuffle(&mut SmallRng::seed_from_u64(number as u64));
+            }
             Client { kind, keys, at: 0, stream: 0, sent: Instant::now() }
         };
+        let observer = match work.setting() {
+            Setting::Watched => Some(Observer::start(members, PREFIX).await?),
+            Setting::Plain | Setting::Million => None,
+        };
         let shares = (0..).map(|first| (first..clients).step_by(CONNECTIONS_MAX).map(client).collect());
-        Ok(Self(connect(members, clients.min(CONNECTIONS_MAX)).await?.into_iter().zip(shares).collect()))
+        let connections = connect(members, clients.min(CONNECTIONS_MAX)).await?;
+        Ok(Self { connections: connections.into_iter().zip(shares).collect(), observer })
     }
 
     /// Sends requests until the end of `window`. Returns the latencies of the responses within it.
     pub(crate) async fn run(&mut self, window: Range<Instant>) -> Result<Histogram, Failure> {
         let mut latencies = Histogram::default();
-        for (shared, part) in join(self.0.drain(..).map(|shared| drive(shared, window.clone()))).await? {
-            self.0.push(shared);
+        let running = self.connections.drain(..).map(|shared| drive(shared, window.clone()));
+        for (shared, part) in join(running).await? {
+            self.connections.push(shared);
             latencies.merge(&part);
+        }
+        if let Some(observer) = &mut self.observer {
+            observer.catch_up().await?;
         }
         Ok(latencies)
     }
@@ -150,5 +170,9 @@ pub(super) async fn measure(
     results.add("p99", Unit::Time, latencies.quantile(0.99) as f64);
     results.add("processor time per request", Unit::Time, (after.0 - before.0) * 1e9 / count);
     results.add("generator", Unit::Cores, (after.1 - before.1) / seconds);
+    if work.setting() == Setting::Million {
+        let largest = members.iter().map(|member| machine::memory(member.pid(), "VmRSS")).max();
+        results.add("memory of the largest member", Unit::Bytes, largest.unwrap_or(0) as f64);
+    }
     Ok(())
 }

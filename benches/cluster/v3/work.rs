@@ -14,6 +14,16 @@ pub(super) enum Kind {
     Range,
 }
 
+/// What the cluster has besides the clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Setting {
+    Plain,
+    /// The clients use a million keys, in a random order.
+    Million,
+    /// Another client watches all keys at a follower.
+    Watched,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Work {
     Put1,
@@ -25,6 +35,12 @@ pub(crate) enum Work {
     Swap1000,
     Range1,
     Range64,
+    /// With a million keys
+    Put64Million,
+    Range64Million,
+    /// While a client watches all keys
+    Put1Watched,
+    Put64Watched,
     /// Many keys in pages at one revision, beside writers
     Pages,
     /// Many watchers of one prefix, which share connections
@@ -39,15 +55,23 @@ impl Work {
     /// The kind of requests and the number of clients, if this is a closed loop of requests.
     pub(super) fn requests(self) -> Option<(Kind, usize)> {
         match self {
-            Self::Put1 => Some((Kind::Put, 1)),
-            Self::Put64 => Some((Kind::Put, 64)),
+            Self::Put1 | Self::Put1Watched => Some((Kind::Put, 1)),
+            Self::Put64 | Self::Put64Million | Self::Put64Watched => Some((Kind::Put, 64)),
             Self::Put1000 => Some((Kind::Put, 1_000)),
             Self::Swap1 => Some((Kind::Swap, 1)),
             Self::Swap64 => Some((Kind::Swap, 64)),
             Self::Swap1000 => Some((Kind::Swap, 1_000)),
             Self::Range1 => Some((Kind::Range, 1)),
-            Self::Range64 => Some((Kind::Range, 64)),
+            Self::Range64 | Self::Range64Million => Some((Kind::Range, 64)),
             Self::Pages | Self::Watchers | Self::WatcherConnections | Self::Leases => None,
+        }
+    }
+
+    pub(super) fn setting(self) -> Setting {
+        match self {
+            Self::Put64Million | Self::Range64Million => Setting::Million,
+            Self::Put1Watched | Self::Put64Watched => Setting::Watched,
+            _ => Setting::Plain,
         }
     }
 
@@ -69,6 +93,11 @@ impl Work {
             Kind::Swap => "compare-and-put of 2 KiB",
             Kind::Range => "linearizable Range of one key",
         };
-        Some(format!("{name}, {clients} client{}", if clients == 1 { "" } else { "s" }))
+        let setting = match self.setting() {
+            Setting::Plain => "",
+            Setting::Million => ", a million keys",
+            Setting::Watched => ", with a watch",
+        };
+        Some(format!("{name}, {clients} client{}{setting}", if clients == 1 { "" } else { "s" }))
     }
 }
