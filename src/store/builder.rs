@@ -136,6 +136,11 @@ impl StoreBuilder {
         Ok(())
     }
 
+    /// Makes the next calls of [`Self::add_change`] for these keys faster.
+    pub(crate) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) {
+        self.nodes.prefetch(keys);
+    }
+
     /// Adds the change that precedes those added so far, with its revision and time.
     ///
     /// # Errors

@@ -110,11 +110,23 @@ impl Keyspace {
         (path[..common].iter().rposition(|byte| *byte == b'/').unwrap_or(0), None)
     }
 
+    /// The length of the last directory above `path` that exists. `None` if a node is at `path`, or a
+    /// file is above it.
+    pub(super) fn vacancy(&self, path: &[u8]) -> Option<usize> {
+        let (length, file) = self.get(path).is_none().then(|| self.existing_part(path))?;
+        file.is_none().then_some(length)
+    }
+
     /// Creates the missing directories above a key.
     pub(super) fn create_parents(&mut self, path: &[u8], index: u64, by_v3: bool) {
+        self.create_parents_after(self.existing_part(path).0, path, index, by_v3);
+    }
+
+    /// Like [`Self::create_parents`], with the result of [`Self::vacancy`].
+    pub(super) fn create_parents_after(&mut self, existing: usize, path: &[u8], index: u64, by_v3: bool) {
         /// Inserting a chain of directories takes about as long as inserting this many.
         const SHORT_CHAIN: usize = 3;
-        let mut ends = (self.existing_part(path).0 + 1..path.len()).filter(|end| path[*end] == b'/');
+        let mut ends = (existing + 1..path.len()).filter(|end| path[*end] == b'/');
         let Some(last) = ends.next_back() else { return };
         let parts =
             Parts { v3: Fields { by_v3, ..Fields::default() }, ..Parts::directory(&path[..last], index) };
@@ -306,6 +318,12 @@ impl Keyspace {
     /// The file or flat key that a v3 client finds under this name.
     pub(super) fn pair(&self, key: &[u8]) -> Option<&Node> {
         self.nodes.get(key).filter(|node| node.is_pair()).or_else(|| self.flat.get(key))
+    }
+
+    /// Makes the next reads and writes of these pairs faster.
+    pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k [u8]> + Clone) {
+        self.nodes.prefetch(keys.clone());
+        self.flat.prefetch(keys);
     }
 
     /// The pairs that a range shows, in byte order.

@@ -95,6 +95,7 @@ pub(super) fn add_changes(
     events: &[Arc<Event>],
     store: &mut StoreBuilder,
 ) -> Result<(), String> {
+    store.prefetch(page.changes.iter().filter_map(|change| Some(&change.before.as_ref()?.key[..])));
     for change in &page.changes {
         let incomplete = || format!("revision {} is incomplete", change.revision);
         let record = change.before.as_ref().ok_or_else(incomplete)?;

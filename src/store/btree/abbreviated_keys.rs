@@ -78,6 +78,18 @@ impl AbbreviatedKeys {
         Err(low)
     }
 
+    /// The number of keys up to this one, if the abbreviations suffice to tell. Reads no full key.
+    pub(super) fn guess<O: Order>(&self, key: O::Key<'_>) -> usize {
+        let number = O::abbreviate(key, self.skip);
+        self.numbers.partition_point(|other| *other <= number)
+    }
+
+    /// Loads the abbreviations into the processor's cache.
+    pub(super) fn touch(&self) {
+        let number = |slot: usize| self.numbers.get(slot).copied().unwrap_or(0);
+        std::hint::black_box((self.skip, self.prefix[0], number(0), number(SLOTS / 2 - 1)));
+    }
+
     /// Updates the abbreviations after a key was inserted into `slot` of the page.
     pub(super) fn insert<'k, O: Order>(&mut self, slot: usize, key_at: impl Fn(usize) -> O::Key<'k>) {
         let len = self.numbers.len() + 1;

@@ -28,6 +28,7 @@ mod abbreviated_keys;
 mod iter;
 mod order;
 mod page;
+mod prefetch;
 mod prune;
 mod splice;
 #[cfg(test)]

@@ -27,7 +27,7 @@ pub(super) enum Page<O: Order> {
 #[derive(Clone, Debug)]
 pub(super) struct Leaf<O> {
     /// The abbreviated keys of `nodes`.
-    keys: AbbreviatedKeys,
+    pub(super) keys: AbbreviatedKeys,
     pub(super) nodes: ArrayVec<Node, SLOTS>,
     counted: usize,
     totals: LeafTotals,
@@ -37,7 +37,7 @@ pub(super) struct Leaf<O> {
 #[derive(Clone, Debug)]
 pub(super) struct Branch<O: Order> {
     /// The abbreviated keys of `separators`.
-    keys: AbbreviatedKeys,
+    pub(super) keys: AbbreviatedKeys,
     /// One separator between each pair of neighbouring children.
     pub(super) separators: ArrayVec<O::Separator, SLOTS>,
     pub(super) children: ArrayVec<Page<O>, SLOTS>,

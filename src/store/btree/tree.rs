@@ -37,6 +37,11 @@ impl<O: Order> Tree<O> {
         }
     }
 
+    /// Makes the next searches for these keys faster. It only pays for many keys.
+    pub(in crate::store) fn prefetch<'k>(&self, keys: impl Iterator<Item = O::Key<'k>>) {
+        self.root.prefetch(keys);
+    }
+
     /// The node with the smallest key.
     pub(in crate::store) fn first(&self) -> Option<&Node> {
         let mut page = &self.root;

@@ -8,9 +8,8 @@ use super::result::{Applied, DeferredRange, Deleted, OpResult, RangeResult, TxnR
 use crate::store::btree::Totals;
 use crate::store::digest;
 use crate::store::event::Action;
-use crate::store::key::{Key, common_prefix_len};
+use crate::store::key::common_prefix_len;
 use crate::store::key_range::KeyRange;
-use crate::store::keyspace::Missing;
 use crate::store::leases::Lease;
 use crate::store::node::{Fields, Node, Parts, is_reserved};
 use crate::store::removed::Removed;
@@ -24,6 +23,9 @@ use std::sync::Arc;
 /// longer than an election timeout. Beyond it, the v2 history begins again, as if the events had
 /// overflowed it. All members must use the same value.
 pub(super) const REMOVAL_EVENTS_MAX: usize = 100_000;
+
+/// A shorter transaction has too few cache misses to overlap.
+const PREFETCH_STEPS_MIN: usize = 8;
 
 /// v3 does not start above this index, because revisions could overflow.
 const INDEX_MAX: u64 = 1 << 62;
@@ -193,6 +195,12 @@ impl<'a> Writer<'a> {
     }
 
     fn run(&mut self, plan: &Plan<'_>) -> TxnResult {
+        if plan.steps.len() >= PREFETCH_STEPS_MIN {
+            self.store.nodes.prefetch(plan.steps.iter().filter_map(|step| match step {
+                Step::Put(put) => Some(&put.key[..]),
+                _ => None,
+            }));
+        }
         let results = plan.steps.iter().map(|step| match step {
             Step::Range(range) => OpResult::Range(self.range(range)),
             Step::Put(put) => {
@@ -226,14 +234,14 @@ impl<'a> Writer<'a> {
         let file = before.clone().filter(|node| !node.is_flat());
         let mut node = self.next_version(put, before.as_ref());
         let store = &mut *self.store;
-        let is_free =
-            |key: Key| !is_reserved(key.as_bytes()) && matches!(store.nodes.find(&key), Err(Missing::At(_)));
-        if file.is_some() || tree_key(put.key.clone()).is_some_and(is_free) {
+        let may_become_file = file.is_none() && !is_reserved(&put.key) && tree_key(put.key.clone()).is_some();
+        let vacancy = may_become_file.then(|| store.nodes.vacancy(&put.key)).flatten();
+        if file.is_some() || vacancy.is_some() {
             (node.created, node.modified) = (store.index + 1, store.index + 1);
-            if file.is_none() {
-                store.nodes.remove_flat(&put.key);
-                store.nodes.create_parents(node.key, node.created, true);
-            }
+        }
+        if let Some(existing) = vacancy {
+            store.nodes.remove_flat(&put.key);
+            store.nodes.create_parents_after(existing, node.key, node.created, true);
         }
         let after = before.as_ref().map_or_else(|| Node::new(node), |before| before.derive(node));
         store.nodes.insert(after.clone());
