@@ -107,7 +107,8 @@ impl Log {
         let log = Log { dir: dir.to_path_buf(), engine, health, state };
         // Verifies all entries, before the log is changed.
         log.entries().try_for_each(|entry| entry.map(drop))?;
-        sync_and_evict(dir)?;
+        // The cache now has only what was read from the disk, and the replay reads it again.
+        sync_files(dir, Advice::Normal)?;
         for cut in files_with_suffix(dir, CUT_SUFFIX) {
             files::remove(&cut)?;
         }
@@ -437,10 +438,14 @@ fn on_new_thread<T: Send>(
 /// After a failed fsync, Linux keeps the data in the page cache, but does not write it again: the
 /// next fsync succeeds although the data is not on the disk.
 fn sync_and_evict(dir: &Path) -> Result<(), StorageError> {
+    sync_files(dir, Advice::DontNeed)
+}
+
+fn sync_files(dir: &Path, advice: Advice) -> Result<(), StorageError> {
     for path in log_files(dir) {
         let file = File::open(&path).context("opening", &path)?;
         file.sync_data().context("flushing", &path)?;
-        rustix::fs::fadvise(&file, 0, None, Advice::DontNeed).context("evicting", &path)?;
+        rustix::fs::fadvise(&file, 0, None, advice).context("advising the cache of", &path)?;
     }
     files::sync_dir(dir)
 }
