@@ -3,6 +3,8 @@
 import shutil
 
 from checking import BOTH, check, eventually, expect, expect_equal
+from cluster import ROOT
+from operating import Archiver, Client, endpoints, quorate
 
 
 @check("tls-certificates", targets=BOTH, modes=("tls",))
@@ -90,3 +92,28 @@ def backup(ctx):
     expect('"key":"/k"' in done.stdout, f"the backup contains {done.stdout!r}")
     done = ctx.run(ctx.programs["etcdctl"], "--endpoints", member.url, "backup", "--backup-dir", ctx.dir / "daily")
     expect_equal(done.returncode, 0, f"etcdctl backup: {done.stderr}")
+
+
+@check("tls-operator-commands", modes=("tls",), timeout=180)
+def operator_commands(ctx):
+    """`archive`, `undo` and `limit` work with a certificate and root's password, and not without the password."""
+    members = ctx.static_cluster()
+    client, as_root = Client(members[0]).enable_users(), ("--username", ROOT)
+    certs = ctx.certificates
+    archiver = Archiver(ctx, members, *as_root, "--ca-file", certs.ca, "--cert-file", certs.cert, "--key-file", certs.key).catch_up()
+    revision = client.put("/app/key", "old")
+    archiver.catch_up()
+    for source in ((), ("--from", archiver.dir)):
+        client.delete("/app/")
+        undo = ("undo", "/app/", "--to", revision, "--yes", *source, *endpoints(members))
+        quorate(ctx, *undo, code=1)
+        expect_equal(client.count("/app/"), 0, "keys after an undo without the password")
+        quorate(ctx, *undo, *as_root)
+        expect_equal(client.values("/app/"), {"/app/key": "old"}, "keys after the undo")
+
+    limit = ("limit", "--prefix", "/app/", "--keys", 2, *endpoints(members))
+    quorate(ctx, *limit, code=1)
+    quorate(ctx, *limit, *as_root)
+    client.put("/app/second", "")
+    refused = client.try_v2("PUT", "/app/third", value="")
+    expect("quota of the prefix" in refused.text, f"a write beyond the quota gets {refused.status} {refused.text}")
