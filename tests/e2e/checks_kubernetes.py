@@ -162,13 +162,29 @@ def without_cache(ctx):
 
 def run_storage_test(ctx, name, server):
     """Returns the results of the test and its subtests."""
-    ctx.wait_healthy([server.start()])
-    done = ctx.run(v3_directory() / "kubernetes-storage", "-test.v", f"-test.run=^{name}$", env={"STORE_URL": server.url}, timeout=150)
-    server.kill()
-    shutil.rmtree(server.data)
-    expect(done.returncode == 0 and f"--- PASS: {name} " in done.stdout, f"{server.log.stem}: {done.stdout[-5000:]}{done.stderr[-2000:]}")
+
+    def attempt(number):
+        if number:
+            ctx.note(f"repeated {server.name}, because an event was late")
+        ctx.wait_healthy([server.start()])
+        done = ctx.run(v3_directory() / "kubernetes-storage", "-test.v", f"-test.run=^{name}$", env={"STORE_URL": server.url}, timeout=150)
+        server.kill()
+        shutil.rmtree(server.data)
+        # The server is named last too, because a report may show only the end.
+        failure = f"{server.name}: {done.stdout[-5000:]}{done.stderr[-2000:]}(end of {server.name})"
+        expect_unless_busy(not only_late_events(done.stdout), failure)
+        expect(done.returncode == 0 and f"--- PASS: {name} " in done.stdout, failure)
+        return re.findall(r"--- (\w+): (\S+)", done.stdout)
+
+    results = retry(attempt)
     ctx.members.remove(server)
-    return re.findall(r"--- (\w+): (\S+)", done.stdout)
+    return results
+
+
+def only_late_events(output):
+    """Whether subtests failed, and each of them at Kubernetes' limit of 150 ms for an event."""
+    late = output.count("cannot receive enough events within specific time")
+    return 0 < late == len(re.findall(r"--- FAIL: \S+/", output))
 
 
 @check("kubernetes-storage", timeout=400)
