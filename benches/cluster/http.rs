@@ -75,7 +75,8 @@ impl Connection {
         self.consume_body(|_| {}).await
     }
 
-    async fn consume_body(&mut self, mut on_part: impl FnMut(&[u8])) -> Result<(), Failure> {
+    /// Waits for the rest of the response, and passes each part of its body to `on_part`.
+    pub(crate) async fn consume_body(&mut self, mut on_part: impl FnMut(&[u8])) -> Result<(), Failure> {
         if let Length::Bytes(length) = self.length {
             return self.consume(length, &mut on_part).await;
         }

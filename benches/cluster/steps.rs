@@ -7,7 +7,8 @@ use crate::load::{self, Kind, Row, Shape, Workload};
 use crate::process::{Cluster, Member, Product};
 use crate::{machine, watchers};
 use std::cell::Cell;
-use std::time::Duration;
+use std::pin::pin;
+use std::time::{Duration, Instant};
 
 /// The size of the steps.
 #[derive(Clone, Copy, Debug)]
@@ -19,6 +20,7 @@ pub(crate) struct Scale {
 }
 
 const PUT16: Row = Row { name: "put16", title: "", kind: Kind::Put, connections: 16 };
+const PUT64: Row = Row { name: "put64", title: "", kind: Kind::Put, connections: 64 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Step {
@@ -26,6 +28,8 @@ pub(crate) enum Step {
     Watchers,
     /// Writes while one client lists a large directory in a loop
     Listings,
+    /// Writes while one client watches all keys
+    Watched,
     /// Resident memory of the largest member
     Memory,
 }
@@ -40,6 +44,7 @@ pub(crate) async fn run(
     match step {
         Step::Watchers => watchers::measure(product, cluster.members(), scale.watchers, figures).await,
         Step::Listings => listing(product, cluster.members(), scale, figures).await,
+        Step::Watched => watched(product, cluster.members(), scale, figures).await,
         Step::Memory => {
             memory(product, cluster.members(), figures);
             Ok(())
@@ -87,5 +92,44 @@ async fn listing(
     figures.add(product, format!("{title}: p99"), Unit::Time, outcome.latencies.quantile(0.99) as f64);
     let listings = f64::from(done.get()) / (load::WARM_UP + scale.length).as_secs_f64();
     figures.add(product, "listings per second at the same time", Unit::Ratio, listings);
+    Ok(())
+}
+
+/// The rate of events is a result, because etcd stops sending them to a stream that falls behind.
+async fn watched(
+    product: Product,
+    members: &[Member],
+    scale: Scale,
+    figures: &mut Figures,
+) -> Result<(), Failure> {
+    let work = Workload { keys: scale.listed_keys, value_size: scale.value_size, shape: Shape::Deep };
+    load::fill(product, members, work).await?;
+    let mut connection = Connection::open(&members[members.len() - 1].client).await?;
+    let status = connection.begin(&http::get("/v2/keys/deep?wait=true&recursive=true&stream=true")).await?;
+    if status != 200 {
+        return Err(format!("the watch failed with status {status}").into());
+    }
+    let (from, mut events) = (Instant::now() + load::WARM_UP, 0);
+    let stream = connection.consume_body(|part| {
+        if Instant::now() >= from {
+            events += part.split(|&byte| byte == b'\n').count() - 1;
+        }
+    });
+    let mut writes = pin!(load::run(PUT64, product, members, work, scale.length));
+    let outcome = tokio::select! {
+        outcome = &mut writes => outcome?,
+        ended = stream => {
+            ended?;
+            writes.await?
+        }
+    };
+    if outcome.failed > 0 {
+        return Err(format!("{} writes failed beside a watch", outcome.failed).into());
+    }
+    let title = "PUT at 64 connections while one client watches all keys";
+    figures.add(product, title, Unit::PerSecond, outcome.per_second());
+    figures.add(product, format!("{title}: p99"), Unit::Time, outcome.latencies.quantile(0.99) as f64);
+    let events = events as f64 / scale.length.as_secs_f64();
+    figures.add(product, "events that this client receives", Unit::PerSecond, events);
     Ok(())
 }

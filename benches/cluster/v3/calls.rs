@@ -4,6 +4,8 @@ use super::grpc::Connection;
 use crate::failure::Failure;
 use crate::process::Member;
 use bytes::Bytes;
+use pb::watch_request::RequestUnion;
+use prost::Message as _;
 use quorate::internals::proto::v3::etcdserverpb as pb;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -45,6 +47,19 @@ pub(super) async fn fill(members: &[Member], prefix: &'static str, count: usize)
         Ok(())
     };
     join(connect(&members[..1], WRITERS).await?.into_iter().enumerate().map(write)).await.map(drop)
+}
+
+/// Creates a watch of a prefix. No call may be running on this connection.
+pub(super) async fn watch_prefix(connection: &mut Connection, prefix: &'static str) -> Result<(), Failure> {
+    let create =
+        pb::WatchCreateRequest { key: prefix.into(), range_end: range_end(prefix), ..Default::default() };
+    let stream = connection.begin_stream("/etcdserverpb.Watch/Watch");
+    connection.send(stream, &pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
+    let response = pb::WatchResponse::decode(connection.receive().await?.1)?;
+    if !response.created || response.canceled {
+        return Err(format!("the watch got {response:?}").into());
+    }
+    Ok(())
 }
 
 /// Opens connections to all members in turn, beginning with the leader.

@@ -1,10 +1,9 @@
 //! One client that watches all keys while others write them.
 
-use super::calls::{RANGE, key, range_end};
+use super::calls::{RANGE, key, watch_prefix};
 use super::grpc::Connection;
 use crate::failure::Failure;
 use crate::process::Member;
-use pb::watch_request::RequestUnion;
 use prost::Message as _;
 use quorate::internals::proto::v3::etcdserverpb as pb;
 use std::convert::Infallible;
@@ -29,11 +28,7 @@ impl Observer {
         let mut reader = Connection::open(address).await?;
         let revision = present_revision(&mut reader, prefix).await?;
         let mut watching = Connection::open(address).await?;
-        let create =
-            pb::WatchCreateRequest { key: prefix.into(), range_end: range_end(prefix), ..Default::default() };
-        let stream = watching.begin_stream("/etcdserverpb.Watch/Watch");
-        watching.send(stream, &pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
-        watching.receive().await?;
+        watch_prefix(&mut watching, prefix).await?;
         let (report, seen) = watch::channel(revision);
         let mut task = JoinSet::new();
         task.spawn(receive_all(watching, report));

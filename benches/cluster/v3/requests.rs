@@ -1,6 +1,6 @@
 //! The closed loop: each client sends its next request after the response to the previous one.
 
-use super::calls::{PUT, RANGE, TXN, VALUE, connect, fill, join, key, put, put_op};
+use super::calls::{PUT, RANGE, TXN, VALUE, connect, fill, join, key, put, put_op, watch_prefix};
 use super::grpc::Connection;
 use super::observer::Observer;
 use super::results::Results;
@@ -126,10 +126,15 @@ impl Clients {
         };
         let observer = match work.setting() {
             Setting::Watched => Some(Observer::start(members, PREFIX).await?),
-            Setting::Plain | Setting::Million => None,
+            Setting::Plain | Setting::Million | Setting::Watching => None,
         };
         let shares = (0..).map(|first| (first..clients).step_by(CONNECTIONS_MAX).map(client).collect());
-        let connections = connect(members, clients.min(CONNECTIONS_MAX)).await?;
+        let mut connections = connect(members, clients.min(CONNECTIONS_MAX)).await?;
+        if work.setting() == Setting::Watching {
+            for connection in &mut connections {
+                watch_prefix(connection, "/idle/").await?;
+            }
+        }
         Ok(Self { connections: connections.into_iter().zip(shares).collect(), observer })
     }
 

@@ -22,6 +22,8 @@ pub(super) enum Setting {
     Million,
     /// Another client watches all keys at a follower.
     Watched,
+    /// Each connection of the clients also has a watch, which gets no events.
+    Watching,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -41,6 +43,10 @@ pub(crate) enum Work {
     /// While a client watches all keys
     Put1Watched,
     Put64Watched,
+    /// With an idle watch on the connection of each client
+    Put1Watching,
+    Put64Watching,
+    Range64Watching,
     /// Many keys in pages at one revision, beside writers
     Pages,
     /// Many watchers of one prefix, which share connections
@@ -55,14 +61,16 @@ impl Work {
     /// The kind of requests and the number of clients, if this is a closed loop of requests.
     pub(super) fn requests(self) -> Option<(Kind, usize)> {
         match self {
-            Self::Put1 | Self::Put1Watched => Some((Kind::Put, 1)),
-            Self::Put64 | Self::Put64Million | Self::Put64Watched => Some((Kind::Put, 64)),
+            Self::Put1 | Self::Put1Watched | Self::Put1Watching => Some((Kind::Put, 1)),
+            Self::Put64 | Self::Put64Million | Self::Put64Watched | Self::Put64Watching => {
+                Some((Kind::Put, 64))
+            }
             Self::Put1000 => Some((Kind::Put, 1_000)),
             Self::Swap1 => Some((Kind::Swap, 1)),
             Self::Swap64 => Some((Kind::Swap, 64)),
             Self::Swap1000 => Some((Kind::Swap, 1_000)),
             Self::Range1 => Some((Kind::Range, 1)),
-            Self::Range64 | Self::Range64Million => Some((Kind::Range, 64)),
+            Self::Range64 | Self::Range64Million | Self::Range64Watching => Some((Kind::Range, 64)),
             Self::Pages | Self::Watchers | Self::WatcherConnections | Self::Leases => None,
         }
     }
@@ -71,6 +79,7 @@ impl Work {
         match self {
             Self::Put64Million | Self::Range64Million => Setting::Million,
             Self::Put1Watched | Self::Put64Watched => Setting::Watched,
+            Self::Put1Watching | Self::Put64Watching | Self::Range64Watching => Setting::Watching,
             _ => Setting::Plain,
         }
     }
@@ -97,6 +106,7 @@ impl Work {
             Setting::Plain => "",
             Setting::Million => ", a million keys",
             Setting::Watched => ", with a watch",
+            Setting::Watching => ", a watch on each connection",
         };
         Some(format!("{name}, {clients} client{}{setting}", if clients == 1 { "" } else { "s" }))
     }
