@@ -35,6 +35,8 @@ COMPACTION_ROWS = 5
 # influence the latency.
 LIMITS = {
     "memory": ("MiB", 1.05, 8),
+    # The kernel's peak since the last row. It includes each checkpoint, which a sample meets only by chance.
+    "peak memory": ("MiB", 1.05, 8),
     "files": ("", 1.0, 8),
     "threads": ("", 1.0, 2),
     "keys and history": ("MiB", 1.05, 1),
@@ -67,13 +69,16 @@ def milliseconds(times, share):
 
 def measure(members, clients):
     """Returns the highest values of all members, and the latency since the last call."""
-    row = dict.fromkeys(("memory", "files", "threads", "keys and history", "disk"), 0)
+    row = dict.fromkeys(("memory", "peak memory", "files", "threads", "keys and history", "disk"), 0)
     for member in members:
         if not member.alive:
             sys.exit(f"soak: {member.name} has ended:\n{member.output()[-2000:]}")
         process = pathlib.Path(f"/proc/{member.process.pid}")
         status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
         row["memory"] = max(row["memory"], int(status["VmRSS"].split()[0]) * 1024 / MIB)
+        row["peak memory"] = max(row["peak memory"], int(status["VmHWM"].split()[0]) * 1024 / MIB)
+        # This resets the peak; see proc_pid_clear_refs(5).
+        (process / "clear_refs").write_text("5")
         row["threads"] = max(row["threads"], int(status["Threads"]))
         row["files"] = max(row["files"], len(os.listdir(process / "fd")))
         row["keys and history"] = max(row["keys and history"], state_size(member) / MIB)
@@ -91,8 +96,8 @@ def summarize(rows):
     grown = []
     print("\n| | first third | second | last | allowed |\n| --- | ---: | ---: | ---: | ---: |")
     for name, (unit, factor, increase) in LIMITS.items():
-        # Files and memory: the peak. The latency of a single minute says more about the machine.
-        combine = statistics.median if unit == "ms" else max
+        # The latency of a single minute says more about the machine. The peak of the memory has its own column.
+        combine = statistics.median if unit == "ms" or name == "memory" else max
         values = [combine(row[name] for row in part) for part in thirds]
         limit = values[1] * factor + increase
         label = f"{name}, {unit}" if unit else name

@@ -167,6 +167,8 @@ class V2Watcher(Watcher):
         while not self.stopped.is_set():
             try:
                 answer = request("GET", self.member.key("/services", wait="true", recursive="true", waitIndex=index), timeout=30)
+                if answer.status != 200:
+                    raise ValueError(f"status {answer.status}: {answer.text.strip()}")
                 index = json.loads(answer.text)["node"]["modifiedIndex"] + 1
                 self.events += 1
             except (OSError, ValueError, KeyError) as error:
