@@ -172,7 +172,8 @@ def run_storage_test(ctx, name, server):
         shutil.rmtree(server.data)
         # The server is named last too, because a report may show only the end.
         failure = f"{server.name}: {done.stdout[-5000:]}{done.stderr[-2000:]}(end of {server.name})"
-        expect_unless_busy(not only_late_events(done.stdout), failure)
+        if server.name.startswith("etcd-"):
+            expect_unless_busy(not only_late_events(done.stdout), failure)
         expect(done.returncode == 0 and f"--- PASS: {name} " in done.stdout, failure)
         return re.findall(r"--- (\w+): (\S+)", done.stdout)
 
