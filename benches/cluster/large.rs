@@ -3,13 +3,12 @@
 use crate::failure::Failure;
 use crate::figures::{Figures, Unit};
 use crate::http::{self, Connection};
-use crate::load::{self, Kind, Row, Shape, Workload};
+use crate::load::{self, Kind, PUT64, Row, Shape, Workload};
 use crate::machine;
 use crate::open_loop::{self, Load};
 use crate::process::{Cluster, Member, Product};
 use crate::sizes::Sizes;
 
-const PUT64: Row = Row { name: "put64", title: "", kind: Kind::Put, connections: 64 };
 const GET64: Row = Row { name: "get64", title: "", kind: Kind::Get, connections: 64 };
 
 /// Throughput with an increasing number of keys, in one directory and in a deep tree.

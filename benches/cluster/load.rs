@@ -36,11 +36,14 @@ pub(crate) struct Row {
     pub(crate) connections: usize,
 }
 
+pub(crate) const PUT64: Row =
+    Row { name: "put64", title: "PUT, 64 connections", kind: Kind::Put, connections: 64 };
+
 /// All rows. A single connection uses the leader; several connections are distributed over the
 /// members.
 pub(crate) const ROWS: &[Row] = &[
     Row { name: "put1", title: "PUT, 1 connection", kind: Kind::Put, connections: 1 },
-    Row { name: "put64", title: "PUT, 64 connections", kind: Kind::Put, connections: 64 },
+    PUT64,
     Row { name: "put256", title: "PUT, 256 connections", kind: Kind::Put, connections: 256 },
     Row { name: "get64", title: "GET linearizable, 64 connections", kind: Kind::Get, connections: 64 },
     Row { name: "get256", title: "GET linearizable, 256 connections", kind: Kind::Get, connections: 256 },

@@ -3,7 +3,7 @@
 use crate::failure::Failure;
 use crate::figures::{Figures, Unit};
 use crate::http::{self, Connection};
-use crate::load::{self, Kind, Row, Shape, Workload};
+use crate::load::{self, Kind, PUT64, Row, Shape, Workload};
 use crate::process::{Cluster, Member, Product};
 use crate::{machine, watchers};
 use std::cell::Cell;
@@ -20,7 +20,6 @@ pub(crate) struct Scale {
 }
 
 const PUT16: Row = Row { name: "put16", title: "", kind: Kind::Put, connections: 16 };
-const PUT64: Row = Row { name: "put64", title: "", kind: Kind::Put, connections: 64 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Step {
@@ -62,14 +61,19 @@ fn memory(product: Product, members: &[Member], figures: &mut Figures) {
     );
 }
 
+async fn fill_tree(product: Product, members: &[Member], scale: Scale) -> Result<Workload, Failure> {
+    let work = Workload { keys: scale.listed_keys, value_size: scale.value_size, shape: Shape::Deep };
+    load::fill(product, members, work).await?;
+    Ok(work)
+}
+
 async fn listing(
     product: Product,
     members: &[Member],
     scale: Scale,
     figures: &mut Figures,
 ) -> Result<(), Failure> {
-    let work = Workload { keys: scale.listed_keys, value_size: scale.value_size, shape: Shape::Deep };
-    load::fill(product, members, work).await?;
+    let work = fill_tree(product, members, scale).await?;
     let address = members[0].client.clone();
     let done = Cell::new(0u32);
     let listings = async {
@@ -102,8 +106,7 @@ async fn watched(
     scale: Scale,
     figures: &mut Figures,
 ) -> Result<(), Failure> {
-    let work = Workload { keys: scale.listed_keys, value_size: scale.value_size, shape: Shape::Deep };
-    load::fill(product, members, work).await?;
+    let work = fill_tree(product, members, scale).await?;
     let mut connection = Connection::open(&members[members.len() - 1].client).await?;
     let status = connection.begin(&http::get("/v2/keys/deep?wait=true&recursive=true&stream=true")).await?;
     if status != 200 {
@@ -120,9 +123,15 @@ async fn watched(
         outcome = &mut writes => outcome?,
         ended = stream => {
             ended?;
+            if product == Product::Quorate {
+                return Err("the watch has ended".into());
+            }
             writes.await?
         }
     };
+    if product == Product::Quorate && events == 0 {
+        return Err("the watch got no event".into());
+    }
     if outcome.failed > 0 {
         return Err(format!("{} writes failed beside a watch", outcome.failed).into());
     }
