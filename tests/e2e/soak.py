@@ -22,7 +22,7 @@ import threading
 import time
 
 from cluster import Context, request, use_ports
-from soak_load import LeaseHolder, V2Client, V2Watcher, V3Client, V3Watcher, compact
+from soak_load import ImpatientWatcher, LeaseHolder, V2Client, V2Watcher, V3Client, V3Watcher, compact
 
 MIB = 1 << 20
 # For each API.
@@ -30,6 +30,8 @@ CLIENTS = 2
 KINDS = ("v2 write", "v2 read", "v3 write", "v3 read")
 # Rows between two compactions. With the default interval, this is the rhythm of Kubernetes.
 COMPACTION_ROWS = 5
+# Seconds between two counts of files and threads. A checkpoint needs more of both, and one count per row would often miss it.
+COUNT_INTERVAL = 0.2
 
 # Column: (unit, allowed factor, allowed increase). A value may exceed the earlier one by both. Other programs on the machine
 # influence the latency.
@@ -67,20 +69,28 @@ def milliseconds(times, share):
     return 1000 * sorted(times)[int(share * (len(times) - 1))] if times else 0.0
 
 
-def measure(members, clients):
-    """Returns the highest values of all members, and the latency since the last call."""
+def proc_directory(member):
+    if not member.alive:
+        sys.exit(f"soak: {member.name} has ended:\n{member.output()[-2000:]}")
+    return pathlib.Path(f"/proc/{member.process.pid}")
+
+
+def measure(members, clients, seconds):
+    """Observes the members for some seconds. Returns their highest values, and the latency since the last call."""
     row = dict.fromkeys(("memory", "peak memory", "files", "threads", "keys and history", "disk"), 0)
+    end = time.monotonic() + seconds
+    while time.monotonic() < end:
+        time.sleep(COUNT_INTERVAL)
+        for process in map(proc_directory, members):
+            row["threads"] = max(row["threads"], len(os.listdir(process / "task")))
+            row["files"] = max(row["files"], len(os.listdir(process / "fd")))
     for member in members:
-        if not member.alive:
-            sys.exit(f"soak: {member.name} has ended:\n{member.output()[-2000:]}")
-        process = pathlib.Path(f"/proc/{member.process.pid}")
+        process = proc_directory(member)
         status = dict(line.split(":", 1) for line in (process / "status").read_text().splitlines())
         row["memory"] = max(row["memory"], int(status["VmRSS"].split()[0]) * 1024 / MIB)
         row["peak memory"] = max(row["peak memory"], int(status["VmHWM"].split()[0]) * 1024 / MIB)
         # This resets the peak; see proc_pid_clear_refs(5).
         (process / "clear_refs").write_text("5")
-        row["threads"] = max(row["threads"], int(status["Threads"]))
-        row["files"] = max(row["files"], len(os.listdir(process / "fd")))
         row["keys and history"] = max(row["keys and history"], state_size(member) / MIB)
         row["disk"] = max(row["disk"], disk_use(member.data) / MIB)
     for kind in KINDS:
@@ -129,14 +139,14 @@ def main():
         members = ctx.static_cluster()
         kinds = [V2Client, V3Client] * CLIENTS
         clients = [kind(number, members, arguments.rate / len(kinds), stopped) for number, kind in enumerate(kinds)]
-        watchers = [kind(member, stopped) for kind in (V2Watcher, V3Watcher) for member in members]
+        watchers = [kind(member, stopped) for kind in (V2Watcher, V3Watcher, ImpatientWatcher) for member in members]
         holders = [LeaseHolder(member, stopped) for member in members]
         threads, started, revision = clients + watchers + holders, time.monotonic(), 0
         for thread in threads:
             thread.start()
         while time.monotonic() - started < arguments.hours * 3600:
-            time.sleep(arguments.interval)
-            row = {"minutes": (time.monotonic() - started) / 60} | measure(members, clients)
+            values = measure(members, clients, arguments.interval)
+            row = {"minutes": (time.monotonic() - started) / 60} | values
             rows.append(row)
             if not all(thread.is_alive() for thread in threads):
                 sys.exit("soak: failed: a client has ended")

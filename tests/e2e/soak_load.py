@@ -160,7 +160,7 @@ class Watcher(Load):
 
 
 class V2Watcher(Watcher):
-    """Waits for events, one request for each. After every ten, it abandons a watch of a key that does not change."""
+    """Waits for events, one request for each."""
 
     def run(self):
         index = 0
@@ -175,9 +175,21 @@ class V2Watcher(Watcher):
                 self.fail(repr(error))
                 index = 0
                 self.stopped.wait(1)
-            if self.events % 10 == 0:
-                with contextlib.suppress(OSError):
-                    request("GET", self.member.key("/never", wait="true"), timeout=0.2)
+
+
+class ImpatientWatcher(Watcher):
+    """Abandons five v2 watches per second. Their key does not change, so each must still be waiting."""
+
+    def run(self):
+        while not self.stopped.is_set():
+            try:
+                answer = request("GET", self.member.key("/never", wait="true"), timeout=0.2)
+                self.fail(f"status {answer.status}: {answer.text.strip()}")
+            except OSError as error:
+                if isinstance(getattr(error, "reason", error), TimeoutError):
+                    continue
+                self.fail(repr(error))
+            self.stopped.wait(1)
 
 
 class V3Watcher(Watcher):
