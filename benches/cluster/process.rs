@@ -78,6 +78,23 @@ pub(crate) fn cpu_time(members: &[Member]) -> f64 {
     members.iter().map(|member| machine::cpu_time_of(member.pid())).sum()
 }
 
+/// Waits until the members have finished their background work, such as the checkpoints after a fill.
+pub(crate) async fn wait_until_idle(members: &[Member]) -> Result<(), Failure> {
+    const INTERVAL: Duration = Duration::from_secs(1);
+    const TIMEOUT: Duration = Duration::from_secs(120);
+    /// Heartbeats need less than this part of a core, and a checkpoint with its pauses needs more.
+    const IDLE_CORES: f64 = 0.1;
+    let started = Instant::now();
+    while started.elapsed() < TIMEOUT {
+        let before = cpu_time(members);
+        tokio::time::sleep(INTERVAL).await;
+        if cpu_time(members) - before < IDLE_CORES * INTERVAL.as_secs_f64() {
+            return Ok(());
+        }
+    }
+    Err(format!("the members are still busy after {TIMEOUT:?} without a request").into())
+}
+
 /// Members on this machine, each with its own data directory.
 ///
 /// Dropping it, for example after Ctrl-C or a panic, stops the members and deletes their data.

@@ -13,7 +13,7 @@ use crate::figures::median;
 use crate::histogram::Histogram;
 use crate::load::{self, Row, Workload};
 use crate::options::Options;
-use crate::process::{Cluster, Product, cpu_time};
+use crate::process::{Cluster, Product, cpu_time, wait_until_idle};
 use crate::v3::watchers::{self, Watchers};
 use crate::{machine, v3};
 use clap::ValueEnum as _;
@@ -188,6 +188,10 @@ async fn measure_round(
             totals.memory.push(watchers.memory as f64 / count as f64);
         }
         running.push((cluster, load, totals));
+    }
+    // Otherwise, only the last build would be charged for the checkpoints of its fill.
+    for (cluster, ..) in &running {
+        wait_until_idle(cluster.members()).await?;
     }
     for (cluster, _, totals) in &mut running {
         totals.cpu_seconds -= cpu_time(cluster.members());
