@@ -6,7 +6,7 @@ use crate::http::{self, Connection};
 use crate::load::{self, Kind, PUT64, Row, Shape, Workload};
 use crate::machine;
 use crate::open_loop::{self, Load};
-use crate::process::{Cluster, Member, Product};
+use crate::process::{Cluster, Member, Product, wait_until_idle};
 use crate::sizes::Sizes;
 
 const GET64: Row = Row { name: "get64", title: "", kind: Kind::Get, connections: 64 };
@@ -48,6 +48,7 @@ pub(crate) async fn million(
     let keys = sizes.many_keys;
     let work = Workload { keys, value_size: sizes.value_size, shape: Shape::Deep };
     load::fill(product, cluster.members(), work).await?;
+    wait_until_idle(cluster.members()).await?;
     let bytes = f64::from(keys)
         * (load::path(product, Kind::Put, work.shape, 0).len() - "/v2/keys".len() + work.value_size) as f64;
     let resident = cluster.members().iter().map(|member| machine::memory(member.pid(), "VmRSS")).max();
@@ -94,10 +95,12 @@ async fn checkpoints(
         let side = if with(&turns, at) { &mut busy } else { &mut quiet };
         side.merge(&turns[at].0);
     }
-    for (outcome, when) in [(quiet, "without a checkpoint"), (busy, "with one")] {
+    for (outcome, when) in [(quiet, "without a checkpoint"), (busy, "with a checkpoint")] {
         if outcome.latencies.total() > 0 {
             let title = format!("{} keys, 1000 PUT/s {when}: p99.9", work.keys);
             figures.add(product, title, Unit::Time, outcome.latencies.quantile(0.999) as f64);
+        } else if most > 1 {
+            return Err(format!("none of {most} turns ran {when}").into());
         }
     }
     Ok(())

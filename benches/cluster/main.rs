@@ -212,8 +212,9 @@ async fn measure_scenarios(
     // Each scenario needs a new cluster, except if the results do not matter.
     let together = if options.quick { options.scenarios.len().max(1) } else { 1 };
     for scenarios in options.scenarios.chunks(together) {
-        let flags: Vec<&str> = scenarios.iter().flat_map(|scenario| scenario.flags()).copied().collect();
         for &product in products {
+            let flags: Vec<&str> =
+                scenarios.iter().flat_map(|scenario| scenario.flags(product)).copied().collect();
             let mut cluster = options.start(product, &flags, data_root).await?;
             for &scenario in scenarios {
                 eprintln!("{scenario:?}, {}", product.name());

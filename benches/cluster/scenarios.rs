@@ -45,10 +45,11 @@ impl Scenario {
     }
 
     /// Additional flags of the members.
-    pub(crate) fn flags(self) -> &'static [&'static str] {
-        match self {
-            // Small enough for checkpoints during the measurement.
-            Scenario::Million => &["--snapshot-count", "90000"],
+    pub(crate) fn flags(self, product: Product) -> &'static [&'static str] {
+        match (self, product) {
+            // Both limits are about 90,000 writes, so that checkpoints occur during the measurement.
+            (Scenario::Million, Product::Etcd) => &["--snapshot-count", "90000"],
+            (Scenario::Million, Product::Quorate) => &["-log-bytes-min=30000000", "-log-bytes-max=30000000"],
             _ => &[],
         }
     }

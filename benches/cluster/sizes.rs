@@ -28,7 +28,7 @@ pub(crate) const FULL: Sizes = Sizes {
     rates: &[500.0, 1_000.0, 2_000.0, 4_000.0, 8_000.0, 12_000.0, 16_000.0],
     backup_rate: 5_000.0,
     value_size: 256,
-    turns: 12,
+    turns: 16,
     length: Duration::from_secs(8),
 };
 
