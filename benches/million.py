@@ -5,6 +5,7 @@ Each removal runs on three new members, while one client writes other keys. It f
 `memory` writes the keys to one member with v2, so it also works with a release without v3.
 `small` writes scattered keys of 40 bytes with values of 100 to one member with v3, and restarts it.
 `large` does the same with a fifth of the keys and values of 4 KiB.
+`renewals` only renews a lease beside the keys of `large`. It fails if the member writes them again.
 
     cargo build --release
     python3 benches/million.py --quorate target/release/quorate
@@ -27,6 +28,7 @@ from members import FORM, cluster, send
 VALUE = "v" * 256
 LEASE = 7
 PUTS_PER_TXN = 128
+RENEWALS = 3000
 
 
 def encoded(text: str) -> str:
@@ -120,18 +122,37 @@ def measure_memory(program: str, port: int, keys: int) -> None:
         print(f"memory: {int(status.split('RssAnon:')[1].split()[0]) / 1024:.0f} MiB", flush=True)
 
 
-def measure_restart(program: str, port: int, name: str, keys: int, value_bytes: int) -> None:
+def fill_scattered(port: int, keys: int, value_bytes: int) -> None:
     value = encoded("v" * value_bytes)
-
-    def put(first: int) -> None:
+    for first in range(0, keys, PUTS_PER_TXN):
         paths = (f"/small/{hashlib.sha1(str(at).encode()).hexdigest()[:33]}" for at in range(first, min(first + PUTS_PER_TXN, keys)))
         puts = [{"request_put": {"key": encoded(path), "value": value}} for path in paths]
         send(port, "POST", "/v3/kv/txn", json.dumps({"success": puts}))
+    time.sleep(20)  # for the last checkpoint
 
+
+def measure_renewals(program: str, port: int, keys: int) -> None:
+    """A hundredth of the default `-snapshot-count` shortens the run. A small state would get three checkpoints."""
+    with cluster(program, 1, port, flags=["-snapshot-count=1000"]) as (member,):
+
+        def counters() -> tuple[int, int, int]:
+            index = send(port, "POST", "/v3/maintenance/status", "{}")["raftIndex"]
+            return int(index), int(member.metric("quorate_checkpoint_duration_seconds_count")), member.written_bytes()
+
+        fill_scattered(port, keys, 4096)
+        send(port, "POST", "/v3/lease/grant", json.dumps({"ID": LEASE, "TTL": 60}))
+        before = counters()
+        for _ in range(RENEWALS):
+            send(port, "POST", "/v3/lease/keepalive", json.dumps({"ID": LEASE}))
+        entries, checkpoints, written = (new - old for old, new in zip(before, counters(), strict=True))
+        print(f"renewals: {entries} log entries, {checkpoints} checkpoints, {written >> 20} MiB written", flush=True)
+        if entries < RENEWALS or checkpoints or written > member.metric("quorate_store_bytes") / 2:
+            sys.exit("million: the member wrote its keys again, or the renewals did not reach the log")
+
+
+def measure_restart(program: str, port: int, name: str, keys: int, value_bytes: int) -> None:
     with cluster(program, 1, port) as (member,):
-        for first in range(0, keys, PUTS_PER_TXN):
-            put(first)
-        time.sleep(20)  # for the last checkpoint
+        fill_scattered(port, keys, value_bytes)
         loaded = member.memory()
         member.kill()
         started = time.monotonic()
@@ -143,7 +164,7 @@ def measure_restart(program: str, port: int, name: str, keys: int, value_bytes: 
 
 
 def main() -> None:
-    names = [*REMOVALS, "memory", "small", "large"]
+    names = [*REMOVALS, "memory", "small", "large", "renewals"]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", required=True, metavar="PATH")
     parser.add_argument("--keys", type=int, default=1_000_000)
@@ -157,6 +178,8 @@ def main() -> None:
             measure_restart(arguments.quorate, arguments.port, name, arguments.keys, 100)
         elif name == "large":
             measure_restart(arguments.quorate, arguments.port, name, arguments.keys // 5, 4096)
+        elif name == "renewals":
+            measure_renewals(arguments.quorate, arguments.port, arguments.keys // 5)
         else:
             measure_removal(arguments.quorate, arguments.port, arguments.keys, name)
 
