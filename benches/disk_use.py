@@ -18,7 +18,7 @@ import sys
 import threading
 import time
 
-from members import cluster, send
+from members import cluster, optimized, send
 
 MIB = 1 << 20
 FACTOR, CONSTANT = 4, 256 * MIB
@@ -182,7 +182,7 @@ def report(options, rows, members, loads, seconds):
 
 def parse():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quorate", default="target/release/quorate")
+    parser.add_argument("--quorate", type=optimized, default="target/release/quorate")
     parser.add_argument("--minutes", type=float, default=60)
     parser.add_argument("--rate", type=int, default=400, help="writes per second")
     parser.add_argument("--keys", type=int, default=2000)

@@ -21,6 +21,8 @@ import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
+from members import optimized
+
 MIB = 1 << 20
 # Ignores a proxy in the environment.
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
@@ -103,7 +105,7 @@ def measure(args: argparse.Namespace, data: Path) -> dict[str, float]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quorate", required=True)
+    parser.add_argument("--quorate", type=optimized, required=True)
     parser.add_argument("--snapshot", required=True, type=Path)
     parser.add_argument("--etcd", default="etcd")
     parser.add_argument("--etcdctl", default="etcdctl")

@@ -24,7 +24,7 @@ from typing import Any
 import grpc  # type: ignore
 from etcd3 import etcdrpc as pb  # type: ignore
 from greedy_clients import CLIENTS, connect, running, watch_request
-from members import cluster, send
+from members import cluster, optimized, send
 
 INTERVAL = 0.01
 # A request without a response in this time is an error, in seconds.
@@ -126,7 +126,7 @@ def measure(program: str, port: int, name: str, seconds: float) -> Result:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quorate", required=True, metavar="PATH")
+    parser.add_argument("--quorate", type=optimized, required=True, metavar="PATH")
     parser.add_argument("--etcd", required=True, metavar="PATH", help="etcd 3.7")
     parser.add_argument("--seconds", type=float, default=4, help="for each greedy client and product")
     parser.add_argument("--port", type=int, default=23900, help="the first of six ports")

@@ -23,7 +23,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from large_keys import Keys
-from members import Member, memory_limit, request, send
+from members import Member, memory_limit, optimized, request, send
 
 MIB, GIB = 1 << 20, 1 << 30
 WRITES_PER_SECOND = 10
@@ -237,7 +237,7 @@ def compare(tenth: dict[str, Cost], whole: dict[str, Cost]) -> list[str]:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quorate", required=True)
+    parser.add_argument("--quorate", type=optimized, required=True)
     parser.add_argument("--scenario", action="append", choices=SCENARIOS, help="default: all")
     parser.add_argument("--scale", type=float, default=1, help="a factor for all sizes")
     parser.add_argument("--memory-max-gib", type=float, default=18, help="upper bound of a member's limit")

@@ -1,5 +1,6 @@
 """Starts members on this machine, for the benchmarks in Python."""
 
+import argparse
 import contextlib
 import http.client
 import json
@@ -15,6 +16,17 @@ from typing import Any
 
 FORM = "application/x-www-form-urlencoded"
 WAIT_SECONDS_MAX = 300
+
+
+def optimized(program: str) -> str:
+    """The type of the argument `--quorate`: a program whose speed is worth measuring."""
+    try:
+        version = subprocess.run([program, "--version"], check=True, capture_output=True, text=True).stdout
+    except (OSError, subprocess.CalledProcessError) as error:
+        raise argparse.ArgumentTypeError(str(error)) from error
+    if "unoptimized build" in version:
+        raise argparse.ArgumentTypeError(f"{program} is an unoptimized build: run cargo build --release")
+    return program
 
 
 def request(port: int, method: str, path: str, body: str = "", content_type: str = FORM) -> tuple[int, str]:

@@ -20,7 +20,7 @@ import tempfile
 from collections.abc import Iterable
 from pathlib import Path
 
-from members import Member, request, send
+from members import Member, optimized, request, send
 
 MIB = 1 << 20
 # The buffers that read a checkpoint, and the log in memory, which a lone member does not keep.
@@ -120,7 +120,7 @@ def measure(members: list[Member], directory: Path, args: argparse.Namespace) ->
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quorate", required=True)
+    parser.add_argument("--quorate", type=optimized, required=True)
     parser.add_argument("--limit-mib", type=int, default=512)
     parser.add_argument("--value-bytes", type=int, default=4096)
     parser.add_argument("--port", type=int, default=12100, help="the first of six ports")

@@ -23,7 +23,7 @@ import sys
 import threading
 import time
 
-from members import FORM, cluster, send
+from members import FORM, cluster, optimized, send
 
 VALUE = "v" * 256
 LEASE = 7
@@ -166,7 +166,7 @@ def measure_restart(program: str, port: int, name: str, keys: int, value_bytes: 
 def main() -> None:
     names = [*REMOVALS, "memory", "small", "large", "renewals"]
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quorate", required=True, metavar="PATH")
+    parser.add_argument("--quorate", type=optimized, required=True, metavar="PATH")
     parser.add_argument("--keys", type=int, default=1_000_000)
     parser.add_argument("--port", type=int, default=23900, help="the first of six ports")
     parser.add_argument("--only", choices=names, action="append")

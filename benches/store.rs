@@ -1,6 +1,8 @@
 //! Benchmarks of the state machine, without Raft, disk and network.
 
 use bytes::Bytes;
+mod support;
+
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use quorate::internals::store::{ClusterTime, Command, HistoryLimits, Key, Store};
 use rand::{RngExt, SeedableRng};
@@ -93,4 +95,4 @@ fn expire(c: &mut Criterion) {
 }
 
 criterion_group!(benches, apply, get, expire);
-criterion_main!(benches);
+criterion_main!(support::refuse_unoptimized_build, benches);

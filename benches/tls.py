@@ -20,7 +20,7 @@ import sys
 import tempfile
 import time
 
-from members import Member, send
+from members import Member, optimized, send
 
 # The member and the load generator have a processor core each. Otherwise, the cost of TLS for the load generator would count
 # as well.
@@ -108,7 +108,7 @@ def watchers(member, scheme, count):
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("--quorate", required=True)
+    parser.add_argument("--quorate", type=optimized, required=True)
     parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--seconds", type=int, default=2)
     parser.add_argument("--connections", type=int, default=64)

@@ -16,7 +16,7 @@ import subprocess
 import sys
 import tempfile
 
-from members import FORM, Member, cluster, send
+from members import FORM, Member, cluster, optimized, send
 
 MEMBERS = 3
 CONNECTIONS = 21
@@ -77,7 +77,7 @@ def spread(ratios: list[float]) -> str:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quorate", required=True)
+    parser.add_argument("--quorate", type=optimized, required=True)
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--milliseconds", type=int, default=2000, help="of each turn (default: %(default)s)")
     parser.add_argument("--port", type=int, default=23100, help="the first of twelve ports (default: %(default)s)")

@@ -15,7 +15,7 @@ import statistics
 import tempfile
 import urllib.request
 
-from members import cluster
+from members import cluster, optimized
 from tls import load
 
 ROOT, USER = "root:correct_horse", "ann:battery_staple"
@@ -42,7 +42,7 @@ def create_users(member):
 
 def main():
     parser = argparse.ArgumentParser()
-    parser.add_argument("--quorate", required=True)
+    parser.add_argument("--quorate", type=optimized, required=True)
     parser.add_argument("--rounds", type=int, default=15)
     parser.add_argument("--seconds", type=int, default=2)
     parser.add_argument("--connections", type=int, default=64)

@@ -26,6 +26,12 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 host=$(rustc -vV | sed -n 's/^host: //p')
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
+if [ -e .git ]; then
+    QUORATE_EXACT_COMMIT=$(git rev-parse --short=12 HEAD)
+    if [ -n "$(git status --porcelain --untracked-files=no)" ]; then QUORATE_EXACT_COMMIT+=+; fi
+    export QUORATE_EXACT_COMMIT
+fi
+
 # build_packages TRIPLE
 build_packages() {
     local triple=$1 profile=${PROFILE:-release} programs arch

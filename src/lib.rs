@@ -45,7 +45,7 @@
 //! The default features are for the programs `quorate` and `etcdctl`. Other programs compile faster without them:
 //!
 //! ```toml
-//! quorate = { version = "0.2", default-features = false }
+//! quorate = { version = "0.3", default-features = false }
 //! ```
 //!
 //! - `server` contains the command line, the log and other parts that only the two programs need.
@@ -133,6 +133,9 @@ pub mod error {
 pub mod internals {
     /// The commit of the source.
     pub const COMMIT: &str = crate::COMMIT;
+
+    /// Whether the library was compiled with full optimization.
+    pub const IS_OPTIMIZED: bool = option_env!("QUORATE_UNOPTIMIZED").is_none();
 
     pub mod member {
         pub use crate::member::*;

@@ -81,6 +81,9 @@ async fn compare(options: &Options) -> Result<(), Failure> {
     let data_root = options.data_root()?;
     machine::require_real_disk(&data_root)?;
     if !options.builds.is_empty() {
+        for build in options.builds.iter().chain([&options.quorate]) {
+            process::version(Product::Quorate, Path::new(build))?;
+        }
         return turns::compare(options, &data_root).await;
     }
     let mut products = options.products();

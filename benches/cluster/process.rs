@@ -109,7 +109,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// A member that has not stopped after this time is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The first line that the program prints for `--version`.
+/// The first line that the program prints for `--version`. Fails for an unoptimized build.
 pub(crate) fn version(product: Product, program: &Path) -> Result<String, Failure> {
     let output = Command::new(program).arg("--version").stdin(Stdio::null()).output().map_err(|error| {
         let hint = match product {
@@ -121,6 +121,11 @@ pub(crate) fn version(product: Product, program: &Path) -> Result<String, Failur
         format!("cannot run {}: {error}; {hint}", program.display())
     })?;
     let text = String::from_utf8_lossy(&output.stdout);
+    if text.contains("unoptimized build") {
+        return Err(
+            format!("{} is an unoptimized build: run cargo build --release", program.display()).into()
+        );
+    }
     Ok(text.lines().next().unwrap_or_default().trim().to_owned())
 }
 

@@ -1,6 +1,8 @@
 //! Benchmarks of single steps of a request: parsing, rendering, watch matching, consensus without
 //! network and disk, and the log with its fsync. See `benches/store.rs` for the store.
 
+#[path = "../support/mod.rs"]
+mod support;
 mod work;
 
 use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
@@ -62,4 +64,4 @@ fn append(c: &mut Criterion) {
 }
 
 criterion_group!(benches, http, watches, commit, append);
-criterion_main!(benches);
+criterion_main!(support::refuse_unoptimized_build, benches);

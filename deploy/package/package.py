@@ -43,6 +43,8 @@ def parse_arguments():
     parser.add_argument("--fast", action="store_true", help="compress less, for tests")
     arguments = parser.parse_args()
     arguments.run = (arguments.run or arguments.programs).resolve()
+    if b"unoptimized build" in output(arguments.run / "quorate", "version"):
+        parser.error(f"{arguments.run / 'quorate'} is an unoptimized build: run deploy/build.sh")
     return arguments
 
 

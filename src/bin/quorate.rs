@@ -54,7 +54,9 @@ fn main() -> ExitCode {
             } else {
                 String::new()
             };
-            print(&format!("{etcd}quorate {version}\ncommit {commit}\netcd v2 API\n{v3}"))
+            // Benchmarks and packages refuse a program that prints this line.
+            let build = if quorate::internals::IS_OPTIMIZED { "" } else { "unoptimized build\n" };
+            print(&format!("{etcd}quorate {version}\ncommit {commit}\netcd v2 API\n{v3}{build}"))
         }
         Ok(Invocation::Serve(config, warnings)) => quorate::internals::server::serve(*config, warnings),
         Ok(Invocation::Launchers(dir)) => {

@@ -43,7 +43,7 @@ use world::World;
 const RUN_MS: u64 = 30_000;
 
 /// Default number of seeds. A debug build is 20 times as slow.
-const SEEDS: u64 = if cfg!(debug_assertions) { 60 } else { 1_000 };
+const SEEDS: u64 = if quorate::internals::IS_OPTIMIZED { 1_000 } else { 60 };
 
 /// Default number of seeds with short memory.
 const MEMORY_SEEDS: u64 = SEEDS / 10;

@@ -20,7 +20,7 @@ async fn best_latency(server: &Server) -> Duration {
 }
 
 async fn assert_low_latency(server: &Server, after: &str) {
-    let limit = Duration::from_millis(if cfg!(debug_assertions) { 10 } else { 1 });
+    let limit = Duration::from_millis(if quorate::internals::IS_OPTIMIZED { 1 } else { 10 });
     let latency = best_latency(server).await;
     assert!(latency < limit, "{latency:?} after {after}");
 }
