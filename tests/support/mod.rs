@@ -9,3 +9,4 @@ pub mod http;
 pub mod load;
 pub mod process;
 pub mod single;
+pub mod wait;

@@ -1,5 +1,6 @@
 //! Programs for released versions of the crate. If one no longer builds, change the crate, not the program.
 
+mod additions_0_2_0;
 mod examples_2e5577c;
 mod examples_8871b12;
 #[allow(deprecated)]

@@ -2,14 +2,14 @@
 //! plans of an undo.
 
 use super::v3::{call, encoded};
-use super::{recorded, tar};
+use super::{extract, recorded, samples, tar};
 use crate::support::http::Request;
 use crate::support::process::Process;
 use crate::support::single::{Product, Single};
+use crate::support::wait::wait_until;
 use serde_json::json;
 use std::path::Path;
 use std::process::Command;
-use std::time::Duration;
 
 const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
 
@@ -32,12 +32,6 @@ fn quorate(dir: &Path, url: &str, line: &str) -> Result<String, String> {
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
-fn wait_until(mut is_done: impl FnMut() -> bool) {
-    while !is_done() {
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
-
 #[test]
 #[ignore = "only for a release"]
 fn record() {
@@ -48,7 +42,7 @@ fn record() {
     let command = [QUORATE, "archive", archive.to_str().unwrap(), "--endpoints", url];
     let mut archiver = Process::new(command, dir.with_file_name("archiver"));
     archiver.start().unwrap();
-    wait_until(|| archiver.log_text().contains("saved a base"));
+    wait_until("a base", || archiver.log_text().contains("saved a base"));
     for name in ["checkpoint", "log"] {
         call(connection, "auth/user/add", &json!({"name": name, "options": {"no_password": true}}));
         quorate(dir, url, &format!("limit --prefix /{name}/ --bytes 100 --keys 1")).unwrap();
@@ -61,7 +55,7 @@ fn record() {
         ] {
             call(connection, "kv/put", &json!({"key": encoded(&key), "value": encoded("old")}));
         }
-        wait_until(|| {
+        wait_until("a checkpoint", || {
             call(connection, "auth/role/add", &json!({"name": "root"}));
             connection.get("/metrics").unwrap().text().contains("quorate_checkpoint_duration_seconds_count 1")
         });
@@ -69,15 +63,13 @@ fn record() {
     connection.request(&Request::new("DELETE", "/v2/keys/undo?recursive=true")).unwrap();
     quorate(dir, url, "undo /undo/ --to 7 --plan undo.plan").unwrap();
     quorate(dir, url, "backup --out backup.gz").unwrap();
-    wait_until(|| quorate(dir, url, "check archive").is_ok_and(|report| report.contains("(revision 8)")));
+    wait_until("the archiver", || {
+        quorate(dir, url, "check archive").is_ok_and(|report| report.contains("(revision 8)"))
+    });
     archiver.kill();
     member.process.kill();
-    let file = recorded().join("limits/3.tar.gz");
+    let file = recorded().join(concat!("limits/", env!("CARGO_PKG_VERSION"), ".tar.gz"));
     tar(&["--create", "--gzip", "--sparse", "--owner=0", "--group=0"], &file, dir.parent().unwrap());
-}
-
-fn extract(dir: &Path) {
-    tar(&["--extract", "--gzip", "--no-same-owner"], &recorded().join("limits/3.tar.gz"), dir);
 }
 
 fn check_limits(member: &Single) {
@@ -93,23 +85,27 @@ fn undone(member: &Single) -> String {
 
 #[test]
 fn a_data_directory_has_its_limits_and_accepts_its_plan() {
-    let member = Single::start_with(Product::Quorate, &[], extract);
-    check_limits(&member);
-    assert_eq!(undone(&member), "");
-    quorate(&member.data_dir, &member.client_url, "undo --apply undo.plan").unwrap();
-    assert_eq!(undone(&member), "/undo/checkpoint\nold\n/undo/log\nold\n");
+    for sample in samples("limits") {
+        let member = Single::start_with(Product::Quorate, &[], |dir| extract(&sample, dir));
+        check_limits(&member);
+        assert_eq!(undone(&member), "");
+        quorate(&member.data_dir, &member.client_url, "undo --apply undo.plan").unwrap();
+        assert_eq!(undone(&member), "/undo/checkpoint\nold\n/undo/log\nold\n");
+    }
 }
 
 #[test]
 fn a_backup_and_an_archive_have_the_limits() {
-    for (source, keys) in [("backup.gz", 0), ("archive --until 7", 2), ("archive --until 8", 0)] {
-        let member = Single::start_with(Product::Quorate, &[], |dir| {
-            extract(dir);
-            std::fs::rename(dir.join("data"), dir.join("old")).unwrap();
-            quorate(dir, "", "check old/archive").unwrap();
-            quorate(dir, "", &format!("restore old/{source} -name m1 -data-dir data")).unwrap();
-        });
-        check_limits(&member);
-        assert_eq!(undone(&member).matches("old").count(), keys, "{source}");
+    for sample in samples("limits") {
+        for (source, keys) in [("backup.gz", 0), ("archive --until 7", 2), ("archive --until 8", 0)] {
+            let member = Single::start_with(Product::Quorate, &[], |dir| {
+                extract(&sample, dir);
+                std::fs::rename(dir.join("data"), dir.join("old")).unwrap();
+                quorate(dir, "", "check old/archive").unwrap();
+                quorate(dir, "", &format!("restore old/{source} -name m1 -data-dir data")).unwrap();
+            });
+            check_limits(&member);
+            assert_eq!(undone(&member).matches("old").count(), keys, "{source} of {}", sample.display());
+        }
     }
 }

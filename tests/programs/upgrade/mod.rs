@@ -5,6 +5,7 @@
 mod cluster;
 mod cluster_v3;
 mod limits;
+mod takeover;
 mod v3;
 
 use crate::support::http::{Connection, Request, Response};
@@ -31,6 +32,18 @@ fn tar(arguments: &[&str], archive: &Path, dir: &Path) {
     command.args(arguments).arg("--file").arg(archive).arg("--directory").arg(dir);
     let status = command.args((arguments[0] == "--create").then_some("data")).status().unwrap();
     assert!(status.success(), "tar {arguments:?}");
+}
+
+/// The files in a folder of `tests/recorded`.
+fn samples(folder: &str) -> Vec<PathBuf> {
+    let files = std::fs::read_dir(recorded().join(folder)).unwrap();
+    let files: Vec<_> = files.map(|file| file.unwrap().path()).collect();
+    assert!(!files.is_empty(), "{folder} is empty");
+    files
+}
+
+fn extract(sample: &Path, dir: &Path) {
+    tar(&["--extract", "--gzip", "--no-same-owner"], sample, dir);
 }
 
 fn request(connection: &mut Connection, request: Request) -> Response {
@@ -86,8 +99,7 @@ fn this_version_opens_the_data_directories_of_all_earlier_ones() {
             continue;
         }
         println!("{}", archive.display());
-        let extract = |dir: &Path| tar(&["--extract", "--gzip", "--no-same-owner"], &archive, dir);
-        let mut member = Single::start_with(Product::Quorate, &[CHECKPOINT], extract);
+        let mut member = Single::start_with(Product::Quorate, &[CHECKPOINT], |dir| extract(&archive, dir));
         check(&mut member.connect());
         member.restart();
         let connection = &mut member.connect();

@@ -59,7 +59,7 @@ pub(super) fn write(connection: &mut Connection, dir: &str, lease: i64) {
 }
 
 /// All keys at each revision, and all leases.
-fn responses(connection: &mut Connection) -> Value {
+pub(super) fn responses(connection: &mut Connection) -> Value {
     let mut all = Vec::new();
     for revision in 0..30 {
         let found =
