@@ -105,6 +105,7 @@ impl Trio {
             let config = ReplicaConfig {
                 incarnation: id,
                 strict_reconfig: true,
+                hands_over: true,
                 quota_bytes: 0,
                 versions: CommandVersions::default(),
                 log_held_bytes: 32 << 20,
@@ -168,7 +169,7 @@ impl Trio {
         let effects = self.members[member].flush(self.now).expect("no invariant is violated");
         let from = member as u64 + 1;
         effects.in_order(|effect| match effect {
-            Effect::Send { to, outgoing: Outgoing { messages, forwarded, leader_status } } => {
+            Effect::Send { to, outgoing: Outgoing { messages, forwarded, leader_status, .. } } => {
                 let input = Input::Frame { from, messages, forwarded, leader_status };
                 self.inputs.push_back((to as usize - 1, input));
             }

@@ -57,6 +57,9 @@ pub struct Identity {
     /// Whether the program enforces raised alarms when it is the leader.
     #[prost(bool, tag = "9")]
     pub enforces_alarms: bool,
+    /// Whether the program accepts a second `Exchange`, for urgent messages.
+    #[prost(bool, tag = "10")]
+    pub accepts_urgent: bool,
 }
 /// A member's view of the cluster.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -124,6 +127,97 @@ pub struct Frame {
     /// If not 0, the receiver returns a `Receipt` with the same number.
     #[prost(uint64, tag = "4")]
     pub probe: u64,
+    /// Processed after the other fields. Programs before 0.3.0 ignore them.
+    #[prost(message, repeated, tag = "5")]
+    pub signals: ::prost::alloc::vec::Vec<Signal>,
+}
+/// A message between the cores of two members that is not part of Raft.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Signal {
+    #[prost(oneof = "signal::Kind", tags = "1, 2, 3, 4, 5, 6")]
+    pub kind: ::core::option::Option<signal::Kind>,
+}
+/// Nested message and enum types in `Signal`.
+pub mod signal {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Kind {
+        #[prost(message, tag = "1")]
+        Ping(super::Ping),
+        #[prost(message, tag = "2")]
+        Pong(super::Pong),
+        /// Asks the leader whether it has these forwarded requests. It travels behind them.
+        #[prost(message, tag = "3")]
+        Inquiry(super::RequestNumbers),
+        /// The requests of an inquiry that the leader lacks.
+        #[prost(message, tag = "4")]
+        Missing(super::RequestNumbers),
+        /// Keep-alives that have waited for long; see `replica::requests::promises`.
+        #[prost(message, tag = "5")]
+        SlowRenewals(super::super::command::Batch),
+        #[prost(message, tag = "6")]
+        Renewed(super::Renewed),
+    }
+}
+/// Measures a round trip, and reports how well the sender is placed.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Ping {
+    /// The monotonic clock of the sender.
+    #[prost(uint64, tag = "1")]
+    pub sent_micros: u64,
+    /// The members that answer the pings of the sender.
+    #[prost(message, repeated, tag = "2")]
+    pub round_trips: ::prost::alloc::vec::Vec<RoundTrip>,
+    /// How long the sender's disk needs for a write.
+    #[prost(uint64, tag = "3")]
+    pub sync_micros: u64,
+    /// The sender has recently handed over, because it was slow as the leader.
+    #[prost(bool, tag = "4")]
+    pub was_slow: bool,
+    /// The term in which the sender leads and has applied an entry; otherwise 0.
+    #[prost(uint64, tag = "5")]
+    pub leads_term: u64,
+    /// This leader may have answered keep-alives that are not committed yet.
+    #[prost(bool, tag = "6")]
+    pub open_promises: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RoundTrip {
+    #[prost(fixed64, tag = "1")]
+    pub member: u64,
+    #[prost(uint64, tag = "2")]
+    pub micros: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Pong {
+    /// From the ping.
+    #[prost(uint64, tag = "1")]
+    pub sent_micros: u64,
+    /// `Ping.leads_term`, if that is the sender's term and it has noted `open_promises`; otherwise 0.
+    #[prost(uint64, tag = "2")]
+    pub witnessed_term: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RequestNumbers {
+    #[prost(fixed64, tag = "1")]
+    pub session: u64,
+    #[prost(uint64, repeated, tag = "2")]
+    pub numbers: ::prost::alloc::vec::Vec<u64>,
+    /// Whether the requests were sent as urgent messages.
+    #[prost(bool, tag = "3")]
+    pub urgent: bool,
+}
+/// The leader's answer to some of the slow renewals.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Renewed {
+    #[prost(fixed64, tag = "1")]
+    pub session: u64,
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    #[prost(uint64, repeated, tag = "3")]
+    pub numbers: ::prost::alloc::vec::Vec<u64>,
+    /// The TTL for each number, in seconds.
+    #[prost(int64, repeated, tag = "4")]
+    pub ttls: ::prost::alloc::vec::Vec<i64>,
 }
 /// A leader sends this with its heartbeats. A follower whose disk is nearly full or slow sends only
 /// `term`, `low_space`, `slow_disk` and what it has received.

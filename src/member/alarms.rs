@@ -4,6 +4,7 @@
 use crate::member::{Alarm, BackendError};
 use crate::replica::{AlarmKind, Failure, LowSpace, RaftStatus, RaisedAlarm};
 use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 /// The alarms of this member, and whether each is active.
@@ -28,9 +29,23 @@ pub(crate) struct Alarms {
     pub outdated: AtomicBool,
     /// There seem to be two clusters with the id of this one.
     pub split: AtomicBool,
+    /// Clients should go to another member. Health checks name the cause instead.
+    pub cut_off: watch::Sender<bool>,
 }
 
 impl Alarms {
+    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
+        let has_changed =
+            self.cut_off.send_if_modified(|known| std::mem::replace(known, is_cut_off) != is_cut_off);
+        if has_changed && is_cut_off {
+            tracing::warn!(
+                "this member is cut off from the cluster: ending the watches and keep-alives of clients that can resume"
+            );
+        } else if has_changed {
+            tracing::info!("this member is no longer cut off");
+        }
+    }
+
     pub(crate) fn all(&self) -> impl Iterator<Item = (Alarm, bool)> {
         [
             (Alarm::NoSpace, &self.space),

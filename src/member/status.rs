@@ -122,6 +122,8 @@ pub struct Traffic {
 pub struct PeerTraffic {
     /// Whether there is a connection to the member.
     pub connected: bool,
+    /// Whether the member has a connection to this one.
+    pub is_calling: bool,
     /// How long the member has been connected without a failure.
     pub connected_for: Duration,
     /// Whether its program enforces raised alarms; `None` if it has not answered since this member started.

@@ -27,6 +27,8 @@ pub struct ReplicaConfig {
     pub incarnation: u64,
     /// Whether to refuse membership changes after which the reachable voters would not be a quorum.
     pub strict_reconfig: bool,
+    /// Whether a leader hands over to a member that is clearly better placed.
+    pub hands_over: bool,
     /// Size up to which the log is kept in memory, in bytes. A follower that lacks more gets the
     /// entries from the disk.
     pub log_held_bytes: u64,

@@ -6,6 +6,8 @@ use crate::replica::leadership::catch_up::CatchUp;
 use crate::replica::leadership::clock::Clock;
 use crate::replica::leadership::commit_broadcast::CommitBroadcast;
 use crate::replica::leadership::contact::LeaderContact;
+use crate::replica::leadership::lifetimes::Lifetimes;
+use crate::replica::leadership::placement::Placement;
 use crate::replica::leadership::races::Races;
 use crate::replica::leadership::turns::Failover;
 use crate::replica::log::lagging::Lagging;
@@ -19,9 +21,12 @@ use crate::replica::participation::conflicts::Conflicts;
 use crate::replica::participation::history::History;
 use crate::replica::participation::rollback::Rollback;
 use crate::replica::participation::verdict::{MemberSurvey, Participation};
+use crate::replica::peers::links::Links;
+use crate::replica::peers::probes::Probes;
 use crate::replica::requests::capacity::Capacity;
 use crate::replica::requests::older_members::OlderMembers;
 use crate::replica::requests::pending::Pending;
+use crate::replica::requests::promises::{Promises, Witness};
 use crate::replica::requests::proposal_queue::{ProposalQueue, UNCOMMITTED_BYTES_MAX};
 use crate::replica::requests::reads::Reads;
 use crate::replica::state::State;
@@ -33,7 +38,7 @@ use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// Upper bound of one append message, in bytes. Larger messages would delay heartbeats.
+/// Upper bound of one append message, in bytes. A follower acknowledges only whole messages.
 pub(super) const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 
 /// Maximum number of unacknowledged append messages to one peer.
@@ -78,6 +83,14 @@ pub struct Replica {
     pub(super) writes: Writes,
     pub(super) pace: Pace,
     pub(super) races: Races,
+    pub(super) links: Links,
+    pub(super) probes: Probes,
+    pub(super) placement: Placement,
+    pub(super) lifetimes: Lifetimes,
+    pub(super) witness: Witness,
+    pub(super) promises: Promises,
+    /// Number of renewals that this process has proposed in its own name.
+    pub(super) own_renewals: u64,
     pub(super) failover: Failover,
     /// Members that reported an unreliable disk, and for how many more ticks the report is valid.
     pub(super) slow_peers: BTreeMap<u64, usize>,
@@ -93,6 +106,8 @@ pub struct Replica {
     pub(super) unapplied: VecDeque<Entry>,
     /// The index of the last entry with which this leader expires keys or starts v3.
     pub(super) expiry_index: u64,
+    /// No entry in the log of this leader expires anything with a later deadline.
+    pub(super) expiry_time: ClusterTime,
     /// This leader expires no keys before this time, see `propose`.
     pub(super) expiry_not_before: Duration,
     pub(super) rng: ChaCha8Rng,
@@ -177,7 +192,7 @@ impl Replica {
         let mut replica = Self {
             clock: Clock::new(term, time, now),
             pending: Pending::new(config.session),
-            reads: Reads::new(config.session),
+            reads: Reads::new(config.session, config.tick),
             raw,
             state,
             incoming: None,
@@ -198,6 +213,13 @@ impl Replica {
             writes,
             pace: Pace::new(config.tick, config.election_timeout()),
             races: Races::default(),
+            links: Links::new(config.id, config.election_ticks as u64),
+            probes: Probes::default(),
+            placement: Placement::default(),
+            lifetimes: Lifetimes::default(),
+            witness: Witness::new(last > LogPosition::FOUNDING.index),
+            promises: Promises::default(),
+            own_renewals: 0,
             failover: Failover::default(),
             slow_peers: BTreeMap::new(),
             reported_end: LogPosition::default(),
@@ -206,6 +228,7 @@ impl Replica {
             started_empty: last <= LogPosition::FOUNDING.index,
             unapplied: VecDeque::new(),
             expiry_index: 0,
+            expiry_time: ClusterTime::default(),
             expiry_not_before: Duration::ZERO,
             rng,
             election: Election {

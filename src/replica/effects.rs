@@ -3,17 +3,20 @@
 use crate::auth::{Auth, TokenChange};
 use crate::proto::command::Batch;
 use crate::proto::command::migration_step::Step as MigrationStep;
-use crate::proto::peer::{LeaderStatus, Report};
+use crate::proto::peer::signal::Kind;
+use crate::proto::peer::{LeaderStatus, Report, Signal};
 use crate::replica::failure::Failure;
+use crate::replica::leadership::placement::HandoverReason;
 use crate::replica::log::pace::DiskHealth;
 use crate::replica::log::position::LogPosition;
 use crate::replica::participation::verdict::ParticipationChange;
 use crate::replica::requests::capacity::LowSpace;
+use crate::replica::requests::urgency::is_urgent_request;
 use crate::replica::state::State;
 use crate::replica::state::members::{ChangeError, MemberChange, MemberInfo};
 use crate::replica::state::version::Unreadable;
 use crate::store::{Command, Event, Outcome, StoreError, v3};
-use raft::eraftpb::{Entry, HardState, Message};
+use raft::eraftpb::{Entry, HardState, Message, MessageType};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -148,6 +151,13 @@ pub enum Input {
         /// Clock, digest and free space, as that peer reports them.
         leader_status: Option<LeaderStatus>,
     },
+    /// A peer sent messages that are not part of Raft. They follow the rest of their frame.
+    Signals {
+        /// The peer.
+        from: u64,
+        /// The messages.
+        signals: Vec<Signal>,
+    },
     /// A leader sent its state.
     Snapshot {
         /// Raft's `MsgSnapshot`.
@@ -229,13 +239,43 @@ pub struct Outgoing {
     pub forwarded: Vec<Batch>,
     /// Clock, digest and free space of this member.
     pub leader_status: Option<LeaderStatus>,
+    /// They must not overtake `forwarded`.
+    pub signals: Vec<Signal>,
 }
 
 impl Outgoing {
     /// Whether there is nothing to send.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.messages.is_empty() && self.forwarded.is_empty() && self.leader_status.is_none()
+        self.messages.is_empty()
+            && self.forwarded.is_empty()
+            && self.leader_status.is_none()
+            && self.signals.is_empty()
+    }
+
+    /// Removes and returns what must not wait behind log entries and ordinary writes.
+    #[must_use]
+    pub fn take_urgent(&mut self) -> Self {
+        let mut forwarded = Vec::new();
+        self.forwarded.retain_mut(|batch| {
+            let requests: Vec<_> =
+                batch.requests.extract_if(.., |request| is_urgent_request(request)).collect();
+            if !requests.is_empty() {
+                forwarded.push(Batch { requests, ..*batch });
+            }
+            !batch.requests.is_empty()
+        });
+        let follows_data =
+            |signal: &Signal| matches!(&signal.kind, Some(Kind::Inquiry(about)) if !about.urgent);
+        Self {
+            messages: self
+                .messages
+                .extract_if(.., |message| message.msg_type != MessageType::MsgAppend)
+                .collect(),
+            forwarded,
+            leader_status: self.leader_status.take(),
+            signals: self.signals.extract_if(.., |signal| !follows_data(signal)).collect(),
+        }
     }
 }
 
@@ -342,7 +382,7 @@ pub struct RaftStatus {
     /// Why writes that need space are refused at present. A follower knows it from its leader.
     pub low_space: Option<LowSpace>,
     /// Whether the cluster can rely on this member: it takes part, has its vote or is a standby, has
-    /// contact with a working leader, and its disk has not stalled.
+    /// contact with a working leader, its reads do not starve, and its disk has not stalled.
     pub healthy: bool,
     /// The state of this member's disk.
     pub disk: DiskHealth,
@@ -393,8 +433,8 @@ pub struct Effects {
     pub(super) snapshots: Vec<SnapshotToSend>,
     pub(super) reads: Vec<LogRead>,
     pub(super) compact: Option<LogPosition>,
-    /// This leader has begun to hand over to that member, because its own disk is slower.
-    pub handed_over_to: Option<u64>,
+    /// This leader has begun to hand over to that member.
+    pub handed_over: Option<(u64, HandoverReason)>,
     /// The new revisions, for v3 watchers. Deliver them after the other effects.
     pub revisions: Vec<Arc<v3::Revision>>,
     /// When the core must run again even if nothing happens, by the monotonic clock.

@@ -16,7 +16,7 @@
 //!
 //! Invariants:
 //! - A request is answered after this member has applied it, and an entry is applied after a quorum
-//!   has it on disk.
+//!   has it on disk. Only keep-alives may be answered earlier (`requests::slow_renewals`).
 //! - `base <= applied <= committed`; the state is the result of the log up to `applied`.
 //! - A request is applied at most once, however often it was sent (`state::sessions`).
 //! - Cluster time never decreases from one entry to the next (`leadership::clock`).
@@ -52,6 +52,7 @@ pub use effects::{
     WakeThresholds,
 };
 pub use failure::Failure;
+pub use leadership::placement::HandoverReason;
 pub use log::pace::DiskHealth;
 pub use log::position::LogPosition;
 pub use log::replay::Replay;

@@ -74,6 +74,7 @@ impl Replica {
             Input::Frame { from, messages, forwarded, leader_status } => {
                 self.receive(now, from, messages, forwarded, leader_status);
             }
+            Input::Signals { from, signals } => self.receive_signals(now, from, signals),
             Input::Snapshot { message, state } => self.receive_snapshot(*message, state),
             Input::Persisted { number } => self.on_persisted(now, number),
             Input::LogRead { peer, read } => self.on_log_read(peer, read),
@@ -86,11 +87,14 @@ impl Replica {
             Input::Unreachable { peer } => self.on_unreachable(peer),
             Input::MessagesLost { peer } => self.raw.report_unreachable(peer),
             Input::SnapshotSent { peer, ok } => {
+                if ok {
+                    self.probes.on_snapshot_sent(peer, self.changes.ticks);
+                }
                 let status = if ok { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
                 self.raw.report_snapshot(peer, status);
             }
             Input::DiskSpace { low } => self.set_disk_space(low),
-            Input::MoveLeader { to } => _ = self.transfer_leadership_to(|id| id == to),
+            Input::MoveLeader { to } => self.move_leader(now, to),
             Input::TransferLeadership => self.transfer_leadership(),
         }
     }
@@ -104,7 +108,6 @@ impl Replica {
         if self.participation != Participation::Full {
             return Ok(self.idle_effects());
         }
-        self.reads.retry_lost_rounds(now);
         self.trim_log();
         self.campaign_in_turn(now);
         // A proposal creates a new `Ready`, and processing a `Ready` can complete an election,
@@ -114,7 +117,8 @@ impl Replica {
             // Entries may wait here for a membership change whose commit index was not on disk yet.
             self.apply_committed(now)?;
             self.update_status(now);
-            self.clock.advance_limit(self.state.applied.index, self.config.tick, now);
+            let shortest_ttl = self.lifetimes.shortest(self.state.time);
+            self.clock.advance_limit(self.state.applied.index, self.config.tick, shortest_ttl, now);
             if self.removal_pending && self.raw.raft.lead_transferee.is_none() {
                 self.transfer_leadership();
             }
@@ -134,6 +138,7 @@ impl Replica {
             self.process_ready(now)?;
         }
         self.update_races(now);
+        self.answer_slow_renewals(now);
         self.report_received(now);
         if self.has_keys() {
             let effects = &mut self.effects;
@@ -183,6 +188,7 @@ impl Replica {
                 self.receive_snapshot(*message, state);
             }
             Input::Frame { .. }
+            | Input::Signals { .. }
             | Input::Snapshot { .. }
             | Input::DiskFull
             | Input::Stopping
@@ -214,7 +220,10 @@ impl Replica {
         let expiry = self.next_expiry().filter(|_| can_propose);
         let leader = self.status.leader != 0;
         let unsent = self.pending.wake_at().filter(|_| leader);
-        let takes_queued = can_propose && self.clock.is_ready_leader() && !self.waits_for_disk(now);
+        let takes_queued = can_propose
+            && self.clock.is_ready_leader()
+            && !self.waits_for_disk(now)
+            && (self.queue.has_urgent() || self.room_in_window() > 0);
         let queued = self.queue.wake_at().filter(|_| takes_queued);
         let reads = self.reads.wake_at(leader);
         let timers =

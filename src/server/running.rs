@@ -39,8 +39,8 @@ use tokio_util::sync::CancellationToken;
 /// How long a stopping member waits for requests in flight.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a stopping leader waits for the transfer of its leadership.
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a stopping leader waits for the transfer of its leadership, at least.
+const TRANSFER_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 /// etcd's default of `--warning-unary-request-duration`.
 const SLOW_CALL: Duration = Duration::from_millis(300);
@@ -135,6 +135,7 @@ pub struct Server {
     /// Keeps the directory locked until every thread has ended.
     data_dir: Option<Arc<DataDir>>,
     tls: TlsPorts,
+    transfer_timeout: Duration,
     /// The v3 services for [`Server::client`].
     #[cfg(feature = "v3")]
     pub(crate) v3: frontend::InProcess,
@@ -291,8 +292,7 @@ impl Server {
         let transport = {
             let _core = started.core.enter();
             let listeners = register_listeners(peer_listeners).map_err(StartError::Thread)?;
-            let mut transport_config =
-                TransportConfig { tls: tls.members.clone(), ..TransportConfig::default() };
+            let mut transport_config = TransportConfig::new(tls.members.clone(), config.election_timeout);
             transport_config.snapshot_bytes = transport_config.snapshot_bytes.max(memory::available());
             Transport::start(identity, listeners, Arc::new(inbox), routes, transport_config)
         };
@@ -315,6 +315,7 @@ impl Server {
         };
         http.spawn(until_stopped(close_ports, stopped.clone()));
         let (peers, driver) = (started.peers.clone(), started.driver.clone());
+        let transfer_timeout = config.election_timeout.max(TRANSFER_TIMEOUT_MIN);
         http.spawn(addresses::find_members(config, handle.clone(), peers, driver, stopped));
         Ok(Self {
             handle,
@@ -330,6 +331,7 @@ impl Server {
             threads: started.threads,
             data_dir: Some(data_dir),
             tls,
+            transfer_timeout,
             #[cfg(feature = "v3")]
             v3,
         })
@@ -437,7 +439,7 @@ impl Server {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        if tokio::time::timeout(TRANSFER_TIMEOUT, transferred).await.is_err() {
+        if tokio::time::timeout(self.transfer_timeout, transferred).await.is_err() {
             tracing::warn!("could not transfer leadership in time; stopping anyway");
         }
     }

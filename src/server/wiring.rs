@@ -257,6 +257,7 @@ fn replica_config(config: &Config, identity: &Identity, quota_bytes: u64) -> Rep
         request_timeout: config.request_timeout(),
         incarnation: identity.incarnation,
         strict_reconfig: config.strict_reconfig_check,
+        hands_over: config.leader_handover,
         log_held_bytes: LOG_HELD_BYTES,
         quota_bytes,
         versions: CommandVersions::default(),

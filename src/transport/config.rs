@@ -37,7 +37,7 @@ pub struct TransportConfig {
     /// How long a message is kept for a peer that is not connected. Older ones are out of date.
     pub offline_age: Duration,
     /// Upper bound of a frame with several messages, in bytes. A larger message is sent in a
-    /// separate frame.
+    /// separate frame. The receiver can use none of the messages before the whole frame has arrived.
     pub frame_bytes: usize,
     /// The largest frame that a member accepts, in bytes. Larger messages are dropped by the
     /// sender.
@@ -63,6 +63,26 @@ pub struct TransportConfig {
     pub shutdown_deadline: Duration,
 }
 
+impl TransportConfig {
+    /// The defaults are for an election timeout of a second. A longer one means a slower network.
+    pub(crate) fn new(tls: Option<Arc<TlsPort>>, election_timeout: Duration) -> Self {
+        let scale = election_timeout.as_secs_f64().max(1.0);
+        // TLS 1.2 adds two round trips to a connection, and the peer calls back during a handshake.
+        let opening = if tls.is_some() { 2.0 * scale } else { scale };
+        let base = Self::default();
+        Self {
+            tls,
+            connect_timeout: base.connect_timeout.mul_f64(opening),
+            handshake_timeout: base.handshake_timeout.mul_f64(opening),
+            ping_timeout: base.ping_timeout.mul_f64(scale),
+            offline_age: base.offline_age.mul_f64(scale),
+            snapshot_stall: base.snapshot_stall.mul_f64(scale),
+            head_timeout: base.head_timeout.mul_f64(scale),
+            ..base
+        }
+    }
+}
+
 impl Default for TransportConfig {
     fn default() -> Self {
         Self {
@@ -78,7 +98,7 @@ impl Default for TransportConfig {
             queue_bytes: 64 * MIB,
             offline_bytes: 4 * MIB,
             offline_age: Duration::from_secs(1),
-            frame_bytes: MIB,
+            frame_bytes: 128 * KIB,
             message_bytes: 64 * MIB,
             chunk_bytes: 256 * KIB,
             snapshot_bytes: 8 << 30,

@@ -24,6 +24,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use super::connections::ConnectionState;
 use super::handshake::{self, Caller, status_text};
 use super::logging::{LINES_PER_MINUTE, one_line};
+use super::outbox::{Lane, URGENT_HEADER};
 use super::peer::Peer;
 use super::peers::Peers;
 use super::shared::{Shared, lock};
@@ -45,8 +46,8 @@ pub(super) struct Inbound {
     /// Incremented to make all streams check whether they may continue.
     changes: watch::Sender<u64>,
     stopping: AtomicBool,
-    /// The number of the current `Exchange` of each member.
-    exchanges: Mutex<HashMap<u64, u64>>,
+    /// The number of the current `Exchange` of each member and lane.
+    exchanges: Mutex<HashMap<(u64, Lane), u64>>,
     next_exchange: AtomicU64,
     snapshots: Arc<SnapshotReceiver>,
     /// The last refusal of each claimed member id, so that repeated refusals are logged once.
@@ -180,7 +181,8 @@ impl peer_server::Peer for Service {
         request: Request<Streaming<Frame>>,
     ) -> Result<Response<Self::ExchangeStream>, Status> {
         let (caller, address) = caller(&request)?;
-        let exchange = Exchange::new(self.0.clone(), caller, address, request.into_inner());
+        let lane = if request.metadata().contains_key(URGENT_HEADER) { Lane::Urgent } else { Lane::Data };
+        let exchange = Exchange::new(self.0.clone(), caller, lane, address, request.into_inner());
         let receipts = unfold(Some(exchange), |exchange| async {
             let mut exchange = exchange?;
             match exchange.next_receipt().await {
@@ -239,6 +241,7 @@ impl peer_server::Peer for Service {
             report,
             peer_urls: identity.peer_urls.clone(),
             enforces_alarms: true,
+            accepts_urgent: true,
         })))
     }
 }
@@ -247,6 +250,7 @@ impl peer_server::Peer for Service {
 struct Exchange {
     inbound: Arc<Inbound>,
     caller: Caller,
+    lane: Lane,
     number: u64,
     address: SocketAddr,
     frames: Streaming<Frame>,
@@ -257,15 +261,26 @@ struct Exchange {
 }
 
 impl Exchange {
-    fn new(inbound: Arc<Inbound>, caller: Caller, address: SocketAddr, frames: Streaming<Frame>) -> Self {
+    fn new(
+        inbound: Arc<Inbound>,
+        caller: Caller,
+        lane: Lane,
+        address: SocketAddr,
+        frames: Streaming<Frame>,
+    ) -> Self {
         let number = inbound.next_exchange.fetch_add(1, Ordering::Relaxed);
-        lock(&inbound.exchanges).insert(caller.member, number);
-        // Ends an older stream of the same member.
+        {
+            let mut exchanges = lock(&inbound.exchanges);
+            // A new stream for data may come from another process.
+            exchanges.remove(&(caller.member, Lane::Urgent));
+            exchanges.insert((caller.member, lane), number);
+        }
+        // Ends older streams of the same member.
         inbound.recheck_streams();
         let mut changes = inbound.changes.subscribe();
         // The peers may have changed since the caller was verified.
         changes.mark_changed();
-        Self { inbound, caller, number, address, frames, changes, peer: None }
+        Self { inbound, caller, lane, number, address, frames, changes, peer: None }
     }
 
     /// Delivers frames until one asks for a receipt. Returns `None` at the end of the stream.
@@ -295,7 +310,7 @@ impl Exchange {
     /// Checks whether this stream may continue, and updates `peer`.
     fn recheck(&mut self) -> Result<(), Status> {
         let member = self.caller.member;
-        if lock(&self.inbound.exchanges).get(&member) != Some(&self.number) {
+        if lock(&self.inbound.exchanges).get(&(member, self.lane)) != Some(&self.number) {
             return Err(Status::aborted("a newer stream of the same member replaces this one"));
         }
         self.inbound.check_admitted(&self.caller)?;
@@ -339,8 +354,8 @@ impl Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         let mut exchanges = lock(&self.inbound.exchanges);
-        if exchanges.get(&self.caller.member) == Some(&self.number) {
-            exchanges.remove(&self.caller.member);
+        if exchanges.get(&(self.caller.member, self.lane)) == Some(&self.number) {
+            exchanges.remove(&(self.caller.member, self.lane));
         }
         if let Some(peer) = &self.peer {
             peer.counters.inbound_closed();

@@ -5,7 +5,7 @@ use tokio::sync::oneshot;
 
 use super::keys::MemberKey;
 use crate::proto::command::Batch;
-use crate::proto::peer::{Frame, LeaderStatus, Report};
+use crate::proto::peer::{Frame, LeaderStatus, Report, Signal};
 use crate::proto::state::Record;
 
 /// The identity of this member.
@@ -45,6 +45,8 @@ pub struct Outgoing {
     pub forwarded: Vec<Batch>,
     /// Replaces a queued leader status.
     pub leader_status: Option<LeaderStatus>,
+    /// They do not overtake forwarded requests.
+    pub signals: Vec<Signal>,
 }
 
 /// The records of a snapshot, without the tail that contains their checksum.

@@ -1,8 +1,9 @@
 //! The connections between members, on the peer port (tonic).
 //!
-//! Each member opens one [`Exchange`](crate::proto::peer::peer_client::PeerClient::exchange) stream
-//! to every peer and sends its messages on it, so two members are connected by two streams.
-//! Snapshots use separate connections. The same port also serves plain HTTP/1.1 routes, which the
+//! Each member opens two connections to every peer, each with an
+//! [`Exchange`](crate::proto::peer::peer_client::PeerClient::exchange) stream on which it sends. One is for
+//! data, and one for urgent messages such as heartbeats, which would otherwise wait in the same buffers.
+//! Snapshots use further connections. The same port also serves plain HTTP/1.1 routes, which the
 //! caller of [`Transport::start`] provides.
 //!
 //! Guarantees:
@@ -17,8 +18,8 @@
 //! The transport does not guarantee delivery; raft and the sessions of `replica` resend lost
 //! messages.
 //!
-//! On a slow link, a heartbeat can wait for up to about 2 MiB of earlier data: a large message, and
-//! data that HTTP/2 and the kernel have buffered. For this reason, frames are small.
+//! A peer with a program before 0.3.0 accepts only one stream. On a slow link to it, an urgent message can
+//! wait for about 2 MiB of earlier data: a large message, and what HTTP/2 and the kernel have buffered.
 //!
 //! # Verification
 //!
@@ -93,6 +94,7 @@ mod inbound;
 mod inbox;
 mod keys;
 mod logging;
+mod outbox;
 mod peer;
 mod peers;
 mod queue;
@@ -131,6 +133,7 @@ use crate::proto::peer::Report;
 use crate::proto::peer::peer_server::PeerServer;
 use crate::tls::Listener;
 use inbound::{Inbound, Service, require_member};
+use outbox::Lane;
 use peer::Lifecycle;
 use peers::Peers;
 use serve::Port;
@@ -237,7 +240,14 @@ impl Transport {
     /// Queues messages for a peer. Does nothing if `to` is not a peer. Never blocks.
     pub fn send(&self, to: u64, outgoing: Outgoing) {
         if let Some(peer) = self.0.peers.current().get(&to) {
-            peer.send(outgoing);
+            peer.send(Lane::Data, outgoing);
+        }
+    }
+
+    /// Like [`Self::send`], for small messages that may overtake the others.
+    pub fn send_urgent(&self, to: u64, outgoing: Outgoing) {
+        if let Some(peer) = self.0.peers.current().get(&to) {
+            peer.send(Lane::Urgent, outgoing);
         }
     }
 

@@ -4,24 +4,29 @@
 //! the queue as a stream of frames after the peer has accepted the stream. A frame is built only
 //! when HTTP/2 can send it. So an idle connection sends messages immediately, and a slow one sends
 //! several messages in one frame.
+//!
+//! The task then opens a second connection, for urgent messages. If one of the two breaks, both end.
 
 use std::future::pending;
 use std::pin::{Pin, pin};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use futures_util::Stream;
+use futures_util::future::select;
+use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
 use prost::Message as _;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::{sleep, timeout};
+use tonic::metadata::MetadataValue;
 use tonic::{Status, Streaming};
 
 use super::config::TransportConfig;
+use super::dial::MemberConnection;
 use super::handshake::{self, status_text};
 use super::inbox::Outgoing;
-use super::queue::Queue;
+use super::outbox::{Lane, Outbox, URGENT_HEADER};
 use super::shared::{Shared, lock};
 use super::snapshot::sender::SnapshotTask;
 use super::stats::{Counters, PeerStats};
@@ -59,18 +64,6 @@ pub(super) struct Peer {
     pub(super) verifier: Arc<Verifier>,
 }
 
-struct Outbox {
-    queue: Queue,
-    /// The number of the current connection. HTTP/2 may still poll the stream of an older
-    /// connection, which then ends.
-    connection: u64,
-    /// Wakes the stream when there is something to send.
-    waker: Option<Waker>,
-    last_probe: Option<Instant>,
-    /// Whether the stream ends when the queue is empty.
-    ending: bool,
-}
-
 /// The result of a connection or of a failed attempt to open one.
 struct ConnectionEnd {
     reason: String,
@@ -90,13 +83,11 @@ impl ConnectionEnd {
 
 impl Peer {
     pub(super) fn new(shared: Arc<Shared>, id: u64, addresses: Addresses) -> Arc<Self> {
-        let outbox =
-            Outbox { queue: Queue::default(), connection: 0, waker: None, last_probe: None, ending: false };
         let verifier = Verifier::new(shared.clone(), id, addresses);
         Arc::new(Self {
             id,
             shared,
-            outbox: Mutex::new(outbox),
+            outbox: Mutex::default(),
             lifecycle: watch::Sender::new(Lifecycle::Running),
             message_queued: Notify::new(),
             incoming_stream: Notify::new(),
@@ -107,16 +98,14 @@ impl Peer {
     }
 
     /// Queues messages without waiting for the network.
-    pub(super) fn send(&self, outgoing: Outgoing) {
-        let (lost, connected, waker) = {
+    pub(super) fn send(&self, lane: Lane, outgoing: Outgoing) {
+        // Pings are not kept without a connection, so they are no reason to hurry.
+        let hurries = !outgoing.raft.is_empty() || !outgoing.forwarded.is_empty();
+        let (lost, connected) = {
             let mut outbox = lock(&self.outbox);
-            let lost = outbox.queue.push(Instant::now(), outgoing, &self.shared.config);
-            (lost, outbox.queue.is_connected(), outbox.waker.take())
+            (outbox.push(lane, outgoing, &self.shared.config), outbox.is_connected())
         };
-        if let Some(waker) = waker {
-            waker.wake();
-        }
-        if !connected {
+        if hurries && !connected {
             self.message_queued.notify_one();
         }
         if lost {
@@ -130,21 +119,20 @@ impl Peer {
 
     /// Called when the peer opens a stream to this member, because it is probably reachable now.
     pub(super) fn on_incoming_stream(&self) {
-        if !lock(&self.outbox).queue.is_connected() {
+        if !self.is_connected() {
             self.incoming_stream.notify_one();
         }
     }
 
     /// Ends the connection as `lifecycle` defines, and aborts a running snapshot.
     pub(super) fn end(&self, lifecycle: Lifecycle) {
-        lock(&self.outbox).ending = true;
+        lock(&self.outbox).end();
         self.lifecycle.send_replace(lifecycle);
         self.snapshot.abort();
-        self.wake();
     }
 
     pub(super) fn stats(&self) -> PeerStats {
-        let queued = lock(&self.outbox).queue.bytes();
+        let queued = lock(&self.outbox).bytes();
         self.counters.snapshot(queued)
     }
 
@@ -188,7 +176,7 @@ impl Peer {
             }
             backoff = (backoff * 2).min(self.shared.config.backoff_max);
         }
-        let _ = self.disconnect();
+        lock(&self.outbox).disconnect();
     }
 
     /// Waits before the next attempt, at least `backoff_min` (with jitter). After that, a stream from
@@ -210,39 +198,95 @@ impl Peer {
             Ok(member) => member,
             Err(reason) => return ConnectionEnd::failed(reason),
         };
-        let mut client = PeerClient::new(member.channel.clone()).max_decoding_message_size(RECEIPT_BYTES_MAX);
         self.counters.identified(member.identity.enforces_alarms);
-        let connection = {
-            let mut outbox = lock(&self.outbox);
-            outbox.connection += 1;
-            outbox.connection
-        };
-        let request = member.request(FrameStream { peer: self.clone(), connection });
-        let receipts = match timeout(self.shared.config.handshake_timeout, client.exchange(request)).await {
-            Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => {
-                let refused = handshake::is_refusal(&status);
-                self.report_refusal(&status);
-                return ConnectionEnd { refused, ..ConnectionEnd::failed(status_text(&status)) };
-            }
-            Err(_) => return ConnectionEnd::failed("the peer does not answer the handshake".to_owned()),
+        let connection = lock(&self.outbox).replace_streams();
+        let receipts = match self.open_stream(&member, connection, Lane::Data).await {
+            Ok(receipts) => receipts,
+            Err(end) => return end,
         };
         let accepted = Instant::now();
         self.connect(url);
         let mut replaced = false;
-        let mut end_of_stream = pin!(self.read_receipts(receipts, url));
+        let mut end_of_stream = pin!(self.run_streams(&member, connection, receipts));
         let reason = tokio::select! {
             reason = end_of_stream.as_mut() => reason,
             () = self.verifier.follow(url) => "the peer answers at its listed address again".to_owned(),
             () = self.certificates_outdated(url) => {
-                lock(&self.outbox).connection += 1;
-                self.wake();
+                lock(&self.outbox).replace_streams();
                 // The peer ends the stream when it has received all frames.
                 replaced = timeout(self.shared.config.handshake_timeout, end_of_stream).await.is_ok();
                 "the peer does not end the stream".to_owned()
             }
         };
         ConnectionEnd { reason, accepted: Some(accepted), refused: false, replaced }
+    }
+
+    /// Waits until the peer has accepted a stream.
+    async fn open_stream(
+        self: &Arc<Self>,
+        member: &MemberConnection,
+        connection: u64,
+        lane: Lane,
+    ) -> Result<Streaming<Receipt>, ConnectionEnd> {
+        let mut client = PeerClient::new(member.channel.clone()).max_decoding_message_size(RECEIPT_BYTES_MAX);
+        let (accept, accepted) = oneshot::channel();
+        let frames = FrameStream { peer: self.clone(), connection, lane };
+        // The stream of a failed attempt must not take the frames of the next one.
+        let frames = accepted.map(|accepted| stream::iter(accepted.ok().map(|()| frames)).flatten());
+        let mut request = member.request(frames.flatten_stream());
+        if lane == Lane::Urgent {
+            request.metadata_mut().insert(URGENT_HEADER, MetadataValue::from_static("true"));
+        }
+        match timeout(self.shared.config.handshake_timeout, client.exchange(request)).await {
+            Ok(Ok(response)) => {
+                _ = accept.send(());
+                Ok(response.into_inner())
+            }
+            Ok(Err(status)) => {
+                let refused = handshake::is_refusal(&status);
+                self.report_refusal(&status);
+                Err(ConnectionEnd { refused, ..ConnectionEnd::failed(status_text(&status)) })
+            }
+            Err(_) => Err(ConnectionEnd::failed("the peer does not answer the handshake".to_owned())),
+        }
+    }
+
+    /// Adds the urgent stream to the one for data. Returns the reason why they have ended.
+    async fn run_streams(
+        self: &Arc<Self>,
+        member: &MemberConnection,
+        connection: u64,
+        receipts: Streaming<Receipt>,
+    ) -> String {
+        let mut data = pin!(self.read_receipts(receipts, &member.url));
+        let (_second, receipts) = tokio::select! {
+            reason = data.as_mut() => return reason,
+            opened = Box::pin(self.open_urgent(member, connection)), if member.identity.accepts_urgent => opened,
+        };
+        lock(&self.outbox).connect_urgent(connection);
+        let urgent = pin!(self.read_receipts(receipts, &member.url));
+        let (reason, other) = select(data, urgent).await.factor_first();
+        if lock(&self.outbox).is_closing(connection) {
+            other.await;
+        }
+        reason
+    }
+
+    /// Tries until the same process has accepted another connection. A flood of the port can prevent that.
+    async fn open_urgent(
+        self: &Arc<Self>,
+        first: &MemberConnection,
+        connection: u64,
+    ) -> (MemberConnection, Streaming<Receipt>) {
+        loop {
+            if let Ok(second) = self.verifier.connect(&first.url, false).await
+                && second.identity.process == first.identity.process
+                && let Ok(receipts) = self.open_stream(&second, connection, Lane::Urgent).await
+            {
+                return (second, receipts);
+            }
+            sleep(self.shared.config.backoff_max).await;
+        }
     }
 
     /// Returns when a new connection must replace the one to `url`, so that both sides check the current
@@ -287,7 +331,7 @@ impl Peer {
     }
 
     fn is_connected(&self) -> bool {
-        lock(&self.outbox).queue.is_connected()
+        lock(&self.outbox).is_connected()
     }
 
     /// Starts to send the queue, because the peer accepted the stream.
@@ -296,25 +340,16 @@ impl Peer {
         let state = "established TCP streaming connection with remote peer";
         tracing::info!(state, peer = format_args!("{:x}", self.id), url, "connected to peer");
         self.counters.connected(url);
-        if lock(&self.outbox).queue.connect(Instant::now(), &self.shared.config) {
+        if lock(&self.outbox).connect(&self.shared.config) {
             self.shared.inbox.unreachable(self.id);
         }
         self.shared.inbox.connected(self.id);
-        self.wake();
-    }
-
-    /// Returns whether there was a connection.
-    fn disconnect(&self) -> bool {
-        let mut outbox = lock(&self.outbox);
-        outbox.connection += 1;
-        outbox.waker = None;
-        outbox.queue.disconnect()
     }
 
     /// Logs the end of a connection, and calls `Inbox::unreachable` if the peer was connected. Each
     /// reason is logged once per outage.
     fn report_end(&self, url: &str, end: &ConnectionEnd) {
-        let was_connected = self.disconnect();
+        let was_connected = lock(&self.outbox).disconnect();
         if *self.lifecycle.borrow() != Lifecycle::Running {
             return;
         }
@@ -331,27 +366,12 @@ impl Peer {
         }
     }
 
-    fn wake(&self) {
-        let waker = lock(&self.outbox).waker.take();
-        if let Some(waker) = waker {
-            waker.wake();
-        }
-    }
-
-    /// Returns the next frame for a connection, or `None` to end its stream.
-    fn poll_frame(&self, connection: u64, context: &Context<'_>) -> Poll<Option<Frame>> {
+    /// Returns the next frame for a stream, or `None` to end it.
+    fn poll_frame(&self, connection: u64, lane: Lane, context: &Context<'_>) -> Poll<Option<Frame>> {
         let mut outbox = lock(&self.outbox);
-        if outbox.connection != connection {
+        let Some(mut frame) = ready!(outbox.poll_frame(connection, lane, &self.shared.config, context))
+        else {
             return Poll::Ready(None);
-        }
-        let frame =
-            if outbox.queue.is_connected() { outbox.queue.next_frame(&self.shared.config) } else { None };
-        let Some(mut frame) = frame else {
-            if outbox.ending {
-                return Poll::Ready(None);
-            }
-            outbox.waker = Some(context.waker().clone());
-            return Poll::Pending;
         };
         let now = Instant::now();
         if outbox.last_probe.is_none_or(|last| now.duration_since(last) >= PROBE_INTERVAL) {
@@ -369,13 +389,14 @@ impl Peer {
 struct FrameStream {
     peer: Arc<Peer>,
     connection: u64,
+    lane: Lane,
 }
 
 impl Stream for FrameStream {
     type Item = Frame;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Frame>> {
-        self.peer.poll_frame(self.connection, context)
+        self.peer.poll_frame(self.connection, self.lane, context)
     }
 }
 

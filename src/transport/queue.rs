@@ -1,7 +1,7 @@
 //! The queue of messages for one peer.
 //!
 //! Invariants:
-//! - Raft messages are sent in order, and so are forwarded requests.
+//! - Raft messages are sent in order, and so are forwarded requests together with signals.
 //! - `bytes` is the size of all queued messages. It is at most `queue_bytes` if the peer is
 //!   connected, and `offline_bytes` if not.
 //! - Lost messages are reported once per outage and once per overflow: `push`, `connect` or
@@ -16,7 +16,7 @@ use prost::Message as _;
 use super::config::TransportConfig;
 use super::inbox::Outgoing;
 use crate::proto::command::Batch;
-use crate::proto::peer::{Frame, LeaderStatus};
+use crate::proto::peer::{Frame, LeaderStatus, Signal};
 
 /// Upper bound of the encoded tag and length of a message in a frame, in bytes.
 const ITEM_OVERHEAD: usize = 8;
@@ -28,10 +28,17 @@ struct Queued<T> {
     item: T,
 }
 
+/// A message that is not one of Raft.
+#[derive(Debug)]
+enum Other {
+    Forwarded(Batch),
+    Signal(Signal),
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     raft: VecDeque<Queued<Bytes>>,
-    forwarded: VecDeque<Queued<Batch>>,
+    others: VecDeque<Queued<Other>>,
     leader_status: Option<LeaderStatus>,
     bytes: usize,
     connected: bool,
@@ -48,25 +55,26 @@ impl Queue {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.raft.is_empty() && self.forwarded.is_empty() && self.leader_status.is_none()
+        self.raft.is_empty() && self.others.is_empty() && self.leader_status.is_none()
     }
 
     /// Adds messages. Returns `true` if lost messages must be reported.
     #[must_use]
     pub(super) fn push(&mut self, now: Instant, outgoing: Outgoing, config: &TransportConfig) -> bool {
-        let Outgoing { mut raft, mut forwarded, leader_status } = outgoing;
-        if !self.connected {
-            // Their clients may give up meanwhile. The core sends the others again with the next connection.
-            forwarded.clear();
+        let Outgoing { mut raft, forwarded, leader_status, signals } = outgoing;
+        let mut others = Vec::new();
+        // Clients may give up while there is no connection. The core sends the rest again with the next one.
+        if self.connected {
+            others.extend(forwarded.into_iter().map(|batch| (batch.encoded_len(), Other::Forwarded(batch))));
+            others.extend(signals.into_iter().map(|signal| (signal.encoded_len(), Other::Signal(signal))));
         }
-        let count = raft.len() + forwarded.len();
+        let count = raft.len() + others.len();
         raft.retain(|message| message.len() + ITEM_OVERHEAD <= config.message_bytes);
-        let mut forwarded: Vec<_> = forwarded.into_iter().map(|batch| (batch.encoded_len(), batch)).collect();
-        forwarded.retain(|(bytes, _)| bytes + ITEM_OVERHEAD <= config.message_bytes);
-        let mut lost = raft.len() + forwarded.len() < count;
+        others.retain(|(bytes, _)| bytes + ITEM_OVERHEAD <= config.message_bytes);
+        let mut lost = raft.len() + others.len() < count;
 
         let added = raft.iter().map(|message| message.len() + ITEM_OVERHEAD).sum::<usize>()
-            + forwarded.iter().map(|(bytes, _)| bytes + ITEM_OVERHEAD).sum::<usize>();
+            + others.iter().map(|(bytes, _)| bytes + ITEM_OVERHEAD).sum::<usize>();
         // Without a connection, the leader status would be out of date before it is sent.
         if self.connected {
             let before = self.leader_status.take();
@@ -84,8 +92,8 @@ impl Queue {
             let bytes = message.len() + ITEM_OVERHEAD;
             self.raft.push_back(Queued { added_at: now, bytes, item: message });
         }
-        for (bytes, batch) in forwarded {
-            self.forwarded.push_back(Queued { added_at: now, bytes: bytes + ITEM_OVERHEAD, item: batch });
+        for (bytes, item) in others {
+            self.others.push_back(Queued { added_at: now, bytes: bytes + ITEM_OVERHEAD, item });
         }
         self.bytes += added;
         if !self.connected {
@@ -102,15 +110,19 @@ impl Queue {
         let mut space = config.frame_bytes;
         // Take at least one message of each kind if possible, so that neither kind starves.
         let raft = take(&mut self.raft, &mut space, &mut self.bytes);
-        let forwarded = if fits_one_frame(&raft, self.forwarded.front(), config) {
-            take(&mut self.forwarded, &mut space, &mut self.bytes)
-        } else {
-            Vec::new()
-        };
+        let mut frame = Frame { raft, leader_status: self.leader_status.take(), ..Frame::default() };
+        if fits_one_frame(&frame.raft, self.others.front(), config) {
+            for other in take(&mut self.others, &mut space, &mut self.bytes) {
+                match other {
+                    Other::Forwarded(batch) => frame.forwarded.push(batch),
+                    Other::Signal(signal) => frame.signals.push(signal),
+                }
+            }
+        }
         if self.bytes <= config.queue_bytes / 2 {
             self.loss_reported = false;
         }
-        Some(Frame { raft, forwarded, leader_status: self.leader_status.take(), probe: 0 })
+        Some(frame)
     }
 
     /// Marks the peer as connected, and drops messages that are out of date. Returns `true` if lost
@@ -170,11 +182,11 @@ fn take<T>(queue: &mut VecDeque<Queued<T>>, space: &mut usize, total: &mut usize
     taken
 }
 
-/// Returns whether the peer accepts a frame with these raft messages and this batch.
-fn fits_one_frame(raft: &[Bytes], batch: Option<&Queued<Batch>>, config: &TransportConfig) -> bool {
+/// Returns whether the peer accepts a frame with these raft messages and this other one.
+fn fits_one_frame(raft: &[Bytes], other: Option<&Queued<Other>>, config: &TransportConfig) -> bool {
     let raft: usize = raft.iter().map(|message| message.len() + ITEM_OVERHEAD).sum();
-    let batch = batch.map_or(0, |batch| batch.bytes);
-    raft == 0 || raft + batch <= config.message_bytes
+    let other = other.map_or(0, |other| other.bytes);
+    raft == 0 || raft + other <= config.message_bytes
 }
 
 #[cfg(test)]

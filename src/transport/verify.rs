@@ -161,7 +161,9 @@ impl Verifier {
             sleep((Duration::from_secs(1) / QUESTIONS_PER_SECOND).saturating_sub(last.elapsed())).await;
         }
         *last_asked = Some(Instant::now());
-        let found = self.find(named).await?;
+        let found = self.find(named).await;
+        let found =
+            found.map_err(|reason| format!("a firewall may be open in only one direction: {reason}"))?;
         let process = Process { incarnation: found.incarnation, id: found.identity.process };
         *lock(&self.found) = Some(process);
         Ok(found)
@@ -174,7 +176,7 @@ impl Verifier {
             Ok(found) => return Ok(found),
             Err(reason) => format!("the member does not answer at its listed address ({reason})"),
         };
-        if !self.has_key() {
+        if !self.has_key() || named == listed {
             return Err(reason);
         }
         let found = self.ask(&named, false).await;

@@ -123,7 +123,13 @@ impl Transport {
                 _ => attempt.await,
             };
             let failure = match outcome? {
-                Ok(response) => return Ok(response),
+                Ok(response) => {
+                    // A member ends a watch without an event when it stops or is cut off.
+                    if request.long_poll && response.body.is_empty() {
+                        self.failover.failed(at, endpoints.len());
+                    }
+                    return Ok(response);
+                }
                 Err(failure) => failure,
             };
             self.failover.failed(at, endpoints.len());

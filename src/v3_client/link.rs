@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use hyper::client::conn::http2::{self, SendRequest};
-use hyper::header::{CONTENT_TYPE, HeaderValue, TE};
+use hyper::header::{CONTENT_TYPE, HeaderValue, TE, USER_AGENT};
 use hyper::{Request, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use percent_encoding::percent_decode_str;
@@ -112,6 +112,7 @@ impl Link {
         };
         let mut request = Request::post(origin_of_uri + call.path)
             .header(CONTENT_TYPE, GRPC_CONTENT_TYPE)
+            .header(USER_AGENT, concat!("quorate/", env!("CARGO_PKG_VERSION")))
             .header(TE, "trailers");
         if let Some(token) = token {
             request = request.header("token", token);

@@ -30,6 +30,7 @@ fn member() -> Replica {
         request_timeout: Duration::from_secs(7),
         incarnation: 1,
         strict_reconfig: true,
+        hands_over: true,
         log_held_bytes: 1 << 20,
         quota_bytes: 0,
         versions: CommandVersions::default(),
@@ -73,9 +74,10 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
         let messages = frame.raft.iter().filter_map(|bytes| Message::parse_from_bytes(bytes).ok());
         // Messages in the name of others are dropped.
         let messages = messages.map(|message| Message { from: PEER, to: MEMBER, ..message }).collect();
-        let Frame { forwarded, leader_status, .. } = frame;
+        let Frame { forwarded, leader_status, signals, .. } = frame;
         let frame = Input::Frame { from: PEER, messages, forwarded, leader_status };
-        let is_running = step(&mut member, now, frame);
+        let is_running =
+            step(&mut member, now, frame) && step(&mut member, now, Input::Signals { from: PEER, signals });
         now += Duration::from_millis(100);
         if !is_running || !step(&mut member, now, Input::Tick) || data.is_empty() {
             break;

@@ -69,6 +69,8 @@ pub enum Bug {
     RevisionSplit,
     /// Progress is reported while events are still queued (etcd before 3.5.8).
     ProgressOvertakesEvents,
+    /// A stream of keep-alives renews at most 64 leases at a time (Quorate 0.2.0).
+    FewRenewalsAtOnce,
 }
 
 /// All known bugs.
@@ -103,6 +105,7 @@ pub const KNOWN_BUGS: &[Bug] = &[
     Bug::KeepAliveBeforeCommit,
     Bug::RevisionSplit,
     Bug::ProgressOvertakesEvents,
+    Bug::FewRenewalsAtOnce,
 ];
 
 /// Each bug must be found within this many seeds.
@@ -116,6 +119,7 @@ impl Options {
             Bug::WipedMemberContinues => {
                 Self { members: 3, membership_every_ms: 1_000, restore_every_ms: 0, ..self }
             }
+            Bug::FewRenewalsAtOnce => self.with_slow_network(0),
             _ => self,
         };
         // Accidents would switch off the invariants that must find the bug.

@@ -76,6 +76,8 @@ pub struct Clients {
     think_ms: u64,
     abandon_percent: u32,
     next_token: u64,
+    /// How long a full link needs for the writes ahead of a request. That does not count for its timeout.
+    pub queue_ms: u64,
     running: bool,
     /// The first client must send one more write.
     forced: bool,
@@ -87,7 +89,16 @@ impl Clients {
     pub fn new(options: &Options) -> Self {
         let Options { think_ms, abandon_percent, .. } = *options;
         let all = (0..options.clients).map(|_| Client::default()).collect();
-        Self { all, think_ms, abandon_percent, next_token: 0, running: true, forced: false, written: 0 }
+        Self {
+            all,
+            think_ms,
+            abandon_percent,
+            next_token: 0,
+            queue_ms: 0,
+            running: true,
+            forced: false,
+            written: 0,
+        }
     }
 
     pub fn stop(&mut self) {
@@ -178,7 +189,7 @@ impl Clients {
         let Some(client) = self.all.iter_mut().find(is_waiting) else { return };
         let Some(Request { since, paused, observed, operation, .. }) = client.request.take() else { return };
         let took = now - since;
-        assert!(took <= ANSWER_MS_MAX + paused, "the answer took {took} ms");
+        assert!(took <= ANSWER_MS_MAX + paused + self.queue_ms, "the answer took {took} ms");
         match (operation, outcome) {
             (Operation::Write { key, value, compared }, Outcome::Written(Ok(event))) => {
                 coverage.note("writes");

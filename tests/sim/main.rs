@@ -14,7 +14,7 @@
 //! `SIM_SEEDS=n` sets the number of seeds, and `SIM_FROM=n` the first one. `SIM_BUG=Name` adds a
 //! known bug to `one_seed`, and `SIM_RESTORE=1` uses the options of the test with restored machines.
 //! `SIM_SICK=1` uses those of the test with sick members, and `SIM_MEMORY=1` those of the test with short memory.
-//! With `SIM_ACCIDENTS=1`, every seed has accidents.
+//! `SIM_NETWORK=1` uses those of the test with a slow network. With `SIM_ACCIDENTS=1`, every seed has accidents.
 #![allow(unreachable_pub, clippy::struct_field_names)] // modules of one test
 
 mod bugs;
@@ -42,7 +42,7 @@ use world::World;
 /// Length of the fault phase.
 const RUN_MS: u64 = 30_000;
 
-/// Default number of seeds. A debug build is 20 times as slow.
+/// Default number of seeds. An unoptimized build is 20 times as slow.
 const SEEDS: u64 = if quorate::internals::IS_OPTIMIZED { 1_000 } else { 60 };
 
 /// Default number of seeds with short memory.
@@ -58,9 +58,11 @@ fn options_of(seed: u64) -> Options {
 }
 
 fn run(seed: u64, options: Options) -> (u64, Coverage) {
-    let sicknesses = options.sicknesses;
+    let (sicknesses, network) = (options.sicknesses, options.network);
     let mut world = World::new(seed, options);
-    if sicknesses {
+    if let Some(scenario) = network {
+        world.run_slow_network(scenario);
+    } else if sicknesses {
         world.run_sicknesses();
     } else {
         world.run_faults(RUN_MS);
@@ -152,6 +154,13 @@ fn a_sick_member_harms_no_client() {
 }
 
 #[test]
+fn a_slow_or_partly_broken_network_stops_no_client() {
+    run_seeds((SEEDS / 20).max(12), "SIM_NETWORK=1 ", |seed| {
+        Options::from_seed(seed).with_slow_network(seed)
+    });
+}
+
+#[test]
 fn each_known_bug_is_found() {
     let rows = Mutex::new(vec![String::new(); KNOWN_BUGS.len()]);
     let missed = Mutex::new(Vec::new());
@@ -218,6 +227,7 @@ fn one_seed() {
     };
     let options = if number("SIM_SICK").is_some() { options.with_sicknesses() } else { options };
     let options = if number("SIM_MEMORY").is_some() { options.with_short_memory(seed) } else { options };
+    let options = if number("SIM_NETWORK").is_some() { options.with_slow_network(seed) } else { options };
     let bug = std::env::var("SIM_BUG").ok().map(|name| {
         let known = KNOWN_BUGS.iter().find(|bug| format!("{bug:?}") == name);
         *known.unwrap_or_else(|| panic!("unknown bug {name}"))

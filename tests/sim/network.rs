@@ -1,16 +1,18 @@
 //! The simulated network. Messages can be lost, delayed, duplicated or reordered, and members can
-//! be partitioned in one or both directions.
+//! be partitioned in one or both directions. A link with a `path` is only slow.
 
 mod partition;
+mod path;
 
 use crate::bugs::Bug;
 use crate::coverage::Coverage;
 use crate::options::Options;
 use bytes::Bytes;
 use partition::Shape;
+use path::Path;
 use quorate::internals::proto::command::{Batch, request::Body};
-use quorate::internals::proto::peer::{LeaderStatus, Report};
-use quorate::internals::replica::State;
+use quorate::internals::proto::peer::Report;
+use quorate::internals::replica::{Outgoing, State};
 use raft::eraftpb::Message;
 use rand::{Rng as _, RngExt as _};
 use rand_chacha::ChaCha8Rng;
@@ -18,8 +20,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The content of a packet.
 pub enum Wire {
-    /// Raft messages, forwarded requests, and the sender's status.
-    Frame(Vec<Message>, Vec<Batch>, Option<LeaderStatus>),
+    /// Raft messages, forwarded requests, signals, and the sender's status.
+    Frame(Box<Outgoing>),
     /// Raft's message, and the state.
     Snapshot(Box<Message>, Box<State>),
     /// The result of a snapshot transfer, for its sender.
@@ -54,6 +56,7 @@ pub struct Network {
     sent: u64,
     /// Pairs of sender and receiver that are partitioned.
     cut: BTreeSet<(u64, u64)>,
+    paths: BTreeMap<(u64, u64), Path>,
     loss_percent: u32,
     duplicate_percent: u32,
     straggler_percent: u32,
@@ -69,6 +72,7 @@ impl Network {
             packets: BTreeMap::new(),
             sent: 0,
             cut: BTreeSet::new(),
+            paths: BTreeMap::new(),
             loss_percent: options.loss_percent,
             duplicate_percent: options.duplicate_percent,
             straggler_percent: options.straggler_percent,
@@ -92,21 +96,38 @@ impl Network {
             }
             return;
         }
+        if let Some(path) = self.paths.get_mut(&(from, to))
+            && let Wire::Frame(mut data) = wire
+        {
+            let urgent = Box::new(data.take_urgent());
+            // The transport makes small frames.
+            let alone = |batch| (Box::new(Outgoing { forwarded: vec![batch], ..Outgoing::default() }), false);
+            let frames = std::mem::take(&mut data.forwarded).into_iter().map(alone);
+            let frames = frames.chain([(data, false), (urgent, true)]).filter(|(frame, _)| !frame.is_empty());
+            let timed: Vec<_> =
+                frames.map(|(frame, is_urgent)| (path.send(now, &frame, is_urgent), frame)).collect();
+            for (at, frame) in timed {
+                self.put(at, Packet { from, to, wire: Wire::Frame(frame) });
+            }
+            return;
+        }
         let straggler = rng.random_range(0..100) < self.straggler_percent;
         let at = now + rng.random_range(1..=if straggler { STRAGGLER_MS } else { self.delay_ms });
-        if let Wire::Frame(messages, forwarded, leader_status) = &mut wire {
-            if let Some(leader_status) = leader_status.as_mut().filter(|_| self.bug == Some(Bug::WallClock)) {
+        if let Wire::Frame(frame) = &mut wire {
+            if let Some(leader_status) =
+                frame.leader_status.as_mut().filter(|_| self.bug == Some(Bug::WallClock))
+            {
                 leader_status.time_ms = now + from * 10_000;
             }
             if rng.random_range(0..100) < self.duplicate_percent {
-                let mut forwarded = forwarded.clone();
-                self.note_duplicated(&forwarded);
+                let mut copy = frame.clone();
+                self.note_duplicated(&copy.forwarded);
                 if self.bug == Some(Bug::DuplicatesApplied) {
-                    for batch in &mut forwarded {
+                    for batch in &mut copy.forwarded {
                         batch.session ^= rng.next_u64();
                     }
                 }
-                let wire = Wire::Frame(messages.clone(), forwarded, leader_status.clone());
+                let wire = Wire::Frame(copy);
                 let late = at + rng.random_range(0..200);
                 self.put(late, Packet { from, to, wire });
             }
@@ -151,6 +172,15 @@ impl Network {
     pub fn drop_packets_of(&mut self, member: u64) {
         self.packets
             .retain(|_, p| p.from != member || matches!(p.wire, Wire::SnapshotSent(_) | Wire::Unreachable));
+    }
+
+    pub fn path(&mut self, from: u64, to: u64) -> &mut Path {
+        self.paths.entry((from, to)).or_default()
+    }
+
+    /// Cuts one direction of a link.
+    pub fn cut(&mut self, from: u64, to: u64) {
+        self.cut.insert((from, to));
     }
 
     pub fn is_cut(&self, from: u64, to: u64) -> bool {

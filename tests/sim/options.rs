@@ -80,6 +80,8 @@ pub struct Options {
     pub hold_every_ms: u64,
     /// The faults of `world::sickness` replace the random ones.
     pub sicknesses: bool,
+    /// The number of the scenario of `world::slow_network` that replaces the sicknesses.
+    pub network: Option<u64>,
     pub bug: Option<Bug>,
     /// Check only the answers to clients, not the internal state of the members. Shows which bugs
     /// only the other checks find.
@@ -130,6 +132,7 @@ impl Options {
             load_ms: 0,
             hold_every_ms: 0,
             sicknesses: false,
+            network: None,
             bug: None,
             black_box: false,
         }
@@ -182,6 +185,16 @@ impl Options {
             read_failure_percent: 0,
             sicknesses: true,
             ..self
+        }
+    }
+
+    /// The same cluster, for `world::slow_network`. Its log stays in memory, and needs no snapshots.
+    pub fn with_slow_network(self, seed: u64) -> Self {
+        Self {
+            network: Some(seed),
+            log_held_bytes: 1 << 30,
+            checkpoint_every: 100_000,
+            ..self.with_sicknesses()
         }
     }
 

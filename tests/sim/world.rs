@@ -7,10 +7,12 @@ mod effects;
 mod faults;
 mod handshake;
 mod lifecycle;
+mod many_leases;
 mod memory;
 mod operator;
 mod phases;
 mod sickness;
+mod slow_network;
 mod v3;
 
 use crate::bugs::Bug;
@@ -26,7 +28,7 @@ use crate::options::Options;
 use crate::trace::Trace;
 use faults::Faults;
 use operator::Operator;
-use quorate::internals::replica::{Input, MemberInfo, Reply, State};
+use quorate::internals::replica::{Input, MemberInfo, Outgoing, Reply, State};
 use quorate::internals::store::HistoryLimits;
 use raft::eraftpb::MessageType;
 use rand::{RngExt as _, SeedableRng};
@@ -239,7 +241,8 @@ impl World {
                 Wire::Hello | Wire::ReportRequest | Wire::Report(_) | Wire::Refused => continue,
                 _ if lost => continue,
                 Wire::Connected => Input::Connected { peer: from },
-                Wire::Frame(messages, forwarded, leader_status) => {
+                Wire::Frame(frame) => {
+                    let Outgoing { messages, forwarded, leader_status, signals } = *frame;
                     let confirms_read =
                         |m: &raft::eraftpb::Message| m.get_msg_type() == MessageType::MsgReadIndexResp;
                     if self.has_bug(Bug::ReadsBeforeApplied) && messages.iter().any(confirms_read) {
@@ -247,8 +250,12 @@ impl World {
                             self.answer(at, Reply::Read { token });
                         }
                     }
-                    let (from, messages) = self.attribute_by_bug(from, at, messages);
-                    Input::Frame { from, messages, forwarded, leader_status }
+                    let (sender, messages) = self.attribute_by_bug(from, at, messages);
+                    self.input(at, Input::Frame { from: sender, messages, forwarded, leader_status });
+                    if signals.is_empty() {
+                        continue;
+                    }
+                    Input::Signals { from, signals }
                 }
             };
             self.input(at, input);
@@ -352,6 +359,9 @@ fn note_input(trace: &mut Trace, now: u64, at: usize, input: &Input) {
                 let name = MESSAGES[m.get_msg_type() as usize];
                 trace.note(now, at, name, &[m.from, m.term, m.index, m.log_term, m.commit, entries, reject]);
             }
+        }
+        Input::Signals { from, signals } => {
+            trace.note(now, at, "signals from, count", &[*from, signals.len() as u64]);
         }
         Input::LogRead { peer, read } => {
             let (after, count) =

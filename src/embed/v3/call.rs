@@ -57,6 +57,7 @@ pub(super) fn error(status: &Status, is_write: bool) -> Error {
         _ if is_refusal && !(is_write && was_served) => Error::Invalid(text),
         _ if is_write => Error::MaybeApplied(text),
         _ if text.starts_with("request timed out") || text == "leader changed" => Error::NoQuorum(text),
+        _ if text.contains("is cut off from the cluster") => Error::NoQuorum(text),
         _ => Error::Unavailable(text),
     }
 }

@@ -24,8 +24,7 @@ impl Client {
         Ok(Lease { id: LeaseId(granted.id), ttl: seconds(granted.ttl) })
     }
 
-    /// Restarts the time of a lease once, and returns that time. While the disks of the cluster hang, it
-    /// returns the time that the lease has left.
+    /// Restarts the time of a lease once, and returns that time.
     ///
     /// Fails with [`Error::NotFound`] if the lease has ended.
     pub async fn renew(&self, lease: LeaseId) -> Result<Duration, Error> {

@@ -181,8 +181,13 @@ impl ClientMemory {
     }
 
     /// Reserves memory that nobody can take away. Returns `None` if the client's share is used up.
+    pub(crate) fn try_reserve(&self, client: ClientId, bytes: usize) -> Option<Reserved> {
+        self.streams.try_take(client, bytes)
+    }
+
+    /// Like [`Self::try_reserve`], for a request that is refused without the memory.
     pub(crate) fn reserve(&self, client: ClientId, bytes: usize) -> Option<Reserved> {
-        let reserved = self.streams.try_take(client, bytes);
+        let reserved = self.try_reserve(client, bytes);
         if reserved.is_none() && self.log_limit.allows() {
             tracing::warn!(
                 ?client,

@@ -14,6 +14,7 @@ pub(super) mod peer_urls;
 pub(super) mod rates;
 pub(super) mod readiness;
 pub(super) mod registry;
+pub(crate) mod resuming;
 pub(super) mod state;
 pub(super) mod statistics;
 pub(super) mod views;

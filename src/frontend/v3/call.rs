@@ -29,6 +29,8 @@ pub(crate) struct Call {
     pub(super) connection: ConnectionState,
     pub(super) observed: Arc<ObservedCall>,
     pub(super) format: Format,
+    /// Whether the call ends while this member is cut off, because its client continues elsewhere.
+    pub(super) resumes: bool,
 }
 
 impl Call {

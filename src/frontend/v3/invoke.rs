@@ -6,9 +6,9 @@ use super::messages::{Encoded, Format, Messages};
 use super::methods::Method;
 use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::app::App;
-use crate::frontend::shared::gate;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::calls::{CallType, ObservedCall};
+use crate::frontend::shared::{gate, resuming};
 use crate::member::BackendError;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -47,14 +47,21 @@ pub(super) async fn invoke(
     };
 
     let timeout = headers.get("grpc-timeout").and_then(|value| parse_timeout(value.to_str().ok()?));
+    let resumes = match method.path {
+        "/etcdserverpb.Watch/Watch" => !needs_leader && resuming::resumes_watches(headers),
+        "/etcdserverpb.Lease/LeaseKeepAlive" => resuming::resumes_keep_alives(headers),
+        _ => false,
+    };
     // Other calls end by themselves within the timeout for requests.
-    let interruption = method.waits.then(|| interruption(Arc::clone(app), timeout, needs_leader).boxed());
+    let interruption =
+        method.waits.then(|| interruption(Arc::clone(app), timeout, needs_leader, resumes).boxed());
     let call = Call {
         app: Arc::clone(app),
         caller,
         connection: connection.clone(),
         observed: Arc::clone(&observed),
         format,
+        resumes,
     };
     let counter = Arc::clone(&observed);
     let requests = requests.inspect_ok(move |request| counter.received(request.len())).boxed();
@@ -80,17 +87,24 @@ async fn admit(app: &App, method: &Method, needs_leader: bool) -> Result<()> {
     if !app.is_announced() && !method.path.starts_with("/grpc.health.") {
         Box::pin(app.wait_until_announced()).await?;
     }
-    if needs_leader && app.member.status().leader == 0 {
+    if needs_leader && (app.member.status().leader == 0 || app.member.is_cut_off()) {
         return Err(BackendError::NoLeader.into());
     }
     Ok(())
 }
 
 /// Waits for a reason to end a long call.
-async fn interruption(app: Arc<App>, timeout: Option<Duration>, needs_leader: bool) -> Status {
+async fn interruption(app: Arc<App>, timeout: Option<Duration>, needs_leader: bool, resumes: bool) -> Status {
+    let leaderless = app.config.election_timeout * LEADERLESS_TIMEOUTS;
     tokio::select! {
         () = app.shutdown.cancelled() => BackendError::Stopped.into(),
         () = leader_lost(&app), if needs_leader => BackendError::NoLeader.into(),
+        // A member that can only receive still knows its leader.
+        () = app.member.cut_off_for(leaderless), if needs_leader => BackendError::NoLeader.into(),
+        // etcd's client would give a watch up after "no leader".
+        () = resuming::cut_off(&app), if resumes => {
+            Status::unavailable("etcdserver: this member is cut off from the cluster, ask another")
+        }
         () = tokio::time::sleep(timeout.unwrap_or_default()), if timeout.is_some() => {
             Status::deadline_exceeded("context deadline exceeded")
         }

@@ -5,7 +5,7 @@ use super::call::Call;
 use super::error::{self, Result};
 use super::messages::{Encoded, Messages, Reply, decode};
 use super::services::{
-    alarm, auth, cluster, election, health, kv, lease, lock, maintenance, snapshot, watch,
+    alarm, auth, cluster, election, health, keep_alive, kv, lease, lock, maintenance, snapshot, watch,
 };
 use super::validate;
 use crate::frontend::shared::statistics::calls::CallType;
@@ -58,7 +58,7 @@ methods! {
     "/etcdserverpb.Watch/Watch" => bidi_stream(watch::watch),
     "/etcdserverpb.Lease/LeaseGrant" => unary(lease::grant),
     "/etcdserverpb.Lease/LeaseRevoke" => unary(lease::revoke),
-    "/etcdserverpb.Lease/LeaseKeepAlive" => bidi_stream(lease::keep_alive),
+    "/etcdserverpb.Lease/LeaseKeepAlive" => bidi_stream(keep_alive::serve),
     "/etcdserverpb.Lease/LeaseTimeToLive" => unary(lease::time_to_live),
     "/etcdserverpb.Lease/LeaseLeases" => unary(lease::leases),
     "/etcdserverpb.Auth/AuthEnable" => unary(auth::enable),

@@ -14,7 +14,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// A member is far behind if it lacks more committed entries.
 const LAG_MAX: u64 = 1_000;
 
-/// Messages are slow if the last one took longer until its acknowledgement.
+/// Messages are slow if the last one took longer until its acknowledgement, and longer than two
+/// heartbeat intervals.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(250);
 
 /// A condition that must last before it counts.
@@ -48,11 +49,12 @@ pub(crate) struct Diagnosis {
     checked_at: Duration,
     lagging: BTreeMap<u64, Problem>,
     slow: BTreeMap<u64, Problem>,
+    one_way: BTreeMap<u64, Problem>,
 }
 
 impl Diagnosis {
     /// Called with each tick.
-    pub(crate) fn check(&mut self, now: Duration, replica: &Replica, peers: &Peers) {
+    pub(crate) fn check(&mut self, now: Duration, tick: Duration, replica: &Replica, peers: &Peers) {
         if now < self.checked_at + INTERVAL {
             return;
         }
@@ -77,8 +79,17 @@ impl Diagnosis {
         }
         let traffic = peers.traffic().peers;
         self.slow.retain(|id, _| traffic.contains_key(id));
+        self.one_way.retain(|id, _| traffic.contains_key(id));
         for (id, peer) in traffic {
-            let is_slow = peer.connected && peer.latency.last > ROUND_TRIP_MAX;
+            let is_one_way = peer.connected != peer.is_calling;
+            if self.one_way.entry(id).or_default().observe(now, is_one_way) && is_one_way {
+                tracing::warn!(
+                    member = format_args!("{id:x}"),
+                    missing = if peer.connected { "from it" } else { "to it" },
+                    "connections with a member work in only one direction: a firewall must allow both"
+                );
+            }
+            let is_slow = peer.connected && peer.latency.last > ROUND_TRIP_MAX.max(tick * 2);
             let changed = self.slow.entry(id).or_default().observe(now, is_slow);
             let member = format_args!("{id:x}");
             if changed && is_slow {

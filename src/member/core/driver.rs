@@ -135,7 +135,8 @@ impl Driver {
                 if self.replica.has_keys() {
                     self.short_history.check(&self.replica.state().store, self.replica.state().time);
                 }
-                self.diagnosis.check(now, &self.replica, &self.context.peers);
+                self.diagnosis.check(now, self.tick, &self.replica, &self.context.peers);
+
                 if self.replica.has_lost_leader() {
                     self.waiters.fail_impatient_reads();
                 }
@@ -327,13 +328,14 @@ impl Driver {
         let revisions = std::mem::take(&mut effects.revisions);
         self.context.stats.count_changes(&revisions);
         let wake_at = effects.wake_at.into_iter().chain(held_until).min();
-        if let Some(to) = effects.handed_over_to {
+        if let Some((to, reason)) = effects.handed_over {
             let to = format_args!("{to:x}");
-            tracing::warn!(to, "the other members have much faster disks: handing the leadership over");
+            tracing::warn!(to, "{reason}: handing the leadership over");
         }
         self.wake_thresholds = effects.wake_thresholds;
         self.context.clock.set_offset(self.replica.clock_offset_micros());
         self.context.clock.on_driver_ran(now, self.replica.last_leader_contact());
+        self.context.alarms.set_cut_off(self.replica.is_cut_off());
         let expired = effects.events().iter().filter(|o| o.event.action == Action::Expire).count();
         publisher::update_status(&self.replica, &self.context, expired as u64);
         if self.watch_batch_dropped {

@@ -26,6 +26,7 @@ use super::stats::ServerStats;
 use super::watch::WatchDispatcher;
 use arc_swap::ArcSwap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{SetOnce, mpsc, watch};
 
 /// Sends requests to a member. Clones are cheap and refer to the same member.
@@ -75,6 +76,18 @@ impl Handle {
 
     fn running(&self) -> Result<&Running, BackendError> {
         self.0.running.get().ok_or(BackendError::NoLeader)
+    }
+
+    /// Waits until this member has been cut off from its cluster for some time after this call.
+    pub(crate) async fn cut_off_for(&self, time: Duration) {
+        let mut cut_off = self.0.running.wait().await.alarms.cut_off.subscribe();
+        // This handle keeps the sender, so there are no errors.
+        loop {
+            _ = cut_off.wait_for(|is_cut_off| *is_cut_off).await;
+            if tokio::time::timeout(time, cut_off.changed()).await.is_err() {
+                return;
+            }
+        }
     }
 
     /// Waits until the cluster knows the client URLs of this member. Clients are not served before.

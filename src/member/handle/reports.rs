@@ -76,6 +76,11 @@ impl Handle {
         }
     }
 
+    /// Whether clients should go to another member.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.running().is_ok_and(|running| *running.alarms.cut_off.borrow())
+    }
+
     /// Returns this member's limit of the memory for keys, in bytes, if it has one.
     pub fn quota_bytes(&self) -> Option<u64> {
         self.running().ok().map(|running| running.stats.quota_bytes).filter(|bytes| *bytes > 0)

@@ -62,8 +62,18 @@ impl Peers {
         transport.find_copy(urls).await
     }
 
-    pub(crate) fn send(&self, to: u64, outgoing: Outgoing) {
+    pub(crate) fn send(&self, to: u64, mut outgoing: Outgoing) {
         let Some(transport) = &*self.transport.load() else { return };
+        let urgent = outgoing.take_urgent();
+        if !outgoing.is_empty() {
+            transport.send(to, self.encode(outgoing));
+        }
+        if !urgent.is_empty() {
+            transport.send_urgent(to, self.encode(urgent));
+        }
+    }
+
+    fn encode(&self, outgoing: Outgoing) -> transport::Outgoing {
         let encoded = |message| {
             let bytes = encode(message)?;
             if message.msg_type == MessageType::MsgAppend {
@@ -72,12 +82,12 @@ impl Peers {
             Some(bytes)
         };
         let raft: Vec<Bytes> = outgoing.messages.iter().filter_map(encoded).collect();
-        let outgoing = transport::Outgoing {
+        transport::Outgoing {
             raft,
             forwarded: outgoing.forwarded,
             leader_status: outgoing.leader_status.map(|status| LeaderStatus { wall_ms: wall_ms(), ..status }),
-        };
-        transport.send(to, outgoing);
+            signals: outgoing.signals,
+        }
     }
 
     pub(crate) fn send_snapshot(&self, to: u64, message: &Message, state: State) {
@@ -146,6 +156,7 @@ fn traffic_of(stats: &PeerStats) -> PeerTraffic {
     let RoundTrips { count, last, mean, deviation, min, max, sum, buckets } = stats.round_trips;
     PeerTraffic {
         connected: stats.connected_since.is_some(),
+        is_calling: stats.inbound,
         connected_for: stats.active_since.map(|since| since.elapsed()).unwrap_or_default(),
         enforces_alarms: stats.enforces_alarms,
         receipts: count,

@@ -67,6 +67,9 @@ impl Inbox for MemberInbox {
             forwarded: frame.forwarded,
             leader_status: frame.leader_status,
         });
+        if !frame.signals.is_empty() {
+            self.push(Input::Signals { from, signals: frame.signals });
+        }
     }
 
     fn snapshot_sink(&self) -> Result<Box<dyn SnapshotSink>, String> {

@@ -19,8 +19,9 @@
 //! applied all committed entries of earlier terms, so its reading is not lower than theirs.
 //!
 //! No client can renew a key while entries are not applied, for example because disks hang. So the
-//! reading stops when it is [`STALL_MIN`] ahead of the oldest entry that the leader has not applied.
-//! It also stops that long after the last run of the core.
+//! reading stops when it is a quarter of the shortest TTL, but at least [`STALL_MIN`], ahead of the oldest
+//! entry that the leader has not applied. A renewal waits for about two entries, so it is in time however
+//! slow they are. The reading also stops [`STALL_MIN`] after the last run of the core.
 //!
 //! Consequences:
 //! - Wall clocks are not used, and cluster time stops while there is no leader that makes progress.
@@ -33,11 +34,15 @@ use crate::store::ClusterTime;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// How much of a stall counts as cluster time. Half of the shortest TTL.
+/// How much of a stall always counts as cluster time. Half of the shortest possible TTL.
 const STALL_MIN: Duration = Duration::from_millis(500);
 
 /// The same in ticks, if that is more. A long heartbeat interval means a slow network.
 const STALL_TICKS: u32 = 5;
+
+/// At most this many times as much of a stall counts, also if all TTLs are long. Their clients may renew
+/// them only a few seconds before the deadline.
+const STALL_FACTOR_MAX: u32 = 6;
 
 /// If the reading in a heartbeat is further ahead of the local estimate than this, in milliseconds,
 /// it is accepted only after the leader has repeated it for [`REPEATED_FOR`].
@@ -95,7 +100,13 @@ impl Clock {
     }
 
     /// Sets how far the clock of a leader may run, now that the log is applied up to `applied`.
-    pub(crate) fn advance_limit(&mut self, applied: u64, tick: Duration, now: Duration) {
+    pub(crate) fn advance_limit(
+        &mut self,
+        applied: u64,
+        tick: Duration,
+        shortest_ttl: Duration,
+        now: Duration,
+    ) {
         let Some((term, ..)) = self.leading else { return };
         let reading = self.read(now);
         if self.limit == Some(reading) {
@@ -105,7 +116,9 @@ impl Clock {
         self.unapplied.drain(..self.unapplied.partition_point(|(index, _)| *index <= applied));
         let oldest = self.unapplied.front().map_or(reading, |(_, time)| *time);
         let stall = STALL_MIN.max(tick * STALL_TICKS);
-        self.limit = Some(oldest.plus(stall.as_millis() as u64).max(reading));
+        let commit = (shortest_ttl / 4).clamp(stall, stall * STALL_FACTOR_MAX);
+        let limit = oldest.plus(commit.as_millis() as u64);
+        self.limit = Some(limit.clamp(reading, reading.plus(stall.as_millis() as u64)));
     }
 
     pub(crate) fn is_ready_leader(&self) -> bool {
@@ -236,11 +249,11 @@ mod tests {
         clock.on_elected(1, ClusterTime(0), ms(0));
         clock.stamp(ms(100));
         clock.on_proposed(7);
-        (1..=80).for_each(|tick| clock.advance_limit(6, ms(100), ms(100 * tick)));
+        (1..=80).for_each(|tick| clock.advance_limit(6, ms(100), ms(1_000), ms(100 * tick)));
         assert_eq!((clock.read(ms(8_000)), clock.when(ClusterTime(601))), (ClusterTime(600), None));
-        clock.advance_limit(7, ms(100), ms(8_000));
+        clock.advance_limit(7, ms(100), ms(1_000), ms(8_000));
         assert_eq!(clock.read(ms(8_100)), ClusterTime(700));
-        clock.advance_limit(7, ms(100), ms(60_000));
+        clock.advance_limit(7, ms(100), ms(60_000), ms(60_000));
         assert_eq!(clock.read(ms(60_100)), ClusterTime(1_200));
     }
 

@@ -9,4 +9,8 @@ pub(crate) struct LeaderContact {
     pub(crate) last: Option<(u64, Duration)>,
     /// See [`RaftStatus::can_stop`](crate::replica::RaftStatus).
     pub(crate) can_stop: bool,
+    /// For how many ticks the leader has seemed not to hear this member.
+    pub(crate) unheard_ticks: u64,
+    /// Whether reads get no answer, or would get none.
+    pub(crate) reads_starve: bool,
 }

@@ -3,8 +3,10 @@
 use crate::replica::core::Replica;
 use crate::replica::effects::RaftStatus;
 use crate::replica::failure::Failure;
+use crate::replica::leadership::lifetimes::Lifetimes;
 use crate::replica::leadership::races::Races;
 use crate::replica::log::pace::DiskHealth;
+use crate::replica::requests::promises::Promises;
 use raft::StateRole;
 use rand::RngExt as _;
 use std::time::Duration;
@@ -41,16 +43,19 @@ impl Replica {
         } else {
             self.tick_without_campaign();
         }
+        // The tick may have ended this member's term as the leader.
+        self.update_status(now);
         self.changes.tick(now, self.config.election_ticks as u64);
+        self.links.tick(self.changes.ticks, self.pace.recent_write(), &self.changes.last_heard);
+        self.tick_windows(now);
         self.tick_survey();
         self.tick_capacity();
         self.tick_disk(now);
         self.tick_follower_status(now);
-        self.hand_over_if_slow(now);
+        self.hand_over_if_outdone(now);
         self.compact();
-        let leads = self.status.leads;
         let mut failed = Vec::new();
-        self.pending.tick(now, !leads, |token, sent| {
+        self.pending.tick(now, |token, sent| {
             failed.push((token, if sent { Failure::Timeout } else { Failure::NoLeader }));
         });
         let no_leader = self.status.leader == 0;
@@ -60,9 +65,15 @@ impl Replica {
         for (token, reason) in failed {
             self.fail(token, reason);
         }
+        self.ask_about_late_writes(now);
+        self.tick_contact(now);
         if self.clock.is_ready_leader() {
+            let time = self.state.time;
+            self.lifetimes.forget_before(self.state.next_deadline().map_or(time, |next| next.min(time)));
+            self.announce_promises(now);
             self.send_leader_status(now);
         }
+        self.send_pings(now);
     }
 
     /// Replaces raft's tick while this member may not campaign.
@@ -129,7 +140,7 @@ impl Replica {
             leads: raft.state == StateRole::Leader,
             commit: raft.raft_log.committed,
             low_space: self.low_space(),
-            healthy: self.is_healthy() && disk != DiskHealth::Stalled,
+            healthy: self.is_healthy() && disk != DiskHealth::Stalled && !self.contact.reads_starve,
             disk,
             // A leader that has just failed cannot correct what it has told this member.
             can_stop: self.contact.can_stop
@@ -142,6 +153,7 @@ impl Replica {
             self.forget_leader_capacity();
             self.catch_up.on_leader_changed();
             self.contact.can_stop = false;
+            self.contact.unheard_ticks = 0;
             if before.leads {
                 // Other members send their queued requests again, and this member still has its own
                 // in `pending`.
@@ -150,12 +162,17 @@ impl Replica {
                 self.changes.clear();
                 self.expiry_index = 0;
                 self.races = Races::default();
+                self.promises = Promises::default();
+                self.placement.on_step_down();
             }
         }
         if status.leads && !self.clock.is_ready_leader() && self.state.applied.term == status.term {
             // This leader has applied the first entry of its term, and so all earlier entries. It
             // knows the latest time in the log.
             self.clock.on_elected(status.term, self.state.time, now);
+            self.lifetimes = Lifetimes::new(&self.state.store, self.clock.read(now));
+            self.expiry_time = self.state.time;
+            self.promises.is_heir = self.witness.has_note;
             if !self.is_single_voter() {
                 self.expiry_not_before = now + self.config.tick * EXPIRY_GRACE_TICKS;
             }

@@ -9,15 +9,20 @@
 //! - If it is not, it has applied everything that the leader had committed at some moment within the
 //!   last election timeout. The leader reports its commit index with each heartbeat.
 //!
-//! [`RaftStatus::healthy`](crate::replica::RaftStatus) also needs a disk that has not stalled.
+//! [`RaftStatus::healthy`](crate::replica::RaftStatus) also needs a disk that has not stalled, and reads
+//! that do not starve.
 
 use crate::replica::core::Replica;
-use crate::replica::leadership::contact::LeaderContact;
+use crate::replica::peers::links::PING_TICKS_MAX;
 use raft::StateRole;
 use std::time::Duration;
 
 /// A voter has caught up if it lacks at most this many entries.
 const CAUGHT_UP_ENTRIES: u64 = 128;
+
+/// A member that reaches a quorum is cut off after this many election timeouts without a leader. That is
+/// enough for an election with a split vote.
+const LEADERLESS_TIMEOUTS: u64 = 5;
 
 impl Replica {
     /// See the documentation of this module.
@@ -39,7 +44,35 @@ impl Replica {
 
     /// This member heard from a working leader, or is one.
     pub(crate) fn on_leader_contact(&mut self, now: Duration, can_stop: bool) {
-        self.contact = LeaderContact { last: Some((self.changes.ticks, now)), can_stop };
+        self.contact.last = Some((self.changes.ticks, now));
+        self.contact.can_stop = can_stop;
+    }
+
+    /// Reads starve if one has waited for two election timeouts, or if the leader answers no pings.
+    pub(crate) fn tick_contact(&mut self, now: Duration) {
+        let is_unheard = self.links.is_unanswered(self.status.leader);
+        self.contact.unheard_ticks = if is_unheard { self.contact.unheard_ticks + 1 } else { 0 };
+        let oldest = self.reads.first_deadline().map(|end| end.saturating_sub(self.config.request_timeout));
+        self.contact.reads_starve =
+            self.is_unheard() || oldest.is_some_and(|began| now > began + self.config.election_timeout() * 2);
+    }
+
+    fn is_unheard(&self) -> bool {
+        self.contact.unheard_ticks > (self.config.election_ticks as u64).max(2 * PING_TICKS_MAX)
+    }
+
+    /// Whether clients should go to another member. An election or a hand-over does not cause this.
+    pub fn is_cut_off(&self) -> bool {
+        if self.status.leader != 0 {
+            return self.is_unheard();
+        }
+        let voters = &self.state.membership.voters;
+        let silent = voters.iter().filter(|id| self.links.is_unanswered(**id)).count();
+        // Only voters ping all voters.
+        let lacks_quorum = voters.contains(&self.config.id) && silent * 2 >= voters.len();
+        let leaderless_ticks = self.changes.ticks - self.contact.last.map_or(0, |(tick, _)| tick);
+        (lacks_quorum && leaderless_ticks > self.config.election_ticks as u64)
+            || leaderless_ticks > LEADERLESS_TIMEOUTS * self.config.election_ticks as u64
     }
 
     /// When this member last had contact with a working leader, by the clock of the caller. `None` if

@@ -9,6 +9,8 @@ pub(crate) mod failover;
 pub(crate) mod follower_status;
 pub(crate) mod handover;
 pub(crate) mod health;
+pub(crate) mod lifetimes;
+pub(crate) mod placement;
 pub(crate) mod races;
 pub(crate) mod status;
 pub(crate) mod transfer;

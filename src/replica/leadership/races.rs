@@ -1,9 +1,7 @@
 //! Compares the disk of a leader with the other members, see `handover`.
 
+use crate::replica::leadership::placement::RATIO;
 use std::time::Duration;
-
-/// The leader loses a race if it needs more than this many times as long as the others.
-const RATIO: u32 = 4;
 
 /// A race that is lost by less than this is not worth an election.
 const LOSS_MIN: Duration = Duration::from_millis(25);

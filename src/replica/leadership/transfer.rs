@@ -28,6 +28,7 @@ impl Replica {
             .max_by_key(|(id, p)| (!self.slow_peers.contains_key(id), p.matched, std::cmp::Reverse(**id)));
         let best = best.map(|(id, _)| *id);
         if let Some(id) = best {
+            self.placement.wanted = None;
             self.raw.transfer_leader(id);
         }
         best.is_some()

@@ -69,6 +69,11 @@ impl Pace {
         self.busy_since.map_or(Duration::ZERO, |since| now.saturating_sub(since).min(by_ticks))
     }
 
+    /// The duration of the longer of the last two writes.
+    pub(crate) fn recent_write(&self) -> Duration {
+        self.recent[0].max(self.recent[1])
+    }
+
     /// How long there was nothing to write, rounded to ticks.
     pub(crate) fn idle(&self) -> Duration {
         if self.busy_since.is_some() { Duration::ZERO } else { self.tick.saturating_mul(self.ticks) }

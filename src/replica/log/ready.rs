@@ -102,6 +102,7 @@ impl Replica {
                 }
                 self.answer(outcome);
             }
+            self.queue.window.on_completed(entry.data.len());
             self.note_digest();
         }
         let applied = self.state.applied;

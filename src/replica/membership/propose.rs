@@ -56,11 +56,11 @@ impl Replica {
                 Decision::Refuse(refusal) => {
                     let Some(mut batch) = self.changes.pop() else { return };
                     batch.requests[0].body = Some(Body::Refusal(refusal));
-                    self.queue.push(batch, now);
+                    self.queue.push(batch, now, false);
                 }
                 Decision::Entry => {
                     let Some(batch) = self.changes.pop() else { return };
-                    self.queue.push(batch, now);
+                    self.queue.push(batch, now, false);
                 }
             }
         }

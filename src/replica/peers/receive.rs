@@ -3,9 +3,11 @@
 use crate::proto::command::Batch;
 use crate::proto::peer::LeaderStatus;
 use crate::replica::core::Replica;
+use crate::replica::leadership::placement::BY_OPERATOR;
 use crate::replica::log::position::LogPosition;
-use raft::eraftpb;
+use crate::replica::requests::promises::OPEN_PROMISES;
 use raft::eraftpb::{Message, MessageType};
+use raft::{StateRole, eraftpb};
 use std::time::Duration;
 
 impl Replica {
@@ -17,7 +19,9 @@ impl Replica {
         forwarded: Vec<Batch>,
         leader_status: Option<LeaderStatus>,
     ) {
-        if self.conflicts.contains(from) {
+        // A frame with only signals does not show that the peer hears this member.
+        let is_empty = messages.is_empty() && forwarded.is_empty() && leader_status.is_none();
+        if is_empty || self.conflicts.contains(from) {
             return;
         }
         let is_member = self.state.members.contains_key(&from);
@@ -59,8 +63,25 @@ impl Replica {
         if !self.is_valid_message(&message) || !self.fits_history(now, &message) {
             return;
         }
-        if kind == MessageType::MsgHeartbeatResponse {
-            self.changes.on_heartbeat_answered(from, &message.context);
+        match kind {
+            MessageType::MsgHeartbeatResponse => self.changes.on_heartbeat_answered(from, &message.context),
+            MessageType::MsgAppendResponse => {
+                if self.probes.may_be_stale(&message, self.changes.ticks) {
+                    return;
+                }
+                if self.probes.forget(from)
+                    && let Some(backlog) = self.backlogs.get_mut(&from)
+                {
+                    backlog.sent = None;
+                }
+            }
+            MessageType::MsgRequestVoteResponse if self.raw.raft.state == StateRole::Candidate => {
+                self.witness.has_note |= message.context == OPEN_PROMISES;
+            }
+            MessageType::MsgTimeoutNow if message.context == BY_OPERATOR => {
+                self.on_chosen(now, message.term + 1);
+            }
+            _ => {}
         }
         if kind == MessageType::MsgAppend && !message.entries.is_empty() {
             self.truncate_unreadable(&mut message);

@@ -2,6 +2,9 @@
 
 use crate::replica::core::Replica;
 use crate::replica::effects::{Outgoing, SnapshotToSend};
+use crate::replica::leadership::placement::BY_OPERATOR;
+use crate::replica::requests::promises::OPEN_PROMISES;
+use raft::ProgressState;
 use raft::eraftpb::{Message, MessageType};
 
 impl Replica {
@@ -36,10 +39,23 @@ impl Replica {
                 MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
                     self.add_acknowledged(&mut message);
                 }
+                MessageType::MsgRequestVoteResponse if self.witness.has_note => {
+                    message.context = OPEN_PROMISES.into();
+                }
+                MessageType::MsgTimeoutNow if self.placement.wanted == Some(message.to) => {
+                    message.context = BY_OPERATOR.into();
+                }
+                MessageType::MsgAppend if self.is_probed(message.to) => {
+                    self.probes.shorten_copy(&mut message);
+                }
                 _ => {}
             }
             self.outgoing(message.to).messages.push(message);
         }
+    }
+
+    fn is_probed(&self, follower: u64) -> bool {
+        self.raw.raft.prs().get(follower).is_some_and(|progress| progress.state == ProgressState::Probe)
     }
 
     /// Sends the current state, and sets its position and membership in raft's message.
@@ -67,6 +83,7 @@ impl Replica {
         // This member's state may not list the peer yet.
         self.connected.insert(peer);
         self.failover.on_connected(peer);
+        self.probes.forget(peer);
         // Members compare their histories as soon as they meet.
         self.conflicts.on_connected(peer);
         self.survey.urgent = true;

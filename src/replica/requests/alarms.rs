@@ -58,6 +58,9 @@ impl Replica {
                 {
                     self.fail(token, Failure::Alarm(alarm));
                 }
+                if is_refused {
+                    self.queue.on_dropped();
+                }
                 !is_refused
             });
             !batch.requests.is_empty()

@@ -18,7 +18,9 @@
 //!  follower      receives it          sends its renewals (after 8 ms)
 //! ```
 //!
-//! Any other write is sent at once, together with the waiting renewals.
+//! Any other write is sent at once, together with the waiting renewals. And renewals do not wait if
+//! a commit takes half of that interval anyway: then the disks or the network limit the rate, and not the
+//! processors.
 
 use crate::proto::command::request::Body;
 use crate::proto::command::{Operation, Request, write_v3};

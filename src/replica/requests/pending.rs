@@ -2,14 +2,16 @@
 //!
 //! Each write has a number within the session of this member, and stays here until it is applied on
 //! this member, times out, or its client gives up. When the leader changes or the connection to it breaks, all pending
-//! writes are sent again, in order. A follower also sends a single write again if it gets no
-//! answer, and doubles the delay each time, so that retries do not overload a slow cluster.
+//! writes are sent again, in order. A single write is sent again if the leader says that it lacks it
+//! (`inquiry`). A follower holds writes back while its `window` is full, unless they are urgent.
 //! `state::sessions` prevents a second copy from being applied.
 
 use crate::proto::command::request::Body;
 use crate::proto::command::{Batch, Request};
 use crate::replica::effects::Token;
 use crate::replica::requests::batcher::{Batcher, is_renewal_write, until_next_batch};
+use crate::replica::requests::urgency::is_urgent;
+use crate::replica::requests::window::Window;
 use crate::replica::state::sessions::WINDOW;
 use crate::store::COMMAND_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,26 +24,32 @@ pub(crate) const PENDING_MAX: usize = (WINDOW / 8) as usize;
 /// leader.
 const PENDING_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 
-/// Time without an answer after which a write is sent again, because the message may be lost.
-const RESEND_AFTER: Duration = Duration::from_secs(1);
-
 #[derive(Debug)]
 struct PendingWrite {
     token: Token,
     body: Body,
     bytes: usize,
     deadline: Duration,
+    is_urgent: bool,
+    /// When it was sent to the present leader.
     sent: Option<Duration>,
     /// How many times the write was sent. Each copy can reach a log.
     copies: u32,
-    /// Time without an answer until the write is sent again.
-    resend_after: Duration,
+    /// How often [`Pending::take_late`] has returned this copy.
+    reminders: u32,
 }
 
 impl PendingWrite {
-    fn note_sent(&mut self, now: Duration) {
+    fn send(&mut self, number: u64, now: Duration) -> Request {
         self.sent = Some(now);
+        self.reminders = 0;
         self.copies = self.copies.saturating_add(1);
+        Request { number, body: Some(self.body.clone()) }
+    }
+
+    /// What it occupies of the window.
+    fn bytes_under_way(&self) -> usize {
+        if self.sent.is_some() && !self.is_urgent { self.bytes } else { 0 }
     }
 }
 
@@ -54,8 +62,16 @@ pub(crate) struct Pending {
     bytes: usize,
     /// Writes from this number on must still be sent to the current leader.
     unsent_from: u64,
-    /// Earlier writes that must be sent again, because they were not answered in time.
+    /// Earlier writes that must be sent again, because they were lost.
     to_resend: BTreeSet<u64>,
+    /// Earlier writes that wait for room in the window.
+    held: BTreeSet<u64>,
+    pub(crate) window: Window,
+    bytes_under_way: usize,
+    /// The lowest number that was answered since the last tick, without urgent writes.
+    answered: Option<u64>,
+    /// Whether renewals wait for each other, see `batcher`.
+    pub(crate) groups_renewals: bool,
     batcher: Batcher,
     /// When the last entry of the leader arrived.
     entry_received: Duration,
@@ -72,6 +88,11 @@ impl Pending {
             bytes: 0,
             unsent_from: 0,
             to_resend: BTreeSet::new(),
+            held: BTreeSet::new(),
+            window: Window::default(),
+            bytes_under_way: 0,
+            answered: None,
+            groups_renewals: true,
             batcher: Batcher::default(),
             entry_received: Duration::ZERO,
             last_sent: Duration::ZERO,
@@ -101,15 +122,16 @@ impl Pending {
             return Err(token);
         }
         self.bytes += bytes;
-        let max_wait = if is_renewal_write(&body) {
+        let max_wait = if self.groups_renewals && is_renewal_write(&body) {
             until_next_batch(self.entry_received, self.last_sent, now)
         } else {
             Duration::ZERO
         };
         self.batcher.add(max_wait, now);
         let deadline = now + timeout;
+        let is_urgent = is_urgent(&body);
         let write =
-            PendingWrite { token, body, bytes, deadline, sent: None, copies: 0, resend_after: RESEND_AFTER };
+            PendingWrite { token, body, bytes, deadline, is_urgent, sent: None, copies: 0, reminders: 0 };
         self.writes.insert(self.next_number, write);
         self.next_number += 1;
         Ok(())
@@ -120,25 +142,34 @@ impl Pending {
         self.writes.first_key_value().map_or(self.next_number, |(number, _)| *number)
     }
 
-    /// Returns the writes to send to the leader now: all unsent ones, or none if they can wait for
-    /// more renewals.
+    /// Returns the writes to send to the leader now: all that the window allows, or none if they can
+    /// wait for more renewals.
     pub(crate) fn take_unsent(&mut self, now: Duration) -> Option<Batch> {
         let unsent = usize::try_from(self.next_number - self.unsent_from).unwrap_or(usize::MAX);
-        if (unsent == 0 || !self.batcher.is_due(unsent, now)) && self.to_resend.is_empty() {
+        let is_due = unsent > 0 && self.batcher.is_due(unsent, now);
+        let releases = !self.held.is_empty() && self.window.room(self.bytes_under_way) > 0;
+        if !is_due && !releases && self.to_resend.is_empty() {
             return None;
         }
         let floor = self.floor();
         let mut requests = Vec::new();
-        for number in std::mem::take(&mut self.to_resend).range(..self.unsent_from) {
-            if let Some(write) = self.writes.get_mut(number) {
-                write.note_sent(now);
-                requests.push(Request { number: *number, body: Some(write.body.clone()) });
-            }
+        for number in std::mem::take(&mut self.to_resend) {
+            requests.extend(self.writes.get_mut(&number).map(|write| write.send(number, now)));
+        }
+        while self.window.room(self.bytes_under_way) > 0
+            && let Some(number) = self.held.pop_first()
+        {
+            let write = self.writes.get_mut(&number).expect("a held write is pending");
+            requests.push(write.send(number, now));
+            self.bytes_under_way += write.bytes_under_way();
         }
         for (number, write) in self.writes.range_mut(self.unsent_from..) {
-            write.note_sent(now);
-            write.resend_after = RESEND_AFTER;
-            requests.push(Request { number: *number, body: Some(write.body.clone()) });
+            if write.is_urgent || self.window.room(self.bytes_under_way) > 0 {
+                requests.push(write.send(*number, now));
+                self.bytes_under_way += write.bytes_under_way();
+            } else {
+                self.held.insert(*number);
+            }
         }
         self.unsent_from = self.next_number;
         self.last_sent = now;
@@ -172,14 +203,59 @@ impl Pending {
     /// Marks all writes as unsent, because the leader changed or the connection to it broke.
     pub(crate) fn resend_all(&mut self) {
         self.unsent_from = 0;
+        self.bytes_under_way = 0;
+        self.held.clear();
+        self.to_resend.clear();
+        for write in self.writes.values_mut() {
+            write.sent = None;
+        }
         self.batcher.flush_now();
+    }
+
+    /// Returns the writes that are unanswered after `patience`, again after twice that time, and so on.
+    /// The second and third copy of a write double these times too.
+    pub(crate) fn take_late(&mut self, now: Duration, patience: Duration) -> Vec<Request> {
+        let mut late = Vec::new();
+        for (number, write) in &mut self.writes {
+            let Some(sent) = write.sent else { continue };
+            let doublings = write.reminders + (write.copies - 1).min(2);
+            if now.saturating_sub(sent) >= patience.saturating_mul(2_u32.saturating_pow(doublings)) {
+                write.reminders += 1;
+                late.push(Request { number: *number, body: Some(write.body.clone()) });
+            }
+        }
+        late
+    }
+
+    /// Sends a late write again, unless that has happened since it was late.
+    pub(crate) fn resend(&mut self, number: u64) {
+        if self.writes.get(&number).is_some_and(|write| write.sent.is_some() && write.reminders > 0) {
+            self.to_resend.insert(number);
+        }
+    }
+
+    pub(crate) fn body(&self, number: u64) -> Option<&Body> {
+        self.writes.get(&number).map(|write| &write.body)
     }
 
     /// Removes an answered write. Returns its token if a client still waits.
     pub(crate) fn remove(&mut self, number: u64) -> Option<Token> {
+        let write = self.take(number)?;
+        if !write.is_urgent {
+            self.window.on_completed(write.bytes);
+            self.answered = Some(self.answered.map_or(number, |lowest| lowest.min(number)));
+        }
+        Some(write.token)
+    }
+
+    fn take(&mut self, number: u64) -> Option<PendingWrite> {
         let write = self.writes.remove(&number)?;
         self.bytes -= write.bytes;
-        Some(write.token)
+        self.bytes_under_way -= write.bytes_under_way();
+        if write.sent.is_none() {
+            self.held.remove(&number);
+        }
+        Some(write)
     }
 
     /// Removes the writes with these tokens, and returns their numbers.
@@ -187,7 +263,7 @@ impl Pending {
         let abandoned = self.writes.iter().filter(|(_, write)| tokens.contains(&write.token));
         let numbers: BTreeSet<u64> = abandoned.map(|(number, _)| *number).collect();
         for number in &numbers {
-            self.remove(*number);
+            self.take(*number);
         }
         numbers
     }
@@ -195,10 +271,11 @@ impl Pending {
     /// Removes all writes whose number was applied.
     pub(crate) fn take_applied(&mut self, is_applied: impl Fn(u64) -> bool) -> Vec<(Token, Body)> {
         let applied: Vec<u64> = self.writes.keys().copied().filter(|number| is_applied(*number)).collect();
-        let taken: Vec<PendingWrite> =
-            applied.iter().filter_map(|number| self.writes.remove(number)).collect();
-        self.bytes -= taken.iter().map(|write| write.bytes).sum::<usize>();
-        taken.into_iter().map(|write| (write.token, write.body)).collect()
+        applied
+            .into_iter()
+            .filter_map(|number| self.take(number))
+            .map(|write| (write.token, write.body))
+            .collect()
     }
 
     /// Removes a write that the leader refused, and returns its token. A write that was sent more
@@ -216,26 +293,29 @@ impl Pending {
             failed(write.token);
         }
         self.to_resend.clear();
+        self.held.clear();
+        self.bytes_under_way = 0;
         self.bytes = 0;
     }
 
+    /// Restarts the timeouts of the writes behind one that was answered since the last call, if they wait
+    /// for a window. Otherwise, a full link would carry only writes that are about to time out.
+    pub(crate) fn postpone_deadlines(&mut self, deadline: Duration, leader_is_full: bool) {
+        let is_full = leader_is_full || self.window.room(self.bytes_under_way) == 0 || !self.held.is_empty();
+        let Some(answered) = self.answered.take().filter(|_| is_full) else { return };
+        for (_, write) in self.writes.range_mut(answered..).filter(|(_, write)| !write.is_urgent) {
+            write.deadline = deadline;
+        }
+    }
+
     /// Fails writes that timed out. `failed` also receives whether the write was sent, and may
-    /// still be applied. If messages to the leader `may_be_lost`, also marks unanswered writes to
-    /// be sent again.
-    pub(crate) fn tick(&mut self, now: Duration, may_be_lost: bool, mut failed: impl FnMut(Token, bool)) {
-        let (to_resend, bytes) = (&mut self.to_resend, &mut self.bytes);
-        self.writes.retain(|number, write| {
-            if write.deadline <= now {
-                failed(write.token, write.sent.is_some());
-                *bytes -= write.bytes;
-                return false;
-            }
-            let is_unanswered = write.sent.is_some_and(|sent| now.saturating_sub(sent) >= write.resend_after);
-            if is_unanswered && may_be_lost && to_resend.insert(*number) {
-                write.resend_after *= 2;
-            }
-            true
-        });
+    /// still be applied.
+    pub(crate) fn tick(&mut self, now: Duration, mut failed: impl FnMut(Token, bool)) {
+        let overdue = self.writes.iter().filter(|(_, write)| write.deadline <= now);
+        let overdue: Vec<u64> = overdue.map(|(number, _)| *number).collect();
+        for write in overdue.into_iter().filter_map(|number| self.take(number)) {
+            failed(write.token, write.copies > 0);
+        }
     }
 }
 
@@ -277,7 +357,7 @@ mod tests {
         pending.take_unsent(MS);
         pending.add(Token(1), body(), Duration::ZERO, MS * 10).unwrap();
         let mut failed = Vec::new();
-        pending.tick(MS * 10, true, |token, sent| failed.push((token.0, sent)));
+        pending.tick(MS * 10, |token, sent| failed.push((token.0, sent)));
         assert_eq!(failed, vec![(0, true), (1, false)]);
         assert_eq!(pending.len(), 0);
     }
@@ -298,8 +378,9 @@ mod tests {
         assert_eq!(pending.remove(2), Some(Token(2)), "it is still pending");
         pending.add(Token(3), body(), Duration::ZERO, MS * 7000).unwrap();
         pending.take_unsent(MS);
-        pending.tick(MS + RESEND_AFTER, true, |_, _| unreachable!());
-        pending.take_unsent(MS + RESEND_AFTER);
+        pending.take_late(MS * 2, MS);
+        pending.resend(3);
+        pending.take_unsent(MS * 2);
         assert_eq!(pending.refused_by_leader(3), None, "sent again after a timeout");
     }
 
@@ -332,21 +413,37 @@ mod tests {
     }
 
     #[test]
-    fn an_unanswered_write_is_sent_again_with_increasing_delay() {
+    fn a_write_is_late_with_increasing_delay_and_sent_again_once_for_a_loss() {
         let mut pending = Pending::new(3);
         pending.add(Token(0), body(), Duration::ZERO, MS * 7000).unwrap();
-        pending.take_unsent(MS);
-        pending.tick(MS + RESEND_AFTER, true, |_, _| unreachable!());
-        pending.add(Token(1), body(), Duration::ZERO, MS * 7000).unwrap();
-        assert_eq!(numbers(pending.take_unsent(MS + RESEND_AFTER)), vec![0, 1]);
-        pending.tick(MS + 2 * RESEND_AFTER, true, |_, _| unreachable!());
-        assert_eq!(
-            numbers(pending.take_unsent(MS + 2 * RESEND_AFTER)),
-            vec![1],
-            "the delay of the first write has doubled"
-        );
-        pending.tick(MS + 3 * RESEND_AFTER, true, |_, _| unreachable!());
-        assert_eq!(numbers(pending.take_unsent(MS + 3 * RESEND_AFTER)), vec![0]);
+        pending.take_unsent(Duration::ZERO);
+        let late: Vec<_> = (0..50).filter(|ms| !pending.take_late(MS * *ms, MS * 10).is_empty()).collect();
+        assert_eq!((late, pending.take_unsent(MS * 50)), (vec![10, 20, 40], None));
+        for expected in [vec![0], vec![]] {
+            pending.resend(0);
+            assert_eq!(numbers(pending.take_unsent(MS * 50)), expected);
+        }
+    }
+
+    #[test]
+    fn writes_wait_for_the_window_without_timing_out_and_renewals_pass_them() {
+        let mut pending = Pending::new(3);
+        pending.window.tick(MS, Some(MS));
+        let large = Write { value: vec![0; 1 << 20].into(), ..Write::default() };
+        let renewal = Write { refresh: true, ..Write::default() };
+        for (token, write) in (0..).zip([large.clone(), large.clone(), large, renewal]) {
+            pending.add(Token(token), Body::Write(write), MS, MS * 10).unwrap();
+        }
+        assert_eq!(numbers(pending.take_unsent(MS)), vec![0, 3]);
+        pending.abandon(&[Token(1)].into());
+        pending.remove(3);
+        assert_eq!(pending.take_unsent(MS), None);
+        pending.remove(0);
+        pending.postpone_deadlines(MS * 21, false);
+        pending.tick(MS * 11, |_, _| panic!("the queue has moved"));
+        assert_eq!(numbers(pending.take_unsent(MS * 11)), vec![2]);
+        pending.tick(MS * 21, |_, _| {});
+        assert_eq!((pending.len(), pending.bytes_under_way), (0, 0));
     }
 
     #[test]

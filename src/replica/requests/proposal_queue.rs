@@ -1,10 +1,14 @@
 //! Requests that the leader has not proposed yet.
 //!
 //! Requests wait here while the disk writes the previous entry, and are then proposed in one entry.
-//! Renewals may wait longer, see `batcher`.
+//! Renewals may wait longer, see `batcher`. Other writes also wait while the `window` is full.
 
 use super::batcher::{Batcher, are_renewals, until_next_entry};
+use super::urgency::is_urgent_request;
+use super::window::Window;
 use crate::proto::command::Batch;
+use crate::proto::command::request::Body;
+use crate::replica::state::sessions::Sessions;
 use prost::Message as _;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -30,6 +34,11 @@ pub(crate) struct ProposalQueue {
     batches: Vec<Batch>,
     bytes: usize,
     requests: usize,
+    has_urgent: bool,
+    /// The forwarded requests that this leader has queued or proposed.
+    taken: Sessions,
+    /// Limits the uncommitted entries.
+    pub(crate) window: Window,
     batcher: Batcher,
     /// When the last entry was proposed.
     last_proposed: Duration,
@@ -38,8 +47,31 @@ pub(crate) struct ProposalQueue {
 }
 
 impl ProposalQueue {
-    pub(crate) fn push(&mut self, batch: Batch, now: Duration) {
-        let max_wait = if are_renewals(&batch.requests) {
+    /// Removes the requests that this leader has already, and records the others.
+    pub(crate) fn drop_copies(&mut self, batch: &mut Batch, last_index: u64) {
+        self.taken.open(batch.session, batch.floor, last_index);
+        // Changes of the membership have a queue of their own, which may drop them.
+        batch.requests.retain(|request| {
+            matches!(request.body, Some(Body::Change(_))) || self.taken.admit(batch.session, request.number)
+        });
+    }
+
+    pub(crate) fn has_taken(&self, session: u64, number: u64) -> bool {
+        self.taken.has_applied(session, number)
+    }
+
+    /// Accepts copies again, because some requests have left the queue and not reached the log.
+    pub(crate) fn on_dropped(&mut self) {
+        self.taken = Sessions::default();
+    }
+
+    pub(crate) fn has_urgent(&self) -> bool {
+        self.has_urgent
+    }
+
+    pub(crate) fn push(&mut self, batch: Batch, now: Duration, groups_renewals: bool) {
+        self.has_urgent |= batch.requests.iter().any(is_urgent_request);
+        let max_wait = if groups_renewals && are_renewals(&batch.requests) {
             until_next_entry(self.last_proposed, now)
         } else {
             Duration::ZERO
@@ -116,12 +148,35 @@ impl ProposalQueue {
     fn count(&mut self) {
         self.bytes = self.batches.iter().map(Batch::encoded_len).sum();
         self.requests = self.batches.iter().map(|batch| batch.requests.len()).sum();
+        self.has_urgent = self.batches.iter().flat_map(|batch| &batch.requests).any(is_urgent_request);
+    }
+
+    /// Removes and returns the requests that may overtake the others, up to the size of an entry.
+    pub(crate) fn take_ahead(&mut self, overtakes: fn(&Body) -> bool) -> Vec<Batch> {
+        let (mut taken, mut bytes) = (Vec::new(), 0);
+        self.batches.retain_mut(|batch| {
+            let ahead = batch.requests.extract_if(.., |request| {
+                let is_taken = bytes < ENTRY_BYTES_MAX && request.body.as_ref().is_some_and(overtakes);
+                if is_taken {
+                    bytes += request.encoded_len();
+                }
+                is_taken
+            });
+            let requests: Vec<_> = ahead.collect();
+            if !requests.is_empty() {
+                taken.push(Batch { requests, ..*batch });
+            }
+            !batch.requests.is_empty()
+        });
+        self.count();
+        taken
     }
 
     /// Removes and returns requests of about `budget` bytes. Splits a batch if necessary.
     pub(crate) fn take(&mut self, budget: usize) -> Vec<Batch> {
         if self.bytes <= budget {
             (self.bytes, self.requests) = (0, 0);
+            self.has_urgent = false;
             return std::mem::take(&mut self.batches);
         }
         let mut taken = Vec::new();
@@ -164,16 +219,16 @@ mod tests {
     #[test]
     fn renewals_wait_for_others_and_writes_do_not() {
         let mut queue = ProposalQueue::default();
-        queue.push(batch(20, false), MS);
+        queue.push(batch(20, false), MS, true);
         assert!(queue.is_due(MS));
         queue.take(usize::MAX);
         queue.on_proposed(MS, 7, 20);
         assert_eq!(queue.wake_thresholds(false), (1, 1), "the first request starts the timer");
-        queue.push(batch(1, true), MS * 2);
+        queue.push(batch(1, true), MS * 2, true);
         assert!(!queue.is_due(MS * 2));
         assert_eq!(queue.wake_thresholds(false), (19, 1));
         assert_eq!(queue.wake_thresholds(true), (WAKE_WHILE_DISK_BUSY, WAKE_WHILE_DISK_BUSY));
-        queue.push(batch(1, false), MS * 2);
+        queue.push(batch(1, false), MS * 2, true);
         assert!(queue.is_due(MS * 2), "the renewal is proposed with the write");
     }
 }

@@ -1,13 +1,15 @@
 //! Sends requests to the leader, and proposes them there as log entries.
 //!
 //! An entry expires keys before it applies its requests. So entries with requests expire nothing, and an
-//! expiry gets an entry of its own, after all queued requests. A renewal that has reached the leader
+//! expiry gets an entry of its own, after all queued renewals. A renewal that has reached the leader
 //! therefore always wins.
 
 use crate::proto::command::{Batch, Entry as CommandEntry};
 use crate::replica::core::Replica;
 use crate::replica::effects::Token;
+use crate::replica::requests::batcher::RENEWAL_INTERVAL;
 use crate::replica::requests::proposal_queue::{ENTRY_BYTES_MAX, QUEUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
+use crate::replica::requests::urgency;
 use crate::replica::state::alarms::AlarmKind;
 use crate::replica::state::limits::LIMITS_VERSION;
 use crate::replica::state::v3::V3_VERSION;
@@ -18,6 +20,22 @@ use std::time::Duration;
 /// Maximum number of keys that one entry expires, so that many expiries at once do not delay other
 /// writes.
 const EXPIRE_LIMIT: u32 = 1_000;
+
+/// Size at which a forwarded batch ends, in bytes. The leader replicates one while the next one travels.
+const FORWARDED_BYTES: usize = 64 << 10;
+
+fn split(mut batch: Batch) -> impl Iterator<Item = Batch> {
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let last = batch.requests.iter().position(|request| {
+            bytes += request.encoded_len();
+            bytes >= FORWARDED_BYTES
+        });
+        let rest = last.map_or_else(Vec::new, |last| batch.requests.split_off(last + 1));
+        let requests = std::mem::replace(&mut batch.requests, rest);
+        (!requests.is_empty()).then_some(Batch { requests, ..batch })
+    })
+}
 
 impl Replica {
     /// Sends new requests of this member to the leader.
@@ -34,7 +52,7 @@ impl Replica {
             self.enqueue(now, batch);
         } else {
             let leader = self.status.leader;
-            self.outgoing(leader).forwarded.push(batch);
+            self.outgoing(leader).forwarded.extend(split(batch));
         }
     }
 
@@ -63,14 +81,35 @@ impl Replica {
         self.raw.raft.uncommitted_size() >= UNCOMMITTED_BYTES_MAX
     }
 
-    /// Queues the requests of another member, unless the queue is full. Each member limits its own
-    /// pending writes, but repeated copies could accumulate here.
+    /// How many more bytes of ordinary writes this leader may propose.
+    pub(crate) fn room_in_window(&self) -> usize {
+        self.queue.window.room(self.raw.raft.uncommitted_size())
+    }
+
+    /// Adapts the windows to the measured round trips and disks.
+    pub(crate) fn tick_windows(&mut self, now: Duration) {
+        let leader = self.status.leader;
+        let commit = self.links.commit_time(leader, &self.state.membership.voters);
+        self.pending.groups_renewals = commit.is_none_or(|commit| commit < RENEWAL_INTERVAL / 2);
+        let at_leader = commit.map(|commit| (commit * 2).min(self.config.request_timeout));
+        self.queue.window.tick(now, at_leader);
+        // A forwarded write crosses the link twice, and both directions should be busy.
+        let to_leader = self.links.round_trip(self.config.id, leader).filter(|_| !self.status.leads);
+        let forwarded =
+            at_leader.zip(to_leader).map(|(there, trip)| there + trip * 2 + self.config.election_timeout());
+        self.pending.window.tick(now, forwarded);
+        let is_full = self.status.leads && self.room_in_window() == 0;
+        self.pending.postpone_deadlines(now + self.config.request_timeout, is_full);
+    }
+
+    /// Queues the requests of another member, unless the queue is full.
     pub(crate) fn enqueue_forwarded(&mut self, now: Duration, from: u64, batch: Batch) {
         let is_supported = batch.version <= self.state.usable_version().min(self.config.versions.newest);
         if is_supported
             && self.queue.bytes() < QUEUE_BYTES_MAX
-            && let Some(batch) = self.drop_refused(now, from, batch)
+            && let Some(mut batch) = self.drop_refused(now, from, batch)
         {
+            self.queue.drop_copies(&mut batch, self.raw.raft.raft_log.last_index());
             self.enqueue(now, batch);
         }
     }
@@ -78,7 +117,7 @@ impl Replica {
     pub(crate) fn enqueue(&mut self, now: Duration, mut batch: Batch) {
         self.changes.take_from(&mut batch, now + self.config.request_timeout);
         if !batch.requests.is_empty() {
-            self.queue.push(batch, now);
+            self.queue.push(batch, now, self.pending.groups_renewals);
         }
     }
 
@@ -112,6 +151,9 @@ impl Replica {
         if let Some(batch) = self.announcements_for_absent() {
             self.propose_entry(now, vec![batch], 0);
         }
+        if !self.keep_earlier_promises(now) {
+            return;
+        }
         let expires = self.next_expiry().is_some_and(|due| due <= now);
         // Like an expiry, the start of v3 needs an entry even if there are no requests.
         let is_urgent = expires || (self.must_start_v3() && self.expiry_index <= self.state.applied.index);
@@ -122,7 +164,15 @@ impl Replica {
             }
         }
         while !self.queue.is_empty() {
-            let mut batches = self.queue.take(ENTRY_BYTES_MAX);
+            let mut batches = match self.room_in_window() {
+                0 if expires => self.queue.take_ahead(urgency::moves_deadline),
+                0 if self.queue.has_urgent() => self.queue.take_ahead(urgency::is_urgent),
+                0 => Vec::new(),
+                room => self.queue.take(room.min(ENTRY_BYTES_MAX)),
+            };
+            if batches.is_empty() {
+                break;
+            }
             self.drop_refused_by_alarm(&mut batches);
             if batches.is_empty() {
                 continue;
@@ -136,11 +186,12 @@ impl Replica {
             && self.propose_entry(now, Vec::new(), if expires { EXPIRE_LIMIT } else { 0 })
         {
             self.expiry_index = self.raw.raft.raft_log.last_index();
+            self.expiry_time = self.clock.stamp(now);
         }
     }
 
     /// Returns false if this leader is about to step down. The members then send their requests again.
-    fn propose_entry(&mut self, now: Duration, batches: Vec<Batch>, expire_limit: u32) -> bool {
+    pub(super) fn propose_entry(&mut self, now: Duration, batches: Vec<Batch>, expire_limit: u32) -> bool {
         let start_v3 = self.must_start_v3();
         let versions = batches.iter().map(|batch| batch.version).chain(start_v3.then_some(V3_VERSION));
         let wall = self.wall_origin.filter(|_| self.state.enabled_version >= LIMITS_VERSION);
@@ -158,9 +209,11 @@ impl Replica {
         let followers_wait = self.must_propose_for_removal()
             || entry.batches.iter().any(|batch| batch.session != self.pending.session());
         if self.raw.propose(vec![], entry.encode_to_vec()).is_err() {
+            self.queue.on_dropped();
             return false;
         }
         self.note_proposed();
+        self.lifetimes.on_proposed(&entry, &self.state.store);
         self.note_proposed_alarms(&entry.batches);
         let log = &self.raw.raft.raft_log;
         self.clock.on_proposed(log.last_index());

@@ -13,18 +13,21 @@
 //! `read_index` describes how the leader confirms a round.
 //!
 //! `raft` drops a round silently if there is no leader, if the leader has not committed an entry of
-//! its term, or if a message is lost. So a round without an answer is given up after
-//! [`ROUND_TIMEOUT`], and its reads join a new round. The new round needs a new context, because
-//! the leader ignores a context that it has seen.
+//! its term, or if a message is lost. So this member begins another round if it gets no answer. That
+//! needs a new context, because the leader ignores a context that it has seen. No round is given up:
+//! an answer confirms its own round and all earlier ones, however late it is.
 
 use crate::replica::effects::Token;
 use crate::replica::requests::batcher::Batcher;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Maximum number of concurrent rounds. With two, a read that arrives just after the start of a
-/// round does not have to wait for its end.
-const ROUNDS_MAX: usize = 2;
+/// This many concurrent rounds need no pause between them. With two, a read that arrives just after
+/// the start of a round does not have to wait for its end.
+const ROUNDS_AT_ONCE: usize = 2;
+
+/// Further rounds are spread over the round trip, so that a read waits for a small part of it.
+const ROUNDS_PER_TRIP: u32 = 16;
 
 /// Maximum time that a read waits for others to share its round. Applies only if more than
 /// [`FEW_READS`] were recently in flight: then processing rounds limits the throughput, and larger
@@ -34,8 +37,8 @@ const READ_MAX_WAIT: Duration = Duration::from_millis(1);
 /// With at most this many concurrent reads, each round starts at once.
 const FEW_READS: usize = 16;
 
-/// Time without an answer after which a round is given up.
-const ROUND_TIMEOUT: Duration = Duration::from_millis(250);
+/// Ticks without an answer after which another round begins.
+const RETRY_TICKS: u32 = 2;
 
 #[derive(Debug)]
 struct Waiting {
@@ -54,7 +57,12 @@ struct Round {
 #[derive(Debug)]
 pub(crate) struct Reads {
     session: u64,
+    tick: Duration,
     next_sequence: u64,
+    /// When the last round began.
+    last_begun: Duration,
+    /// When to begin another round for the reads of the open ones.
+    retry_at: Duration,
     waiting: Vec<Waiting>,
     batcher: Batcher,
     rounds: VecDeque<Round>,
@@ -63,10 +71,13 @@ pub(crate) struct Reads {
 }
 
 impl Reads {
-    pub(crate) fn new(session: u64) -> Self {
+    pub(crate) fn new(session: u64, tick: Duration) -> Self {
         Self {
             session,
+            tick,
             next_sequence: 0,
+            last_begun: Duration::ZERO,
+            retry_at: Duration::ZERO,
             waiting: Vec::new(),
             batcher: Batcher::default(),
             rounds: VecDeque::new(),
@@ -87,18 +98,40 @@ impl Reads {
             + self.confirmed.iter().map(|(_, readers)| readers.len()).sum::<usize>()
     }
 
-    /// Starts a round if reads are due and fewer than [`ROUNDS_MAX`] rounds are open. Returns its
-    /// context.
+    /// The earliest deadline of all reads.
+    pub(crate) fn first_deadline(&self) -> Option<Duration> {
+        let confirmed = self.confirmed.iter().map(|(_, readers)| readers);
+        let all = confirmed.chain(self.rounds.iter().map(|round| &round.readers)).chain([&self.waiting]);
+        all.filter_map(|readers| Some(readers.first()?.deadline)).min()
+    }
+
+    /// The earliest time for the next round.
+    fn pause_end(&self) -> Duration {
+        if self.rounds.len() < ROUNDS_AT_ONCE {
+            return Duration::ZERO;
+        }
+        let round_trip = self.last_begun.saturating_sub(self.rounds[0].started);
+        self.last_begun + (round_trip / ROUNDS_PER_TRIP).max(READ_MAX_WAIT)
+    }
+
+    /// Starts a round if reads are due, or if the open rounds may be lost. Returns its context.
     pub(crate) fn begin(&mut self, now: Duration) -> Option<Vec<u8>> {
-        let due = !self.waiting.is_empty() && self.batcher.is_due(self.waiting.len(), now);
-        if !due || self.rounds.len() >= ROUNDS_MAX {
+        let is_due = !self.waiting.is_empty()
+            && self.batcher.is_due(self.waiting.len(), now)
+            && now >= self.pause_end();
+        let is_retry = !self.rounds.is_empty() && now >= self.retry_at;
+        if !is_due && !is_retry {
             return None;
         }
         self.batcher.on_sent(self.len());
         let sequence = self.next_sequence;
         self.next_sequence += 1;
+        self.last_begun = now;
+        self.retry_at = now + self.tick * RETRY_TICKS;
         let readers = std::mem::take(&mut self.waiting);
-        self.rounds.push_back(Round { sequence, started: now, readers });
+        if !readers.is_empty() {
+            self.rounds.push_back(Round { sequence, started: now, readers });
+        }
         let mut context = Vec::with_capacity(16);
         context.extend_from_slice(&self.session.to_be_bytes());
         context.extend_from_slice(&sequence.to_be_bytes());
@@ -109,20 +142,20 @@ impl Reads {
     pub(crate) fn wake_threshold(&self) -> usize {
         match self.waiting.len() {
             0 => 1,
-            _ if self.rounds.len() >= ROUNDS_MAX => usize::MAX,
+            _ if self.rounds.len() >= ROUNDS_AT_ONCE => usize::MAX,
             waiting => self.batcher.recent_peak().saturating_sub(waiting).max(1),
         }
     }
 
-    /// Records that the leader confirmed a round at `index`. Rounds can be confirmed in any order.
+    /// Records that the leader confirmed a round at `index`. The reads of earlier rounds
+    /// arrived before it began, so it confirms them too.
     pub(crate) fn confirm(&mut self, context: &[u8], index: u64) {
         let Some((session, sequence)) = parse(context) else { return };
-        if session != self.session {
+        if session != self.session || sequence >= self.next_sequence {
             return;
         }
-        if let Some(at) = self.rounds.iter().position(|r| r.sequence == sequence)
-            && let Some(round) = self.rounds.remove(at)
-        {
+        let count = self.rounds.partition_point(|round| round.sequence <= sequence);
+        for round in self.rounds.drain(..count) {
             self.confirmed.push((index, round.readers));
         }
     }
@@ -140,35 +173,14 @@ impl Reads {
         });
     }
 
-    /// Gives up all open rounds, because the leader changed. Their reads join the next round.
+    /// Asks again at once, because the leader or the connection to it has changed.
     pub(crate) fn restart(&mut self) {
-        for round in self.rounds.drain(..) {
-            self.waiting.extend(round.readers);
-            self.batcher.flush_now();
-        }
-    }
-
-    /// Gives up rounds without an answer. Their reads join the next round.
-    pub(crate) fn retry_lost_rounds(&mut self, now: Duration) {
-        let mut at = 0;
-        while at < self.rounds.len() {
-            if now.saturating_sub(self.rounds[at].started) < ROUND_TIMEOUT {
-                at += 1;
-            } else if let Some(round) = self.rounds.remove(at) {
-                self.waiting.extend(round.readers);
-                self.batcher.flush_now();
-            }
-        }
+        self.retry_at = Duration::ZERO;
     }
 
     /// Fails all reads.
-    pub(crate) fn drain(&mut self, mut failed: impl FnMut(Token)) {
-        self.restart();
-        let confirmed = std::mem::take(&mut self.confirmed).into_iter().flat_map(|(_, readers)| readers);
-        std::mem::take(&mut self.waiting)
-            .into_iter()
-            .chain(confirmed)
-            .for_each(|reader| failed(reader.token));
+    pub(crate) fn drain(&mut self, failed: impl FnMut(Token)) {
+        self.tick(Duration::MAX, failed);
     }
 
     /// Fails reads that timed out.
@@ -189,13 +201,15 @@ impl Reads {
         for (_, readers) in &mut self.confirmed {
             sweep(readers);
         }
+        self.rounds.retain(|round| !round.readers.is_empty());
+        self.confirmed.retain(|(_, readers)| !readers.is_empty());
     }
 
-    /// Returns when the oldest round must be given up, or the next one started.
+    /// Returns when the next round must begin.
     pub(crate) fn wake_at(&self, leader: bool) -> Option<Duration> {
-        let may_begin = leader && !self.waiting.is_empty() && self.rounds.len() < ROUNDS_MAX;
-        let begins = self.batcher.wake_at().filter(|_| may_begin);
-        self.rounds.iter().map(|r| r.started + ROUND_TIMEOUT).chain(begins).min()
+        let due = self.batcher.wake_at().filter(|_| !self.waiting.is_empty());
+        let retry = (!self.rounds.is_empty()).then_some(self.retry_at);
+        due.map(|due| due.max(self.pause_end())).into_iter().chain(retry).min().filter(|_| leader)
     }
 }
 
@@ -218,7 +232,7 @@ mod tests {
 
     #[test]
     fn a_round_serves_all_waiting_reads_after_its_index_is_applied() {
-        let mut reads = Reads::new(9);
+        let mut reads = Reads::new(9, MS * 100);
         reads.add(Token(1), Duration::ZERO, MS * 7000);
         reads.add(Token(2), Duration::ZERO, MS * 7000);
         let context = reads.begin(MS).unwrap();
@@ -232,7 +246,7 @@ mod tests {
 
     #[test]
     fn with_many_concurrent_reads_a_round_waits_for_more() {
-        let mut reads = Reads::new(9);
+        let mut reads = Reads::new(9, MS * 100);
         let many = FEW_READS as u64 + 1;
         (0..many).for_each(|token| reads.add(Token(token), MS, MS * 7000));
         let context = reads.begin(MS).unwrap();
@@ -245,25 +259,24 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_round_is_retried_with_a_new_context() {
-        let mut reads = Reads::new(9);
-        reads.add(Token(1), Duration::ZERO, MS * 7000);
-        let first = reads.begin(MS).unwrap();
-        let mut failed = Vec::new();
-        reads.retry_lost_rounds(MS + ROUND_TIMEOUT);
-        reads.tick(MS + ROUND_TIMEOUT, |t| failed.push(t.0));
-        let second = reads.begin(MS + ROUND_TIMEOUT).unwrap();
-        assert_ne!(first, second);
-        reads.confirm(&first, 1); // too late, the round was given up
-        assert!(ready(&mut reads, 1).is_empty());
-        reads.confirm(&second, 1);
-        assert_eq!(ready(&mut reads, 1), vec![1]);
-        assert!(failed.is_empty());
+    fn an_answer_confirms_the_reads_before_its_round_however_late_it_is() {
+        for (answered, expected) in [(0, vec![1]), (1, vec![1]), (2, vec![1, 2])] {
+            let mut reads = Reads::new(9, MS * 100);
+            reads.add(Token(1), Duration::ZERO, MS * 7000);
+            let first = reads.begin(MS).unwrap();
+            assert_eq!((reads.begin(MS * 200), reads.wake_at(true)), (None, Some(MS * 201)));
+            let retry = reads.begin(MS * 201).unwrap();
+            assert_ne!(first, retry);
+            reads.add(Token(2), MS * 900, MS * 7000);
+            let contexts = [first, retry, reads.begin(MS * 900).unwrap()];
+            reads.confirm(&contexts[answered], 1);
+            assert_eq!(ready(&mut reads, 1), expected);
+        }
     }
 
     #[test]
     fn a_read_fails_at_its_deadline() {
-        let mut reads = Reads::new(9);
+        let mut reads = Reads::new(9, MS * 100);
         reads.add(Token(1), Duration::ZERO, MS * 100);
         let context = reads.begin(MS).unwrap();
         let mut failed = Vec::new();

@@ -6,7 +6,7 @@
 
 use super::{State, codec_v3};
 use crate::proto::command::WriteV3;
-use crate::store::v3::{Applied, Changes, Error};
+use crate::store::v3::{Applied, Changes, Error, Write};
 
 /// The command version that the v3 API needs.
 pub const V3_VERSION: u32 = 2;
@@ -19,11 +19,17 @@ impl State {
     }
 
     pub(super) fn write_v3(&mut self, write: WriteV3, changes: &mut Changes) -> Result<Applied, Error> {
+        let write = self.with_current_rights(write)?;
+        self.apply_v3_within_quotas(&write, changes)
+    }
+
+    /// Decodes a command. Fails if the users or roles have changed since its rights were checked.
+    pub(crate) fn with_current_rights(&self, write: WriteV3) -> Result<Write, Error> {
         let write = codec_v3::decode(write).ok_or(Error::Undecodable)?;
         if self.auth.enabled && write.auth_revision.is_some_and(|revision| revision != self.auth.revision) {
             return Err(Error::RightsChanged);
         }
-        self.apply_v3_within_quotas(&write, changes)
+        Ok(write)
     }
 }
 

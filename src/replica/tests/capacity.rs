@@ -271,8 +271,17 @@ fn with_a_full_disk_a_follower_applies_a_membership_change_and_a_leader_does_not
 
 #[test]
 fn a_leader_with_stalled_disks_limits_uncommitted_and_queued_requests() {
+    check_limits(true, 1 << 20..2 << 20);
+    // Beside older programs, it has no measurements for a window.
+    check_limits(false, 60 << 20..66 << 20);
+}
+
+fn check_limits(has_window: bool, expected: std::ops::Range<usize>) {
     let mut net = Net::with_quota(1..=3, 0);
     let leader = net.leader();
+    if !has_window {
+        net.members.get_mut(&leader).unwrap().queue.window.tick(net.now, None);
+    }
     net.full.insert(leader, vec![]);
     net.cut.insert(leader);
     let from = net.members.keys().copied().find(|id| *id != leader).unwrap();
@@ -285,7 +294,7 @@ fn a_leader_with_stalled_disks_limits_uncommitted_and_queued_requests() {
     }
     let member = &net.members[&leader];
     let (uncommitted, queued) = (member.raw.raft.uncommitted_size(), member.queue.bytes());
-    assert!((60 << 20..=66 << 20).contains(&uncommitted), "{uncommitted} bytes are uncommitted");
+    assert!(expected.contains(&uncommitted), "{uncommitted} bytes are uncommitted");
     assert!((60 << 20..=66 << 20).contains(&queued), "{queued} bytes are queued");
 }
 

@@ -53,6 +53,7 @@ impl Hostile {
             request_timeout: Duration::from_secs(7),
             incarnation: 1,
             strict_reconfig: true,
+            hands_over: true,
             quota_bytes: 0,
             versions: CommandVersions::default(),
             log_held_bytes: if seed.is_multiple_of(2) { 0 } else { 1 << 20 },

@@ -20,6 +20,7 @@ fn start(recovered: Recovered) -> Replica {
     let config = ReplicaConfig {
         incarnation: 7,
         strict_reconfig: true,
+        hands_over: true,
         id: 1,
         session: 1,
         seed: 1,
@@ -140,7 +141,7 @@ fn a_member_that_installs_a_snapshot_neither_campaigns_nor_panics() {
         replica.step(MS, Input::Tick);
     }
     frame(&mut replica, message(MessageType::MsgTimeoutNow, 2, 3));
-    assert_eq!(replica.flush(MS).unwrap().send.len(), 0);
+    assert!(replica.flush(MS).unwrap().send.iter().all(|(_, outgoing)| outgoing.messages.is_empty()));
     replica.step(MS, Input::Persisted { number });
     for _ in 0..50 {
         replica.step(MS, Input::Tick);

@@ -127,6 +127,7 @@ impl Net {
             request_timeout: Duration::from_secs(7),
             incarnation: self.incarnation(id),
             strict_reconfig: self.strict,
+            hands_over: true,
             quota_bytes: self.quota,
             log_held_bytes: LOG_HELD_BYTES,
             versions: CommandVersions { newest, needed_by },
@@ -231,7 +232,10 @@ impl Net {
     fn execute(&mut self, at: u64, effect: Effect, inputs: &mut Vec<(u64, Input)>) {
         match effect {
             Effect::Send { to, .. } if !self.recognizes(at, to) || !self.recognizes(to, at) => {}
-            Effect::Send { to, outgoing } if self.reaches(at, to) => inputs.push((to, frame(at, outgoing))),
+            Effect::Send { to, outgoing } if self.reaches(at, to) => {
+                let signals = Input::Signals { from: at, signals: outgoing.signals.clone() };
+                inputs.extend([(to, frame(at, outgoing)), (to, signals)]);
+            }
             Effect::Write(write) => self.write_log(at, write, inputs),
             Effect::Unreadable(_) => {
                 self.unreadable.insert(at);
@@ -331,7 +335,7 @@ fn needed_by(body: &Body) -> u32 {
 }
 
 pub(super) fn frame(from: u64, outgoing: Outgoing) -> Input {
-    let Outgoing { messages, forwarded, leader_status } = outgoing;
+    let Outgoing { messages, forwarded, leader_status, .. } = outgoing;
     Input::Frame { from, messages, forwarded, leader_status }
 }
 

@@ -118,6 +118,8 @@ pub struct Config {
     pub accept_state_at: Option<u64>,
     /// Reject membership changes after which the running members would not be a quorum.
     pub strict_reconfig_check: bool,
+    /// As the leader, hand over to a member with a clearly better disk or network.
+    pub leader_handover: bool,
     /// Interval of the leader's heartbeats.
     pub heartbeat_interval: Duration,
     /// Time without a leader after which a member starts an election. At least five heartbeats, and
@@ -259,6 +261,7 @@ impl Default for Config {
             force_new_cluster: false,
             accept_state_at: None,
             strict_reconfig_check: true,
+            leader_handover: true,
             heartbeat_interval: Duration::from_millis(100),
             election_timeout: Duration::from_secs(1),
             snapshot_count: 100_000,

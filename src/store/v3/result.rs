@@ -77,6 +77,11 @@ pub struct Applied {
 }
 
 impl Applied {
+    /// The result of a keep-alive.
+    pub(crate) fn renewal(revision: i64, ttl: i64) -> Self {
+        Self { revision, ttl, ..Self::default() }
+    }
+
     /// Whether [`Self::complete`] has nothing to do.
     #[must_use]
     pub fn is_complete(&self) -> bool {

@@ -116,6 +116,13 @@ impl Store {
         Ok(applied)
     }
 
+    /// The lease that a command would renew. `None` if it is no keep-alive, or would fail.
+    pub(crate) fn lease_renewed_by(&self, write: &Write) -> Option<Lease> {
+        let Command::KeepAlive(id) = write.command else { return None };
+        Planner::new(self, write.writable.as_deref(), write.readable).check_lease(id).ok()?;
+        self.lease(id)
+    }
+
     fn compact(&mut self, revision: i64) -> Result<(), Error> {
         if revision <= self.compacted() {
             return Err(Error::Compacted);

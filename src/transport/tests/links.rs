@@ -51,8 +51,12 @@ async fn frames_arrive_in_order_and_unchanged() {
         matched: 11,
         raised_alarm: 2,
     };
-    let outgoing =
-        Outgoing { raft: vec![], forwarded: vec![batch.clone()], leader_status: Some(leader_status.clone()) };
+    let outgoing = Outgoing {
+        raft: vec![],
+        signals: vec![],
+        forwarded: vec![batch.clone()],
+        leader_status: Some(leader_status.clone()),
+    };
     a.transport.send(0xb, outgoing);
     let Event::Frame(0xa, frame) = b.next().await else { panic!("not a frame from a") };
     assert_eq!((frame.forwarded, frame.leader_status), (vec![batch], Some(leader_status)));

@@ -1,5 +1,7 @@
 //! The queue and the pauses of the connection to one peer, without a network.
 
+use std::task::Waker;
+
 use bytes::Bytes;
 
 use super::*;
@@ -23,7 +25,8 @@ async fn pause(peer: &Peer, refused: bool) -> Option<Duration> {
 #[tokio::test]
 async fn incoming_streams_and_messages_end_a_pause_early() {
     type Wake = fn(&Peer);
-    let send: Wake = |peer| peer.send(Outgoing { raft: vec![Bytes::new()], ..Outgoing::default() });
+    let send: Wake =
+        |peer| peer.send(Lane::Urgent, Outgoing { raft: vec![Bytes::new()], ..Outgoing::default() });
     let call: Wake = |peer| peer.on_incoming_stream();
     let nothing: Wake = |_| {};
     let table = [(nothing, false, false), (send, false, true), (send, true, false), (call, true, true)];
@@ -43,16 +46,47 @@ async fn incoming_streams_and_messages_end_a_pause_early() {
 async fn only_the_current_connection_gets_frames() {
     let peer = peer();
     let context = Context::from_waker(Waker::noop());
-    let send = || peer.send(Outgoing { raft: vec![Bytes::from_static(b"m")], ..Outgoing::default() });
-    lock(&peer.outbox).connection = 7;
+    let send =
+        || peer.send(Lane::Urgent, Outgoing { raft: vec![Bytes::from_static(b"m")], ..Outgoing::default() });
+    lock(&peer.outbox).replace_streams();
     send();
-    assert!(peer.poll_frame(7, &context).is_pending(), "nothing is sent before the peer accepts");
+    assert!(peer.poll_frame(1, Lane::Data, &context).is_pending(), "nothing is sent before the peer accepts");
     peer.connect("http://peer");
-    assert!(matches!(peer.poll_frame(6, &context), Poll::Ready(None)));
-    assert!(matches!(peer.poll_frame(7, &context), Poll::Ready(Some(_))));
-    assert!(peer.poll_frame(7, &context).is_pending());
+    assert!(matches!(peer.poll_frame(0, Lane::Data, &context), Poll::Ready(None)));
+    assert!(matches!(peer.poll_frame(1, Lane::Data, &context), Poll::Ready(Some(_))));
+    assert!(peer.poll_frame(1, Lane::Data, &context).is_pending());
     send();
     peer.end(Lifecycle::Draining);
-    assert!(matches!(peer.poll_frame(7, &context), Poll::Ready(Some(_))), "the queue is still sent");
-    assert!(matches!(peer.poll_frame(7, &context), Poll::Ready(None)));
+    assert!(
+        matches!(peer.poll_frame(1, Lane::Data, &context), Poll::Ready(Some(_))),
+        "the queue is still sent"
+    );
+    assert!(matches!(peer.poll_frame(1, Lane::Data, &context), Poll::Ready(None)));
+}
+
+#[tokio::test]
+async fn urgent_messages_pass_data_with_one_stream_and_with_two() {
+    let peer = peer();
+    let connection = lock(&peer.outbox).replace_streams();
+    peer.connect("http://peer");
+    let send_both = || {
+        for (lane, text) in [(Lane::Data, "data"), (Lane::Urgent, "urgent")] {
+            peer.send(lane, Outgoing { raft: vec![text.into()], ..Outgoing::default() });
+        }
+    };
+    let sent_on = |lane| {
+        let mut messages = Vec::new();
+        while let Poll::Ready(Some(frame)) =
+            peer.poll_frame(connection, lane, &Context::from_waker(Waker::noop()))
+        {
+            messages.extend(frame.raft);
+        }
+        messages
+    };
+    send_both();
+    assert!(sent_on(Lane::Urgent).is_empty(), "the peer has not accepted this stream");
+    assert_eq!(sent_on(Lane::Data), ["urgent", "data"]);
+    lock(&peer.outbox).connect_urgent(connection);
+    send_both();
+    assert_eq!([Lane::Data, Lane::Urgent].map(sent_on), [["data"], ["urgent"]]);
 }

@@ -202,6 +202,7 @@ fn recover(path: &Path, expected: Expected) -> Result<(), String> {
         id: identity.member_id,
         incarnation: identity.incarnation,
         strict_reconfig: true,
+        hands_over: true,
         session: 1,
         seed: 1,
         tick: Duration::from_millis(100),

@@ -10,7 +10,7 @@ use crate::invariants::leaders::Leaders;
 use crate::invariants::membership::Membership;
 use crate::member::Member;
 use crate::network::{Packet, Wire};
-use quorate::internals::replica::{Effect, Effects, LogPosition, Outgoing, Reply, Token};
+use quorate::internals::replica::{Effect, Effects, LogPosition, Reply, Token};
 use quorate::internals::store;
 use std::collections::BTreeSet;
 
@@ -42,7 +42,7 @@ impl World {
             member.wake_at = effects.wake_at.into_iter().chain(held_until).min();
             let in_future = member.wake_at.is_none_or(|wake| member.clock.when(wake) > self.now);
             assert!(in_future, "the server would spin");
-            if effects.handed_over_to.is_some() {
+            if effects.handed_over.is_some() {
                 self.coverage.note("hand-overs");
             }
             self.observe(at, effects.events());
@@ -150,12 +150,12 @@ impl World {
 
     fn execute(&mut self, at: usize, effect: Effect) {
         match effect {
-            Effect::Send { to, outgoing: Outgoing { messages, forwarded, mut leader_status } } => {
-                self.invariants.abandoned.sent(&forwarded);
+            Effect::Send { to, mut outgoing } => {
+                self.invariants.abandoned.sent(&outgoing.forwarded);
                 if self.is_faulty(at) {
-                    leader_status = self.false_status(at, to).or(leader_status);
+                    outgoing.leader_status = self.false_status(at, to).or(outgoing.leader_status);
                 }
-                self.send(at, to, Wire::Frame(messages, forwarded, leader_status));
+                self.send(at, to, Wire::Frame(Box::new(outgoing)));
             }
             Effect::Write(write) => self.queue_write(at, write),
             Effect::Publish => {
@@ -260,11 +260,11 @@ impl World {
             return;
         }
         let member = &self.members[at];
-        if let Wire::Frame(messages, ..) = &wire
+        if let Wire::Frame(frame) = &wire
             && !self.options.black_box
             && self.is_checked(at)
         {
-            for message in messages {
+            for message in &frame.messages {
                 self.invariants.promises.sent(message, member.incarnation, &member.disk);
             }
         }

@@ -46,6 +46,7 @@ impl World {
             request_timeout: REQUEST_TIMEOUT,
             incarnation: member.incarnation,
             strict_reconfig: true,
+            hands_over: true,
             log_held_bytes: self.options.log_held_bytes,
             quota_bytes: 0,
             versions: member.versions(),

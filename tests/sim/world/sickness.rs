@@ -30,7 +30,7 @@ const RECOVERY_MS: u64 = 13_000;
 pub(super) struct Patients {
     requests: u64,
     /// Whether each answered request has succeeded.
-    answers: HashMap<Token, bool>,
+    pub(super) answers: HashMap<Token, bool>,
     /// Of the key and of the lease.
     renewals: Vec<Renewal>,
 }
@@ -62,13 +62,21 @@ impl Patients {
 }
 
 impl World {
-    /// Causes each fault once, in a random order.
-    pub fn run_sicknesses(&mut self) {
+    pub(super) fn begin_renewals(&mut self) {
         self.live_for(3_000);
         let announce = self.announcement(false);
         self.time_of(0, announce);
         self.time_of(0, |token| write_v3(token, v3::Command::Grant { id: LEASE, ttl: 3 }));
         self.patients.renewals = vec![Renewal::default(); 2];
+    }
+
+    pub(super) fn end_renewals(&mut self) {
+        self.patients.renewals.clear();
+    }
+
+    /// Causes each fault once, in a random order.
+    pub fn run_sicknesses(&mut self) {
+        self.begin_renewals();
         let mut faults: [fn(&mut Self, usize, usize); 8] = [
             Self::leader_hangs,
             Self::leader_is_slow,
@@ -94,7 +102,59 @@ impl World {
             }
         }
         self.entries_are_held();
-        self.patients.renewals.clear();
+        self.end_renewals();
+        self.live_for(2 * TTL_MS);
+        self.dead_service_expires_despite_slow_disks();
+        self.promise_outlasts_crashes();
+    }
+
+    fn dead_service_expires_despite_slow_disks(&mut self) {
+        // With shorter TTLs in use, the clock would wait for their renewals.
+        self.clients.stop();
+        self.v3.stop();
+        self.live_for(RECOVERY_MS);
+        let id = LEASE + 1;
+        self.time_of(0, |token| write_v3(token, v3::Command::Grant { id, ttl: 10 }));
+        let granted = self.now;
+        for member in &mut self.members {
+            member.disk.sync_takes_ms = 1_500;
+        }
+        while self.has_lease(id) {
+            assert!(self.now < granted + 18_000, "a lease of 10 s has not expired");
+            self.expect_write(0, 5_000);
+        }
+        for member in &mut self.members {
+            member.disk.sync_takes_ms = 0;
+        }
+        self.live_for(RECOVERY_MS);
+    }
+
+    /// A keep-alive is answered while all disks hang. Then the leader and any others lose their memory.
+    fn promise_outlasts_crashes(&mut self) {
+        let (id, at) = (LEASE + 2, self.rng.random_range(0..self.members.len()));
+        self.time_of(at, |token| write_v3(token, v3::Command::Grant { id, ttl: 15 }));
+        self.live_for(9_000);
+        let lacks_entries = self.rng.random_range(0..2) == 0;
+        for other in 0..self.members.len() {
+            let end = self.hang(other);
+            if lacks_entries && !self.members[other].leads() {
+                self.members[other].holds_until = end;
+            }
+        }
+        let sent = self.invariants.ttl.now();
+        let took = self.time_of(at, |token| write_v3(token, v3::Command::KeepAlive(id)));
+        assert!(took <= 1_200, "a keep-alive took {took} ms");
+        self.invariants.leases.renewed(id, sent, 15);
+        for other in 0..self.members.len() {
+            if self.members[other].leads() || self.rng.random_range(0..2) == 0 {
+                self.stop(other, self.now + 500, true);
+            }
+        }
+        self.live_for(HANG_MS + 15_000);
+    }
+
+    pub(super) fn has_lease(&self, id: i64) -> bool {
+        self.newest_state().is_some_and(|state| state.store.lease(id).is_some())
     }
 
     /// Any of the members take entries only for a part of each second.
@@ -220,11 +280,11 @@ impl World {
         self.now + HANG_MS
     }
 
-    fn status_of(&self, at: usize) -> RaftStatus {
+    pub(super) fn status_of(&self, at: usize) -> RaftStatus {
         self.members[at].replica.as_ref().expect("the member runs").status()
     }
 
-    fn expect_write(&mut self, at: usize, within_ms: u64) {
+    pub(super) fn expect_write(&mut self, at: usize, within_ms: u64) {
         let key = Key::parse(b"/probe");
         let command = Command::Set { key, value: Bytes::new(), dir: false, ttl: None, refresh: false };
         let took = self.time_of(at, |token| Input::Write { token, command });
@@ -232,7 +292,7 @@ impl World {
     }
 
     /// Sends a request, and returns the milliseconds until it has succeeded.
-    fn time_of(&mut self, at: usize, request: impl FnOnce(Token) -> Input) -> u64 {
+    pub(super) fn time_of(&mut self, at: usize, request: impl FnOnce(Token) -> Input) -> u64 {
         let (token, begun) = (self.request(at, request), self.now);
         loop {
             if let Some(succeeded) = self.patients.answers.remove(&token) {
@@ -243,14 +303,14 @@ impl World {
         }
     }
 
-    fn request(&mut self, at: usize, request: impl FnOnce(Token) -> Input) -> Token {
+    pub(super) fn request(&mut self, at: usize, request: impl FnOnce(Token) -> Input) -> Token {
         self.patients.requests += 1;
         let token = Token(FIRST_TOKEN + self.patients.requests);
         self.members[at].backlog.push(request(token));
         token
     }
 
-    fn live_for(&mut self, ms: u64) {
+    pub(super) fn live_for(&mut self, ms: u64) {
         let end = self.now + ms;
         while self.now < end {
             (0..self.patients.renewals.len()).for_each(|number| self.renew(number));
@@ -292,6 +352,6 @@ impl World {
     }
 }
 
-fn write_v3(token: Token, command: v3::Command) -> Input {
+pub(super) fn write_v3(token: Token, command: v3::Command) -> Input {
     Input::WriteV3 { token, write: v3::Write::new(command) }
 }

@@ -32,6 +32,10 @@ pub(super) struct V3 {
 }
 
 impl V3 {
+    pub(super) fn stop(&mut self) {
+        self.clients.clear();
+    }
+
     pub(super) fn new(options: &Options) -> Self {
         let clients = (0..options.v3_clients).map(|_| ClientV3::default()).collect();
         Self {

@@ -145,7 +145,7 @@ async fn serve_streams(
     let streams_max = if state.is_monitor() { FREE_STREAMS as u32 } else { app.config.max_streams };
     let connection = accept_calls(socket, &app.config, streams_max, &streams, &must_close, on_call);
     let (mut connection, must_move) = (pin!(connection), || state.affinity().must_move());
-    let mut lost = pin!(streams.unsent.lost(window::CONNECTION_BYTES as usize));
+    let mut lost = pin!(streams.unsent.lost(streams.window.connection_bytes() as usize));
     // The server comes first: if it is gone, so may be the runtime of the timers. The
     // connection comes last, because it may use up the budget of the task.
     tokio::select! {
@@ -181,7 +181,7 @@ async fn accept_calls(
         .max_concurrent_streams(streams_max)
         // A client may cancel any number of calls before the server has seen them. `Turn` limits them.
         .max_pending_accept_reset_streams(usize::MAX)
-        .initial_connection_window_size(window::CONNECTION_BYTES)
+        .initial_connection_window_size(streams.window.connection_bytes())
         .initial_window_size(streams.window.stream_bytes)
         .max_send_buffer_size(SEND_BUFFER_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX as u32)
@@ -191,7 +191,7 @@ async fn accept_calls(
     // Boxed, because this future would keep the memory of the handshake.
     let mut connection = Box::pin(handshake).await?;
     let dead = pings::until_dead(connection.ping_pong(), &turn, config);
-    let (mut window_bytes, mut unfinished_head) = (window::CONNECTION_BYTES, None);
+    let (mut window_bytes, mut unfinished_head) = (streams.window.connection_bytes(), None);
     let accepting = poll_fn(|context| {
         turn.begin();
         if must_close.swap(false, Ordering::Relaxed) {

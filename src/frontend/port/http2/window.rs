@@ -12,10 +12,12 @@ use futures_util::task::AtomicWaker;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Context;
 
-/// How much a client may send before the server has read it, in bytes. A stream gets only a part,
-/// so that a slow one does not block the others.
-pub(super) const CONNECTION_BYTES: u32 = 1 << 20;
-const STREAM_BYTES_MAX: u32 = CONNECTION_BYTES / 4;
+/// How much a client may send before the server has read it, at least, in bytes.
+const CONNECTION_BYTES_MIN: u32 = 1 << 20;
+/// A stream gets only a part of that, so that a slow one does not block the others.
+const STREAMS_PER_CONNECTION: u32 = 4;
+/// With this window, a request of the default maximum size needs only one round trip.
+const STREAM_BYTES_MAX: u32 = 2 << 20;
 /// The default of HTTP/2. Clients use it until they have the settings.
 const STREAM_BYTES_MIN: u32 = 1 << 16;
 
@@ -42,10 +44,15 @@ impl Window {
         Self { stream_bytes, extra: AtomicUsize::new(0), connection: AtomicWaker::new() }
     }
 
+    /// The window of the connection without extensions.
+    pub(super) fn connection_bytes(&self) -> u32 {
+        (self.stream_bytes * STREAMS_PER_CONNECTION).max(CONNECTION_BYTES_MIN)
+    }
+
     /// Returns the size that the window must have, in bytes. Wakes the connection when it changes.
     pub(super) fn size(&self, context: &Context<'_>) -> u32 {
         self.connection.register(context.waker());
-        (CONNECTION_BYTES as usize + self.extra.load(Ordering::Acquire)).min(BYTES_MAX) as u32
+        (self.connection_bytes() as usize + self.extra.load(Ordering::Acquire)).min(BYTES_MAX) as u32
     }
 
     /// Extends the window by the unread requests of a stream, until this future is dropped.

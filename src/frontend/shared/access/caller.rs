@@ -151,7 +151,10 @@ impl Caller {
         known: Arc<Auth>,
         is_allowed: impl Fn(&Permit) -> bool + Send,
     ) -> Result<Permit, Refusal> {
-        let auth = newest(app, known).await;
+        let (auth, failure) = match newest(app).await {
+            Ok(auth) => (auth, None),
+            Err(error) => (known, Some(error)),
+        };
         let user = match &self.credentials {
             Some(credentials) if auth.enabled => {
                 let login = credentials.login(&auth).ok_or(Refusal::Denied)?;
@@ -161,22 +164,22 @@ impl Caller {
                 }
                 Some(Arc::clone(&credentials.user))
             }
-            _ => self.user_without_password(app, &auth)?,
+            // The others may have issued the token while this member was cut off.
+            _ => self
+                .user_without_password(app, &auth)
+                .map_err(|refusal| failure.map_or(refusal, Refusal::from))?,
         };
         let refusal = if user.is_some() { Refusal::Denied } else { Refusal::Anonymous };
         Some(Permit { auth, user }).filter(is_allowed).ok_or(refusal)
     }
 }
 
-/// Returns the newest users and roles. Without a leader, returns those of `known`.
-async fn newest(app: &App, known: Arc<Auth>) -> Arc<Auth> {
+/// Returns the newest users and roles. Does not wait for a leader.
+async fn newest(app: &App) -> Result<Arc<Auth>, BackendError> {
     if app.member.status().leader == 0 {
-        return known;
+        return Err(BackendError::NoLeader);
     }
-    match app.member.read(Consistency::Linearizable).await {
-        Ok(view) => Arc::clone(&view.summary.auth),
-        Err(_) => known,
-    }
+    Ok(Arc::clone(&app.member.read(Consistency::Linearizable).await?.summary.auth))
 }
 
 /// A guest or a user with verified credentials, and the users and roles that say what they may do.

@@ -9,8 +9,8 @@ use super::watch_body::{self, Extras, Format, Step, WatchBody};
 use crate::frontend::http::response::{Content, Response};
 use crate::frontend::shared::access::{Caller, Refusal, WatchGuard};
 use crate::frontend::shared::app::App;
-use crate::frontend::shared::gate;
 use crate::frontend::shared::statistics::counters::WatcherCount;
+use crate::frontend::shared::{gate, resuming};
 use crate::member::{Watch, WatchItem, WatchRequest};
 use crate::store::{ErrorCode, StoreError};
 use hyper::header::{HeaderValue, TE, TRAILER};
@@ -28,6 +28,7 @@ pub(crate) struct WatchHeaders {
     last_event_id: Result<Option<u64>, StoreError>,
     /// Whether the client sends `TE: trailers`.
     accepts_trailers: bool,
+    resumes: bool,
 }
 
 impl WatchHeaders {
@@ -41,6 +42,7 @@ impl WatchHeaders {
             accepts_event_stream: event_stream::is_accepted(headers),
             last_event_id: number(ErrorCode::IndexNaN, "Last-Event-ID", id.map(HeaderValue::as_bytes)),
             accepts_trailers: headers.get_all(TE).iter().any(is_trailers),
+            resumes: resuming::resumes_watches(headers),
         }
     }
 }
@@ -87,7 +89,8 @@ pub(crate) async fn handle(
         return wait_for_event(app, watch, guard, deadline).await;
     }
     let trailer = format == Format::Single && headers.accepts_trailers;
-    stream_events(app, watch, (guard, count), format, StreamOptions { since, deadline, trailer })
+    let options = StreamOptions { since, deadline, trailer, resumes: headers.resumes };
+    stream_events(app, watch, (guard, count), format, options)
 }
 
 /// Waits for an event or the deadline before it responds, so that the headers contain the index at
@@ -128,6 +131,8 @@ struct StreamOptions {
     deadline: Option<Instant>,
     /// Whether the response ends with a trailer.
     trailer: bool,
+    /// Whether the client continues at another member after an abort.
+    resumes: bool,
 }
 
 /// Responds immediately. The body sends events when they happen.
@@ -136,12 +141,12 @@ fn stream_events(
     watch: Watch,
     (guard, count): (WatchGuard, WatcherCount),
     format: Format,
-    StreamOptions { since, deadline, trailer }: StreamOptions,
+    StreamOptions { since, deadline, trailer, resumes }: StreamOptions,
 ) -> Response {
     let registered = watch.registered_index();
     let indexes = Indexes::of(&app.member.summary(), registered);
     let is_event_stream = format == Format::EventStream;
-    let extras = (is_event_stream || trailer || deadline.is_some()).then(|| {
+    let extras = (is_event_stream || trailer || resumes || deadline.is_some()).then(|| {
         let seen = if since == 0 { registered } else { since - 1 };
         let member = app.member.clone();
         let current_index = move || member.summary().index;
@@ -151,6 +156,7 @@ fn stream_events(
             deadline,
             keep_alive: is_event_stream.then_some(app.config.keep_alive),
             trailer: trailer.then(|| Box::new(current_index) as Box<_>),
+            cut_off: resumes.then(|| Box::pin(resuming::cut_off(app)) as _),
         })
     });
     let body = WatchBody::new(watch, guard, format, extras, Arc::clone(&app.closing), count);

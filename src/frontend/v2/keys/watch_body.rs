@@ -7,6 +7,7 @@
 //! - after the timeout of the watch. The last line reports the timeout;
 //! - when the server shuts down. A stream ends normally. A watch for a single event is aborted, so
 //!   that the client does not interpret an empty response as an event;
+//! - in the same way when the member is cut off, if the client is known to resume;
 //! - if the watcher was too slow, or if the member skipped events because it installed a snapshot.
 //!   The last line of a stream is then error 401 or 400, and its `index` is the index of the last
 //!   event that was sent. A watch for a single event is aborted. The client continues with
@@ -25,6 +26,7 @@ use crate::member::long_work::LARGE_BYTES;
 use crate::member::{QUEUED_BYTES_MAX, Watch, WatchEvent, WatchItem};
 use crate::store::{ErrorCode, StoreError};
 use bytes::{BufMut as _, Bytes};
+use futures_util::future::BoxFuture;
 use hyper::HeaderMap;
 use hyper::body::Frame;
 use std::fmt;
@@ -77,6 +79,8 @@ pub(crate) struct Extras {
     pub(crate) keep_alive: Option<Duration>,
     /// Returns the store's index for the trailer.
     pub(crate) trailer: Option<Box<dyn Fn() -> u64 + Send>>,
+    /// Completes when the client should go to another member.
+    pub(crate) cut_off: Option<BoxFuture<'static, ()>>,
 }
 
 impl Extras {
@@ -196,6 +200,12 @@ impl WatchBody {
         }
     }
 
+    fn must_end(&mut self, context: &mut Context<'_>) -> bool {
+        let cut_off = self.extras.as_mut().and_then(|extras| extras.cut_off.as_mut());
+        self.closing.load(Ordering::Relaxed)
+            || cut_off.is_some_and(|end| end.as_mut().poll(context).is_ready())
+    }
+
     fn take_trailer(&mut self) -> Option<Frame<Bytes>> {
         let index = self.extras.as_mut()?.trailer.take()?();
         Some(Frame::trailers(HeaderMap::from_iter([(ETCD_INDEX, index.into())])))
@@ -223,8 +233,9 @@ impl Events for WatchBody {
             self.large_event = None;
         }
         let Some(next) = &mut self.next else { return Poll::Ready(self.take_trailer().map(Ok)) };
-        let step = match next.as_mut().poll(context) {
-            Poll::Pending if self.closing.load(Ordering::Relaxed) => {
+        let polled = next.as_mut().poll(context);
+        let step = match polled {
+            Poll::Pending if self.must_end(context) => {
                 self.next = None;
                 Step::Item(None)
             }

@@ -4,23 +4,16 @@
 use crate::frontend::shared::access::Permit;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
-use crate::frontend::v3::messages::{Encoded, Messages};
+use crate::frontend::v3::messages::Encoded;
 use crate::frontend::v3::responder::respond;
 use crate::member::Consistency;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::store::v3::{Command, Error, Lease};
-use futures_util::{StreamExt as _, TryStreamExt as _};
 use std::time::Duration;
 use tonic::Code;
 
 /// The limit of etcd, in seconds.
 const TTL_MAX: i64 = 9_000_000_000;
-
-/// Renewals of one stream that are replicated at the same time. Clients use one stream for all leases.
-const RENEWALS_MAX: usize = 64;
-
-/// If a renewal takes longer, the client learns how much time its lease has left.
-const SLOW_RENEWAL: Duration = Duration::from_millis(500);
 
 pub(crate) async fn grant(call: Call, request: pb::LeaseGrantRequest) -> Result<pb::LeaseGrantResponse> {
     if request.ttl > TTL_MAX {
@@ -42,37 +35,13 @@ pub(crate) async fn revoke(call: Call, request: pb::LeaseRevokeRequest) -> Resul
     Ok(pb::LeaseRevokeResponse { header: call.header(applied.revision) })
 }
 
-pub(crate) fn keep_alive(
-    call: Call,
-    requests: Messages<pb::LeaseKeepAliveRequest>,
-) -> Messages<pb::LeaseKeepAliveResponse> {
-    requests.map_ok(move |request| renew(call.clone(), request.id)).try_buffered(RENEWALS_MAX).boxed()
-}
-
-async fn renew(call: Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
-    let written = tokio::select! {
-        biased;
-        written = call.write(Command::KeepAlive(id), &may_use_leases) => written,
-        Some(response) = report_time_left(&call, id) => return Ok(response),
-    };
-    let (header, ttl) = match written {
+pub(super) async fn renew(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
+    let (header, ttl) = match call.write(Command::KeepAlive(id), &may_use_leases).await {
         Ok(applied) => (call.header(applied.revision), applied.ttl),
         Err(status) if status.code() == Code::NotFound => (call.current_header(), 0),
         Err(status) => return Err(status),
     };
     Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
-}
-
-/// Answers a renewal that waits for the disks with the time that the lease has without it. The renewal
-/// continues.
-///
-/// Clients give a lease up if they get no answer within its TTL. But cluster time stops while the disks
-/// hang, so the lease is still there, and this answer is true however long they hang.
-async fn report_time_left(call: &Call, id: i64) -> Option<pb::LeaseKeepAliveResponse> {
-    tokio::time::sleep(SLOW_RENEWAL).await;
-    let (view, _) = Box::pin(call.read(Consistency::Linearizable, &may_use_leases)).await.ok()?;
-    let ttl = seconds_left(call, &view.store.lease(id)?);
-    (ttl > 0).then(|| pb::LeaseKeepAliveResponse { header: call.header(view.store.revision()), id, ttl })
 }
 
 /// Rounds down.

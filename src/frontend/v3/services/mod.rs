@@ -5,6 +5,7 @@ pub(super) mod auth;
 pub(super) mod cluster;
 pub(super) mod election;
 pub(super) mod health;
+pub(super) mod keep_alive;
 pub(super) mod kv;
 pub(super) mod lease;
 pub(super) mod lock;

@@ -8,6 +8,7 @@ mod delivery;
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::client_memory::Reserved;
+use crate::frontend::shared::resuming;
 use crate::frontend::shared::statistics::counters::WatcherCount;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
@@ -153,6 +154,9 @@ impl Session {
     async fn create(&mut self, request: &pb::WatchCreateRequest) -> Result<WatchResponse> {
         if request.start_revision < 0 {
             return Ok(self.refusal(&Error::Compacted.to_string()));
+        }
+        if self.call.resumes && self.watches.is_empty() {
+            resuming::await_revision(&self.call.app, request.start_revision - 1).await;
         }
         // Copies, because slices would keep the whole buffer of the request.
         let key = Bytes::copy_from_slice(if request.key.is_empty() { b"\0" } else { &request.key });

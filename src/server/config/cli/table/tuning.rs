@@ -29,6 +29,17 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
+    switch(
+        Tuning,
+        "leader-handover",
+        |c| c.leader_handover,
+        "quorate",
+        "As the leader, hand over to a member with a clearly better disk or network",
+        |d, on| {
+            d.config.leader_handover = on;
+            Ok(())
+        },
+    ),
     also(
         valued(
             Tuning,

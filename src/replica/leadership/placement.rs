@@ -1,0 +1,120 @@
+//! The reasons for a hand-over, and what keeps it from repeating; see `handover`.
+
+use crate::replica::peers::links::Standing;
+use std::fmt;
+use std::time::Duration;
+
+/// The context of a `MsgTimeoutNow` after `move-leader`.
+pub(crate) const BY_OPERATOR: &[u8] = b"move-leader";
+
+/// A leader is slow if it needs more than this many times as long as others.
+pub(crate) const RATIO: u32 = 4;
+
+/// For how many election timeouts a member that was slow does not get the leadership back, the first time.
+const SLOW_TIMEOUTS: u32 = 60;
+
+/// That time becomes four times as long with each repetition, at most this often.
+const REPETITIONS_MAX: u32 = 4;
+
+/// Why a leader hands over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandoverReason {
+    /// Its disk is slow, or hangs.
+    Disk,
+    /// It is cut off from a voter.
+    Reach,
+    /// Its network is slow, or it gets too little processor time.
+    RoundTrip,
+}
+
+impl fmt::Display for HandoverReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Disk => "the other members have much faster disks",
+            Self::Reach => "another member reaches more of the members",
+            Self::RoundTrip => "another member gets answers from a quorum much sooner",
+        })
+    }
+}
+
+/// Why `other` is clearly better than `own`. It must not be clearly worse in the other respect.
+pub(crate) fn advantage(own: Standing, other: Standing, tick: Duration) -> Option<HandoverReason> {
+    // A busy machine causes smaller differences.
+    let is_slower = |a: Standing, b: Standing| a.round_trip > b.round_trip * RATIO + tick / 2;
+    if other.reach < own.reach || is_slower(other, own) {
+        None
+    } else if other.reach > own.reach {
+        Some(HandoverReason::Reach)
+    } else {
+        is_slower(own, other).then_some(HandoverReason::RoundTrip)
+    }
+}
+
+/// The condition of this member when an operator made it the leader.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Choice {
+    pub(crate) term: u64,
+    pub(crate) standing: Option<Standing>,
+    pub(crate) has_slow_disk: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Placement {
+    /// The member to which an operator moves the leadership at present.
+    pub(crate) wanted: Option<u64>,
+    pub(crate) choice: Option<Choice>,
+    /// The time in which another member was better placed, minus the time since then in which none was.
+    pub(crate) evidence: Duration,
+    observed: Duration,
+    /// When writes last waited for the window of this leader.
+    pub(crate) last_full: Option<Duration>,
+    /// Number of hand-overs that have failed in this term.
+    pub(crate) attempts: u32,
+    slow_until: Duration,
+    repetitions: u32,
+}
+
+impl Placement {
+    /// A pause of the process counts as at most `step_max`.
+    pub(crate) fn observe(&mut self, now: Duration, is_outdone: bool, step_max: Duration) {
+        let step = now.saturating_sub(self.observed).min(step_max);
+        self.observed = now;
+        self.evidence = if is_outdone { self.evidence + step } else { self.evidence.saturating_sub(step) };
+    }
+
+    pub(crate) fn on_step_down(&mut self) {
+        self.evidence = Duration::ZERO;
+        self.attempts = 0;
+    }
+
+    /// The load may be what makes a leader slow, and it moves with the leadership.
+    pub(crate) fn on_too_slow(&mut self, now: Duration, election_timeout: Duration) {
+        let duration = |repetitions| election_timeout * SLOW_TIMEOUTS * 4_u32.pow(repetitions);
+        if now > self.slow_until + duration(self.repetitions) {
+            self.repetitions = 0;
+        }
+        self.slow_until = now + duration(self.repetitions);
+        self.repetitions = (self.repetitions + 1).min(REPETITIONS_MAX);
+    }
+
+    pub(crate) fn was_slow(&self, now: Duration) -> bool {
+        now < self.slow_until
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn only_a_clear_advantage_counts() {
+    let standing = |(reach, ms)| Standing { reach, round_trip: Duration::from_millis(ms) };
+    for (own, other, expected) in [
+        ((3, 100), (3, 2), Some(HandoverReason::RoundTrip)),
+        ((3, 40), (3, 1), None),
+        ((3, 150), (3, 40), None),
+        ((3, 400), (2, 2), None),
+        ((2, 2), (3, 40), Some(HandoverReason::Reach)),
+        ((4, 2), (5, 150), None),
+    ] {
+        let found = advantage(standing(own), standing(other), Duration::from_millis(100));
+        assert_eq!(found, expected, "{own:?} {other:?}");
+    }
+}
