@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,16 +34,19 @@ func createNetwork() error {
 }
 
 type member struct {
-	name    string // also of its network namespace
-	host    string
-	log     string
-	process *os.Process
-	ended   chan struct{}
+	name     string // also of its network namespace
+	host     string
+	log      string
+	relayURL string // empty if the others call it directly
+	process  *os.Process
+	ended    chan struct{}
 }
 
 func (m *member) clientURL() string { return "http://" + m.host + ":2379" }
 
-func (m *member) peerURL() string { return "http://" + m.host + ":2380" }
+func (m *member) listenURL() string { return "http://" + m.host + ":2380" }
+
+func (m *member) peerURL() string { return cmp.Or(m.relayURL, m.listenURL()) }
 
 // dataDir is in memory, so that other programs on the disk do not slow the test. No fault here loses the page cache.
 func (m *member) dataDir() string { return "/run/" + m.name }
@@ -102,6 +106,7 @@ type cluster struct {
 	library string // compiled from faulty_disk.c
 	dir     string
 	members []*member
+	relay   relay
 }
 
 func newCluster(program, library, dir string) *cluster {
@@ -145,7 +150,7 @@ func (c *cluster) start(state string, members ...*member) error {
 		}
 		command := exec.Command("ip", "netns", "exec", m.name, c.program, "--name", m.name, "--data-dir", m.dataDir(),
 			"--listen-client-urls", m.clientURL(), "--advertise-client-urls", m.clientURL(),
-			"--listen-peer-urls", m.peerURL(), "--initial-advertise-peer-urls", m.peerURL(),
+			"--listen-peer-urls", m.listenURL(), "--initial-advertise-peer-urls", m.peerURL(),
 			"--initial-cluster", strings.Join(peers, ","), "--initial-cluster-state", state,
 			"--heartbeat-interval=50", "--election-timeout=500", "--snapshot-count=100", "--watch-progress-notify-interval=200ms")
 		command.Env = []string{"LD_PRELOAD=" + c.library, "FAULTY_DISK=" + m.diskControl()}
@@ -174,6 +179,7 @@ func (c *cluster) kill() (err error) {
 
 func (c *cluster) destroy() error {
 	err := c.kill()
+	c.relay.close()
 	for _, m := range c.members {
 		err = errors.Join(err, os.RemoveAll(m.dataDir()))
 	}

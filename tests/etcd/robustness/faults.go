@@ -22,16 +22,20 @@ const faultDuration = 2 * time.Second
 type fault struct {
 	name   string
 	inject func(ctx context.Context, c *cluster, victim *member) error
+	// The other faults need direct connections, so that ports refuse them and routes cut them.
+	needsRelay bool
 }
 
 var faults = []fault{
-	{"kill", kill},
-	{"pause", pause},
-	{"partition", partition},
-	{"replace", replace},
-	{"slow-disk", slowDisk},
-	{"kill-all", killAll},
-	{"bridge", bridge},
+	{name: "kill", inject: kill},
+	{name: "pause", inject: pause},
+	{name: "partition", inject: partition},
+	{name: "replace", inject: replace},
+	{name: "slow-disk", inject: slowDisk},
+	{name: "kill-all", inject: killAll},
+	{name: "bridge", inject: bridge},
+	{name: "delay", inject: delay, needsRelay: true},
+	{name: "far-leader", inject: farLeader, needsRelay: true},
 }
 
 // chooseVictim returns the leader in two of three cases.
@@ -89,6 +93,33 @@ func cut(ctx context.Context, victim *member, others []*member) error {
 	}
 	sleep(ctx, faultDuration)
 	return routes("delete")
+}
+
+// delay gives all links a round trip of 150 ms, and pauses the victim meanwhile.
+func delay(ctx context.Context, c *cluster, victim *member) error {
+	c.relay.slow.Store(&slowness{delay: 75 * time.Millisecond})
+	defer c.relay.slow.Store(nil)
+	sleep(ctx, faultDuration)
+	err := pause(ctx, c, victim)
+	sleep(ctx, faultDuration)
+	return err
+}
+
+// farLeader moves the leader 150 ms away from the others, until it has handed over.
+func farLeader(ctx context.Context, c *cluster, _ *member) error {
+	far, err := c.leader(ctx)
+	if err != nil {
+		return err
+	}
+	c.relay.slow.Store(&slowness{host: far.host, delay: 75 * time.Millisecond})
+	defer c.relay.slow.Store(nil)
+	return retry(ctx, func(ctx context.Context) error {
+		leader, err := c.leader(ctx)
+		if leader == far {
+			return errors.New("the far leader has not handed over")
+		}
+		return err
+	})
 }
 
 // slowDisk lets each sync of the victim's log take longer than an election timeout.

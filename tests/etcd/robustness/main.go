@@ -76,8 +76,8 @@ func runIsolated() error {
 
 func run() error {
 	chosen := slices.DeleteFunc(slices.Clone(faults), func(f fault) bool {
-		// etcd makes its system calls without the C library, so LD_PRELOAD cannot slow its disk.
-		return *onlyFault != "" && f.name != *onlyFault || *etcd != "" && f.name == "slow-disk"
+		// etcd makes its system calls without the C library, so LD_PRELOAD cannot slow its disk. It never hands over.
+		return *onlyFault != "" && f.name != *onlyFault || *etcd != "" && (f.name == "slow-disk" || f.name == "far-leader")
 	})
 	if len(chosen) == 0 {
 		return fmt.Errorf("no fault has the name %q", *onlyFault)

@@ -37,6 +37,13 @@ func record(c *cluster, fault fault, workload workload) (h history, err error) {
 		h = history{reports: r.clients.Reports(), uniqueRevisions: workload.ExpectUniqueRevision()}
 		err = errors.Join(err, c.destroy())
 	}()
+	if fault.needsRelay {
+		for _, m := range c.members {
+			if m.relayURL, err = c.relay.add(m); err != nil {
+				return h, err
+			}
+		}
+	}
 	if err := c.start("new", c.members...); err != nil {
 		return h, err
 	}
