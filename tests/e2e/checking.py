@@ -60,13 +60,21 @@ def allow_open_files(count):
 
 CHECKS = []
 
+# What a check needs if others run at the same time. Only one check at a time gets each of these:
+PROCESSOR = "processor"  # it keeps a core busy for a long time
+LIBRARIES = "clients"  # it starts many programs with client libraries
+BRIDGE = "bridge"  # the addresses of `Hosts`
+MOUNTS = "mounts"  # it mounts a disk, or copies all mounts into a namespace and so keeps them alive
+# A check that measures a short time runs only beside others of this kind.
+QUIET = "quiet"
 
-def check(name, targets=("quorate",), timeout=120, modes=("plain",)):
+
+def check(name, targets=("quorate",), timeout=120, modes=("plain",), needs=()):
     """Registers a check. `targets` are the servers that must pass it. `modes` contains "tls" if it runs with `--tls`,
     and "users" if it runs with `--users`."""
 
     def register(function):
-        CHECKS.append((name, targets, timeout, function, modes))
+        CHECKS.append((name, targets, timeout, function, modes, frozenset(needs)))
         return function
 
     return register

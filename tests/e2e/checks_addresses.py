@@ -4,9 +4,9 @@ import pathlib
 import re
 import shutil
 
-from checking import check, eventually, expect, expect_equal
-from checks_bootstrap import Hosts
+from checking import BRIDGE, check, eventually, expect, expect_equal
 from cluster import free_port
+from hosts import Hosts
 from name_server import NameServer
 
 
@@ -19,7 +19,7 @@ def answers(ctx, url, prefix=()):
     return ctx.run(*prefix, "curl", "--silent", "--max-time", "3", f"{url}/version").returncode == 0
 
 
-@check("addresses-of-a-member")
+@check("addresses-of-a-member", needs=[BRIDGE])
 def addresses(ctx):
     """A member with -addr listens on this address and on 127.0.0.1 only. With NAT, or if told so, it listens on all addresses."""
     machines = Hosts(ctx, 1)
@@ -102,7 +102,7 @@ def use_name_server(ctx, namespace, address):
     (settings / "resolv.conf").write_text(f"nameserver {address}\nsearch example\n")
 
 
-@check("dns-certificate-names-the-domain")
+@check("dns-certificate-names-the-domain", needs=[BRIDGE])
 def dns_certificate(ctx):
     """The records of two domains lead to a member whose certificate contains only one of them."""
     machines, host = Hosts(ctx, 1), "n1.hosts.example"
@@ -124,7 +124,7 @@ def dns_certificate(ctx):
             expect_equal((done.returncode == 0, "x509" in done.stderr), (works, not works), f"{tool} {options}: {done.stderr}")
 
 
-@check("bootstrap-dns")
+@check("bootstrap-dns", needs=[BRIDGE])
 def dns(ctx):
     """Three members find each other with SRV records. The fourth one joins later."""
     machines = Hosts(ctx, 4)

@@ -7,7 +7,7 @@ import socket
 import threading
 import time
 
-from checking import allow_open_files, check, expect
+from checking import PROCESSOR, allow_open_files, check, expect
 from cluster import connect, request
 
 # The members may open this many files. With the usual limits, the attacks would need more connections.
@@ -158,7 +158,7 @@ def measure(members, work):
     return seconds[len(seconds) * 9 // 10], len(seconds)
 
 
-@check("attacks", timeout=240)
+@check("attacks", timeout=240, needs=[PROCESSOR])
 def attacks(ctx):
     allow_open_files(2 * OPEN_FILES)
     members = ctx.static_cluster(prefix=("prlimit", f"--nofile={OPEN_FILES}"))

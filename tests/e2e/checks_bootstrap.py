@@ -2,10 +2,10 @@
 
 import random
 import re
-import subprocess
 import time
 
-from checking import BOTH, CheckFailed, check, eventually, expect, expect_equal
+from checking import BOTH, BRIDGE, CheckFailed, check, eventually, expect, expect_equal
+from hosts import Hosts
 
 
 @check("bootstrap-discovery")
@@ -213,55 +213,7 @@ def duplicate_name(ctx):
     ctx.expect_refusal(loser, "duplicate|already")
 
 
-class Hosts:
-    """Network namespaces that are connected by a bridge."""
-
-    bridge_address = "10.77.0.254"
-
-    def __init__(self, ctx, count):
-        tag = f"q{ctx.dir.name[-5:]}".lower().replace("_", "0")
-        self.bridge, self.names = f"{tag}br", [f"{tag}h{number}" for number in range(1, count + 1)]
-        self.links = [f"{tag}v{number}" for number in range(1, count + 1)]
-        self.ctx = ctx
-        ctx.cleanups.append(self.remove)
-        self.ip("link", "add", self.bridge, "type", "bridge")
-        self.ip("addr", "add", f"{self.bridge_address}/24", "dev", self.bridge)
-        self.ip("link", "set", self.bridge, "up")
-        for number, (name, link) in enumerate(zip(self.names, self.links), 1):
-            self.ip("netns", "add", name)
-            self.ip("link", "add", link, "type", "veth", "peer", "name", "eth0", "netns", name)
-            self.ip("link", "set", link, "master", self.bridge)
-            self.ip("link", "set", link, "up")
-            for command in (
-                ("addr", "add", f"{self.address(number)}/24", "dev", "eth0"),
-                ("link", "set", "eth0", "up"),
-                ("link", "set", "lo", "up"),
-            ):
-                self.ip("-n", name, *command)
-
-    @staticmethod
-    def address(number):
-        return f"10.77.0.{number}"
-
-    def ip(self, *arguments):
-        done = self.ctx.run("ip", *arguments)
-        expect(done.returncode == 0, f"ip {' '.join(arguments)}: {done.stderr.strip()} (needs root and iproute2)")
-
-    def unplug(self, number):
-        self.ip("link", "set", self.links[number - 1], "down")
-
-    def plug_in(self, number):
-        self.ip("link", "set", self.links[number - 1], "up")
-
-    def remove(self):
-        for name in self.names:
-            subprocess.run(["ip", "netns", "del", name], capture_output=True, check=False)
-        # The kernel deletes the links of a namespace later, so this deletes them now.
-        for link in (*self.links, self.bridge):
-            subprocess.run(["ip", "link", "del", link], capture_output=True, check=False)
-
-
-@check("hosts-in-namespaces", timeout=180)
+@check("hosts-in-namespaces", timeout=180, needs=[BRIDGE])
 def hosts(ctx):
     """Three members with different IP addresses. Then the leader loses its network connection."""
     machines = Hosts(ctx, 3)

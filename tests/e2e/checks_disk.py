@@ -10,7 +10,7 @@ import statistics
 import subprocess
 import time
 
-from checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
+from checking import QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
 from checks_members import add
 from cluster import can_write, request
 
@@ -328,7 +328,7 @@ def snapshot_read_error(ctx):
     expect_equal(ctx.get(fresh, "/read/key").node["value"], "v", "the key on the new member")
 
 
-@check("disk-slow", timeout=180)
+@check("disk-slow", timeout=180, needs=[QUIET])
 def slow_disk(ctx):
     """An fsync that takes longer than the election timeout causes an election only if the leader alone is slow."""
     members, disks = faulty_cluster(ctx)

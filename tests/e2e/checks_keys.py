@@ -8,7 +8,7 @@ import re
 import statistics
 import time
 
-from checking import BOTH, CheckFailed, allow_open_files, check, expect, expect_equal
+from checking import BOTH, PROCESSOR, QUIET, CheckFailed, allow_open_files, check, expect, expect_equal
 from watching import Waiter, Stream
 
 
@@ -177,7 +177,7 @@ async def crowd(member, fire):
             task.cancel()
 
 
-@check("watch-ten-thousand", targets=BOTH, timeout=240)
+@check("watch-ten-thousand", targets=BOTH, timeout=240, needs=[PROCESSOR])
 def watch_ten_thousand(ctx):
     # Each watch needs an open file in this process and in the member, which inherits the limit.
     allow_open_files(CROWD + 1_000)
@@ -233,7 +233,7 @@ def batch_scheduling(ctx):
     expect({policy for _, policy in found} == {os.SCHED_IDLE}, f"threads: {found}")
 
 
-@check("cold-requests", timeout=120)
+@check("cold-requests", timeout=120, needs=[QUIET])
 def cold_requests(ctx):
     """The first request after the start, and a request after a pause, have a normal latency."""
     seen, additional = [], []

@@ -6,7 +6,7 @@ import shutil
 from concurrent.futures import ThreadPoolExecutor
 
 import kubeadm
-from checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
+from checking import PROCESSOR, check, eventually, expect, expect_equal, expect_unless_busy, retry
 from control_plane import CONFIG_MAPS, ControlPlane
 from operating import Client, endpoints, quorate
 from programs import etcdctl, etcdctl_command, v3_directory
@@ -144,13 +144,13 @@ def run_control_plane(ctx, members, plane, cache):
     delete_and_undo(ctx, members, plane, events)
 
 
-@check("kubernetes-with-cache", modes=("tls",), timeout=400)
+@check("kubernetes-with-cache", modes=("tls",), timeout=400, needs=[PROCESSOR])
 def with_cache(ctx):
     members = kubeadm.create_nodes(ctx, ctx.programs["quorate"])
     run_control_plane(ctx, members, move_from_etcd(ctx, members), cache=True)
 
 
-@check("kubernetes-without-cache", modes=("tls",), timeout=400)
+@check("kubernetes-without-cache", modes=("tls",), timeout=400, needs=[PROCESSOR])
 def without_cache(ctx):
     """The watch cache would hide a wrong order, wrong counts and wrong reads of old revisions."""
     members = kubeadm.create_nodes(ctx, ctx.programs["quorate"])
@@ -188,7 +188,7 @@ def only_late_events(output):
     return 0 < late == len(re.findall(r"--- FAIL: \S+/", output))
 
 
-@check("kubernetes-storage", timeout=400)
+@check("kubernetes-storage", timeout=400, needs=[PROCESSOR])
 def storage(ctx):
     names = ctx.run(v3_directory() / "kubernetes-storage", "-test.list=.").stdout.split()
     expect(names, "the program has no tests")

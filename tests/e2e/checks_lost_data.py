@@ -2,7 +2,7 @@
 
 import subprocess
 
-from checking import check, eventually, expect, expect_equal
+from checking import BRIDGE, MOUNTS, check, eventually, expect, expect_equal
 from cluster import request
 
 MIB = 1 << 20
@@ -57,7 +57,7 @@ def can_write_large_value(member, path):
         return False
 
 
-@check("disk-lost-pages", timeout=120)
+@check("disk-lost-pages", timeout=120, needs=[BRIDGE, MOUNTS])
 def lost_pages(ctx):
     """After a failed fsync, the page cache contains data that the disk does not have. The next start must not trust it."""
     [member] = ctx.static_cluster(size=1, start=False)

@@ -8,7 +8,7 @@ import statistics
 import threading
 import time
 
-from checking import check, eventually, expect, expect_equal
+from checking import QUIET, check, eventually, expect, expect_equal
 from checks_faults import SMALL_LOGS, expect_all_written, start_writers, stop_writers, write_times
 from cluster import free_port, request
 
@@ -102,7 +102,7 @@ def longest_pause(writers, since, until):
     return max(late - early for early, late in zip(moments, moments[1:]))
 
 
-@check("members-grow-and-shrink", timeout=240)
+@check("members-grow-and-shrink", timeout=240, needs=[QUIET])
 def grow_and_shrink(ctx):
     """A cluster grows from one to seven members, and shrinks to one again, also by removing leaders.
 

@@ -5,7 +5,7 @@ import os
 import pathlib
 import re
 
-from checking import check, eventually, expect, expect_equal
+from checking import MOUNTS, check, eventually, expect, expect_equal
 from checks_documented import MANUAL, blocks
 from machines import Machine, Network
 
@@ -61,7 +61,7 @@ def install(machine, packages, network, number):
     machine.write("/etc/default/quorate", re.sub(r"(ADDR=10.0.0.)1", rf"\g<1>{number}", settings).encode())
 
 
-@check("packages", timeout=600)
+@check("packages", timeout=600, needs=[MOUNTS])
 def packages(ctx):
     """Checks the packages in the directory `PACKAGES`, or else packs the programs of this run."""
     built = pathlib.Path(os.getenv("PACKAGES") or build_packages(ctx))

@@ -9,7 +9,7 @@ import sys
 import threading
 import time
 
-from checking import ALL_MODES, BOTH, check, eventually, expect, expect_equal, expect_unless_busy, retry
+from checking import ALL_MODES, BOTH, LIBRARIES, check, eventually, expect, expect_equal, expect_unless_busy, retry
 from watching import Stream, Waiter
 
 CLIENTS = pathlib.Path(__file__).resolve().parent.parent / "clients"
@@ -276,23 +276,23 @@ def built(path, how):
     return path
 
 
-@check("real-client-python-etcd", timeout=240, targets=BOTH, modes=ALL_MODES)
+@check("real-client-python-etcd", timeout=240, targets=BOTH, modes=ALL_MODES, needs=[LIBRARIES])
 def python_etcd(ctx):
     drive(ctx, [sys.executable, CLIENTS / "python_etcd.py"])
 
 
-@check("real-client-node-etcd", timeout=240, targets=BOTH, modes=ALL_MODES)
+@check("real-client-node-etcd", timeout=240, targets=BOTH, modes=ALL_MODES, needs=[LIBRARIES])
 def node_etcd(ctx):
     modules = built(ctx.programs["node-modules"], "npm ci with tests/clients/node/package-lock.json, and --node-modules")
     drive(ctx, ["node", CLIENTS / "node/roles.js"], {"NODE_PATH": modules})
 
 
 # Not with a real etcd: the crate does not send `quorum=true`, so its reads there may be stale.
-@check("real-client-rust-etcd", timeout=240, modes=("plain", "users"))
+@check("real-client-rust-etcd", timeout=240, modes=("plain", "users"), needs=[LIBRARIES])
 def rust_etcd(ctx):
     drive(ctx, [built(ctx.programs["rust-client"], "cargo build in tests/clients/rust, and --rust-client")])
 
 
-@check("real-client-etcdctl", timeout=240, targets=BOTH, modes=("plain", "tls"))
+@check("real-client-etcdctl", timeout=240, targets=BOTH, modes=("plain", "tls"), needs=[LIBRARIES])
 def etcdctl(ctx):
     drive(ctx, [sys.executable, CLIENTS / "etcdctl.py"], {"ETCDCTL_PROGRAM": ctx.programs["real-etcdctl"]})

@@ -4,7 +4,7 @@ import json
 import pathlib
 import re
 
-from checking import CheckFailed, check, eventually, expect, expect_equal
+from checking import MOUNTS, CheckFailed, check, eventually, expect, expect_equal
 from checks_documented import MANUAL, blocks
 from machines import Machine, Network
 from programs import v3_directory
@@ -170,7 +170,7 @@ def restore(site, data, file, jumps):
     data.expect_jumps(jumps)
 
 
-@check("documented-recovery", timeout=400)
+@check("documented-recovery", timeout=400, needs=[MOUNTS])
 def recovery(ctx):
     site = Site(ctx)
     site.form(blocks("Form a cluster")[0])
@@ -184,7 +184,7 @@ def recovery(ctx):
     restore(site, data, "keys.db", jumps=3)
 
 
-@check("documented-ports-of-etcd-3")
+@check("documented-ports-of-etcd-3", needs=[MOUNTS])
 def ports_of_etcd_3(ctx):
     [settings, look] = blocks("With the ports of etcd 3")
     site = Site(ctx)

@@ -13,7 +13,7 @@ import threading
 import time
 
 import grpc
-from checking import check, eventually, expect, expect_equal
+from checking import PROCESSOR, check, eventually, expect, expect_equal
 from cluster import request
 from frames import END_STREAM, Frames, message
 
@@ -50,7 +50,7 @@ def expect_within_memory(ctx, member):
     ctx.note(f"peak {peak >> 20} MiB")
 
 
-@check("shares-history-in-bytes", timeout=240)
+@check("shares-history-in-bytes", timeout=240, needs=[PROCESSOR])
 def history_in_bytes(ctx):
     """Large changes replace a history that is full of small ones."""
     member = small_member(ctx)
@@ -65,7 +65,7 @@ def history_in_bytes(ctx):
     expect_within_memory(ctx, member)
 
 
-@check("shares-snapshot-at-the-quota", timeout=300)
+@check("shares-snapshot-at-the-quota", timeout=300, needs=[PROCESSOR])
 def snapshot_at_the_quota(ctx):
     """A member at the default quota misses a change of all keys, and has no memory for two states."""
     members, keys = ctx.static_cluster(start=False, extra=("--election-timeout", "3000")), Keys(2000, 64 << 10)
@@ -92,7 +92,7 @@ def snapshot_at_the_quota(ctx):
     keys.verify(behind.address)
 
 
-@check("shares-lists-and-puts-wait", timeout=240)
+@check("shares-lists-and-puts-wait", timeout=240, needs=[PROCESSOR])
 def lists_and_puts_wait(ctx):
     member = small_member(ctx)
     for kind in greedy.LargeLists, greedy.LargePuts:
@@ -101,7 +101,7 @@ def lists_and_puts_wait(ctx):
     expect_within_memory(ctx, member)
 
 
-@check("shares-many-uploads-wait", timeout=240)
+@check("shares-many-uploads-wait", timeout=240, needs=[PROCESSOR])
 def many_uploads_wait(ctx):
     """The bodies together are much larger than the memory for clients."""
     member, value = small_member(ctx), b"x" * 300_000
@@ -262,7 +262,7 @@ def leaked_watches(ctx):
     expect_within_memory(ctx, member)
 
 
-@check("shares-slow-transactions")
+@check("shares-slow-transactions", needs=[PROCESSOR])
 def slow_transactions(ctx):
     """They wait for each other, unless one alone would stop the heartbeats. benches/greedy.py measures the latency."""
     (member,) = ctx.static_cluster(1)

@@ -5,7 +5,7 @@ import threading
 import time
 
 import gateway
-from checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
+from checking import PROCESSOR, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
 from checks_disk import faulty_cluster
 from cluster import request
 
@@ -47,7 +47,7 @@ def writing(member):
     return repeating(0.1, lambda: request("PUT", member.key("/load"), {"value": "v"}))
 
 
-@check("sick-leader-hands-over")
+@check("sick-leader-hands-over", needs=[QUIET])
 def leader_hands_over(ctx):
     """First its disk hangs, and then that of the next leader is slow."""
     members, disks = faulty_cluster(ctx)
@@ -67,7 +67,7 @@ def leader_hands_over(ctx):
             ctx.wait_healthy(members)
 
 
-@check("sick-all-disks-slow")
+@check("sick-all-disks-slow", needs=[QUIET])
 def all_disks_slow(ctx):
     """Another leader would be no faster."""
     members, disks = faulty_cluster(ctx)
@@ -83,7 +83,7 @@ def all_disks_slow(ctx):
     retry(attempt, times=2)
 
 
-@check("sick-follower-answers")
+@check("sick-follower-answers", needs=[QUIET])
 def follower_answers(ctx):
     """The client of a follower with a hanging disk gets its response, or an error with which it can go elsewhere."""
     members, disks = faulty_cluster(ctx)
@@ -99,7 +99,7 @@ def follower_answers(ctx):
         ctx.note(f"{path}: {answer.status}")
 
 
-@check("sick-renewals-win")
+@check("sick-renewals-win", needs=[QUIET])
 def renewals_win(ctx):
     """All disks hang for longer than the TTL. Only the key that nobody renews expires."""
     members, disks = faulty_cluster(ctx)
@@ -123,7 +123,35 @@ def renewals_win(ctx):
         expect_equal(list(gateway.pairs(member, "/alive/")), ["/alive/v2", "/alive/v3"], "the keys")
 
 
-@check("sick-member-catches-up-from-the-log")
+@check("sick-keep-alive-means-the-full-ttl")
+def full_ttl(ctx):
+    """A keep-alive is answered while all disks hang. Then the leader, or every member, loses its memory."""
+    members, disks = faulty_cluster(ctx)
+    for lease, ttl in ((1, 8), (2, 8)):
+        leader = ctx.leader(members)
+        gateway.call(leader, "lease/grant", {"ID": lease, "TTL": ttl})
+        gateway.put(leader, "/lock/owner", "v", lease=lease)
+        time.sleep(ttl / 2)
+        for disk in disks.values():
+            disk.delay("sync", HANGS)
+        with contextlib.suppress(OSError):
+            gateway.attempt(leader, "kv/put", {"key": gateway.b64("/stuck")}, timeout=0.2)
+        sent = time.monotonic()
+        expect_equal(gateway.call(leader, "lease/keepalive", {"ID": lease})["result"]["TTL"], str(ttl), "the TTL")
+        killed = [leader] if lease == 1 else members
+        for member in killed:
+            member.kill()
+        for disk in disks.values():
+            disk.heal()
+        for member in killed:
+            member.start()
+        ctx.wait_healthy(members)
+        eventually(lambda: not gateway.pairs(members[0], "/lock/"), 30, "the lease expires")
+        lived = time.monotonic() - sent
+        expect(lived >= ttl, f"the lease ended {lived:.1f} s after its keep-alive")
+
+
+@check("sick-member-catches-up-from-the-log", needs=[PROCESSOR])
 def catches_up_from_the_log(ctx):
     """The member lacks more of the log than the leader keeps in memory."""
     members = ctx.static_cluster()
@@ -149,7 +177,7 @@ def two_founders(ctx):
         expect_equal(gateway.pairs(member, "/early/"), {"/early/key": "v"}, f"the keys on {member.name}")
 
 
-@check("sick-own-reads-do-not-go-back")
+@check("sick-own-reads-do-not-go-back", needs=[QUIET])
 def own_reads(ctx):
     """Each member starts alone, after an orderly stop or after it was killed while idle."""
     members = ctx.static_cluster()

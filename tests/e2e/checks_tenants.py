@@ -6,7 +6,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import programs
-from checking import check, eventually, expect, expect_equal
+from checking import PROCESSOR, check, eventually, expect, expect_equal
 from checks_documented import MANUAL, blocks
 from cluster import ROOT, Member, free_port, request
 from gateway import b64
@@ -70,7 +70,7 @@ def announce_and_look_up(client, stop, rounds):
         rounds[name] += 1
 
 
-@check("tenants-flood", timeout=400)
+@check("tenants-flood", timeout=400, needs=[PROCESSOR])
 def flooding(ctx):
     """One tenant fills its quota and floods all members. The other one gets no error."""
     members, rate, keys = ctx.static_cluster(), 5, 20

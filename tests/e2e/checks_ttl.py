@@ -5,7 +5,7 @@ import statistics
 import threading
 import time
 
-from checking import BOTH, check, eventually, expect, expect_equal, expect_unless_busy, retry
+from checking import BOTH, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
 from cluster import REQUEST_TIMEOUT, can_write, request
 from watching import Waiter, Stream
 
@@ -35,7 +35,7 @@ class Poller(threading.Thread):
             time.sleep(0.02)
 
 
-@check("ttl-on-time", targets=BOTH)
+@check("ttl-on-time", targets=BOTH, needs=[QUIET])
 def ttl_on_time(ctx):
     """Keys with a TTL of 2 s expire 2.0 to 2.1 s after the last write, update or refresh, on all members."""
     members = ctx.static_cluster()
@@ -120,7 +120,7 @@ class ManyWriter(threading.Thread):
             time.sleep(0.004)
 
 
-@check("ttl-many")
+@check("ttl-many", needs=[QUIET])
 def ttl_many(ctx):
     """Hundreds of keys expire on time, once, and in the same order on all members.
 
@@ -175,7 +175,7 @@ def was_stalled(writes, due, expired, limit):
     return any(began < expired and at > due and at - began > limit for began, at in writes)
 
 
-@check("ttl-refresh-and-forever", targets=BOTH)
+@check("ttl-refresh-and-forever", targets=BOTH, needs=[QUIET])
 def ttl_refresh(ctx):
     members = ctx.static_cluster()
     ctx.put(members[0], "/announce/a", "192.0.2.1:80", ttl=2)
@@ -196,7 +196,7 @@ def ttl_refresh(ctx):
 HEARTBEAT = 0.1
 
 
-@check("ttl-through-changes-of-leader", targets=BOTH, timeout=180)
+@check("ttl-through-changes-of-leader", targets=BOTH, timeout=180, needs=[QUIET])
 def ttl_through_changes_of_leader(ctx):
     """After a change of the leader, the delay of an expiry is at most the time without a leader."""
     members = ctx.static_cluster()
@@ -238,7 +238,7 @@ def change_of_leader(ctx, members, path, ttl, after, end):
     return max(waiter.at for waiter in waiters) - answered - ttl, leaderless
 
 
-@check("paused-leader")
+@check("paused-leader", needs=[QUIET])
 def paused_leader(ctx):
     """A leader that was paused while another one took over must not expire refreshed keys, or return old values.
 

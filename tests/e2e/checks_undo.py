@@ -10,7 +10,7 @@ import threading
 import time
 
 import programs
-from checking import check, eventually, expect, expect_equal, expect_unless_busy, retry
+from checking import PROCESSOR, check, eventually, expect, expect_equal, expect_unless_busy, retry
 from checks_documented import blocks
 from cluster import ROOT, connect, free_port
 from operating import (
@@ -299,7 +299,7 @@ def to_a_time(ctx):
     retry(with_duration)
 
 
-@check("undo-interrupted", timeout=600)
+@check("undo-interrupted", timeout=600, needs=[PROCESSOR])
 def interrupted(ctx):
     """First the command is killed in the middle of a request, and then the leader that serves it."""
     undo = Undo(ctx, 3)

@@ -1,41 +1,17 @@
 """Real v3 clients and a v2 client on the same keys. tests/clients/v3/README.md describes the programs."""
 
 import json
-import pathlib
-import re
-import sys
 
 import dns.exception
 import dns.message
 import dns.query
 import dns.rcode
-from checking import ALL_MODES, check, eventually, expect, expect_equal
+from checking import ALL_MODES, PROCESSOR, check, eventually, expect, expect_equal
 from cluster import free_port
-from programs import etcdctl, etcdctl_command, start, v3_directory
+from programs import etcdctl, etcdctl_command, start
+from v3_clients import COUNTER, increment_with_v2, printed, start_clients
 
-SOURCES = pathlib.Path(__file__).resolve().parents[1] / "clients/v3"
-COUNTER = "/app/counter"
 RECIPES = {"go": ["locked", "elected"], "java": ["locked"]}
-
-
-def start_clients(ctx, members):
-    built = v3_directory()
-    commands = {
-        "go": [built / "go-client"],
-        "java": ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{built}/java:{built}/java/*", "Main"],
-        "node": ["node", SOURCES / "node/main.js"],
-        "python": [sys.executable, SOURCES / "python/main.py"],
-        "rust": [built / "rust/debug/v3-client"],
-    }
-    env = ctx.client_settings | {"NODE_PATH": str(built / "node/node_modules")}
-    urls = [member.url for member in members]
-    return [start(ctx, name, *command, *urls, env=env) for name, command in commands.items()]
-
-
-def printed(client, what):
-    """The numbers that a client has printed after a word, or on lines of their own without one."""
-    expect(client.alive, f"the client {client.name} has ended")
-    return [int(number) for number in re.findall(rf"^{what} ?(\d+)\n", client.output(), re.MULTILINE)]
 
 
 def expect_progress(clients, when):
@@ -48,17 +24,7 @@ def expect_progress(clients, when):
         eventually(moved, 60, f"{client.name} prints {what!r} {when}", interval=0.2)
 
 
-def increment_with_v2(ctx, member):
-    def swap():
-        node = ctx.get(member, COUNTER).node
-        value = int(node["value"]) + 1
-        answer = ctx.http("PUT", member.key(COUNTER, prevIndex=node["modifiedIndex"]), {"value": value})
-        return answer.status == 200 and value
-
-    return eventually(swap, 30, "a compare-and-swap with v2")
-
-
-@check("v3-clients", modes=ALL_MODES, timeout=300)
+@check("v3-clients", modes=ALL_MODES, timeout=300, needs=[PROCESSOR])
 def clients_survive_the_leader(ctx):
     members = ctx.static_cluster()
     leader = ctx.leader(members)

@@ -9,6 +9,7 @@ program in tests/clients/rust. `tests/run` installs all of them. A check fails i
 """
 
 import argparse
+import functools
 import os
 import shutil
 import signal
@@ -47,6 +48,7 @@ import checks_accidents  # noqa: F401
 import checks_leaving  # noqa: F401
 import checks_abandoned  # noqa: F401
 import checks_probes  # noqa: F401
+import checks_network  # noqa: F401
 import checks_sick  # noqa: F401
 import checks_revisions  # noqa: F401
 import checks_recovery  # noqa: F401
@@ -65,8 +67,9 @@ import checks_protocols  # noqa: F401
 import checks_proxies  # noqa: F401
 import checks_alerts  # noqa: F401
 import checks_logs  # noqa: F401
-from checking import CHECKS, CheckFailed
+from checking import ALL_MODES, CHECKS, CheckFailed
 from cluster import Context, use_ports, use_tls, use_users
+from jobs import Job, run_all
 from tls import Certificates
 
 
@@ -82,19 +85,23 @@ def parse_arguments():
     parser.add_argument("--target", choices=("quorate", "etcd"), default="quorate", help="the server to check")
     parser.add_argument("--tls", action="store_true", help="run the checks for clients over TLS, with client certificates")
     parser.add_argument("--users", action="store_true", help="run the checks for clients with authentication enabled")
+    parser.add_argument("--all-modes", action="store_true", help="run the plain checks, those of --tls, and those of --users")
+    parser.add_argument("--jobs", metavar="N", type=int, default=1, help="run up to N checks at the same time")
     parser.add_argument("--only", metavar="NAME", action="append", help="run only checks whose name starts with NAME; may be repeated")
     parser.add_argument("--repeat", metavar="N", type=int, default=1, help="run all checks N times")
     parser.add_argument("--scratch", metavar="DIR", type=os.path.abspath, help="directory for the members' data (default: the system's)")
     parser.add_argument("--ports", metavar="FIRST-LAST", default="20000-31999", help="ports for the members (default: %(default)s)")
     parser.add_argument("--list", action="store_true", help="list the checks")
     arguments = parser.parse_args()
-    if (arguments.target == "quorate" or arguments.tls) and not arguments.quorate and not arguments.list:
+    if (arguments.target == "quorate" or arguments.tls or arguments.all_modes) and not arguments.quorate and not arguments.list:
         parser.error("--quorate is needed (or --target etcd without --tls)")
     try:
         first, last = map(int, arguments.ports.split("-"))
-        use_ports(first, last + 1)
+        arguments.ports = range(first, last + 1)
     except ValueError:
         parser.error(f"--ports: {arguments.ports!r} is not FIRST-LAST")
+    if arguments.jobs < 1:
+        parser.error("--jobs must be at least 1")
     return arguments
 
 
@@ -135,10 +142,23 @@ def run_one(name, function, timeout, programs, arguments):
         ctx.close()
 
 
+def run_in_slot(name, function, timeout, modes, programs, arguments, slot):
+    """Prepares a new process for a check, and runs it."""
+    share = len(arguments.ports) // arguments.jobs
+    use_ports(arguments.ports.start + slot * share, arguments.ports.start + (slot + 1) * share)
+    with tempfile.TemporaryDirectory(prefix="e2e-certs-", dir=arguments.scratch) as directory:
+        if "tls" in modes:
+            use_tls(Certificates(programs["quorate"], directory))
+        if "users" in modes:
+            use_users()
+        return run_one(name, function, timeout, programs, arguments)
+
+
 def main():
     arguments = parse_arguments()
-    modes = {mode for mode in ("tls", "users") if vars(arguments)[mode]} or {"plain"}
-    checks = [entry for entry in CHECKS if arguments.target in entry[1] and modes.issubset(entry[4])]
+    chosen = {mode for mode in ("tls", "users") if vars(arguments)[mode]} or {"plain"}
+    rounds = [{mode} for mode in ALL_MODES] if arguments.all_modes else [chosen]
+    checks = [entry for entry in CHECKS if arguments.target in entry[1] and any(modes.issubset(entry[4]) for modes in rounds)]
     if not arguments.old_quorate:
         checks = [entry for entry in checks if entry[0] != "upgrade-from-v2-only"]
     if arguments.only:
@@ -162,18 +182,17 @@ def main():
     signal.signal(signal.SIGALRM, too_long)
     # Exits after SIGTERM, so that members and namespaces are removed.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    with tempfile.TemporaryDirectory(prefix="e2e-certs-", dir=arguments.scratch) as directory:
-        if arguments.tls:
-            use_tls(Certificates(programs["quorate"], directory))
-        if arguments.users:
-            use_users()
-        results = [
-            run_one(name, function, timeout, programs, arguments)
-            for _ in range(arguments.repeat)
-            for name, _, timeout, function, _ in checks
-        ]
-    failed = results.count(False)
-    print(f"{len(results) - failed} passed, {failed} failed")
+    jobs = []
+    # Checks that must take turns and long ones go first, so that none of them runs alone at the end.
+    for name, _, timeout, function, supported, needs in sorted(checks, key=lambda entry: (not entry[5], -entry[2])):
+        for modes in (modes for modes in rounds if modes.issubset(supported)):
+            label = name + "".join(f" --{mode}" for mode in sorted(modes - {"plain"}))
+            jobs.append(Job(label, needs, functools.partial(run_in_slot, label, function, timeout, modes, programs, arguments)))
+    jobs *= arguments.repeat
+    failed = run_all(jobs, arguments.jobs)
+    for name in failed:
+        print(f"failed: {name}")
+    print(f"{len(jobs) - len(failed)} passed, {len(failed)} failed")
     return 1 if failed else 0
 
 
