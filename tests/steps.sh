@@ -1,0 +1,50 @@
+# shellcheck shell=bash
+# Runs the functions `step_NAME` of tests/run and .ci/run, and prints their durations. They set `target`.
+
+declare -A started
+durations=$(mktemp)
+
+finish_all() {
+    local code=$? pid
+    for pid in "${started[@]}"; do kill -- "-$pid" 2> /dev/null || true; done
+    echo
+    cat "$durations"
+    rm "$durations"
+    if [ $code -eq 0 ]; then echo "$0: passed in $SECONDS s"; else echo "$0: failed in step: ${step:-start}" >&2; fi
+}
+trap finish_all EXIT
+
+# run STEP...: runs steps one after the other.
+run() {
+    local name began
+    for name in "$@"; do
+        declare -F "step_$name" > /dev/null && continue
+        echo "$0: there is no step $name, only:$(compgen -A function step_ | sed 's/^step_/ /' | tr -d '\n')" >&2
+        exit 2
+    done
+    for name in "$@"; do
+        printf '\n=== %s\n' "$name"
+        step=$name
+        began=$SECONDS
+        "step_$name"
+        printf '%5d s  %s\n' $((SECONDS - began)) "$name" >> "$durations"
+    done
+}
+
+# start STEP: runs a step in the background, in its own process group.
+start() {
+    set -m
+    run "$1" > "${target:?}/$1.log" 2>&1 &
+    set +m
+    started[$1]=$!
+}
+
+# finish STEP: waits for a step in the background, and prints its output.
+finish() {
+    local code=0
+    step=$1
+    wait "${started[$1]}" || code=$?
+    unset "started[$1]"
+    cat "$target/$1.log"
+    return $code
+}
