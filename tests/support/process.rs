@@ -4,10 +4,10 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
+use tokio::net::TcpSocket;
 
 /// A [`Process::prefix`]: the kernel kills the process when the thread that started it ends.
 pub const KILL_WITH_THREAD: [&str; 4] = ["setpriv", "--pdeathsig", "KILL", "--"];
@@ -140,6 +140,14 @@ pub fn free_port() -> u16 {
     (0..COUNT)
         .map(|_| FIRST + (offset + u32::from(NEXT.fetch_add(1, Ordering::Relaxed))) % COUNT)
         .filter_map(|port| u16::try_from(port).ok())
-        .find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok())
+        .find(|port| try_to_bind(*port).is_ok())
         .expect("a port is free")
+}
+
+/// Does not listen: a process that another thread is starting has a copy of the socket for a moment, and
+/// would occupy the port.
+fn try_to_bind(port: u16) -> io::Result<()> {
+    let socket = TcpSocket::new_v4()?;
+    socket.set_reuseaddr(true)?;
+    socket.bind(([127, 0, 0, 1], port).into())
 }
