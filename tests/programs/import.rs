@@ -87,13 +87,21 @@ fn random_requests(connection: &mut Connection, random: &mut StdRng, count: usiz
 /// Changes the members through their API. Etcd refuses some of the changes when it applies them.
 fn change_members(etcd: &Single) {
     let mut connection = etcd.connect();
+    // Etcd answers a change before its Raft knows that it was applied, and until then drops the next one.
+    // It knows when a later entry has been applied.
+    let settle = || {
+        let read = etcd.connect().get("/v2/keys/?quorum=true").unwrap();
+        assert_eq!(read.status, 200);
+    };
     let same_url = json!({"peerURLs": [etcd.peer_url]});
     let add = Request::new("POST", "/v2/members").json(&same_url);
     assert_eq!(connection.request(&add).unwrap().status, 409);
     let id = connection.get("/v2/members").unwrap().json()["members"][0]["id"].as_str().unwrap().to_owned();
     let update = Request::new("PUT", format!("/v2/members/{id}")).json(&same_url);
+    settle();
     assert_eq!(connection.request(&update).unwrap().status, 204);
     let etcdctl = |args: &[&str]| {
+        settle();
         let mut command = Command::new("etcdctl");
         command.env("ETCDCTL_API", "3").args(["--endpoints", &etcd.client_url]).args(args);
         String::from_utf8(command.output().unwrap().stdout).unwrap()
