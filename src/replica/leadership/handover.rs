@@ -103,11 +103,19 @@ impl Replica {
         let is_urgent = has_lost_for(timeout * 2);
         let is_slow = has_lost_for(timeout / 2) || self.races.has_lost_all_for(timeout * 2, now);
         let is_accepted = self.placement.choice.is_some_and(|choice| choice.has_slow_disk);
-        (is_urgent || (is_slow && !is_accepted)).then(|| Verdict {
-            reason: HandoverReason::Disk,
-            candidates: self.state.membership.voters.clone(),
-            is_urgent,
-        })
+        if !is_urgent && (!is_slow || is_accepted) {
+            return None;
+        }
+        let mut candidates = self.state.membership.voters.clone();
+        candidates.retain(|id| is_urgent || !self.would_hand_back(*id));
+        Some(Verdict { reason: HandoverReason::Disk, candidates, is_urgent })
+    }
+
+    /// Whether a member would return the leadership because of its network.
+    fn would_hand_back(&self, id: u64) -> bool {
+        let standing = |id| self.links.standing(id, &self.state.membership.voters);
+        let both = standing(id).zip(standing(self.config.id));
+        both.is_some_and(|(theirs, own)| advantage(theirs, own, self.config.tick).is_some())
     }
 
     fn judge_network(&mut self, now: Duration) -> Option<Verdict> {

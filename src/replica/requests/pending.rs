@@ -30,7 +30,7 @@ struct PendingWrite {
     body: Body,
     bytes: usize,
     deadline: Duration,
-    is_urgent: bool,
+    lane: LaneId,
     /// When it was sent to the present leader.
     sent: Option<Duration>,
     /// How many times the write was sent. Each copy can reach a log.
@@ -46,10 +46,44 @@ impl PendingWrite {
         self.copies = self.copies.saturating_add(1);
         Request { number, body: Some(self.body.clone()) }
     }
+}
 
-    /// What it occupies of the window.
-    fn bytes_under_way(&self) -> usize {
-        if self.sent.is_some() && !self.is_urgent { self.bytes } else { 0 }
+/// The writes that share a window.
+#[derive(Debug, Default)]
+struct Lane {
+    window: Window,
+    bytes_under_way: usize,
+    /// Earlier writes that wait for room in the window.
+    held: BTreeSet<u64>,
+}
+
+impl Lane {
+    fn has_room(&self) -> bool {
+        self.window.room(self.bytes_under_way) > 0
+    }
+
+    fn clear(&mut self) {
+        self.held.clear();
+        self.bytes_under_way = 0;
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LaneId {
+    Ordinary,
+    /// Urgent writes with a value. Without a limit, they would fill the urgent connection.
+    Announcements,
+    /// Refreshes and keep-alives, which have no limit.
+    Renewals,
+}
+
+impl LaneId {
+    fn of(body: &Body) -> Self {
+        match body {
+            _ if !is_urgent(body) => Self::Ordinary,
+            Body::Write(write) if !write.refresh => Self::Announcements,
+            _ => Self::Renewals,
+        }
     }
 }
 
@@ -64,10 +98,8 @@ pub(crate) struct Pending {
     unsent_from: u64,
     /// Earlier writes that must be sent again, because they were lost.
     to_resend: BTreeSet<u64>,
-    /// Earlier writes that wait for room in the window.
-    held: BTreeSet<u64>,
-    pub(crate) window: Window,
-    bytes_under_way: usize,
+    /// By [`LaneId`].
+    lanes: [Lane; 3],
     /// The lowest number that was answered since the last tick, without urgent writes.
     answered: Option<u64>,
     /// Whether renewals wait for each other, see `batcher`.
@@ -88,9 +120,7 @@ impl Pending {
             bytes: 0,
             unsent_from: 0,
             to_resend: BTreeSet::new(),
-            held: BTreeSet::new(),
-            window: Window::default(),
-            bytes_under_way: 0,
+            lanes: Default::default(),
             answered: None,
             groups_renewals: true,
             batcher: Batcher::default(),
@@ -129,12 +159,17 @@ impl Pending {
         };
         self.batcher.add(max_wait, now);
         let deadline = now + timeout;
-        let is_urgent = is_urgent(&body);
-        let write =
-            PendingWrite { token, body, bytes, deadline, is_urgent, sent: None, copies: 0, reminders: 0 };
+        let lane = LaneId::of(&body);
+        let write = PendingWrite { token, body, bytes, deadline, lane, sent: None, copies: 0, reminders: 0 };
         self.writes.insert(self.next_number, write);
         self.next_number += 1;
         Ok(())
+    }
+
+    /// `period` is what a write takes without a queue. Ordinary ones may also wait for `slack`.
+    pub(crate) fn tick_windows(&mut self, now: Duration, period: Option<Duration>, slack: Duration) {
+        self.lanes[LaneId::Ordinary as usize].window.tick(now, period.map(|period| period + slack));
+        self.lanes[LaneId::Announcements as usize].window.tick(now, period);
     }
 
     /// Returns the lowest pending number. All writes below it were answered or failed.
@@ -147,7 +182,7 @@ impl Pending {
     pub(crate) fn take_unsent(&mut self, now: Duration) -> Option<Batch> {
         let unsent = usize::try_from(self.next_number - self.unsent_from).unwrap_or(usize::MAX);
         let is_due = unsent > 0 && self.batcher.is_due(unsent, now);
-        let releases = !self.held.is_empty() && self.window.room(self.bytes_under_way) > 0;
+        let releases = self.lanes.iter().any(|lane| !lane.held.is_empty() && lane.has_room());
         if !is_due && !releases && self.to_resend.is_empty() {
             return None;
         }
@@ -156,19 +191,22 @@ impl Pending {
         for number in std::mem::take(&mut self.to_resend) {
             requests.extend(self.writes.get_mut(&number).map(|write| write.send(number, now)));
         }
-        while self.window.room(self.bytes_under_way) > 0
-            && let Some(number) = self.held.pop_first()
-        {
-            let write = self.writes.get_mut(&number).expect("a held write is pending");
-            requests.push(write.send(number, now));
-            self.bytes_under_way += write.bytes_under_way();
+        for lane in &mut self.lanes {
+            while lane.has_room()
+                && let Some(number) = lane.held.pop_first()
+            {
+                let write = self.writes.get_mut(&number).expect("a held write is pending");
+                requests.push(write.send(number, now));
+                lane.bytes_under_way += write.bytes;
+            }
         }
         for (number, write) in self.writes.range_mut(self.unsent_from..) {
-            if write.is_urgent || self.window.room(self.bytes_under_way) > 0 {
+            let lane = &mut self.lanes[write.lane as usize];
+            if lane.has_room() {
                 requests.push(write.send(*number, now));
-                self.bytes_under_way += write.bytes_under_way();
+                lane.bytes_under_way += write.bytes;
             } else {
-                self.held.insert(*number);
+                lane.held.insert(*number);
             }
         }
         self.unsent_from = self.next_number;
@@ -203,8 +241,7 @@ impl Pending {
     /// Marks all writes as unsent, because the leader changed or the connection to it broke.
     pub(crate) fn resend_all(&mut self) {
         self.unsent_from = 0;
-        self.bytes_under_way = 0;
-        self.held.clear();
+        self.lanes.iter_mut().for_each(Lane::clear);
         self.to_resend.clear();
         for write in self.writes.values_mut() {
             write.sent = None;
@@ -241,8 +278,8 @@ impl Pending {
     /// Removes an answered write. Returns its token if a client still waits.
     pub(crate) fn remove(&mut self, number: u64) -> Option<Token> {
         let write = self.take(number)?;
-        if !write.is_urgent {
-            self.window.on_completed(write.bytes);
+        self.lanes[write.lane as usize].window.on_completed(write.bytes);
+        if write.lane == LaneId::Ordinary {
             self.answered = Some(self.answered.map_or(number, |lowest| lowest.min(number)));
         }
         Some(write.token)
@@ -251,9 +288,11 @@ impl Pending {
     fn take(&mut self, number: u64) -> Option<PendingWrite> {
         let write = self.writes.remove(&number)?;
         self.bytes -= write.bytes;
-        self.bytes_under_way -= write.bytes_under_way();
-        if write.sent.is_none() {
-            self.held.remove(&number);
+        let lane = &mut self.lanes[write.lane as usize];
+        if write.sent.is_some() {
+            lane.bytes_under_way -= write.bytes;
+        } else {
+            lane.held.remove(&number);
         }
         Some(write)
     }
@@ -293,17 +332,19 @@ impl Pending {
             failed(write.token);
         }
         self.to_resend.clear();
-        self.held.clear();
-        self.bytes_under_way = 0;
+        self.lanes.iter_mut().for_each(Lane::clear);
         self.bytes = 0;
     }
 
     /// Restarts the timeouts of the writes behind one that was answered since the last call, if they wait
     /// for a window. Otherwise, a full link would carry only writes that are about to time out.
     pub(crate) fn postpone_deadlines(&mut self, deadline: Duration, leader_is_full: bool) {
-        let is_full = leader_is_full || self.window.room(self.bytes_under_way) == 0 || !self.held.is_empty();
+        let lane = &self.lanes[LaneId::Ordinary as usize];
+        let is_full = leader_is_full || !lane.has_room() || !lane.held.is_empty();
         let Some(answered) = self.answered.take().filter(|_| is_full) else { return };
-        for (_, write) in self.writes.range_mut(answered..).filter(|(_, write)| !write.is_urgent) {
+        for (_, write) in
+            self.writes.range_mut(answered..).filter(|(_, write)| write.lane == LaneId::Ordinary)
+        {
             write.deadline = deadline;
         }
     }
@@ -428,7 +469,7 @@ mod tests {
     #[test]
     fn writes_wait_for_the_window_without_timing_out_and_renewals_pass_them() {
         let mut pending = Pending::new(3);
-        pending.window.tick(MS, Some(MS));
+        pending.tick_windows(MS, Some(MS), MS);
         let large = Write { value: vec![0; 1 << 20].into(), ..Write::default() };
         let renewal = Write { refresh: true, ..Write::default() };
         for (token, write) in (0..).zip([large.clone(), large.clone(), large, renewal]) {

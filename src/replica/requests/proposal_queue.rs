@@ -39,6 +39,8 @@ pub(crate) struct ProposalQueue {
     taken: Sessions,
     /// Limits the uncommitted entries.
     pub(crate) window: Window,
+    /// The last entry whose requests have overtaken no others.
+    pub(crate) last_in_order: u64,
     batcher: Batcher,
     /// When the last entry was proposed.
     last_proposed: Duration,

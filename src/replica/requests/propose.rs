@@ -95,9 +95,8 @@ impl Replica {
         self.queue.window.tick(now, at_leader);
         // A forwarded write crosses the link twice, and both directions should be busy.
         let to_leader = self.links.round_trip(self.config.id, leader).filter(|_| !self.status.leads);
-        let forwarded =
-            at_leader.zip(to_leader).map(|(there, trip)| there + trip * 2 + self.config.election_timeout());
-        self.pending.window.tick(now, forwarded);
+        let forwarded = at_leader.zip(to_leader).map(|(there, trip)| there + trip * 2);
+        self.pending.tick_windows(now, forwarded, self.config.election_timeout());
         let is_full = self.status.leads && self.room_in_window() == 0;
         self.pending.postpone_deadlines(now + self.config.request_timeout, is_full);
     }
@@ -164,7 +163,12 @@ impl Replica {
             }
         }
         while !self.queue.is_empty() {
-            let mut batches = match self.room_in_window() {
+            let mut room = self.room_in_window();
+            // Urgent requests must not keep the window closed for all others.
+            if room == 0 && self.queue.last_in_order <= self.raw.raft.raft_log.committed {
+                room = FORWARDED_BYTES;
+            }
+            let mut batches = match room {
                 0 if expires => self.queue.take_ahead(urgency::moves_deadline),
                 0 if self.queue.has_urgent() => self.queue.take_ahead(urgency::is_urgent),
                 0 => Vec::new(),
@@ -176,6 +180,9 @@ impl Replica {
             self.drop_refused_by_alarm(&mut batches);
             if batches.is_empty() {
                 continue;
+            }
+            if room > 0 {
+                self.queue.last_in_order = self.raw.raft.raft_log.last_index() + 1;
             }
             // Under constant overload, an expiry would otherwise never get its turn. The queue is limited.
             if !self.propose_entry(now, batches, 0) || (self.too_much_uncommitted() && !expires) {

@@ -16,6 +16,7 @@ use crate::replica::requests::urgency::renewed_lease;
 use crate::replica::state::alarms::AlarmKind;
 use crate::replica::state::codec_v3;
 use crate::store::v3::{Applied, Command, Lease, Write};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Number of leases that one entry renews, at most. It stays far below the size limit of an entry.
@@ -29,6 +30,11 @@ impl Replica {
             return;
         }
         let Batch { session, mut requests, .. } = batch;
+        // A member repeats its reminder, but one entry is enough.
+        let waiting = self.promises.waiting.iter().filter(|slow| slow.session == session);
+        let known: BTreeSet<u64> =
+            waiting.flat_map(|slow| &slow.requests).map(|request| request.number).collect();
+        requests.retain(|request| !known.contains(&request.number));
         let mut leases = Vec::new();
         // The other ones get their error from the log.
         requests.retain(|request| {

@@ -20,7 +20,7 @@ const THIN_BYTES_PER_MS: u64 = 500;
 
 impl World {
     pub fn run_slow_network(&mut self, scenario: u64) {
-        let scenarios: [fn(&mut Self, usize, usize); 12] = [
+        let scenarios: [fn(&mut Self, usize, usize); 15] = [
             Self::many_leases,
             Self::all_are_far,
             |world, leader, follower| world.links_are_full(leader, follower),
@@ -33,6 +33,9 @@ impl World {
             Self::operator_chooses_a_far_leader,
             Self::one_link_is_cut,
             Self::follower_is_cut_off,
+            Self::only_a_slow_disk_reaches_all,
+            |world, leader, follower| world.announcements_fill_the_links(leader, follower),
+            |world, leader, _| world.announcements_fill_the_links(leader, leader),
         ];
         self.set_all_links(2, 0);
         self.begin_renewals();
@@ -185,6 +188,48 @@ impl World {
         assert_eq!(self.leader(), leader);
     }
 
+    /// The rules for disks and for the network must not pass the leadership back and forth.
+    fn only_a_slow_disk_reaches_all(&mut self, leader: usize, follower: usize) {
+        let term = self.status_of(leader).term;
+        for other in (0..self.members.len()).filter(|other| ![leader, follower].contains(other)) {
+            self.cut_link(follower, other);
+        }
+        self.live_for(3_000);
+        self.members[leader].disk.sync_takes_ms = 70;
+        for _ in 0..200 {
+            self.expect_write(follower, 500);
+            self.live_for(50);
+        }
+        self.members[leader].disk.sync_takes_ms = 0;
+        assert_eq!(self.status_of(leader).term, term, "there was an election");
+    }
+
+    /// These writes overtake others, but must starve neither them nor the heartbeats.
+    fn announcements_fill_the_links(&mut self, leader: usize, writer: usize) {
+        self.end_renewals();
+        self.set_all_links(40, THIN_BYTES_PER_MS);
+        self.clients.queue_ms = 5_000;
+        let announce = |world: &mut Self| world.write_sized(writer, 3 << 10, Some(60_000));
+        let mut announcements: Vec<Token> = (0..400).map(|_| announce(self)).collect();
+        let (mut ordinary, mut written) = (self.write_sized(leader, 100, None), 0);
+        for _ in 0..400 {
+            self.live_for(50);
+            for token in &mut announcements {
+                if let Some(succeeded) = self.patients.answers.remove(token) {
+                    assert!(succeeded, "an announcement failed");
+                    *token = announce(self);
+                }
+            }
+            if let Some(succeeded) = self.patients.answers.remove(&ordinary) {
+                assert!(succeeded, "an ordinary write failed");
+                written += 1;
+                ordinary = self.write_sized(leader, 100, None);
+            }
+        }
+        assert!(written >= 3, "only {written} ordinary writes were answered");
+        assert_eq!(self.leader(), leader);
+    }
+
     /// Cuts one direction or both.
     fn cut_link(&mut self, one: usize, other: usize) {
         let (one, other) = (self.members[one].id, self.members[other].id);
@@ -207,12 +252,15 @@ impl World {
     }
 
     fn write_large(&mut self, at: usize) -> Token {
+        self.write_sized(at, VALUE_BYTES as usize, None)
+    }
+
+    fn write_sized(&mut self, at: usize, bytes: usize, ttl: Option<u64>) -> Token {
         let mut value = format!("{:x}", self.rng.random::<u64>()).into_bytes();
-        value.resize(VALUE_BYTES as usize, b'v');
+        value.resize(bytes, b'v');
         let value = Bytes::from(value);
         self.invariants.exactly_once.requested(value.clone());
-        let command =
-            Command::Set { key: Key::parse(b"/large"), value, dir: false, ttl: None, refresh: false };
+        let command = Command::Set { key: Key::parse(b"/large"), value, dir: false, ttl, refresh: false };
         self.request(at, |token| Input::Write { token, command })
     }
 

@@ -145,7 +145,8 @@ async fn serve_streams(
     let streams_max = if state.is_monitor() { FREE_STREAMS as u32 } else { app.config.max_streams };
     let connection = accept_calls(socket, &app.config, streams_max, &streams, &must_close, on_call);
     let (mut connection, must_move) = (pin!(connection), || state.affinity().must_move());
-    let mut lost = pin!(streams.unsent.lost(streams.window.connection_bytes() as usize));
+    // `Window::extend` counts what stalled streams have received beyond this.
+    let mut lost = pin!(streams.unsent.lost(window::CONNECTION_BYTES_MIN as usize));
     // The server comes first: if it is gone, so may be the runtime of the timers. The
     // connection comes last, because it may use up the budget of the task.
     tokio::select! {

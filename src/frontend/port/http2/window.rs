@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Context;
 
 /// How much a client may send before the server has read it, at least, in bytes.
-const CONNECTION_BYTES_MIN: u32 = 1 << 20;
+pub(super) const CONNECTION_BYTES_MIN: u32 = 1 << 20;
 /// A stream gets only a part of that, so that a slow one does not block the others.
 const STREAMS_PER_CONNECTION: u32 = 4;
 /// With this window, a request of the default maximum size needs only one round trip.
