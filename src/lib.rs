@@ -32,13 +32,45 @@
 //! | --- | --- |
 //! | start one member, or three in one process | [`Server`] |
 //! | read, write, compare and swap | [`Client::get`], [`Client::set`], [`Set::if_index`](request::Set::if_index) |
-//! | register a service and find others | [`Client::keep_alive`] |
+//! | register a service and find others | [`Client::keep_alive`], [`Client::follow`] |
 //! | elect a leader | [`Client::campaign`] |
 //! | use the v3 API: bytes, ranges, transactions, leases | [`v3`] |
+//! | take a fair lock | [`v3::Client::lock`] |
+//! | check health, serve metrics | [`Server::health`], [`Server::metrics`] |
+//! | back up and restore | [`Client::backup`], [`Config::restore()`] |
 //! | add and remove members | [`Client::add_member`] |
 //! | connect with TLS or a password | [`Client::builder`] |
 //! | use the features of a new version | [`Client::finish_upgrade`] |
 //! | build a program that calls `Node::start` | [`legacy`] |
+//!
+//! # A complete service
+//!
+//! ```no_run
+#![doc = include_str!("embed/examples/service.rs")]
+//! ```
+//!
+//! # Inside your program
+//!
+//! - **Threads.** A member starts about nine. Its client port, registrations, locks and views are
+//!   tasks on your runtime, and end with it. TTLs follow the real clock, also if tokio's is paused.
+//! - **Memory.** It plans with the whole machine or container, unless you set [`Config::memory_bytes()`].
+//! - **Ports.** Clients may take all but 1,024 file descriptors. See [`Config::without_client_port`].
+//! - **Failures.** A failed disk or a panic stops the member, and not your program, unless that has
+//!   `panic = "abort"`. [`Server::ended`] tells you. No other setting of your profile matters for safety.
+//! - **Logs** are events of `tracing`, inside a span `member` with the name.
+//! - **Systems.** Linux on x86-64 and aarch64. macOS is only for development: the Rust code passes
+//!   `cargo check` for it, but has never run there, and its log would not survive a power cut. On Apple's
+//!   processors, the crate `raft` needs a `protoc` 3.x in `PROTOC`.
+//!
+//! The dependencies can affect your build:
+//!
+//! | you have | effect | remedy |
+//! | --- | --- | --- |
+//! | `log` with a feature such as `release_max_level_info` | A compile error, because `raft-engine` sets `max_level_trace` and `release_max_level_debug`. | Drop your feature, and call `log::set_max_level`. |
+//! | `rustls` with its default provider | Quorate adds `ring`. With two providers, your `ClientConfig::builder()` panics. | Call `install_default()` of your provider first. Quorate installs none. |
+//! | `openssl` | It is compiled and linked statically, and may not find the authorities of the system. | Build with `OPENSSL_NO_VENDOR=1`, which is also faster, or set `SSL_CERT_FILE`. |
+//! | `cargo audit` | It fails for RUSTSEC-2024-0437 (recursion in `protobuf` 2), and warns that `fxhash` and `instant` are unmaintained. | Pass `--ignore RUSTSEC-2024-0437`. That crate decodes only Raft's messages, from members. |
+//! | `prometheus` 0.13 | Its default registry gets the metrics `raft_engine_*`. | Use a registry of your own. |
 //!
 //! # Features
 //!
@@ -73,6 +105,8 @@ mod replica;
 mod server;
 mod storage;
 mod store;
+mod strict;
+mod system;
 mod text;
 mod tls;
 #[cfg(feature = "server")]
@@ -94,10 +128,12 @@ const COMMIT: &str = match option_env!("QUORATE_COMMIT") {
 
 #[cfg(feature = "v3")]
 pub use embed::v3;
-pub use embed::{Client, ClientBuilder, Error, Event, KeepAlive, Leadership, Listing, Node, Watch};
+pub use embed::{
+    Client, ClientBuilder, Error, Event, KeepAlive, Leadership, Listing, Node, Snapshot, View, Watch,
+};
 pub use member::Member;
 pub use server::config::Config;
-pub use server::{Server, ServerError, StartError};
+pub use server::{Server, ServerError, StartError, StopCause};
 pub use store::Action;
 
 #[doc(hidden)]

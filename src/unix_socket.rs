@@ -3,10 +3,10 @@
 //! Both kinds use the same system calls, so the types and the futures of a connection exist only once.
 //! Only their addresses and options differ: these calls fail for a Unix socket.
 
-use rustix::net::{AddressFamily, sockopt};
+use rustix::net::{AddressFamily, getsockname};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, OwnedFd};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 
 /// Connects to the socket at a path.
@@ -17,6 +17,10 @@ pub(crate) async fn connect(path: &str) -> io::Result<TcpStream> {
 /// Accepts a connection. The caller counts as one on the loopback interface.
 pub(crate) async fn accept(listener: &UnixListener) -> io::Result<(TcpStream, SocketAddr)> {
     Ok((into_tcp_stream(listener.accept().await?.0)?, (Ipv4Addr::LOCALHOST, 0).into()))
+}
+
+pub(crate) fn is_unix(socket: impl AsFd) -> io::Result<bool> {
+    Ok(getsockname(socket)?.address_family() == AddressFamily::UNIX)
 }
 
 fn into_tcp_stream(stream: UnixStream) -> io::Result<TcpStream> {
@@ -36,7 +40,7 @@ pub(crate) enum Acceptor {
 
 impl Acceptor {
     pub(crate) fn new(listener: TcpListener) -> io::Result<Self> {
-        if sockopt::socket_domain(&listener)? != AddressFamily::UNIX {
+        if !is_unix(&listener)? {
             return Ok(Self::Tcp(listener));
         }
         UnixListener::from_std(OwnedFd::from(listener.into_std()?).into()).map(Self::Unix)

@@ -15,7 +15,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("storage", &["proto", "replica"]),
     ("tls", &["limits"]),
     ("limits", &[]),
-    ("transport", &["limits", "proto", "tls"]),
+    ("transport", &["limits", "logging", "proto", "tls"]),
     ("logging", &[]),
     ("member", &["auth", "limits", "logging", "proto", "replica", "storage", "store", "tls", "transport"]),
     (
@@ -27,7 +27,18 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("legacy", &["member", "v2_client", "replica", "server", "store"]),
     (
         "embed",
-        &["member", "frontend", "v2_client", "v3_client", "proto", "replica", "server", "store", "tls"],
+        &[
+            "member",
+            "frontend",
+            "v2_client",
+            "v3_client",
+            "proto",
+            "replica",
+            "server",
+            "store",
+            "tls",
+            "transfer",
+        ],
     ),
     ("v2_client", &["tls"]),
     ("v3_client", &["proto", "tls"]),

@@ -27,6 +27,7 @@ pub use roles::{Grant, Permissions, Role};
 pub use tokens::{TokenChange, TokenHash, Tokens};
 pub use users::{User, check_password};
 
+use crate::strict::Strict as _;
 use std::collections::BTreeMap;
 
 /// The role that may do everything, and the user who always has it.
@@ -101,7 +102,7 @@ impl Auth {
         if next.bytes() > BYTES_MAX {
             return Err(AuthError::TooLarge.into());
         }
-        next.revision += 1;
+        next.revision = next.revision.plus(1);
         Ok((next, result))
     }
 

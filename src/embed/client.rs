@@ -1,9 +1,9 @@
 //! The client.
 
 use super::error::Error;
+use super::local::Local;
 #[cfg(feature = "v3")]
 use super::v3;
-use crate::member::Handle;
 use crate::server::Server;
 use crate::v2_client;
 use std::fmt;
@@ -54,7 +54,7 @@ struct MemberSync {
 #[derive(Clone)]
 pub(super) enum Connection {
     /// An embedded member.
-    Member(Handle),
+    Member(Local),
     /// A cluster elsewhere.
     Http(v2_client::Client),
 }
@@ -98,6 +98,14 @@ impl Client {
         self.v3.clone()
     }
 
+    /// The embedded member, if this is its client.
+    pub(super) fn local(&self) -> Option<Local> {
+        match &self.connection {
+            Connection::Member(local) => Some(local.clone()),
+            Connection::Http(_) => None,
+        }
+    }
+
     /// Returns the connection for a request.
     pub(super) fn connection(&self) -> &Connection {
         // The task starts here, because a client can be created outside of a runtime, and can outlive one.
@@ -115,11 +123,17 @@ impl Server {
     /// Returns a client that sends its requests directly to this member. It needs no credentials.
     #[must_use]
     pub fn client(&self) -> Client {
+        let local = Local {
+            handle: self.handle(),
+            front: self.front.clone(),
+            releases: self.releases.clone(),
+            span: self.span.clone(),
+        };
         Client {
-            connection: Connection::Member(self.handle()),
             member_sync: None,
             #[cfg(feature = "v3")]
-            v3: v3::Client::embedded(self.v3.clone()),
+            v3: v3::Client::embedded(local.clone(), self.v3.clone()),
+            connection: Connection::Member(local),
         }
     }
 }
@@ -128,7 +142,7 @@ impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.connection {
             Connection::Member(_) => f.write_str("Client(embedded member)"),
-            Connection::Http(client) => f.debug_tuple("Client").field(&client.endpoints()).finish(),
+            Connection::Http(client) => client.fmt(f),
         }
     }
 }
@@ -147,7 +161,7 @@ impl fmt::Debug for Client {
 /// # Ok(())
 /// # }
 /// ```
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ClientBuilder {
     settings: v2_client::ClientBuilder,
     fixed_endpoints: bool,

@@ -2,11 +2,11 @@
 
 use super::client::Client;
 use super::error::Error;
+use super::keeper::Keeper;
 use super::lease::Lease;
-use super::operations::Depth;
+use super::operations::{Depth, renewable};
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
-use tokio::task::JoinHandle;
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -19,11 +19,12 @@ impl Client {
     /// Waits until this process is elected: until nobody else has the key. Drop the future to give up.
     ///
     /// The key contains `name` while this process is the leader, so others can find the leader with
-    /// [`Client::get`]. If the process crashes, another one is elected after `ttl`.
+    /// [`Client::get`]. If the process crashes, another one is elected after `ttl`, which is at
+    /// least 300 ms. The candidates have no order; those of the v3 client have one.
     ///
     /// # Errors
     /// No member can be reached, or the key cannot be written. The call continues if the cluster only
-    /// has no quorum.
+    /// has no quorum. It fails with [`Error::Stopped`] when the embedded member ends.
     ///
     /// # Examples
     ///
@@ -61,14 +62,16 @@ impl Client {
             error => Err(error),
         };
         let (client, key, name) = (self.clone(), key.into(), name.into());
-        let give_up = CancellationToken::new();
-        let _give_up = give_up.clone().drop_guard();
-        // The task outlives this future while it writes the key. It then drops the leadership.
-        let campaign = tokio::spawn(async move {
-            Ok(client.elect(&key, &name, ttl, retry, &give_up).await?.map(Leadership::start))
+        let keeper = Keeper::start(self.local(), |elected, stop| async move {
+            let Some(lease) = client.elect(&key, &name, renewable(ttl), retry, &stop).await? else {
+                return Ok(());
+            };
+            let (sender, valid_until) = watch::channel(Some(lease.valid_until()));
+            _ = elected.send((lease.created_index(), valid_until));
+            hold(lease, sender, &stop).await
         });
-        let ended = || Error::Unavailable("the task of the campaign has ended".to_owned());
-        campaign.await.ok().and_then(Result::transpose).unwrap_or_else(|| Err(ended()))
+        let (keeper, (token, valid_until)) = keeper.await?;
+        Ok(Leadership { token, valid_until, keeper })
     }
 
     /// Waits until this process owns the key. After an error, `retry` returns the time until the next
@@ -132,23 +135,13 @@ impl Client {
 #[derive(Debug)]
 #[must_use = "the leadership ends when this is dropped"]
 pub struct Leadership {
-    token: u64,
+    pub(super) token: u64,
     /// The time until which this process is certainly the leader; `None` when the leadership is lost.
-    valid_until: watch::Receiver<Option<Instant>>,
-    /// Dropping this ends the task.
-    _stop: oneshot::Sender<()>,
-    task: JoinHandle<Result<(), Error>>,
+    pub(super) valid_until: watch::Receiver<Option<Instant>>,
+    pub(super) keeper: Keeper,
 }
 
 impl Leadership {
-    fn start(lease: Lease) -> Self {
-        let token = lease.created_index();
-        let (sender, receiver) = watch::channel(Some(lease.valid_until()));
-        let (stop, stopped) = oneshot::channel();
-        let task = tokio::spawn(hold(lease, sender, stopped));
-        Self { token, valid_until: receiver, _stop: stop, task }
-    }
-
     /// The fencing token: greater than that of every previous leader.
     ///
     /// A process may notice too late that it is no longer the leader, for example after it was
@@ -162,7 +155,8 @@ impl Leadership {
     /// Whether this process is still the leader.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.valid_until.borrow().is_some_and(|end| Instant::now() < end)
+        let is_renewed = self.valid_until.has_changed().is_ok();
+        is_renewed && self.valid_until.borrow().is_some_and(|end| Instant::now() < end)
     }
 
     /// Waits until this process must stop acting as the leader.
@@ -180,17 +174,15 @@ impl Leadership {
     /// # Errors
     /// The key could not be deleted, and expires after its time to live.
     pub async fn resign(self) -> Result<(), Error> {
-        let Self { _stop: stop, task, .. } = self;
-        drop(stop);
-        task.await.unwrap_or_else(|error| Err(Error::Unavailable(error.to_string())))
+        self.keeper.release().await
     }
 }
 
-/// Renews the leadership until it is lost. Deletes the key when `stopped`.
+/// Renews the leadership until it is lost. Deletes the key at `stop`.
 async fn hold(
     mut lease: Lease,
     valid_until: watch::Sender<Option<Instant>>,
-    mut stopped: oneshot::Receiver<()>,
+    stop: &CancellationToken,
 ) -> Result<(), Error> {
     let renew = async {
         while lease.renew_when_due().await.is_ok() {
@@ -198,10 +190,8 @@ async fn hold(
         }
         valid_until.send_replace(None);
     };
-    tokio::select! {
-        // The key must stay until the program has stopped its work.
-        () = renew => drop(stopped.await),
-        _ = &mut stopped => {}
-    }
+    stop.run_until_cancelled(renew).await;
+    // The key must stay until the program has stopped its work.
+    stop.cancelled().await;
     lease.release().await
 }

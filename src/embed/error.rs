@@ -1,6 +1,6 @@
 //! The error of a request.
 
-use crate::member::{BackendError, MembersError};
+use crate::member::{BackendError, MembersError, ServerError};
 use crate::replica::ChangeError;
 use crate::store::{ErrorCode, OVER_QUOTA, StoreError};
 use crate::v2_client::{self, ApiError, EndpointError, FailureKind};
@@ -58,9 +58,20 @@ pub enum Error {
     /// The cluster no longer has the revision that a request of the v3 API names.
     #[error("the revision was compacted")]
     Compacted,
+    /// The embedded member has stopped for good; see [`ServerError::cause`].
+    ///
+    /// This ends the calls that would wait through an outage: campaigns, locks and views. Single
+    /// requests and watches fail with [`Error::Unavailable`], as they do over a network.
+    #[error(transparent)]
+    Stopped(ServerError),
 }
 
 impl Error {
+    /// Whether a request that is safe to repeat may succeed later.
+    pub(super) fn may_pass(&self) -> bool {
+        matches!(self, Self::NoQuorum(_) | Self::MaybeApplied(_) | Self::Unavailable(_))
+    }
+
     /// The error for an error code of the v2 API.
     fn from_code(code: u16, message: &str, cause: String) -> Self {
         const fn number(code: ErrorCode) -> u16 {

@@ -2,18 +2,19 @@
 
 use super::client::Client;
 use super::error::Error;
+use super::keeper::Keeper;
+use super::operations::renewable;
 use super::registration::Registration;
 use std::time::Duration;
-use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// Time until the next attempt after an error.
 const RETRY: Duration = Duration::from_secs(1);
 
 impl Client {
     /// Writes a key and keeps it alive until the returned [`KeepAlive`] is dropped. If the program
-    /// crashes, the key expires after `ttl`.
+    /// crashes, the key expires after `ttl`, which is at least 300 ms.
     ///
     /// A task renews the key after a third of `ttl`. It writes the key again if it has expired, or if
     /// somebody has deleted it or changed its value.
@@ -26,7 +27,6 @@ impl Client {
     /// A service registry: each instance registers its address, and others follow the changes.
     ///
     /// ```
-    /// use std::collections::BTreeMap;
     /// use std::time::Duration;
     ///
     /// # #[tokio::main]
@@ -36,26 +36,13 @@ impl Client {
     /// # let config = config.client_url(("127.0.0.1", 0)).peer_url(("127.0.0.1", 0));
     /// # let server = quorate::Server::start(config).await?;
     /// # let client = server.client();
-    /// let ttl = Duration::from_secs(30);
-    /// let first = client.keep_alive("/services/web/1", "10.0.0.1:80", ttl).await?;
-    ///
-    /// let found = client.list("/services/web").await?;
-    /// let mut changes = client.watch("/services/web").after(found.index).await?;
-    /// let mut addresses: BTreeMap<_, _> =
-    ///     found.nodes.into_iter().map(|node| (node.key, node.value)).collect();
-    ///
-    /// let second = client.keep_alive("/services/web/2", "10.0.0.2:80", ttl).await?;
-    /// first.stop().await?;
-    /// for _ in 0..2 {
-    ///     let change = changes.next().await.expect("the watch has not failed")?;
-    ///     if change.is_removal() {
-    ///         addresses.remove(&change.node.key);
-    ///     } else {
-    ///         addresses.insert(change.node.key, change.node.value);
-    ///     }
+    /// let mut web = client.follow("/services/web").await?;
+    /// let own = client.keep_alive("/services/web/1", "10.0.0.1:80", Duration::from_secs(30)).await?;
+    /// while web.current().is_empty() {
+    ///     web.changed().await?;
     /// }
-    /// assert!(addresses.values().eq(["10.0.0.2:80"]));
-    /// # drop(second);
+    /// assert!(web.current().iter().map(|node| &node.value).eq(["10.0.0.1:80"]));
+    /// own.stop().await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -65,24 +52,24 @@ impl Client {
         value: impl Into<String>,
         ttl: Duration,
     ) -> Result<KeepAlive, Error> {
-        let mut registration = Registration::new(self.clone(), key.into(), value.into(), ttl);
-        let next = registration.register().await?;
-        let (stop, stopped) = oneshot::channel();
-        Ok(KeepAlive { task: tokio::spawn(keep(registration, next, stopped)), _stop: stop })
+        let mut registration = Registration::new(self.clone(), key.into(), value.into(), renewable(ttl));
+        let keeper = Keeper::start(self.local(), |registered, stop| async move {
+            let next = registration.register().await?;
+            _ = registered.send(());
+            keep(registration, next, &stop).await
+        });
+        Ok(KeepAlive(keeper.await?.0))
     }
 }
 
-/// A key that is kept alive. Created by [`Client::keep_alive`].
+/// A key that is kept alive. Created by [`Client::keep_alive`], and by `register` of the v3 client.
 ///
 /// When this is dropped, a task deletes the key, unless somebody else has written it since. Use
 /// [`KeepAlive::stop`] to wait for that, for example at the end of the program.
+/// [`Server::shutdown`](crate::Server::shutdown) also waits for it.
 #[derive(Debug)]
 #[must_use = "the key is deleted when this is dropped"]
-pub struct KeepAlive {
-    /// Dropping this ends the task.
-    _stop: oneshot::Sender<()>,
-    task: JoinHandle<Result<(), Error>>,
-}
+pub struct KeepAlive(pub(super) Keeper);
 
 impl KeepAlive {
     /// Deletes the key, unless somebody else has written it since.
@@ -90,22 +77,20 @@ impl KeepAlive {
     /// # Errors
     /// The key could not be deleted, and expires after its time to live.
     pub async fn stop(self) -> Result<(), Error> {
-        let Self { _stop: stop, task } = self;
-        drop(stop);
-        task.await.unwrap_or_else(|error| Err(Error::Unavailable(error.to_string())))
+        self.0.release().await
     }
 }
 
-/// Renews the key at `next` and later, until `stopped`. Then deletes it.
+/// Renews the key at `next` and later, until `stop`. Then deletes it.
 async fn keep(
     mut registration: Registration,
     mut next: Instant,
-    mut stopped: oneshot::Receiver<()>,
+    stop: &CancellationToken,
 ) -> Result<(), Error> {
     loop {
         tokio::select! {
             () = tokio::time::sleep_until(next) => {}
-            _ = &mut stopped => return registration.deregister().await,
+            () = stop.cancelled() => return registration.deregister().await,
         }
         next = registration.register().await.unwrap_or_else(|error| {
             tracing::warn!(key = registration.key(), %error, "could not renew the key, trying again");

@@ -1,33 +1,82 @@
 //! Requests to a member in the same process.
 
 use super::error::Error;
-use super::operations::{Condition, Depth, Read, Write};
+use super::operations::{Condition, Depth, Lookup, Read, Write};
+use super::tasks::read_ahead;
 use super::types::{Event, Node};
-use crate::member::Handle;
+use crate::frontend::{Front, check_peer_urls};
 use crate::member::{BackendError, ClockReading, Consistency, Member, WatchItem, WatchRequest};
+use crate::member::{Handle, Watch};
 use crate::replica::MemberChange;
+use crate::server::Releases;
 use crate::store::{self, Command, Compare, Key};
+use crate::v2_client;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use std::time::Duration;
 
-pub(super) async fn read(handle: &Handle, key: &str, stale: bool, depth: Depth) -> Result<Read, Error> {
+/// A store with more nodes is listed on another thread.
+const SMALL_STORE_NODES: usize = 1_000;
+
+/// An embedded member.
+#[derive(Clone)]
+pub(super) struct Local {
+    pub(super) handle: Handle,
+    pub(super) front: Front,
+    pub(super) releases: Releases,
+    pub(super) span: tracing::Span,
+}
+
+impl Local {
+    /// Fails if the member has ended. A write has then certainly changed nothing.
+    pub(super) fn serving(&self) -> Result<&Handle, Error> {
+        self.handle.end().map_or(Ok(&self.handle), |end| Err(Error::Unavailable(end.to_string())))
+    }
+}
+
+/// Runs work that waits through outages, until the embedded member ends, if there is one.
+pub(super) async fn until_stopped<T>(
+    member: Option<Local>,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    let Some(Local { handle, .. }) = member else { return work.await };
+    tokio::select! {
+        end = handle.ended() => Err(Error::Stopped(end)),
+        result = work => result.map_err(|error| handle.end().map_or(error, Error::Stopped)),
+    }
+}
+
+pub(super) async fn read(handle: &Handle, key: &str, stale: bool, depth: Depth) -> Result<Lookup, Error> {
     let consistency = if stale { Consistency::Local } else { Consistency::Linearizable };
     let view = handle.read(consistency).await.map_err(|error| Error::from_member(&error, false))?;
     let key = Key::parse(key.as_bytes());
-    let node = view.store.get(&key).map_err(|error| Error::from(&error))?;
-    let clock = handle.clock();
-    let visible = |child: store::Node| (!child.path().hidden_below(&key)).then(|| convert(&child, clock));
-    let nodes = match depth {
-        Depth::Node => Vec::new(),
-        Depth::Children => view.store.children(&key).filter_map(visible).collect(),
-        Depth::Descendants => view.store.descendants(&key).filter_map(visible).collect(),
+    let node = match view.store.get(&key) {
+        Ok(node) => node,
+        Err(error) => return Ok(Lookup::Missing { reason: Error::from(&error), index: view.store.index() }),
     };
-    Ok(Read { node: convert(&node, clock), nodes, index: view.store.index() })
+    let clock = handle.clock();
+    let is_short = depth == Depth::Node || view.store.node_count() <= SMALL_STORE_NODES;
+    let list = move || {
+        let visible = |child: store::Node| (!child.path().hidden_below(&key)).then(|| convert(&child, clock));
+        let nodes = match depth {
+            Depth::Node => Vec::new(),
+            Depth::Children => view.store.children(&key).filter_map(visible).collect(),
+            Depth::Descendants => view.store.descendants(&key).filter_map(visible).collect(),
+        };
+        Lookup::Found(Read { node: convert(&node, clock), nodes, index: view.store.index() })
+    };
+    match tokio::runtime::Handle::try_current() {
+        Ok(runtime) if !is_short => {
+            runtime.spawn_blocking(list).await.map_err(|error| Error::of_task(&error))
+        }
+        _ => Ok(list()),
+    }
 }
 
-pub(super) async fn write(handle: &Handle, write: Write) -> Result<Node, Error> {
+pub(super) async fn write(member: &Local, write: Write) -> Result<Node, Error> {
+    let handle = member.serving()?;
+    check_size(write.value.as_deref().unwrap_or_default(), member.front.config().max_body_bytes)?;
     let key = Key::parse(write.key.as_bytes());
-    let ttl = write.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1));
+    let ttl = write.ttl.map(|ttl| ttl.as_millis().max(1) as u64);
     let refresh = write.value.is_none();
     let value = write.value.unwrap_or_default().into();
     let command = match write.condition {
@@ -40,6 +89,17 @@ pub(super) async fn write(handle: &Handle, write: Write) -> Result<Node, Error> 
     };
     let event = apply(handle, command).await?;
     Ok(event.node)
+}
+
+/// Applies the limit of the client port, which counts the value in its encoding for a form.
+fn check_size(value: &str, bytes_max: usize) -> Result<(), Error> {
+    // The encoding at most triples the size.
+    if value.len() > bytes_max / 4 && v2_client::form([("value", value)]).len() > bytes_max {
+        return Err(Error::Invalid(format!(
+            "the request is larger than max_request_bytes, which is {bytes_max}"
+        )));
+    }
+    Ok(())
 }
 
 pub(super) async fn delete(
@@ -74,32 +134,49 @@ fn compare(condition: Condition) -> Compare {
     }
 }
 
-/// Starts a watch after this index, or now. It ends after an error.
+/// Starts a watch after this index. It ends after an error.
 pub(super) fn watch(
-    handle: &Handle,
+    member: &Local,
     key: &str,
     recursive: bool,
-    after: Option<u64>,
+    after: u64,
 ) -> Result<BoxStream<'static, Result<Event, Error>>, Error> {
+    let handle = member.serving()?;
+    let events = stream::try_unfold(begin_watch(handle, key, recursive, after)?, |mut watch| async {
+        Ok(Some((next_event(&mut watch).await?, watch)))
+    });
+    Ok(read_ahead(events.boxed(), &member.span, |error| Err(Error::of_task(error))))
+}
+
+pub(super) fn begin_watch(handle: &Handle, key: &str, recursive: bool, after: u64) -> Result<Watch, Error> {
     let request = WatchRequest {
         key: Key::parse(key.as_bytes()),
         recursive,
         stream: true,
-        since: after.map_or(0, |index| index.saturating_add(1)),
+        since: after.saturating_add(1),
     };
-    let watch = handle.watch(request).map_err(|error| Error::from(&error))?;
-    let events = stream::unfold(Some(watch), |watch| async {
-        let mut watch = watch?;
-        let lost = match watch.next().await {
-            Some(WatchItem::Event(item)) => return Some((Ok(event(&item.event, item.clock)), Some(watch))),
-            Some(WatchItem::Lagged { delivered }) => {
-                Error::EventsLost(format!("the watcher was too slow, and got events up to {delivered}"))
-            }
-            None => Error::from_member(&BackendError::Stopped, false),
-        };
-        Some((Err(lost), None))
-    });
-    Ok(events.boxed())
+    handle.watch(request).map_err(|error| Error::from(&error))
+}
+
+pub(super) async fn next_event(watch: &mut Watch) -> Result<Event, Error> {
+    match watch.next().await {
+        Some(WatchItem::Event(item)) => Ok(event(&item.event, item.clock)),
+        Some(WatchItem::Lagged { delivered }) => {
+            Err(Error::EventsLost(format!("the watcher was too slow, and got events up to {delivered}")))
+        }
+        None => Err(Error::from_member(&BackendError::Stopped, false)),
+    }
+}
+
+pub(super) async fn new_discovery_url(member: &Local, size: u32) -> Result<String, Error> {
+    member.serving()?;
+    let config = member.front.config();
+    // The announced URLs come last.
+    let Some(base) = config.client_urls.last().filter(|_| config.enable_v2) else {
+        return Err(Error::Invalid("a discovery service needs a client port with the v2 API".to_owned()));
+    };
+    let token = member.front.new_token(size).await.map_err(|error| Error::from_member(&error, false))?;
+    Ok(format!("{base}/{token}"))
 }
 
 pub(super) fn members(handle: &Handle) -> Vec<Member> {
@@ -112,6 +189,7 @@ pub(super) fn leader(handle: &Handle) -> Result<Member, Error> {
 }
 
 pub(super) async fn add_member(handle: &Handle, peer_urls: Vec<String>) -> Result<Member, Error> {
+    let peer_urls = check_peer_urls(peer_urls).map_err(Error::Invalid)?;
     let id = Handle::new_member_id(&peer_urls);
     change_members(handle, MemberChange::Add { id, peer_urls, standby: false }).await
 }

@@ -3,6 +3,7 @@
 use super::client::{Client, Connection};
 use super::error::Error;
 use super::{local, remote};
+use crate::frontend::{check_peer_urls, parse_cluster_size};
 use crate::member::Member;
 use crate::replica::MemberChange;
 
@@ -10,7 +11,7 @@ impl Client {
     /// Returns the members of the cluster.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         match self.connection() {
-            Connection::Member(handle) => Ok(local::members(handle)),
+            Connection::Member(member) => Ok(local::members(member.serving()?)),
             Connection::Http(client) => remote::members(client).await,
         }
     }
@@ -18,7 +19,7 @@ impl Client {
     /// Returns the leader. Fails with [`Error::NoQuorum`] if there is none.
     pub async fn leader(&self) -> Result<Member, Error> {
         match self.connection() {
-            Connection::Member(handle) => local::leader(handle),
+            Connection::Member(member) => local::leader(member.serving()?),
             Connection::Http(client) => remote::leader(client).await,
         }
     }
@@ -33,16 +34,37 @@ impl Client {
     ) -> Result<Member, Error> {
         let peer_urls: Vec<String> = peer_urls.into_iter().map(Into::into).collect();
         match self.connection() {
-            Connection::Member(handle) => local::add_member(handle, peer_urls).await,
+            Connection::Member(member) => local::add_member(member.serving()?, peer_urls).await,
             Connection::Http(client) => remote::add_member(client, &peer_urls).await,
+        }
+    }
+
+    /// Lets a standby vote as soon as it has caught up. A standby is a member that has joined with a
+    /// discovery token after the cluster was complete. The v2 API of an etcd has no such request.
+    pub async fn promote_member(&self, id: u64) -> Result<(), Error> {
+        match self.connection() {
+            Connection::Member(member) => {
+                local::change_members(member.serving()?, MemberChange::Promote { id }).await.map(drop)
+            }
+            Connection::Http(client) => remote::promote_member(client, id).await,
+        }
+    }
+
+    /// Returns a URL for [`Config::discovery`](crate::Config::discovery()), at which `size` members of
+    /// another, new cluster find each other. Keep it secret. It expires if it is not used for a day.
+    pub async fn new_discovery_url(&self, size: u32) -> Result<String, Error> {
+        parse_cluster_size(&size.to_string()).map_err(Error::Invalid)?;
+        match self.connection() {
+            Connection::Member(member) => local::new_discovery_url(member, size).await,
+            Connection::Http(client) => remote::new_discovery_url(client, size).await,
         }
     }
 
     /// Removes a member for good. It cannot return with its old data.
     pub async fn remove_member(&self, id: u64) -> Result<(), Error> {
         match self.connection() {
-            Connection::Member(handle) => {
-                local::change_members(handle, MemberChange::Remove { id }).await.map(drop)
+            Connection::Member(member) => {
+                local::change_members(member.serving()?, MemberChange::Remove { id }).await.map(drop)
             }
             Connection::Http(client) => remote::remove_member(client, id).await,
         }
@@ -56,8 +78,11 @@ impl Client {
     ) -> Result<(), Error> {
         let peer_urls: Vec<String> = peer_urls.into_iter().map(Into::into).collect();
         match self.connection() {
-            Connection::Member(handle) => {
-                local::change_members(handle, MemberChange::Update { id, peer_urls }).await.map(drop)
+            Connection::Member(member) => {
+                let peer_urls = check_peer_urls(peer_urls).map_err(Error::Invalid)?;
+                local::change_members(member.serving()?, MemberChange::Update { id, peer_urls })
+                    .await
+                    .map(drop)
             }
             Connection::Http(client) => remote::update_member(client, id, &peer_urls).await,
         }
@@ -70,7 +95,7 @@ impl Client {
     /// A repeated call does no harm. An etcd responds with [`Error::Invalid`].
     pub async fn finish_upgrade(&self) -> Result<bool, Error> {
         match self.connection() {
-            Connection::Member(handle) => local::finish_upgrade(handle).await,
+            Connection::Member(member) => local::finish_upgrade(member.serving()?).await,
             Connection::Http(client) => remote::finish_upgrade(client).await,
         }
     }

@@ -5,10 +5,14 @@
 //! client of the v3 API, with the same two ways.
 
 mod awaited;
+mod backup;
 mod client;
 mod election;
 mod error;
+mod follow;
+mod health;
 mod keep_alive;
+mod keeper;
 mod lease;
 mod local;
 mod members;
@@ -16,9 +20,11 @@ mod operations;
 mod registration;
 mod remote;
 mod requests;
+mod tasks;
 mod types;
 #[cfg(feature = "v3")]
 pub mod v3;
+mod view;
 mod watch;
 
 pub use client::{Client, ClientBuilder};
@@ -29,4 +35,5 @@ pub(crate) use lease::{Lease, Lost};
 pub(crate) use registration::Registration;
 pub use requests::{Delete, Get, List, Set};
 pub use types::{Event, Listing, Node};
+pub use view::{Snapshot, View};
 pub use watch::{Watch, WatchRequest};

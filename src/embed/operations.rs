@@ -4,6 +4,14 @@ use super::error::Error;
 use super::types::Node;
 use std::time::Duration;
 
+/// The longest time to live. Much more overflows in an etcd, and the key would expire at once.
+pub(super) const TTL_MAX: Duration = Duration::from_secs(200 * 365 * 86_400);
+
+/// Limits a time to live that is renewed. A shorter one would need over ten writes per second.
+pub(super) fn renewable(ttl: Duration) -> Duration {
+    ttl.clamp(Duration::from_millis(300), TTL_MAX)
+}
+
 /// What a write requires of the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Condition {
@@ -46,7 +54,13 @@ pub(super) enum Depth {
     Descendants,
 }
 
-/// The result of a read.
+/// What a member has for a key.
+pub(super) enum Lookup {
+    Found(Read),
+    Missing { reason: Error, index: u64 },
+}
+
+/// A key or directory that exists.
 pub(super) struct Read {
     pub(super) node: Node,
     /// The nodes in or below a directory.

@@ -1,7 +1,7 @@
 //! Requests over HTTP, to Quorate or an etcd.
 
 use super::error::Error;
-use super::operations::{Condition, Depth, Read, Write};
+use super::operations::{Condition, Depth, Lookup, Read, Write};
 use super::types::{Event, Node};
 use crate::member::Member;
 use crate::store::{Action, ErrorCode};
@@ -9,14 +9,24 @@ use crate::v2_client::{self, Client, DeleteOptions, GetOptions, Response, SetOpt
 use futures_util::stream::{BoxStream, StreamExt as _};
 use std::time::Duration;
 
-pub(super) async fn read(client: &Client, key: &str, stale: bool, depth: Depth) -> Result<Read, Error> {
+pub(super) async fn read(client: &Client, key: &str, stale: bool, depth: Depth) -> Result<Lookup, Error> {
     let recursive = depth == Depth::Descendants;
     let options = GetOptions { recursive, sorted: true, quorum: Some(!stale) };
-    let response = client.get(key, &options).await.map_err(|error| Error::from_http(error, false))?;
+    let response = match client.get(key, &options).await {
+        Err(v2_client::Error::Api(error))
+            if [ErrorCode::KeyNotFound.number(), ErrorCode::NotDir.number()].contains(&error.code) =>
+        {
+            return Ok(Lookup::Missing {
+                index: error.index,
+                reason: Error::from_http(v2_client::Error::Api(error), false),
+            });
+        }
+        response => response.map_err(|error| Error::from_http(error, false))?,
+    };
     let (index, mut node) = (response.etcd_index, response.node);
     let mut nodes = Vec::new();
     flatten(std::mem::take(&mut node.nodes), &mut nodes);
-    Ok(Read { node: node.into(), nodes, index })
+    Ok(Lookup::Found(Read { node: node.into(), nodes, index }))
 }
 
 /// Appends these nodes, each directory before its contents.
@@ -44,7 +54,7 @@ pub(super) async fn write(client: &Client, write: Write) -> Result<Node, Error> 
 
 /// The TTL of the v2 API: whole seconds, and at least one.
 fn seconds(ttl: Duration) -> u64 {
-    (ttl.as_secs() + u64::from(ttl.subsec_nanos() > 0)).max(1)
+    ttl.as_nanos().div_ceil(1_000_000_000).max(1) as u64
 }
 
 pub(super) async fn delete(
@@ -63,33 +73,19 @@ pub(super) async fn delete(
     Ok(response.prev_node.unwrap_or(response.node).into())
 }
 
-/// Starts a watch after this index, or now. It ends after an error.
-pub(super) async fn watch(
+/// Starts a watch after this index. It ends after an error.
+pub(super) fn watch(
     client: &Client,
     key: &str,
     recursive: bool,
-    after: Option<u64>,
-) -> Result<BoxStream<'static, Result<Event, Error>>, Error> {
-    let after = match after {
-        Some(index) => index,
-        None => current_index(client, key).await?,
-    };
+    after: u64,
+) -> BoxStream<'static, Result<Event, Error>> {
     let events = client.events_from(key, recursive, after.saturating_add(1));
     let events = events.map(|event| match event {
         Ok(response) => convert_event(response),
         Err(error) => Err(Error::from_http(error, false)),
     });
-    Ok(events.boxed())
-}
-
-/// Without an index, a long poll would miss the events until the server receives it.
-async fn current_index(client: &Client, key: &str) -> Result<u64, Error> {
-    let options = GetOptions { quorum: Some(true), ..GetOptions::default() };
-    match client.get(key, &options).await {
-        Ok(response) => Ok(response.etcd_index),
-        Err(v2_client::Error::Api(error)) if error.code == ErrorCode::KeyNotFound.number() => Ok(error.index),
-        Err(error) => Err(Error::from_http(error, false)),
-    }
+    events.boxed()
 }
 
 pub(super) async fn members(client: &Client) -> Result<Vec<Member>, Error> {
@@ -103,6 +99,19 @@ pub(super) async fn leader(client: &Client) -> Result<Member, Error> {
 
 pub(super) async fn add_member(client: &Client, peer_urls: &[String]) -> Result<Member, Error> {
     member(client.member_add(peer_urls).await.map_err(|error| Error::from_http(error, true))?)
+}
+
+pub(super) async fn promote_member(client: &Client, id: u64) -> Result<(), Error> {
+    client.member_promote(&format!("{id:x}")).await.map_err(|error| Error::from_http(error, true))
+}
+
+pub(super) async fn new_discovery_url(client: &Client, size: u32) -> Result<String, Error> {
+    client.new_discovery_url(size).await.map_err(|error| match error {
+        v2_client::Error::Refused { status: 404, .. } => {
+            Error::Invalid("this server has no discovery service".into())
+        }
+        error => Error::from_http(error, false),
+    })
 }
 
 pub(super) async fn remove_member(client: &Client, id: u64) -> Result<(), Error> {
@@ -130,7 +139,7 @@ fn member(member: v2_client::Member) -> Result<Member, Error> {
     Ok(Member { id, name, peer_urls, client_urls, learner: is_learner })
 }
 
-fn convert_event(response: Response) -> Result<Event, Error> {
+pub(super) fn convert_event(response: Response) -> Result<Event, Error> {
     let action = Action::from_name(&response.action)
         .ok_or_else(|| Error::Unavailable(format!("unknown event {:?}", response.action)))?;
     Ok(Event { action, node: response.node.into(), prev_node: response.prev_node.map(Node::from) })

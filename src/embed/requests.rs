@@ -3,7 +3,7 @@
 use super::awaited::send_when_awaited;
 use super::client::{Client, Connection};
 use super::error::Error;
-use super::operations::{Condition, Depth, Read, Write};
+use super::operations::{Condition, Depth, Lookup, Read, TTL_MAX, Write};
 use super::types::{Listing, Node};
 use super::{local, remote};
 use std::time::Duration;
@@ -114,9 +114,9 @@ pub struct Set {
 
 impl Set {
     /// Deletes the key after this time, unless it is written again. Over HTTP, the time is rounded up
-    /// to whole seconds.
+    /// to whole seconds. At most 200 years are used.
     pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.write.ttl = Some(ttl);
+        self.write.ttl = Some(ttl.min(TTL_MAX));
         self
     }
 
@@ -197,8 +197,8 @@ impl Delete {
     async fn send(self) -> Result<Node, Error> {
         self.condition.check()?;
         match self.client.connection() {
-            Connection::Member(handle) => {
-                local::delete(handle, &self.key, self.recursive, self.condition).await
+            Connection::Member(member) => {
+                local::delete(member.serving()?, &self.key, self.recursive, self.condition).await
             }
             Connection::Http(client) => {
                 remote::delete(client, &self.key, self.recursive, self.condition).await
@@ -211,8 +211,22 @@ send_when_awaited!(Get => Node, List => Listing, Set => Node, Delete => Node);
 
 impl Client {
     pub(super) async fn read(&self, key: &str, stale: bool, depth: Depth) -> Result<Read, Error> {
+        match self.look_up(key, stale, depth).await? {
+            Lookup::Found(read) => Ok(read),
+            Lookup::Missing { reason, .. } => Err(reason),
+        }
+    }
+
+    /// Reads the newest index with a quorum. The user needs the right to `key`.
+    pub(super) async fn current_index(&self, key: &str) -> Result<u64, Error> {
+        let (Lookup::Found(Read { index, .. }) | Lookup::Missing { index, .. }) =
+            self.look_up(key, false, Depth::Node).await?;
+        Ok(index)
+    }
+
+    pub(super) async fn look_up(&self, key: &str, stale: bool, depth: Depth) -> Result<Lookup, Error> {
         match self.connection() {
-            Connection::Member(handle) => local::read(handle, key, stale, depth).await,
+            Connection::Member(member) => local::read(member.serving()?, key, stale, depth).await,
             Connection::Http(client) => remote::read(client, key, stale, depth).await,
         }
     }
@@ -220,7 +234,7 @@ impl Client {
     pub(super) async fn write(&self, write: Write) -> Result<Node, Error> {
         write.condition.check()?;
         match self.connection() {
-            Connection::Member(handle) => local::write(handle, write).await,
+            Connection::Member(member) => local::write(member, write).await,
             Connection::Http(client) => remote::write(client, write).await,
         }
     }

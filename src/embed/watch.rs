@@ -64,9 +64,14 @@ impl WatchRequest {
     }
 
     async fn send(self) -> Result<Watch, Error> {
+        let after = match self.after {
+            Some(index) => index,
+            // The member may be behind, and a long poll would miss the events until it arrives.
+            None => self.client.current_index(&self.key).await?,
+        };
         let events = match self.client.connection() {
-            Connection::Member(handle) => local::watch(handle, &self.key, self.recursive, self.after)?,
-            Connection::Http(client) => remote::watch(client, &self.key, self.recursive, self.after).await?,
+            Connection::Member(member) => local::watch(member, &self.key, self.recursive, after)?,
+            Connection::Http(client) => remote::watch(client, &self.key, self.recursive, after),
         };
         Ok(Watch { events })
     }

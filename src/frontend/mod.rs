@@ -2,6 +2,7 @@
 //!
 //! | module | job |
 //! | --- | --- |
+//! | `front` | what the server and an embedding program use of all this |
 //! | `port` | accepts connections, and passes each request to its handler |
 //! | `v2`, `v3`, `admin` | the handlers. They do not import each other |
 //! | `http` | routes, request bodies and responses |
@@ -21,6 +22,7 @@
 //! - Invalid requests get an error response, and change nothing.
 
 mod admin;
+mod front;
 mod http;
 #[cfg(any(test, feature = "fuzzing"))]
 mod pipeline_tests;
@@ -32,10 +34,12 @@ mod v2;
 #[cfg(feature = "v3")]
 mod v3;
 
+pub(crate) use front::Front;
 pub use port::serve;
-pub(crate) use port::serve_with_sockets;
 pub use shared::access::jwt::Jwt;
 pub use shared::config::{EtcdVersion, ServeConfig};
+pub(crate) use shared::peer_urls::check as check_peer_urls;
+pub(crate) use shared::registry::parse_size as parse_cluster_size;
 pub use v2::legacy::{config_json, machines_json};
 #[cfg(feature = "v3")]
 pub(crate) use v3::in_process::InProcess;

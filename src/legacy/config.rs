@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// The configuration of a [`Node`](super::Node). [`crate::Config`] describes the fields.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[allow(missing_docs, reason = "see `crate::Config`")]
 pub struct Config {
     pub name: String,
@@ -44,6 +44,12 @@ pub struct InitialMember {
     pub name: String,
     /// The URLs that other members use to reach it.
     pub peer_urls: Vec<HttpUrl>,
+}
+
+impl std::fmt::Debug for Config {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        crate::Config::from(self.clone()).fmt(f)
+    }
 }
 
 impl Config {

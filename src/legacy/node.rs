@@ -7,12 +7,13 @@ use crate::server::{self, Server};
 use std::io;
 
 /// A running member. See [`Server`].
+#[derive(Debug)]
 pub struct Node(Server);
 
 impl Node {
     /// Starts a member. See [`Server::start`].
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        Box::pin(Server::start(config.into())).await.map(Self).map_err(StartError::of)
+        Server::start(config.into()).await.map(Self).map_err(StartError::of)
     }
 
     /// Returns a handle for requests to this member.

@@ -212,12 +212,6 @@ impl Line {
         for (name, value) in &self.fields {
             object.insert((*name).to_owned(), value.as_str().into());
         }
-        // etcd logs a setting as a number with the name of its flag. `tracing` has only constant names.
-        if let [("flag", flag), ("flag_value", value)] = &self.fields[..]
-            && let Ok(value) = value.parse::<i64>()
-        {
-            object = serde_json::Map::from_iter([(flag.clone(), value.into())]);
-        }
         object.insert("level".to_owned(), level.as_str().to_lowercase().into());
         object.insert("ts".to_owned(), time.into());
         let (file, number) = self.caller;

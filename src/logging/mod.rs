@@ -27,6 +27,12 @@ static LEVEL_SETTER: OnceLock<Box<LevelSetter>> = OnceLock::new();
 /// The names of members, by hexadecimal ID.
 static NAMES: RwLock<Option<HashMap<String, String>>> = RwLock::new(None);
 
+/// Prepares work for another thread, so that its events name the same embedded member.
+pub(crate) fn in_span<T>(work: impl FnOnce() -> T) -> impl FnOnce() -> T {
+    let span = tracing::Span::current();
+    move || span.in_scope(work)
+}
+
 /// Changes the level to a value of `-log-level`.
 pub(crate) fn set_level(level: &str) -> Result<(), String> {
     let set_level = LEVEL_SETTER.get().ok_or("this program does not use the log of quorate")?;

@@ -1,10 +1,10 @@
 //! Alarms for the operator. `/health` and the metrics show them. The code that raises an alarm also
 //! logs it.
 
-use crate::member::{Alarm, BackendError};
+use crate::member::{Alarm, BackendError, ServerError};
 use crate::replica::{AlarmKind, Failure, LowSpace, RaftStatus, RaisedAlarm};
 use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::sync::watch;
+use tokio::sync::{SetOnce, watch};
 use tokio_util::sync::CancellationToken;
 
 /// The alarms of this member, and whether each is active.
@@ -22,6 +22,8 @@ pub(crate) struct Alarms {
     pub removed: AtomicBool,
     /// Cancelled after `removed` is set. The member then closes its ports for clients.
     pub left: CancellationToken,
+    /// Why the driver has ended. This is set before its requests fail.
+    pub stopped: SetOnce<ServerError>,
     /// Other members report a problem with this one. It serves no clients until a majority confirms
     /// the problem or another member contradicts it.
     pub suspended: AtomicBool,

@@ -23,6 +23,7 @@
 pub(crate) mod alarms;
 pub(crate) mod core;
 pub(crate) mod disk;
+mod end;
 mod error;
 pub(crate) mod handle;
 pub mod ids;
@@ -39,6 +40,7 @@ mod status;
 mod view;
 pub(crate) mod watch;
 
+pub use end::{ServerError, StopCause};
 pub use error::{BackendError, MembersError, V3Error};
 pub use handle::Handle;
 pub use metrics::{DurationCounts, Durations, Labels, Metrics};

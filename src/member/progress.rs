@@ -22,12 +22,13 @@ impl Progress {
         let (done, started) = (Arc::new(AtomicU64::new(0)), Instant::now());
         let counted = Arc::clone(&done);
         // Without this thread, only the lines are missing.
-        let _ = std::thread::Builder::new().name("progress".into()).spawn(move || {
-            while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                let (done, seconds) = (counted.load(Ordering::Relaxed), started.elapsed().as_secs());
-                tracing::info!("{what}: {done} {unit} after {seconds} s");
-            }
-        });
+        let _ =
+            std::thread::Builder::new().name("progress".into()).spawn(crate::logging::in_span(move || {
+                while ended.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    let (done, seconds) = (counted.load(Ordering::Relaxed), started.elapsed().as_secs());
+                    tracing::info!("{what}: {done} {unit} after {seconds} s");
+                }
+            }));
         Self { done, _running: running }
     }
 

@@ -51,8 +51,8 @@ pub enum StartError {
     /// Files in the data directory are damaged.
     #[error("the data directory is damaged: {0}; move it away, and let the member join the cluster again")]
     Damaged(String),
-    /// The backup in the data directory cannot be read.
-    #[error("-force-new-cluster cannot restore the backup: {0}")]
+    /// The backup cannot be restored.
+    #[error("cannot restore the backup: {0}")]
     Backup(String),
     /// A newer version of the program wrote the data directory.
     #[error("{0}; start the version that wrote the data directory, or a newer one")]
@@ -92,11 +92,6 @@ pub enum StartError {
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
 }
-
-/// The error that forced a running member to stop, for example a failure of its disk.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct ServerError(pub(super) String);
 
 /// Returns advice for an address that is not available.
 fn advice(source: &io::Error, what: &str) -> String {

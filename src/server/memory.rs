@@ -8,6 +8,7 @@
 //! | the v3 history, and that of a checkpoint | a sixteenth each, at most 256 MiB |
 //! | the rest | [`FIXED_BYTES`] |
 
+use super::config::Config;
 use crate::member::memory::MemoryBudget;
 use std::fs;
 use std::path::Path;
@@ -38,29 +39,29 @@ pub(super) fn budget(memory: u64, history_bytes: u64) -> MemoryBudget {
 
 /// Returns [`client_memory_bytes`](crate::frontend::ServeConfig::client_memory_bytes). The HTTP server
 /// uses this limit twice, so slow clients need at most a quarter of the memory.
-pub(super) fn client_memory_bytes() -> usize {
-    usize::try_from(available() / 8).unwrap_or(usize::MAX)
+pub(super) fn client_memory_bytes(config: &Config) -> usize {
+    usize::try_from(available(config) / 8).unwrap_or(usize::MAX)
 }
 
 /// Converts `-v3-history-bytes` to a limit, in bytes.
-pub(super) fn v3_history_bytes(configured: usize) -> usize {
-    if configured == 0 { (available() / 16).min(256 << 20) as usize } else { configured }
+pub(super) fn v3_history_bytes(config: &Config) -> usize {
+    let configured = config.v3_history_bytes;
+    if configured == 0 { (available(config) / 16).min(256 << 20) as usize } else { configured }
 }
 
-/// Returns the memory of the machine, or the limit of the control group if that is less, in bytes.
-pub(super) fn available() -> u64 {
-    machine().min(group_limit(&|path| fs::read_to_string(path).ok()))
+/// Returns the lowest of the setting, the limit of the control group and the memory of the machine.
+pub(super) fn available(config: &Config) -> u64 {
+    machine(config).min(group_limit(&|path| fs::read_to_string(path).ok()))
 }
 
 /// Like [`available`], but only with `memory.max`. The former default quota was half of this.
-pub(super) fn available_by_max() -> u64 {
+pub(super) fn available_by_max(config: &Config) -> u64 {
     let read = |path: &Path| fs::read_to_string(path).ok();
-    machine().min(lowest_limit(&read, &V2_MAX))
+    machine(config).min(lowest_limit(&read, &V2_MAX))
 }
 
-fn machine() -> u64 {
-    let system = rustix::system::sysinfo();
-    (system.totalram as u64).saturating_mul(u64::from(system.mem_unit))
+fn machine(config: &Config) -> u64 {
+    crate::system::memory_bytes().min(config.memory_bytes.unwrap_or(u64::MAX))
 }
 
 type ReadFile<'a> = &'a dyn Fn(&Path) -> Option<String>;

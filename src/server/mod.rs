@@ -4,6 +4,8 @@
 mod addresses;
 pub mod config;
 mod error;
+mod hosted;
+mod launch;
 mod memory;
 mod peer_routes;
 mod preflight;
@@ -16,13 +18,15 @@ mod wiring;
 
 #[cfg(feature = "server")]
 pub use crate::logging::print_problem;
-pub use error::{ServerError, StartError};
+pub use crate::member::{ServerError, StopCause};
+pub use error::StartError;
 #[cfg(feature = "server")]
 pub use preflight::dry_run;
 #[cfg(feature = "server")]
 pub(crate) use preflight::use_listed_urls;
 #[cfg(feature = "server")]
 pub use process::serve;
+pub(crate) use running::Releases;
 pub use running::Server;
 #[cfg(feature = "server")]
 pub use start::restore::restore_point;

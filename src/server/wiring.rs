@@ -1,5 +1,5 @@
 //! Creates the parts of a member, connects them, and starts their threads. The sockets are opened
-//! by `running`.
+//! by `launch`.
 
 use super::StartError;
 use super::config::Config;
@@ -53,10 +53,7 @@ pub(super) struct StartedMember {
     pub(super) roster: Arc<ArcSwap<Roster>>,
     pub(super) peers: Peers,
     pub(super) snapshots: SnapshotReceiver,
-    pub(super) ended: watch_channel::Receiver<Option<Result<(), String>>>,
     pub(super) threads: Vec<JoinHandle<()>>,
-    /// See [`Alarms::left`].
-    pub(super) left: tokio_util::sync::CancellationToken,
 }
 
 /// Maximum number of log lines in a minute that say whether the cluster refuses writes.
@@ -112,7 +109,6 @@ impl StartedMember {
         let (watch_sender, watch_batches) = crossbeam_channel::bounded(watch::BATCHES_MAX);
         let (time_sender, saved_times) = crossbeam_channel::unbounded();
         let (running, stopped) = crossbeam_channel::bounded(0);
-        let (ended_sender, ended) = watch_channel::channel(None);
         let (linger_sender, linger) = oneshot::channel();
         let (client_urls_sender, client_urls_known) = watch_channel::channel(false);
 
@@ -133,7 +129,7 @@ impl StartedMember {
         let log_reserve_bytes = space.reserve_bytes() / 2;
         storage.checkpoints.set_reserve_bytes(log_reserve_bytes);
         let limits = bootstrap::history_limits(config);
-        let memory = memory::budget(memory::available(), limits.v3_bytes as u64);
+        let memory = memory::budget(memory::available(config), limits.v3_bytes as u64);
         let builder =
             StateBuilder { driver: driver_sender.clone(), limits, published: Arc::clone(&published), memory };
         let snapshots = SnapshotReceiver::new(data_dir, log_reserve_bytes, builder);
@@ -198,7 +194,7 @@ impl StartedMember {
             spawn("space", move || disk_monitor.run())?,
             spawn("clock", move || save_cluster_times(&clock_dir, &saved_times))?,
             spawn("watches", move || watch_thread.run(&watch_batches))?,
-            spawn("core", move || runtime.run(driver, &ended_sender, linger))?,
+            spawn("core", move || runtime.run(driver, linger))?,
         ];
         handle.set_running(Running {
             driver: driver_sender.clone(),
@@ -225,9 +221,7 @@ impl StartedMember {
             roster,
             peers,
             snapshots,
-            ended,
             threads,
-            left: alarms.left.clone(),
         })
     }
 }
@@ -280,5 +274,8 @@ fn save_cluster_times(data_dir: &DataDir, times: &Receiver<(u64, u64)>) {
 }
 
 fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, StartError> {
-    std::thread::Builder::new().name(name.into()).spawn(work).map_err(StartError::Thread)
+    std::thread::Builder::new()
+        .name(name.into())
+        .spawn(crate::logging::in_span(work))
+        .map_err(StartError::Thread)
 }

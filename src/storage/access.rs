@@ -9,7 +9,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags};
+use crate::system::is_volume;
+use rustix::fs::{AtFlags, CWD};
 
 use super::error::{IoContext, StorageError};
 use super::files;
@@ -118,12 +119,6 @@ fn foreign_link_owner(path: &Path) -> Option<u32> {
 
 fn user() -> u32 {
     rustix::process::geteuid().as_raw()
-}
-
-/// Returns `false` on Linux before 5.8, which does not report it.
-fn is_volume(path: &Path) -> bool {
-    let found = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::empty());
-    found.is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
 }
 
 #[cfg(test)]

@@ -2,13 +2,13 @@
 //!
 //! The fsync of the log is the only disk write that must complete before a request is acknowledged.
 
+use crate::strict::Strict as _;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raft::eraftpb::{Entry, HardState};
 use raft_engine::{Command, Config, Engine, LogBatch, MessageExt, ReadableSize, RecoveryMode};
-use rustix::fs::Advice;
 
 use super::error::{ADVICE_REJOIN, IoContext, StorageError};
 use super::files;
@@ -108,7 +108,7 @@ impl Log {
         // Verifies all entries, before the log is changed.
         log.entries().try_for_each(|entry| entry.map(drop))?;
         // The cache now has only what was read from the disk, and the replay reads it again.
-        sync_files(dir, Advice::Normal)?;
+        sync_files(dir, |_| Ok(()))?;
         for cut in files_with_suffix(dir, CUT_SUFFIX) {
             files::remove(&cut)?;
         }
@@ -188,12 +188,12 @@ impl Log {
     /// Reads at least one of the entries after `previous`, and verifies their order.
     fn read_after(&self, mut previous: LogPosition, last: LogPosition) -> Result<Vec<Entry>, StorageError> {
         let damaged = |reason| Err(StorageError::corrupt(&self.dir, format!("{reason}; {ADVICE_REJOIN}")));
-        let entries = self.read(previous.index + 1, last.index)?;
+        let entries = self.read(previous.index.plus(1), last.index)?;
         if entries.is_empty() {
             return damaged(format!("its last entry is {previous} instead of {last}"));
         }
         for entry in &entries {
-            if entry.index != previous.index + 1 || entry.term < previous.term {
+            if entry.index != previous.index.plus(1) || entry.term < previous.term {
                 return damaged(format!("entry {} follows {previous}", LogPosition::of(entry)));
             }
             previous = LogPosition::of(entry);
@@ -269,7 +269,7 @@ impl Log {
         }
         let meta = LogMeta { base, ..state.meta.clone() };
         let mut batch = LogBatch::default();
-        batch.add_command(REGION, Command::Compact { index: base.index + 1 });
+        batch.add_command(REGION, Command::Compact { index: base.index.plus(1) });
         // The new base must be durable before a file is removed.
         self.write(&mut state, batch, meta, true)
     }
@@ -283,7 +283,7 @@ impl Log {
         let mut state = self.lock();
         let mut batch = LogBatch::default();
         if let Some(last) = self.engine.last_index(REGION) {
-            batch.add_command(REGION, Command::Compact { index: last + 1 });
+            batch.add_command(REGION, Command::Compact { index: last.plus(1) });
         }
         let hard_state = HardState { commit: hard_state.commit.min(base.index), ..hard_state.clone() };
         let meta = LogMeta { base, last: base, hard_state, ..state.meta.clone() };
@@ -305,7 +305,7 @@ impl Log {
         sync: bool,
     ) -> Result<(), StorageError> {
         self.check_health()?;
-        meta.batch += 1;
+        meta.batch = meta.batch.plus(1);
         batch.put(REGION, META_KEY.to_vec(), meta.encode()).map_err(|e| self.failed(e))?;
         crash_point!("log.writing");
         self.engine.write(&mut batch, sync).map_err(|e| self.failed(e))?;
@@ -331,23 +331,24 @@ impl Log {
         }
         let meta = state.meta.clone();
         let mut batch = LogBatch::default();
-        batch.add_command(REGION, Command::Compact { index: meta.base.index + 1 });
+        batch.add_command(REGION, Command::Compact { index: meta.base.index.plus(1) });
         self.write(&mut state, batch, meta, true)
     }
 
     /// Fails if `entries` would leave a gap in the log. The engine would panic.
     fn check_order(&self, entries: &[Entry], meta: &LogMeta) -> Result<(), StorageError> {
         let first = entries[0].index;
-        let continues = first > meta.base.index && first <= meta.last.index + 1;
-        let dense =
-            entries.windows(2).all(|pair| pair[0].index + 1 == pair[1].index && pair[0].term <= pair[1].term);
+        let continues = first > meta.base.index && first <= meta.last.index.plus(1);
+        let dense = entries
+            .windows(2)
+            .all(|pair| pair[0].index.plus(1) == pair[1].index && pair[0].term <= pair[1].term);
         if continues && dense {
             return Ok(());
         }
         let last = entries[entries.len() - 1].index;
         Err(self.invalid(format!(
             "appending {first}..={last} to a log of {}..={}",
-            meta.base.index + 1,
+            meta.base.index.plus(1),
             meta.last.index
         )))
     }
@@ -438,14 +439,14 @@ fn on_new_thread<T: Send>(
 /// After a failed fsync, Linux keeps the data in the page cache, but does not write it again: the
 /// next fsync succeeds although the data is not on the disk.
 fn sync_and_evict(dir: &Path) -> Result<(), StorageError> {
-    sync_files(dir, Advice::DontNeed)
+    sync_files(dir, crate::system::evict)
 }
 
-fn sync_files(dir: &Path, advice: Advice) -> Result<(), StorageError> {
+fn sync_files(dir: &Path, advise: fn(&File) -> std::io::Result<()>) -> Result<(), StorageError> {
     for path in log_files(dir) {
         let file = File::open(&path).context("opening", &path)?;
         file.sync_data().context("flushing", &path)?;
-        rustix::fs::fadvise(&file, 0, None, advice).context("advising the cache of", &path)?;
+        advise(&file).context("advising the cache of", &path)?;
     }
     files::sync_dir(dir)
 }

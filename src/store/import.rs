@@ -13,6 +13,7 @@ use super::state_machine::{Outcome, Store};
 use super::time::ClusterTime;
 use super::v2::apply::Timing;
 use super::v2::history::EventHistory;
+use crate::strict::Strict as _;
 
 impl Store {
     /// Applies an event of the other store. Its index is that of the last change of `node`.
@@ -29,7 +30,7 @@ impl Store {
         if node.modified() <= self.index || node.path().is_root() {
             return None;
         }
-        self.advance_to(node.modified() - 1);
+        self.advance_to(node.modified().minus(1));
         let mut before_removal = None;
         if action.removes() {
             if !self.nodes.is_empty_dir(node.key()) {
@@ -72,7 +73,7 @@ impl Store {
     /// Forgets all events, because later ones are missing. The next event has at least the index
     /// `first_event`.
     pub fn restart_history(&mut self, first_event: u64) {
-        let first_event = first_event.max(self.index + 1);
+        let first_event = first_event.max(self.index.plus(1));
         self.history = EventHistory::new(self.history.limits(), first_event);
         self.index = first_event - 1;
     }

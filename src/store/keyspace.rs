@@ -12,6 +12,7 @@ use super::key_range::KeyRange;
 use super::node::{Fields, NODE_BYTES, Node, Parts};
 use super::orders::{ByBytes, ByDeadline, ByKey, ByLease};
 use super::removed::Removed;
+use crate::strict::Strict as _;
 use std::ops::Bound;
 
 /// A walk visits about this many nodes in the time of one search.
@@ -289,7 +290,7 @@ impl Keyspace {
     /// Updates the size and the indexes after many nodes were removed. `is_removed` recognizes them.
     fn on_pruned(&mut self, runs: Vec<Run>, is_removed: impl Fn(&Node) -> bool) -> Removed {
         let totals: Totals = runs.iter().map(|run| run.totals()).sum();
-        self.bytes -= totals.bytes;
+        self.bytes = self.bytes.minus(totals.bytes);
         self.replaced_bytes += totals.memory_bytes();
         let nodes = |count: fn(Totals) -> usize| {
             runs.iter().filter(move |run| count(run.totals()) > 0).flat_map(|run| run.nodes())
@@ -419,7 +420,7 @@ impl Keyspace {
 
     /// Updates the size and the indexes after `node` was removed from its tree.
     fn on_removed(&mut self, node: &Node) {
-        self.bytes -= node.size();
+        self.bytes = self.bytes.minus(node.size());
         self.replaced_bytes += node.size() + NODE_BYTES;
         if node.expires() {
             self.expiring.remove(ByDeadline::key(node));

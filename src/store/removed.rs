@@ -84,10 +84,9 @@ impl Drop for Removed {
 
 /// Drops a value on another thread, or on this one if none can be started.
 pub(super) fn free_elsewhere(value: impl Send + 'static) {
-    /// Freeing takes longer than the removal, and must not take the cores from the writes after it.
-    const NICENESS: i32 = 10;
+    // Freeing takes longer than the removal, and must not take the cores from the writes after it.
     let free = move || {
-        let _ = rustix::process::setpriority_process(None, NICENESS);
+        crate::system::lower_thread_priority();
         drop(value);
     };
     let _ = std::thread::Builder::new().name("free".into()).spawn(free);

@@ -9,6 +9,7 @@ use super::removed::{FREE_INLINE_MAX, Removed, free_elsewhere};
 use super::revision_index::{BLOCK_REVISIONS, BlockIndex, Place};
 use super::time::ClusterTime;
 use super::v2::history::HistoryLimits;
+use crate::strict::Strict as _;
 use imbl::Vector;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -259,7 +260,7 @@ impl Revisions {
             return (Vec::new(), number);
         }
         let first = number - number % BLOCK_REVISIONS;
-        let end = (first + BLOCK_REVISIONS).min(self.counters.current + 1);
+        let end = (first + BLOCK_REVISIONS).min(self.counters.current.plus(1));
         let Some(index) = self.blocks.get(&first) else {
             let revisions = self.iter_from(number).take_while(|revision| revision.number < end);
             return (revisions.filter(|revision| revision.events(keys).next().is_some()).collect(), end);
@@ -292,7 +293,8 @@ impl Revisions {
 
     /// Adds the block that begins with this revision, if it is one and is complete.
     fn add_block(&mut self, first: i64) {
-        let is_kept = || first >= self.first_kept() && first + BLOCK_REVISIONS <= self.counters.current + 1;
+        let is_kept =
+            || first >= self.first_kept() && first + BLOCK_REVISIONS <= self.counters.current.plus(1);
         if first % BLOCK_REVISIONS == 0 && is_kept() {
             Arc::make_mut(&mut self.blocks).insert(first, Arc::default());
         }
@@ -314,7 +316,7 @@ impl Revisions {
     }
 
     pub(super) fn first_kept(&self) -> i64 {
-        self.counters.current + 1 - (self.kept.len() as u64).cast_signed()
+        self.counters.current.plus(1) - (self.kept.len() as u64).cast_signed()
     }
 
     /// Adds the next revision.
@@ -324,7 +326,7 @@ impl Revisions {
         changes: ChangeList,
         limits: HistoryLimits,
     ) -> Arc<Revision> {
-        self.counters.current += 1;
+        self.counters.current = self.counters.current.plus(1);
         let revision = Arc::new(Revision::new(self.counters.current, time, changes));
         self.memory_bytes += revision.memory_bytes;
         self.kept.push_back(Arc::clone(&revision));
@@ -365,7 +367,7 @@ impl Revisions {
                 break;
             }
             let Some(first) = self.kept.pop_front() else { break };
-            self.memory_bytes -= first.memory_bytes;
+            self.memory_bytes = self.memory_bytes.minus(first.memory_bytes);
             self.counters.oldest = self.counters.oldest.max(first.number + 1);
             if first.number % BLOCK_REVISIONS == 0 {
                 Arc::make_mut(&mut self.blocks).remove(&first.number);

@@ -65,6 +65,16 @@ pub(crate) fn client_config(
     Ok(verifier::client_config(&TlsProtocol::default(), own, servers))
 }
 
+/// The configuration for a client without TLS, which reqwest requires anyway. It trusts no authority,
+/// so it needs neither the certificates of the system nor a provider for the whole process.
+pub(crate) fn unused_config() -> ClientConfig {
+    ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("ring supports the default versions")
+        .with_root_certificates(rustls::RootCertStore::empty())
+        .with_no_client_auth()
+}
+
 /// Lets a client accept every certificate, for `--insecure-skip-tls-verify`.
 #[cfg(feature = "v3")]
 pub(crate) fn accept_any_server(config: &mut ClientConfig) {

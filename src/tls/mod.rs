@@ -45,7 +45,9 @@ pub use expiry::Expiry;
 pub(crate) use explain::explain;
 #[cfg(feature = "v3")]
 pub(crate) use http_client::accept_any_server;
-pub(crate) use http_client::{client_config, discovery_client, http_client, read_authorities, read_identity};
+pub(crate) use http_client::{
+    client_config, discovery_client, http_client, read_authorities, read_identity, unused_config,
+};
 pub use port::{Listener, TlsPort};
 pub(crate) use self_signed::self_signed;
 pub use stream::{SecureStream, Socket, reregister};

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 const INTERVAL: Duration = Duration::from_secs(3);
 
-/// Prints a line to stderr from time to time. A short step prints nothing.
+/// Logs a line from time to time, or prints it in a program without a log. A short step shows nothing.
 pub(crate) struct Progress {
     what: &'static str,
     bytes: usize,
@@ -25,7 +25,12 @@ impl Progress {
     pub(crate) fn add(&mut self, bytes: usize) {
         self.bytes += bytes;
         if self.shown.elapsed() >= INTERVAL {
-            eprintln!("{}: {} MiB", self.what, self.bytes >> 20);
+            let line = format!("{}: {} MiB", self.what, self.bytes >> 20);
+            if tracing::dispatcher::get_default(tracing::Dispatch::is::<tracing::subscriber::NoSubscriber>) {
+                eprintln!("{line}");
+            } else {
+                tracing::info!("{line}");
+            }
             self.shown = Instant::now();
         }
     }

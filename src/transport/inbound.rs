@@ -416,6 +416,6 @@ impl Inbound {
 async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Status> + Send + 'static,
 ) -> Result<T, Status> {
-    let result = tokio::task::spawn_blocking(work).await;
+    let result = tokio::task::spawn_blocking(crate::logging::in_span(work)).await;
     result.unwrap_or_else(|error| Err(Status::aborted(format!("a blocking task failed: {error}"))))
 }

@@ -37,7 +37,10 @@ impl Client {
 
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Client").field("endpoints", &self.endpoints()).finish_non_exhaustive()
+        // A URL may contain a password.
+        let origins: Vec<_> =
+            self.transport.endpoints().iter().map(|url| url.origin().ascii_serialization()).collect();
+        f.debug_tuple("Client").field(&origins).finish()
     }
 }
 
@@ -45,6 +48,16 @@ impl fmt::Debug for Client {
 #[derive(Clone, Default)]
 pub struct ClientBuilder {
     settings: Settings,
+}
+
+/// Shows no secrets.
+impl fmt::Debug for ClientBuilder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientBuilder")
+            .field("timeout", &self.settings.timeout)
+            .field("total_timeout", &self.settings.total_timeout)
+            .finish_non_exhaustive()
+    }
 }
 
 impl ClientBuilder {

@@ -29,6 +29,8 @@ pub(super) struct Request {
     pub(super) body: Option<(&'static str, String)>,
     /// Whether the request waits for an event, so that no timeouts apply.
     pub(super) long_poll: bool,
+    /// How long to wait for the first part of the body.
+    pub(super) body_timeout: Option<Duration>,
     /// When to ask the next endpoint, if there is one. The timeout of the client also applies.
     pub(super) attempt_timeout: Option<Duration>,
     /// Whether the request must not be repeated if the first attempt may have been executed.
@@ -43,6 +45,7 @@ impl Request {
             query: String::new(),
             body: None,
             long_poll: false,
+            body_timeout: None,
             attempt_timeout: None,
             send_once: false,
         }
@@ -57,6 +60,8 @@ pub(super) struct HttpResponse {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
+    /// Whether [`Request::body_timeout`] has passed.
+    pub(super) is_unfinished: bool,
 }
 
 impl HttpResponse {

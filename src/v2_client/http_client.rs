@@ -1,6 +1,5 @@
 //! The underlying HTTP clients: one for http, one for https.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Interval of TCP keepalive probes. An idle watch detects a dead server after about two intervals.
@@ -35,16 +34,8 @@ pub(crate) fn configure(builder: reqwest::ClientBuilder) -> reqwest::ClientBuild
 
 /// Returns a client for http.
 pub(crate) fn plain_client() -> Result<reqwest::Client, String> {
-    // reqwest requires a TLS configuration. This one trusts no authority, so it also works on
-    // machines without CA certificates.
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let tls = rustls::ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
-        .with_root_certificates(rustls::RootCertStore::empty())
-        .with_no_client_auth();
     configure(reqwest::Client::builder())
-        .tls_backend_preconfigured(tls)
+        .tls_backend_preconfigured(crate::tls::unused_config())
         .build()
         .map_err(|error| error.to_string())
 }

@@ -56,6 +56,7 @@ impl Client {
             query: encode::form(pairs),
             body: Some((FORM, encode::form(form))),
             long_poll: false,
+            body_timeout: None,
             attempt_timeout: options
                 .ttl
                 .filter(|_| options.refresh)

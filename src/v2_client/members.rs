@@ -72,6 +72,14 @@ impl Client {
         check_status(&self.transport.execute(&request).await?)
     }
 
+    /// Creates a discovery token for a cluster of this size, and returns its URL.
+    pub(crate) async fn new_discovery_url(&self, size: u32) -> Result<String, Error> {
+        let request = Request { query: format!("size={size}"), ..Request::get("/new") };
+        let response = self.transport.execute(&request).await?;
+        check_status(&response)?;
+        Ok(String::from_utf8_lossy(&response.body).trim().to_owned())
+    }
+
     /// Returns which commands the cluster uses. This is an extension of Quorate.
     pub async fn command_versions(&self) -> Result<CommandVersions, Error> {
         decode(&self.transport.execute(&Request::get("/v2/upgrade")).await?)

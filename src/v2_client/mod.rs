@@ -52,4 +52,5 @@ pub use types::{
     CommandVersions, Condition, DeleteOptions, GetOptions, Member, Node, Response, SetOptions, Version,
     WatchOptions,
 };
+pub(crate) use watch::Polled;
 pub use watch::Watcher;

@@ -125,7 +125,7 @@ impl Transport {
             let failure = match outcome? {
                 Ok(response) => {
                     // A member ends a watch without an event when it stops or is cut off.
-                    if request.long_poll && response.body.is_empty() {
+                    if request.long_poll && response.body.is_empty() && !response.is_unfinished {
                         self.failover.failed(at, endpoints.len());
                     }
                     return Ok(response);
@@ -227,8 +227,10 @@ impl Transport {
             Err(error) => return Ok(Err(EndpointError::connection(endpoint, url, &error))),
         };
         let (status, headers) = (response.status(), response.headers().clone());
-        let body = match read_body(response).await {
-            Ok(body) => body,
+        let body = read_body(response, request.body_timeout).await;
+        let is_unfinished = matches!(body, Ok(None));
+        let body = match body {
+            Ok(body) => body.unwrap_or_default(),
             // The watch can continue, because the headers contain the index.
             Err(_) if request.long_poll && status.is_success() => Bytes::new(),
             Err(error) => return Ok(Err(EndpointError::connection(endpoint, url, &error))),
@@ -236,7 +238,7 @@ impl Transport {
         if let Some(failure) = EndpointError::from_tls_server(endpoint, status, &body) {
             return Ok(Err(failure));
         }
-        let response = HttpResponse { endpoint: endpoint.to_owned(), status, headers, body };
+        let response = HttpResponse { endpoint: endpoint.to_owned(), status, headers, body, is_unfinished };
         if response.body.len() > MAX_BODY {
             return Err(response.invalid(&"the response is too large"));
         }
@@ -295,9 +297,15 @@ fn request_url(endpoint: &Url, request: &Request) -> Url {
     url
 }
 
-/// Reads the body, and stops when it exceeds [`MAX_BODY`].
-async fn read_body(mut response: reqwest::Response) -> Result<Bytes, reqwest::Error> {
-    let Some(first) = response.chunk().await? else { return Ok(Bytes::new()) };
+/// Reads the body, and stops when it exceeds [`MAX_BODY`]. Returns `None` if it does not begin in time.
+async fn read_body(
+    mut response: reqwest::Response,
+    time: Option<Duration>,
+) -> Result<Option<Bytes>, reqwest::Error> {
+    let Ok(first) = tokio::time::timeout(time.unwrap_or(Duration::MAX), response.chunk()).await else {
+        return Ok(None);
+    };
+    let Some(first) = first? else { return Ok(Some(Bytes::new())) };
     let mut body = BytesMut::from(first);
     while let Some(chunk) = response.chunk().await? {
         body.extend_from_slice(&chunk);
@@ -305,5 +313,5 @@ async fn read_body(mut response: reqwest::Response) -> Result<Bytes, reqwest::Er
             break;
         }
     }
-    Ok(body.freeze())
+    Ok(Some(body.freeze()))
 }

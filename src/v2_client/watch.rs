@@ -32,7 +32,12 @@ impl Client {
             0 => 0,
             after => after.saturating_add(1),
         };
-        let (key, recursive) = (key.to_owned(), options.recursive);
+        self.watcher_from(key, options.recursive, wait_index)
+    }
+
+    /// Returns a watcher that begins with the event at `wait_index`; 0 means the next event.
+    pub(crate) fn watcher_from(&self, key: &str, recursive: bool, wait_index: u64) -> Watcher {
+        let key = key.to_owned();
         Watcher { client: self.clone(), key, recursive, wait_index, delay: Duration::ZERO }
     }
 
@@ -44,8 +49,7 @@ impl Client {
         recursive: bool,
         wait_index: u64,
     ) -> impl Stream<Item = Result<Response, Error>> + Send + use<> {
-        let key = key.to_owned();
-        let watcher = Watcher { client: self.clone(), key, recursive, wait_index, delay: Duration::ZERO };
+        let watcher = self.watcher_from(key, recursive, wait_index);
         futures_util::stream::unfold(Some(watcher), |watcher| async {
             let mut watcher = watcher?;
             match watcher.next().await {
@@ -54,6 +58,12 @@ impl Client {
             }
         })
     }
+}
+
+/// The result of [`Watcher::next_within`].
+pub(crate) enum Polled {
+    Event(Box<Response>),
+    NothingUpTo(u64),
 }
 
 /// Receives the events of a key. Created by [`Client::watcher`].
@@ -98,6 +108,32 @@ impl Watcher {
                 Duration::ZERO
             };
         }
+    }
+
+    /// Like [`Self::next`], but returns after about this time.
+    pub(crate) async fn next_within(&mut self, time: Duration) -> Result<Polled, Error> {
+        #[derive(serde::Deserialize)]
+        struct Timeout {
+            index: u64,
+        }
+        let mut request = self.request();
+        request.query = format!("{}&waitTimeout={}", request.query, time.as_secs_f64());
+        request.body_timeout = Some(time);
+        let response = self.client.transport.execute(&request).await?;
+        if response.status.is_success() {
+            // An etcd ignores the parameter. It has sent its index, and then nothing. The next poll
+            // begins where this one did, because an event may only have been late.
+            if response.is_unfinished {
+                return Ok(Polled::NothingUpTo(response.header_number("x-etcd-index")));
+            }
+            if let Ok(Timeout { index }) = serde_json::from_slice(&response.body) {
+                self.wait_index = self.wait_index.max(index.saturating_add(1));
+                return Ok(Polled::NothingUpTo(index));
+            }
+        }
+        let event = response.decode_keys()?;
+        self.wait_index = event.node.modified_index.saturating_add(1);
+        Ok(Polled::Event(Box::new(event)))
     }
 
     fn request(&self) -> Request {

@@ -34,6 +34,7 @@ pub(crate) enum Kind {
     Watch,
 }
 
+#[derive(Clone)]
 pub(crate) struct Call {
     /// `/package.Service/Method`
     pub(crate) path: &'static str,

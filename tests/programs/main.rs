@@ -10,6 +10,7 @@ mod client;
 mod conformance;
 mod demo;
 mod discovery;
+mod embedding;
 mod etcdctl_compare;
 mod health;
 mod import;

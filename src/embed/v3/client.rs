@@ -3,6 +3,8 @@
 use super::call;
 use super::remote::Remote;
 use crate::embed::error::Error;
+use crate::embed::local::Local;
+use crate::embed::tasks::read_ahead;
 use crate::frontend::InProcess;
 use crate::v2_client;
 use crate::v3_client::{Call, Kind, Messages, decode};
@@ -10,6 +12,8 @@ use bytes::Bytes;
 use prost::Message;
 use std::fmt;
 use std::sync::Arc;
+use tokio::task::{JoinError, JoinSet};
+use tonic::Status;
 
 /// Reads, writes and watches keys with the v3 API. Created by [`Client::v3`](crate::Client::v3).
 ///
@@ -34,13 +38,13 @@ pub struct Client(Transport);
 
 #[derive(Clone)]
 enum Transport {
-    Member(InProcess),
+    Member(Local, InProcess),
     Grpc(Arc<Remote>),
 }
 
 impl Client {
-    pub(crate) fn embedded(member: InProcess) -> Self {
-        Self(Transport::Member(member))
+    pub(in crate::embed) fn embedded(member: Local, services: InProcess) -> Self {
+        Self(Transport::Member(member, services))
     }
 
     /// With `given`, the client looks for new members, and always keeps these endpoints.
@@ -49,19 +53,33 @@ impl Client {
     }
 
     pub(super) fn is_embedded(&self) -> bool {
-        matches!(self.0, Transport::Member(_))
+        matches!(self.0, Transport::Member(..))
+    }
+
+    pub(super) fn local(&self) -> Option<Local> {
+        match &self.0 {
+            Transport::Member(member, _) => Some(member.clone()),
+            Transport::Grpc(_) => None,
+        }
     }
 
     /// Returns the first response, and the later ones.
     pub(super) async fn start(&self, call: &Call) -> Result<(Bytes, Messages), Error> {
         match &self.0 {
-            Transport::Member(member) => {
-                let responses = member.call(call.path, call.requests());
+            Transport::Member(member, services) => {
+                member.serving()?;
+                let responses = services.call(call.path, call.requests());
+                let responses = read_ahead(responses, &member.span, |error| Err(interrupted(error)));
                 call.receive(responses).await.map_err(|status| call::failed(call, &status))
             }
             Transport::Grpc(remote) => {
                 remote.follow_members();
-                Box::pin(remote.start(call)).await
+                let (remote, sent) = (Arc::clone(remote), call.clone());
+                // See `tasks`. Dropping the set cancels the call.
+                let mut task = JoinSet::new();
+                task.spawn(async move { remote.start(&sent).await });
+                let ended = task.join_next().await.expect("the set has a task");
+                ended.map_err(|error| call::failed(call, &interrupted(&error)))?
             }
         }
     }
@@ -79,11 +97,15 @@ impl Client {
     }
 }
 
+fn interrupted(error: &JoinError) -> Status {
+    Status::unavailable(error.to_string())
+}
+
 impl fmt::Debug for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Transport::Member(_) => f.write_str("Client(embedded member)"),
-            Transport::Grpc(remote) => f.debug_tuple("Client").field(&remote.settings.endpoints()).finish(),
+            Transport::Member(..) => f.write_str("Client(embedded member)"),
+            Transport::Grpc(remote) => remote.settings.fmt(f),
         }
     }
 }

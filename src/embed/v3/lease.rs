@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
 
 /// Time until a renewal is repeated after an error.
-const RETRY: Duration = Duration::from_millis(100);
+pub(super) const RETRY: Duration = Duration::from_millis(100);
 
 impl Client {
     /// Creates a lease that expires after `ttl`, unless it is renewed. The time is rounded up to whole
@@ -101,6 +101,16 @@ impl Client {
         let revoked =
             self.call::<pb::LeaseRevokeResponse>("/etcdserverpb.Lease/LeaseRevoke", Kind::Write, &request);
         revoked.await.map(drop)
+    }
+
+    /// Revokes a lease, if there is one. Unlike most writes, this is safe to repeat.
+    pub(super) async fn give_up(&self, lease: Option<Lease>) -> Result<(), Error> {
+        let Some(lease) = lease else { return Ok(()) };
+        let revoked = match self.revoke(lease.id).await {
+            Err(Error::MaybeApplied(_)) => self.revoke(lease.id).await,
+            revoked => revoked,
+        };
+        if matches!(revoked, Err(Error::NotFound(_))) { Ok(()) } else { revoked }
     }
 
     async fn read_lease(&self, lease: LeaseId, keys: bool) -> Result<pb::LeaseTimeToLiveResponse, Error> {

@@ -38,6 +38,8 @@
 //! | read | [`Client::get`], [`Client::range`], [`Range::pages`](request::Range::pages) |
 //! | write | [`Client::put`], [`Client::delete`], [`Client::txn`] |
 //! | let keys end with their program | [`Client::grant`], [`Client::keep_alive`] |
+//! | register a service, and find others | [`Client::register`], [`Client::follow`] |
+//! | take turns, elect a leader | [`Client::lock`], [`Client::campaign`] |
 //! | follow changes | [`Client::watch`] |
 //! | drop old revisions | [`Client::compact`] |
 //!
@@ -48,8 +50,12 @@
 // passes them to the services of an embedded member, or to `remote`, which chooses a connection.
 mod call;
 mod client;
+mod follow;
 mod keys;
 mod lease;
+mod lock;
+mod queue;
+mod register;
 mod remote;
 mod requests;
 mod txn;
@@ -59,6 +65,7 @@ mod watch;
 pub use bytes::Bytes;
 pub use client::Client;
 pub use keys::Keys;
+pub use lock::Lock;
 pub use txn::{Compare, Is, Op};
 pub use types::{
     DeleteResult, Event, EventKind, KeyValue, Lease, LeaseId, OpResult, PutResult, RangeResult, TxnResult,

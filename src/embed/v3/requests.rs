@@ -113,6 +113,11 @@ pub struct Pages {
 }
 
 impl Pages {
+    /// Changes the number of keys for the later pages.
+    pub(super) fn resize(&mut self, keys: usize) {
+        self.rest = self.rest.take().map(|rest| rest.limit(keys));
+    }
+
     /// Reads the next page. Returns `None` after the last one. The `count` of a page includes the later
     /// pages. After an error, another call asks for the same page.
     pub async fn next(&mut self) -> Result<Option<RangeResult>, Error> {

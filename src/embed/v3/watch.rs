@@ -27,7 +27,13 @@ impl Client {
     /// Watches keys. Returns a [`Watch`] when it is awaited. The watch receives all changes that happen
     /// after that, or after a revision.
     pub fn watch(&self, keys: impl Into<Keys>) -> WatchRequest {
-        WatchRequest { client: self.clone(), keys: keys.into(), after: None, with_previous: false }
+        WatchRequest {
+            client: self.clone(),
+            keys: keys.into(),
+            after: None,
+            with_previous: false,
+            progress: None,
+        }
     }
 }
 
@@ -39,6 +45,8 @@ pub struct WatchRequest {
     keys: Keys,
     after: Option<i64>,
     with_previous: bool,
+    /// See [`Call::progress`].
+    pub(super) progress: Option<tokio::sync::watch::Receiver<()>>,
 }
 
 impl WatchRequest {
@@ -87,6 +95,7 @@ impl WatchRequest {
         };
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
         let call = Call::new("/etcdserverpb.Watch/Watch", Kind::Watch, &pb::WatchRequest { request_union });
+        let call = Call { progress: self.progress.clone(), ..call };
         let (first, rest) = self.client.start(&call).await?;
         Ok(stream::iter([Ok(first)]).chain(rest).boxed())
     }
@@ -161,7 +170,7 @@ impl Source {
 /// watch. The watch of an embedded member ends with [`Error::Unavailable`] when the member stops.
 pub struct Watch {
     /// Events, and the revision up to which they are complete.
-    batches: BoxStream<'static, Result<(Vec<Event>, i64), Error>>,
+    pub(super) batches: BoxStream<'static, Result<(Vec<Event>, i64), Error>>,
     /// The rest of the last batch.
     events: VecDeque<Event>,
     revision: i64,

@@ -3,12 +3,13 @@
 use crate::frontend::http::chunks::Aborted;
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::shared::app::App;
-use crate::frontend::shared::download::{self, Sender};
+use crate::frontend::shared::download::{self, Sender, TooSlow};
 use crate::member::{Consistency, View};
 use crate::transfer::backup::{BackupStream, OMITTED_HEADER};
 use bytes::Bytes;
-use futures_util::TryStreamExt as _;
+use futures_util::{Stream, TryStreamExt as _};
 use hyper::StatusCode;
+use std::io;
 
 /// Whether a request is for a backup of the member's own state, which may be old.
 pub(crate) fn reads_own_state(query: Option<&str>) -> bool {
@@ -36,13 +37,7 @@ pub(crate) async fn handle(app: &App, query: Option<&str>) -> Response {
         Ok(view) => view,
         Err(error) => return response::plain_error(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
     };
-    if view.summary.migration.as_ref().is_some_and(|migration| !migration.is_finished()) {
-        // The TTLs of the copy are not final.
-        let text = "this cluster copies the keys of an etcd; back it up after the cut-over\n";
-        return response::plain_error(StatusCode::SERVICE_UNAVAILABLE, text);
-    }
-    let backup = BackupStream::new(&view, &app.member.status(), app.member.clock().cluster);
-    let mut response = match send(app, &view, backup) {
+    let mut response = match begin(app, &view).and_then(|backup| send(app, &view, backup)) {
         Ok(response) => response,
         Err(error) => return response::plain_error(StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
     };
@@ -56,11 +51,29 @@ pub(crate) async fn handle(app: &App, query: Option<&str>) -> Response {
     response
 }
 
+pub(crate) fn begin(app: &App, view: &View) -> io::Result<BackupStream> {
+    if view.summary.migration.as_ref().is_some_and(|migration| !migration.is_finished()) {
+        // The TTLs of the copy are not final.
+        return Err(io::Error::other(
+            "this cluster copies the keys of an etcd; back it up after the cut-over",
+        ));
+    }
+    Ok(BackupStream::new(view, &app.member.status(), app.member.clock().cluster))
+}
+
 /// Starts to send a backup of `view`, or of a later state.
-pub(super) fn send(app: &App, view: &View, mut backup: BackupStream) -> std::io::Result<Response> {
+pub(super) fn send(app: &App, view: &View, backup: BackupStream) -> io::Result<Response> {
+    let chunks = encode(app, view, backup)?;
+    Ok(response::octets(Content::Stream(reqwest::Body::wrap_stream(chunks.map_err(|_| Aborted)))))
+}
+
+pub(crate) fn encode(
+    app: &App,
+    view: &View,
+    mut backup: BackupStream,
+) -> io::Result<impl Stream<Item = Result<Bytes, TooSlow>> + use<>> {
     let encode = move |send: Sender<'_, Bytes>| {
         std::iter::from_fn(|| backup.next_chunk()).map(Some).try_for_each(send)
     };
-    let chunks = download::start(app, view, Box::new(encode))?;
-    Ok(response::octets(Content::Stream(reqwest::Body::wrap_stream(chunks.map_err(|_| Aborted)))))
+    download::start(app, view, Box::new(encode))
 }

@@ -112,6 +112,8 @@ pub(crate) fn live(app: &App, only: Option<&[u8]>, query: Option<&str>) -> Respo
     let (delay, query) = (app.member.status().core_delay, Query::parse(query));
     let problem = (delay > CORE_DELAY_MAX)
         .then(|| format!("the thread that runs Raft has been stuck for {} s", delay.as_secs()));
+    let failure = app.member.end().and_then(|end| end.into_failure().err());
+    let problem = failure.map(|failure| failure.to_string()).or(problem);
     // One check with two names.
     let names = ["core", "serializable_read"];
     let is_excluded = only.is_none() && names.iter().any(|name| query.excludes(name));

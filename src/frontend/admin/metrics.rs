@@ -19,8 +19,7 @@ use std::time::{Duration, UNIX_EPOCH};
 /// The upper bound of the first bucket of round trips, in seconds, as in etcd.
 const ROUND_TRIP_FIRST_BOUND: f64 = 0.0001;
 
-/// Responds to `/metrics`.
-pub(crate) async fn handle(app: &App) -> Response {
+pub(crate) async fn text(app: &App) -> Result<String, String> {
     let quotas = super::limits::quotas_for_metrics(app).await;
     let mut metrics = Metrics::default();
     member(&mut metrics, app);
@@ -33,7 +32,12 @@ pub(crate) async fn handle(app: &App) -> Response {
     certificates(&mut metrics, &app.config.tls_ports);
     app.member.metrics(&mut metrics);
     super::limits::write_metrics(&mut metrics, app, &quotas);
-    let text = match metrics.encode() {
+    metrics.encode()
+}
+
+/// Responds to `/metrics`.
+pub(crate) async fn handle(app: &App) -> Response {
+    let text = match text(app).await {
         Ok(text) => text,
         Err(error) => return response::message(StatusCode::INTERNAL_SERVER_ERROR, &error),
     };

@@ -37,7 +37,7 @@ pub fn serve(
     config: ServeConfig,
     shutdown: impl Future<Output = ()>,
 ) -> impl Future<Output = ()> {
-    serve_with_sockets(listeners, Vec::new(), member, config, shutdown)
+    serve_with_sockets(listeners, Vec::new(), Arc::new(App::new(member, config)), shutdown)
 }
 
 /// Where clients connect.
@@ -59,18 +59,17 @@ impl Source {
 pub(crate) fn serve_with_sockets(
     listeners: Vec<Listener>,
     sockets: Vec<(UnixListener, Option<Arc<TlsPort>>)>,
-    member: Handle,
-    config: ServeConfig,
+    app: Arc<App>,
     shutdown: impl Future<Output = ()>,
 ) -> impl Future<Output = ()> {
     let listeners: Vec<_> =
         listeners.into_iter().map(Source::Tcp).chain(sockets.into_iter().map(Source::Unix)).collect();
+    let config = &app.config;
     let grace = config.shutdown_grace;
-    let connections = connections_max(&config);
+    let connections = connections_max(config);
     let per_address = config.max_connections_per_address.unwrap_or(connections);
     let places = Arc::new(Places::new(connections, per_address, config.header_timeout));
     let core = config.core_runtime.clone().map(CoreRuntime::new);
-    let app = Arc::new(App::new(member, config));
     let (closing, calls) = (Arc::clone(&app.closing), app.shutdown.clone());
     async move {
         let (state, server) = watch::channel(ServerState::Running);

@@ -28,7 +28,7 @@ use hyper::http::request::Parts;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use rustix::net::{AddressFamily, sockopt};
+use rustix::net::sockopt;
 use std::convert::Infallible;
 use std::io;
 use std::pin::{Pin, pin};
@@ -281,15 +281,14 @@ fn configure(socket: &TcpStream) -> io::Result<()> {
     const KEEPALIVE_PROBES: u32 = 4;
     if let Err(error) = socket.set_nodelay(true) {
         // A Unix socket needs none of the options.
-        return if sockopt::socket_domain(socket)? == AddressFamily::UNIX { Ok(()) } else { Err(error) };
+        return if crate::unix_socket::is_unix(socket)? { Ok(()) } else { Err(error) };
     }
     sockopt::set_socket_keepalive(socket, true)?;
     sockopt::set_tcp_keepidle(socket, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_keepcnt(socket, KEEPALIVE_PROBES)?;
     let unreachable = KEEPALIVE_IDLE + KEEPALIVE_INTERVAL * KEEPALIVE_PROBES;
-    sockopt::set_tcp_user_timeout(socket, unreachable.as_millis() as u32)?;
-    Ok(())
+    crate::system::set_send_timeout(socket, unreachable)
 }
 
 #[cfg(test)]

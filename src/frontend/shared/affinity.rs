@@ -28,6 +28,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use tokio::runtime::Handle;
 use tokio_util::either::Either;
+use tracing::Instrument as _;
 
 /// Maximum number of active connections that the core thread serves. One request from each of them
 /// takes less than a millisecond in total.
@@ -176,7 +177,7 @@ impl CoreRuntime {
     {
         let active = Some(ActiveConnection::new(&self.active));
         let affinity = Arc::new(Affinity { active, ..Affinity::default() });
-        let connection = Some(Box::pin(connection(Arc::clone(&affinity))));
+        let connection = Some(Box::pin(connection(Arc::clone(&affinity)).in_current_span()));
         tokio::spawn(ConnectionTask { connection, affinity, other: self.runtime.clone() });
     }
 }

@@ -5,8 +5,8 @@
 //! and `registry`): each member registers itself with a PUT, and watches the directory until all
 //! other members are registered.
 //!
-//! Any client that knows a token can use it, so tokens are random numbers from the operating
-//! system. Unlike discovery.etcd.io, this service checks the `size`.
+//! Any client that knows a token can use it, so tokens come from a cryptographically secure
+//! generator. Unlike discovery.etcd.io, this service checks the `size`.
 
 use crate::frontend::http::compat::form;
 use crate::frontend::http::incoming::Incoming;
@@ -14,9 +14,9 @@ use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
+use crate::member::BackendError;
 use hyper::header::{HOST, HeaderValue, RETRY_AFTER};
 use hyper::{Request, StatusCode};
-use rand::TryRng;
 use std::time::Instant;
 
 /// Size of the new cluster if the request has no `size`.
@@ -44,23 +44,18 @@ pub(crate) async fn new_token(
     }
     match create(app, size).await {
         Ok(token) => response::text(StatusCode::OK, format!("{base}/{token}")),
-        Err(text) => response::plain_error(StatusCode::SERVICE_UNAVAILABLE, text),
+        Err(error) => response::plain_error(
+            StatusCode::SERVICE_UNAVAILABLE,
+            format!("unable to generate token: {error}\n"),
+        ),
     }
 }
 
 /// Creates a token for a cluster of this size.
-async fn create(app: &App, size: u32) -> Result<String, String> {
-    let mut random = [0; 16];
-    rand::rngs::SysRng
-        .try_fill_bytes(&mut random)
-        .map_err(|error| format!("cannot read random numbers: {error}\n"))?;
-    let token = format!("{:032x}", u128::from_be_bytes(random));
-    let created =
-        async { app.member.write(registry::create_token(app, token.as_bytes(), size).await?).await };
-    match created.await {
-        Ok(_) => Ok(token),
-        Err(error) => Err(format!("unable to generate token: {error}\n")),
-    }
+pub(crate) async fn create(app: &App, size: u32) -> Result<String, BackendError> {
+    let token = format!("{:032x}", rand::random::<u128>());
+    app.member.write(registry::create_token(app, token.as_bytes(), size).await?).await?;
+    Ok(token)
 }
 
 /// Parses the size of the cluster.

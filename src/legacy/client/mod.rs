@@ -115,7 +115,7 @@ impl Watcher {
 }
 
 /// Settings of a [`Client`].
-#[derive(Clone, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ClientBuilder(current::ClientBuilder);
 
 impl ClientBuilder {

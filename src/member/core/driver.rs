@@ -22,11 +22,14 @@ use crate::member::disk::log_thread::DiskJob;
 use crate::member::memory::{MemoryBudget, OldState, Usage};
 use crate::member::peers::participation;
 use crate::member::watch::AppliedBatch;
+use crate::member::{ServerError, StopCause};
 use crate::replica::{DroppedKeys, Effect, Input, Replica, SnapshotToSend, State, WakeThresholds};
 use crate::store::v3::{Command, Revision};
 use crate::store::{Action, ClusterTime, Outcome};
+use futures_util::FutureExt as _;
 use raft::eraftpb::Message;
 use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::time::timeout;
@@ -92,16 +95,20 @@ impl Driver {
         }
     }
 
-    /// Runs until [`DriverInput::Stop`]. Returns the thread of the last checkpoint, which may still
-    /// be writing.
-    ///
-    /// # Errors
-    /// The member must stop, because its disk or an invariant failed. The text says which.
-    pub(crate) async fn run(mut self) -> (Result<(), String>, BackgroundThread) {
-        (self.run_batches().await, self.checkpoint_thread)
+    /// Runs until [`DriverInput::Stop`] or a failure. Returns the thread of the last checkpoint,
+    /// which may still be writing.
+    pub(crate) async fn run(mut self) -> BackgroundThread {
+        // After a panic, the driver is only dropped.
+        let reason = match AssertUnwindSafe(self.run_batches()).catch_unwind().await {
+            Ok(Ok(())) => ServerError::new(StopCause::Shutdown, "the member was stopped"),
+            Ok(Err(failure)) => failure,
+            Err(_) => ServerError::panic_of("core"),
+        };
+        _ = self.context.alarms.stopped.set(reason);
+        self.checkpoint_thread
     }
 
-    async fn run_batches(&mut self) -> Result<(), String> {
+    async fn run_batches(&mut self) -> Result<(), ServerError> {
         let mut next_tick = self.context.clock.now() + self.tick;
         participation::restore_objections(&mut self.replica, &self.context)?;
         self.set_wall_clock();
@@ -168,7 +175,7 @@ impl Driver {
     }
 
     /// Steps the replica with `first` and with everything that is queued. Returns whether to stop.
-    fn take_batch(&mut self, first: Option<DriverInput>) -> Result<bool, String> {
+    fn take_batch(&mut self, first: Option<DriverInput>) -> Result<bool, ServerError> {
         let now = self.context.clock.now();
         let mut stop = false;
         let (mut next, mut taken) = (first, 0);
@@ -218,7 +225,7 @@ impl Driver {
     }
 
     /// Returns whether to stop.
-    fn take_input(&mut self, now: Duration, input: DriverInput) -> Result<bool, String> {
+    fn take_input(&mut self, now: Duration, input: DriverInput) -> Result<bool, ServerError> {
         match input {
             DriverInput::Replica(input) => {
                 if let Input::Reports { reports, .. } = &input {
@@ -236,9 +243,8 @@ impl Driver {
                 let is_snapshot = matches!(input, Input::Snapshot { .. });
                 self.replica.step(now, input);
                 if is_snapshot && self.replica.awaits_snapshot() {
-                    return Err(
-                        "it has dropped its keys for a snapshot that it cannot use; start it again".into()
-                    );
+                    let text = "it has dropped its keys for a snapshot that it cannot use; start it again";
+                    return Err(ServerError::new(StopCause::Internal, text));
                 }
             }
             DriverInput::DropKeys { message, head, reply } => {
@@ -268,7 +274,7 @@ impl Driver {
                 self.checkpoint_state = None;
                 self.checkpoint_plan.on_failed(now);
             }
-            DriverInput::Fatal(error) => return Err(error),
+            DriverInput::Fatal(error) => return Err(ServerError::new(StopCause::Disk, error)),
             DriverInput::Stop => return Ok(true),
         }
         Ok(false)
@@ -320,11 +326,12 @@ impl Driver {
 
     /// Executes the effects of the inputs since the last call. Returns when the replica must be
     /// stepped again, even without an input.
-    fn flush(&mut self) -> Result<Option<Duration>, String> {
+    fn flush(&mut self) -> Result<Option<Duration>, ServerError> {
         let now = self.context.clock.now();
         let held_until = self.limit_old_states(now);
         self.publisher.reclaim_view(&self.context);
-        let mut effects = self.replica.flush(now)?;
+        let mut effects =
+            self.replica.flush(now).map_err(|text| ServerError::new(StopCause::Internal, text))?;
         let revisions = std::mem::take(&mut effects.revisions);
         self.context.stats.count_changes(&revisions);
         let wake_at = effects.wake_at.into_iter().chain(held_until).min();
@@ -356,7 +363,7 @@ impl Driver {
         Ok(wake_at)
     }
 
-    fn execute(&mut self, effect: Effect) -> Result<(), String> {
+    fn execute(&mut self, effect: Effect) -> Result<(), ServerError> {
         match effect {
             Effect::Send { to, outgoing } => self.context.peers.send(to, outgoing),
             Effect::Write(write) => {
@@ -422,13 +429,13 @@ impl Driver {
     }
 
     /// Why the log thread ended. It sends the reason before it ends, unless it panicked.
-    fn log_thread_error(&mut self) -> String {
+    fn log_thread_error(&mut self) -> ServerError {
         let mut inputs = std::iter::from_fn(|| self.context.inputs.try_recv().ok());
         let error = inputs.find_map(|input| match input {
-            DriverInput::Fatal(error) => Some(error),
+            DriverInput::Fatal(error) => Some(ServerError::new(StopCause::Disk, error)),
             _ => None,
         });
-        error.unwrap_or_else(|| "the log thread panicked; this log contains its message".into())
+        error.unwrap_or_else(|| ServerError::panic_of("log"))
     }
 
     fn checkpoint_if_due(&mut self) {

@@ -97,8 +97,9 @@ impl Publisher {
             set_names(self.members.values().map(|member| (member.id, &*member.name)));
             self.member_infos = Some(infos);
         }
-        let own = self.members.get(&context.status.load().status.id);
-        let has_client_urls = own.is_some_and(|member| !member.client_urls.is_empty());
+        let own = state.members.get(&context.status.load().status.id);
+        // A member without a client port announces no URLs.
+        let is_announced = own.is_some_and(|own| !own.client_urls.is_empty() || own.command_version != 0);
         let term = replica.status().term;
         let members = Arc::clone(&self.members);
         let before = std::mem::replace(&mut self.summary, Arc::new(summary_of(state, term, members)));
@@ -107,9 +108,7 @@ impl Publisher {
         context.published.publish(Arc::clone(&view));
         self.view = Some(view);
         // Only now, because the clients that wait for it read the published state.
-        context
-            .client_urls_known
-            .send_if_modified(|known| has_client_urls && !std::mem::replace(known, true));
+        context.client_urls_known.send_if_modified(|known| is_announced && !std::mem::replace(known, true));
     }
 }
 

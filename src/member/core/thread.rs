@@ -4,7 +4,7 @@ use super::driver::Driver;
 use crate::tls::Listener;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 
 /// The runtime of the core thread. Unlike a tokio `Runtime`, it can be dropped in an asynchronous
 /// context, which happens if the start fails.
@@ -19,15 +19,9 @@ impl CoreRuntime {
 
     /// Runs the driver. Then keeps the connections to the peers running until the other end of
     /// `linger` is dropped, so that the last messages are sent.
-    pub(crate) fn run(
-        mut self,
-        driver: Driver,
-        ended: &watch::Sender<Option<Result<(), String>>>,
-        linger: oneshot::Receiver<()>,
-    ) {
+    pub(crate) fn run(mut self, driver: Driver, linger: oneshot::Receiver<()>) {
         let Some(runtime) = &mut self.0 else { return };
-        let (result, checkpoint_thread) = runtime.block_on(driver.run());
-        ended.send_replace(Some(result));
+        let checkpoint_thread = runtime.block_on(driver.run());
         let _ = runtime.block_on(linger);
         // Waits for the checkpoint, so that nothing writes to the data directory afterwards.
         drop(checkpoint_thread);

@@ -9,7 +9,7 @@ pub(crate) struct BackgroundThread(Option<JoinHandle<()>>);
 
 impl BackgroundThread {
     pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> Self {
-        let thread = std::thread::Builder::new().name(name.into()).spawn(work);
+        let thread = std::thread::Builder::new().name(name.into()).spawn(crate::logging::in_span(work));
         Self(thread.inspect_err(|error| tracing::error!(%error, "could not start a background thread")).ok())
     }
 

@@ -8,13 +8,9 @@ use crate::member::stats::ServerStats;
 use crate::replica::{Input, State};
 use crate::storage::Checkpoints;
 use crossbeam_channel::Receiver;
-use rustix::process::setpriority_process;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
-
-/// Niceness of the checkpoint thread, so that threads that serve clients run first.
-const NICENESS: i32 = 10;
 
 /// An iterator over the records of a checkpoint that pauses regularly, for twice the time since the
 /// last pause. Without pauses, a checkpoint of some hundred MiB would slow down the log and all
@@ -57,8 +53,7 @@ pub(crate) fn write_in_background(
         let at = state.applied;
         let started = Instant::now();
         if pace == Pace::Gentle {
-            // Threads that sled starts inherit the niceness. A failure does no harm.
-            let _ = setpriority_process(None, NICENESS);
+            crate::system::lower_thread_priority();
         }
         let progress = Progress::start("writing a checkpoint", "keys");
         let records = state.into_records().inspect(|record| progress.count(record));

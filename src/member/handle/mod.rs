@@ -19,6 +19,7 @@ use super::core::published::Published;
 use super::core::request_queue::RequestQueue;
 use super::core::slow_requests::SlowReads;
 use super::disk::monitor::FreeSpace;
+use super::end::{ServerError, StopCause};
 use super::error::BackendError;
 use super::long_work::LongWork;
 use super::peers::connections::Peers;
@@ -26,6 +27,7 @@ use super::stats::ServerStats;
 use super::watch::WatchDispatcher;
 use arc_swap::ArcSwap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{SetOnce, mpsc, watch};
 
@@ -76,6 +78,26 @@ impl Handle {
 
     fn running(&self) -> Result<&Running, BackendError> {
         self.0.running.get().ok_or(BackendError::NoLeader)
+    }
+
+    /// Returns why this member will never serve a request again, if that is so.
+    pub(crate) fn end(&self) -> Option<ServerError> {
+        let alarms = &self.running().ok()?.alarms;
+        if alarms.removed.load(Ordering::SeqCst) {
+            return Some(ServerError::new(StopCause::Removed, "the member was removed from its cluster"));
+        }
+        alarms.stopped.get().cloned()
+    }
+
+    /// Waits for [`Self::end`].
+    pub(crate) async fn ended(&self) -> ServerError {
+        self.0.running.wait().await.alarms.left.run_until_cancelled(self.driver_ended()).await;
+        self.end().expect("the member was removed or has stopped")
+    }
+
+    /// Waits until the driver has ended. It keeps running after a removal.
+    pub(crate) async fn driver_ended(&self) -> ServerError {
+        self.0.running.wait().await.alarms.stopped.wait().await.clone()
     }
 
     /// Waits until this member has been cut off from its cluster for some time after this call.

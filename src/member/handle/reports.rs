@@ -51,7 +51,9 @@ impl Handle {
         let known = running.status.load();
         let mut status = Status {
             leader_uptime: known.leader_since.elapsed(),
-            healthy: known.status.healthy && *running.client_urls_known.borrow(),
+            healthy: known.status.healthy
+                && !running.alarms.stopped.initialized()
+                && *running.client_urls_known.borrow(),
             free_disk_bytes: Some(running.space.free_bytes()),
             leader_contact: running.clock.since_leader_contact(),
             core_delay: running.clock.driver_delay(),
@@ -71,6 +73,7 @@ impl Handle {
         match () {
             () if active(&alarms.diverged) => Some(BackendError::Corrupt),
             () if active(&alarms.removed) => Some(BackendError::Removed),
+            () if alarms.stopped.initialized() => Some(BackendError::Stopped),
             () if active(&alarms.suspended) => Some(BackendError::Suspended),
             () => None,
         }

@@ -99,7 +99,9 @@ impl Inbox for MemberInbox {
         if let Err(TrySendError::Full(input)) = self.driver.try_send(input) {
             let driver = self.driver.clone();
             let send = move || drop(driver.blocking_send(input));
-            if let Err(error) = std::thread::Builder::new().name("snapshot-sent".into()).spawn(send) {
+            if let Err(error) =
+                std::thread::Builder::new().name("snapshot-sent".into()).spawn(crate::logging::in_span(send))
+            {
                 tracing::error!(%error, "could not start a thread to report that a snapshot was sent");
             }
         }

@@ -7,6 +7,7 @@
 use crate::member::core::context::DriverContext;
 use crate::member::notes;
 use crate::member::watch::AppliedBatch;
+use crate::member::{ServerError, StopCause};
 use crate::replica::{
     LogPosition, Participation, ParticipationChange, Problem, Replica, Split, SplitSign, Unreadable,
 };
@@ -45,7 +46,7 @@ pub(crate) fn on_change(
     change: &ParticipationChange,
     applied: LogPosition,
     context: &DriverContext,
-) -> Result<(), String> {
+) -> Result<(), ServerError> {
     let alarms = &context.alarms;
     let suspended = matches!(change.now, Participation::Suspended(_));
     alarms.suspended.store(suspended, Ordering::SeqCst);
@@ -94,7 +95,7 @@ pub(crate) fn on_change(
         }
         Participation::Ended(Problem::Replaced) => {
             let id = context.status.load().status.id;
-            return Err(replaced_message(id));
+            return Err(ServerError::new(StopCause::LostData, replaced_message(id)));
         }
         Participation::Ended(Problem::Diverged | Problem::Conflict) => {
             stop_serving_diverged_state(&answers, applied, context);
@@ -112,9 +113,11 @@ pub(crate) fn on_change(
 ///
 /// # Errors
 /// The note with the objections cannot be read.
-pub(crate) fn restore_objections(replica: &mut Replica, context: &DriverContext) -> Result<(), String> {
+pub(crate) fn restore_objections(replica: &mut Replica, context: &DriverContext) -> Result<(), ServerError> {
     if let Some(dir) = context.data_dir.upgrade() {
-        replica.suspend_for(context.clock.now(), notes::objectors(&dir).map_err(|error| error.to_string())?);
+        let objectors =
+            notes::objectors(&dir).map_err(|error| ServerError::new(StopCause::Disk, error.to_string()))?;
+        replica.suspend_for(context.clock.now(), objectors);
     }
     Ok(())
 }

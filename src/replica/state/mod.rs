@@ -31,6 +31,7 @@ use crate::replica::state::members::{Changed, MemberInfo, Roster};
 use crate::replica::state::sessions::Sessions;
 use crate::store::v3::{Applied as AppliedV3, Changes, Error as ErrorV3};
 use crate::store::{ClusterTime, ErrorCode, Event, HistoryLimits, Store, StoreError};
+use crate::strict::Strict as _;
 use prost::Message as _;
 use raft::eraftpb;
 use raft::eraftpb::ConfState;
@@ -134,7 +135,7 @@ impl State {
     /// # Errors
     /// No version of this program writes such an entry. The member must stop.
     pub(crate) fn apply(&mut self, entry: &eraftpb::Entry) -> Result<EntryOutcome, String> {
-        assert_eq!(entry.index, self.applied.index + 1, "entries must be applied in order");
+        assert_eq!(entry.index, self.applied.index.plus(1), "entries must be applied in order");
         let mut outcome = EntryOutcome::default();
         if !entry.data.is_empty() {
             let decoded = Entry::decode(entry.data.clone())

@@ -15,6 +15,7 @@ use crate::replica::state::node_record::{PAGE_BYTES, node_from, node_record, wit
 use crate::replica::state::records_v3;
 use crate::replica::state::sessions::Sessions;
 use crate::store::{Action, ClusterTime, Event, HistoryLimits, Key, Node, Parts, Store, StoreBuilder};
+use crate::strict::Strict as _;
 use raft::eraftpb::ConfState;
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -93,7 +94,7 @@ impl State {
         let Some(Body::Head(head)) = first.as_ref().and_then(|record| record.borrow().body.as_ref()) else {
             return Err("the first record is not a head".into());
         };
-        let first_event = if head.first_event == 0 { head.store_index + 1 } else { head.first_event };
+        let first_event = if head.first_event == 0 { head.store_index.plus(1) } else { head.first_event };
         let mut store =
             StoreBuilder::new(limits, head.store_index, head.digest, first_event).reuse_from(known);
         if let Some(v3) = &head.v3 {

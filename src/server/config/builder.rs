@@ -96,6 +96,38 @@ impl Config {
         self
     }
 
+    /// Opens no port for clients, so that other programs cannot use the keys through this member.
+    ///
+    /// A further instance with the same discovery token adds itself through a client port. If no
+    /// member has one, call [`Client::add_member`](crate::Client::add_member) for it.
+    #[must_use]
+    pub fn without_client_port(mut self) -> Self {
+        self.listen_client_urls.clear();
+        self.advertise_client_urls.clear();
+        self.needs_client_urls = false;
+        self
+    }
+
+    /// Plans with this much memory instead of that of the whole machine or container.
+    ///
+    /// The default limits for keys, history and clients follow from it. It must be at least 256 MiB,
+    /// which allows 16 MiB of keys; 1 GiB allows 448 MiB. Use the same number for all members.
+    #[must_use]
+    pub fn memory_bytes(mut self, bytes: u64) -> Self {
+        self.memory_bytes = Some(bytes);
+        self
+    }
+
+    /// Creates a new cluster with the keys of a [backup](crate::Client::backup). A member that has
+    /// data ignores this.
+    ///
+    /// Several members need the same file and the same [`initial_cluster`](Self::initial_cluster()).
+    #[must_use]
+    pub fn restore(mut self, backup: impl Into<PathBuf>) -> Self {
+        self.restore = Some(backup.into());
+        self
+    }
+
     /// Replaces port 0 by the ports that the system has chosen.
     pub(in crate::server) fn set_ports(&mut self, clients: &[SocketAddr], peers: &[SocketAddr]) {
         for (listen, advertise, bound) in [

@@ -23,10 +23,11 @@ pub use crate::url::{HttpUrl, UrlError};
 pub use cli::{Invocation, ReadFile, UsageError, command, parse, parse_as_etcd3, read_text};
 pub(super) use port::Port;
 
-use crate::discovery::{DiscoveryService, V3Settings};
+use crate::discovery::{DiscoveryService, V3Settings, redact};
 use crate::frontend::ServeConfig;
 use crate::member::core::short_history::Retention;
 use crate::tls::{AllowedNames, TlsFiles, TlsProtocol};
+use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -41,7 +42,7 @@ use std::time::Duration;
 /// let mut config = quorate::Config::new("n1", "/var/lib/app").peer_url(("10.0.0.1", 7001));
 /// config.election_timeout = Duration::from_secs(5);
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Config {
     /// The name of the member, unique in its cluster.
@@ -210,17 +211,29 @@ pub struct Config {
     pub(crate) retention: Option<Retention>,
     /// Slower requests are logged. `None` if the operator has not chosen a time.
     pub(crate) slow_request: Option<Duration>,
-    /// Only the edition for etcd 3 has these, for its log.
-    pub(crate) ignored_numbers: Vec<IgnoredNumber>,
+    /// See [`Config::memory_bytes()`]. `None`: the memory of the machine or container.
+    pub memory_bytes: Option<u64>,
+    /// See [`Config::restore()`].
+    pub restore: Option<PathBuf>,
+    /// Whether empty client URLs are a mistake.
+    pub(crate) needs_client_urls: bool,
 }
 
-/// A flag without effect whose value is a number.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct IgnoredNumber {
-    pub(crate) flag: &'static str,
-    pub(crate) value: i64,
-    /// The warning about it.
-    pub(crate) warning: String,
+/// Shows what identifies the member, and no secrets.
+impl fmt::Debug for Config {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Config")
+            .field("name", &self.name)
+            .field("data_dir", &self.data_dir)
+            .field("listen_client_urls", &self.listen_client_urls)
+            .field("advertise_client_urls", &self.advertise_client_urls)
+            .field("listen_peer_urls", &self.listen_peer_urls)
+            .field("initial_advertise_peer_urls", &self.initial_advertise_peer_urls)
+            .field("initial_cluster", &self.initial_cluster)
+            .field("initial_cluster_state", &self.initial_cluster_state)
+            .field("discovery", &self.discovery.as_deref().map(redact))
+            .finish_non_exhaustive()
+    }
 }
 
 impl Default for Config {
@@ -299,7 +312,9 @@ impl Default for Config {
             jwt_options: None,
             retention: None,
             slow_request: None,
-            ignored_numbers: Vec::new(),
+            memory_bytes: None,
+            restore: None,
+            needs_client_urls: true,
         }
     }
 }

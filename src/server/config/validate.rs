@@ -9,6 +9,9 @@ use std::time::Duration;
 /// The same limit as in etcd.
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 
+/// Under load, the log, the histories and a checkpoint need most of this.
+const MEMORY_BYTES_MIN: u64 = 256 << 20;
+
 impl Config {
     /// Checks the settings that every start needs.
     pub fn validate(&self) -> Result<(), ConfigError> {
@@ -29,13 +32,14 @@ impl Config {
 
     fn check(&self) -> Result<(), String> {
         check_name(&self.name)?;
-        for (flag, urls, sockets) in [
-            ("listen-client-urls", &self.listen_client_urls, &self.listen_client_sockets[..]),
-            ("listen-peer-urls", &self.listen_peer_urls, &[]),
-            ("advertise-client-urls", &self.advertise_client_urls, &self.advertise_client_sockets),
-            ("initial-advertise-peer-urls", &self.initial_advertise_peer_urls, &[]),
+        let needed = |sockets: &[String]| self.needs_client_urls && sockets.is_empty();
+        for (flag, urls, is_needed) in [
+            ("listen-client-urls", &self.listen_client_urls, needed(&self.listen_client_sockets)),
+            ("listen-peer-urls", &self.listen_peer_urls, true),
+            ("advertise-client-urls", &self.advertise_client_urls, needed(&self.advertise_client_sockets)),
+            ("initial-advertise-peer-urls", &self.initial_advertise_peer_urls, true),
         ] {
-            if !urls.is_empty() || sockets.is_empty() {
+            if !urls.is_empty() || is_needed {
                 check_urls(flag, urls)?;
             }
         }
@@ -72,6 +76,9 @@ impl Config {
             if value == 0 {
                 return Err(format!("-{flag} must be at least 1"));
             }
+        }
+        if self.memory_bytes.is_some_and(|bytes| bytes < MEMORY_BYTES_MIN) {
+            return Err(format!("memory_bytes must be at least {} MiB", MEMORY_BYTES_MIN >> 20));
         }
         if self.max_request_bytes > COMMAND_BYTES_MAX {
             return Err(format!(

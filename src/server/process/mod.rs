@@ -2,8 +2,8 @@
 
 mod systemd;
 
+use super::ServerError;
 use super::config::{Config, HttpUrl};
-use super::error::ServerError;
 use super::running::Server;
 use crate::logging;
 use std::process::ExitCode;
@@ -40,14 +40,7 @@ pub fn serve(config: Config, warnings: Vec<String>) -> ExitCode {
 /// share of the processor, but does not preempt another thread when it wakes up. See
 /// `Config::batch_scheduling`.
 fn use_batch_scheduling() {
-    use uapi::c::{SCHED_BATCH, SCHED_OTHER};
-    const CALLING_THREAD: i32 = 0;
-    // The operator may have chosen another policy for the whole process.
-    if uapi::sched_getscheduler(CALLING_THREAD) != Ok(SCHED_OTHER) {
-        return;
-    }
-    // All parameters are 0. With musl there are more than the priority.
-    if let Err(error) = uapi::sched_setscheduler(CALLING_THREAD, SCHED_BATCH, &uapi::pod_zeroed()) {
+    if let Err(error) = crate::system::use_batch_scheduling() {
         tracing::warn!(%error, "could not apply -batch-scheduling to a thread");
     }
 }
@@ -102,8 +95,9 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
     };
     let phase = watch::Sender::default();
     let reporter = tokio::spawn(report_start(systemd, phase.subscribe()));
+    let mut tasks = tokio::task::JoinSet::new();
     let server = tokio::select! {
-        server = Server::start_with(config, warnings, phase) => match server {
+        server = Server::launch(config, warnings, phase, &mut tasks) => match server {
             Ok(server) => server,
             Err(error) => return fail(&error.to_string()),
         },
@@ -170,7 +164,7 @@ async fn follow(
         };
         tokio::select! {
             ready = server.ready(), if !is_ready => {
-                ready?;
+                if let Err(end) = ready { return end.into_failure(); }
                 is_ready = true;
                 tracing::info!("ready: the cluster has a leader and knows this member");
                 // The words of etcd, for which Testcontainers, pifpaf and Bitnami's scripts wait.

@@ -1,10 +1,10 @@
 //! Tells systemd whether this member is ready, and what it is waiting for. See sd_notify(3).
 
 use crate::member::{Member, Status, Summary, Traffic};
+use crate::system::abstract_socket;
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io;
-use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::{Duration, Instant};
 
@@ -106,7 +106,7 @@ impl Systemd {
 
 fn send(socket: &OsString, message: &str) -> io::Result<()> {
     let address = match socket.to_str().and_then(|path| path.strip_prefix('@')) {
-        Some(name) => SocketAddr::from_abstract_name(name)?,
+        Some(name) => abstract_socket(name)?,
         None => SocketAddr::from_pathname(socket)?,
     };
     let sender = UnixDatagram::unbound()?;
@@ -153,7 +153,7 @@ mod tests {
     impl Manager {
         fn new(name: &str) -> (Self, Systemd) {
             let name = format!("quorate-test-{}-{name}", std::process::id());
-            let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+            let socket = UnixDatagram::bind_addr(&abstract_socket(&name).unwrap()).unwrap();
             socket.set_nonblocking(true).unwrap();
             (Self(socket), Systemd::new(Some(format!("@{name}").into()), "120000000"))
         }

@@ -98,7 +98,7 @@ pub(crate) fn history_limits(config: &Config) -> HistoryLimits {
     HistoryLimits {
         events: config.history_events,
         bytes: config.history_bytes,
-        v3_bytes: crate::server::memory::v3_history_bytes(config.v3_history_bytes),
+        v3_bytes: crate::server::memory::v3_history_bytes(config),
     }
 }
 

@@ -160,7 +160,8 @@ async fn request_standby(
         return Ok(());
     }
     let body = serde_json::json!({ "peerURLs": own_urls, "standby": true }).to_string();
-    let mut failure = "no member has announced its client URLs yet".to_owned();
+    let mut failure =
+        "no member has announced a client URL; without one, a running member must add this one".to_owned();
     for url in list.members.iter().flat_map(|member| &member.client_urls) {
         let request = for_clients.post(format!("{}/v2/members", url.trim_end_matches('/')));
         let request = request.header("content-type", "application/json").body(body.clone());
@@ -189,12 +190,7 @@ impl PeerClient {
 
     fn builder(tls: Option<&ClientConfig>) -> reqwest::ClientBuilder {
         let builder = reqwest::Client::builder().timeout(REQUEST_TIMEOUT).no_proxy();
-        if let Some(config) = tls {
-            return builder.tls_backend_preconfigured(config.clone());
-        }
-        // Without TLS, reqwest needs a crypto provider too.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        builder.tls_certs_only([])
+        builder.tls_backend_preconfigured(tls.cloned().unwrap_or_else(tls::unused_config))
     }
 
     /// Requests a path from the member with this peer URL.

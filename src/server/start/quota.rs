@@ -14,12 +14,17 @@ pub(crate) fn quota_bytes(config: &Config, dir: &DataDir, used: u64) -> Result<u
         dir.remove_note(NOTE)?;
         return Ok(u64::try_from(config.quota_backend_bytes).unwrap_or(0));
     }
-    choose_default(dir, used, memory::default_quota(memory::available()), memory::available_by_max() / 2)
+    choose_default(
+        dir,
+        used,
+        memory::default_quota(memory::available(config)),
+        memory::available_by_max(config) / 2,
+    )
 }
 
 /// Returns the quota that applies while other members need memory for two states, if it is lower.
 pub(crate) fn quota_for_older_members(config: &Config, used: u64) -> Option<u64> {
-    let quota = memory::quota_for_two_states(memory::available());
+    let quota = memory::quota_for_two_states(memory::available(config));
     // The last writes can exceed a quota. With many more keys, those members keep a higher one too.
     (config.quota_backend_bytes == 0 && used <= quota + quota / 8).then_some(quota)
 }

@@ -121,13 +121,7 @@ fn restore_from(
     config: &Config,
     load: impl FnOnce() -> Result<(State, usize, u64), BackupError>,
 ) -> Result<Restored, RestoreError> {
-    let (members, token) = match config.bootstrap()? {
-        Bootstrap::Single { member, token } => (vec![member], token),
-        Bootstrap::Static { members, token, state: ClusterState::New } => (members, token),
-        Bootstrap::Static { .. } | Bootstrap::Dns { .. } | Bootstrap::Discovery { .. } => {
-            return Err(RestoreError::NoNewCluster);
-        }
-    };
+    let members = founders(config)?;
     let path = config.data_dir();
     let not_empty = || RestoreError::NotEmpty(path.display().to_string());
     // The member may still run, so fail before the backup takes its memory.
@@ -140,13 +134,25 @@ fn restore_from(
     if dir.identity().map_err(StartError::from)?.is_some() {
         return Err(not_empty());
     }
-    let members = members.iter().map(name_and_urls).collect();
-    let member = found_cluster(config, &dir, members, &token, (saved, checksum))?;
+    let member = found_cluster(config, &dir, members, (saved, checksum))?;
     Ok(Restored { cluster_id: member.identity.cluster_id, nodes })
 }
 
-/// Restores the backup in the data directory if the start calls for that, as the only member of a new
-/// cluster. Like etcd with `-force-new-cluster`, this ignores the other members in the settings.
+/// The members of the new cluster.
+fn founders(config: &Config) -> Result<Vec<FoundMember>, RestoreError> {
+    match config.bootstrap()? {
+        Bootstrap::Single { member, .. } => Ok(vec![name_and_urls(&member)]),
+        Bootstrap::Static { members, state: ClusterState::New, .. } => {
+            Ok(members.iter().map(name_and_urls).collect())
+        }
+        Bootstrap::Static { .. } | Bootstrap::Dns { .. } | Bootstrap::Discovery { .. } => {
+            Err(RestoreError::NoNewCluster)
+        }
+    }
+}
+
+/// Restores a backup if the start calls for that. As in etcd, `-force-new-cluster` ignores the other
+/// members in the settings.
 pub(crate) fn restore_in_place(
     config: &Config,
     dir: &DataDir,
@@ -156,8 +162,13 @@ pub(crate) fn restore_in_place(
         open_saved(&file, true).map_err(|error| StartError::Backup(error.to_string()))?;
     let (saved, nodes) = load(&file, records, config, (INDEX_MARGIN, INDEX_MARGIN))
         .map_err(|error| StartError::Backup(error.to_string()))?;
+    if !config.force_new_cluster {
+        let members = founders(config).map_err(|error| StartError::Backup(error.to_string()))?;
+        tracing::info!("restoring {nodes} keys and directories from {}", file.display());
+        return found_cluster(config, dir, members, (saved, checksum)).map(Some);
+    }
     let alone = vec![(config.name.clone(), own_peer_urls(config))];
-    let member = found_cluster(config, dir, alone, &config.initial_cluster_token, (saved, checksum))?;
+    let member = found_cluster(config, dir, alone, (saved, checksum))?;
     tracing::warn!(
         "-force-new-cluster: restored {nodes} keys and directories from {}. This member is the only one of a new \
          cluster. Remove the flag, and add other members with `etcdctl member add`",
@@ -171,10 +182,9 @@ fn found_cluster(
     config: &Config,
     dir: &DataDir,
     members: Vec<FoundMember>,
-    token: &str,
     (saved, checksum): (State, u64),
 ) -> Result<RecoveredMember, StartError> {
-    let token = format!("{token} restored from {checksum:016x}");
+    let token = format!("{} restored from {checksum:016x}", config.initial_cluster_token);
     let FoundingMember { identity, members } =
         FoundingMember::new(config, own_peer_urls(config), with_ids(members, &token), &token);
     let founding = State::founding(identity.cluster_id, members, history_limits(config));

@@ -11,8 +11,8 @@ use std::path::{Path, PathBuf};
 
 /// The backup that this start restores.
 pub(crate) fn backup_to_restore(config: &Config) -> Option<PathBuf> {
-    backup_in_data_dir(config)
-        .filter(|_| config.force_new_cluster && !storage::has_member(&config.data_dir()))
+    let forced = || backup_in_data_dir(config).filter(|_| config.force_new_cluster);
+    config.restore.clone().or_else(forced).filter(|_| !storage::has_member(&config.data_dir()))
 }
 
 /// The directory of the log of the etcd whose data this start takes over.

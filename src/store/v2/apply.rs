@@ -13,6 +13,7 @@ use crate::store::node::{Fields, Node, Parts, is_reserved};
 use crate::store::revisions::{Change, ChangeList, Revision};
 use crate::store::state_machine::{Outcome, Store};
 use crate::store::time::ClusterTime;
+use crate::strict::Strict as _;
 use bytes::Bytes;
 use std::sync::Arc;
 
@@ -67,7 +68,7 @@ impl Store {
     /// The key that [`Command::CreateInOrder`] would create in a directory now.
     #[must_use]
     pub fn next_in_order(&self, dir: &Key) -> Key {
-        dir.child(format!("{:020}", self.index + 1).as_bytes())
+        dir.child(format!("{:020}", self.index.plus(1)).as_bytes())
     }
 
     fn set(&mut self, key: &Key, value: Option<&[u8]>, timing: Timing) -> Result<Outcome, StoreError> {
@@ -113,7 +114,7 @@ impl Store {
         }
         let stored = Parts { deadline: timing.deadline, v3: Fields::default(), ..old.parts() };
         self.nodes.insert(old.derive(stored));
-        let node = old.derive(Parts { modified: self.index + 1, ..stored });
+        let node = old.derive(Parts { modified: self.index.plus(1), ..stored });
         Ok(self.record(Action::Update, node, Some(old), timing))
     }
 
@@ -187,7 +188,7 @@ impl Store {
         action: Action,
         timing: Timing,
     ) -> Outcome {
-        let index = self.index + 1;
+        let index = self.index.plus(1);
         if old.is_none() {
             self.nodes.create_parents(key.as_bytes(), index, false);
         }
@@ -238,7 +239,7 @@ impl Store {
 
     /// The fields of a key without a lease that is written in the next revision.
     pub(in crate::store) fn next_fields(&self, before: Option<&Node>) -> Fields {
-        let revision = self.revisions.counters.current + 1;
+        let revision = self.revisions.counters.current.plus(1);
         let before = before.map_or(Fields { create_revision: revision, ..Fields::default() }, Node::fields);
         Fields { mod_revision: revision, version: before.version.saturating_add(1), lease: 0, ..before }
     }
@@ -250,7 +251,7 @@ impl Store {
     /// Changes the value and deadline of a file. A refresh changes the deadline only.
     fn modify(&mut self, old: &Node, value: &Bytes, action: Action, timing: Timing) -> Outcome {
         let value = if timing.refresh { old.value() } else { Some(&value[..]) };
-        let modified = self.index + 1;
+        let modified = self.index.plus(1);
         let node = Parts { value, deadline: timing.deadline, modified, ..old.parts() };
         let (node, revision) = self.insert(node, Some(old), timing);
         Outcome { revision, ..self.record(action, node, Some(old.clone()), timing) }
@@ -288,7 +289,7 @@ impl Store {
         let node = Parts {
             dir: old.is_dir(),
             created: old.created(),
-            ..Parts::directory(old.key(), self.index + 1)
+            ..Parts::directory(old.key(), self.index.plus(1))
         };
         self.record(action, old.derive(node), Some(old.clone()), Timing::new(time, None, false))
     }
@@ -302,7 +303,7 @@ impl Store {
         timing: Timing,
     ) -> Outcome {
         let event = Arc::new(Event {
-            index: self.index + 1,
+            index: self.index.plus(1),
             action,
             node: self.for_v2(node),
             prev_node: prev_node.map(|node| self.for_v2(node)),

@@ -6,7 +6,7 @@
 
 use super::error::Failure;
 use super::setup::Ports;
-use rustix::process::{Signal, getppid, kill_process, set_parent_process_death_signal};
+use rustix::process::{Signal, getppid, kill_process};
 use std::fs::{File, OpenOptions};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -135,7 +135,7 @@ fn read_end(path: &Path) -> std::io::Result<String> {
 
 /// Replaces this process with a member that the kernel kills when the process `parent` ends.
 pub(super) fn become_member(parent: i32, args: &[String]) -> ExitCode {
-    if let Err(error) = set_parent_process_death_signal(Some(Signal::KILL)) {
+    if let Err(error) = crate::system::signal_at_end_of_parent(Signal::KILL) {
         eprintln!("quorate: this member may keep running after the demonstration: {error}");
     }
     // The parent may have ended before the call above.

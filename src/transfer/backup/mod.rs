@@ -26,6 +26,7 @@ mod error;
 mod file;
 mod pace;
 mod read;
+mod source;
 mod stopped;
 mod stream;
 #[cfg(test)]
@@ -44,6 +45,7 @@ pub use error::BackupError;
 pub(crate) use file::BackupFile;
 pub(crate) use pace::Pace;
 pub(crate) use read::{BackupReader, Contents, Records, summarize};
+pub(crate) use source::Source;
 pub(crate) use stream::{BackupStream, head_of};
 #[cfg(feature = "server")]
 pub(super) use to_etcd::{ExportError, copy_to_etcd};

@@ -1,8 +1,8 @@
 //! Copies all keys of a running cluster to an empty etcd.
 
-use super::download::Source;
 use super::error::BackupError;
 use super::read::BackupReader;
+use super::source::Source;
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Node};
 use crate::transfer::report::{list, warn};
@@ -40,7 +40,7 @@ pub(in crate::transfer) async fn copy_to_etcd(
     }
     // The end of the backup shows whether it is complete. So it is read before the first write.
     let mut backup = Vec::new();
-    let members = Source::of(cluster);
+    let members = Source::of(cluster, crate::transfer::report::warn);
     let source = members.download(|chunk| {
         backup.extend_from_slice(chunk);
         Ok(())

@@ -14,6 +14,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
+use tracing::Instrument as _;
 
 /// The connection and its streams take turns at most this often before other tasks may run.
 const PASSES_MAX: usize = 3;
@@ -28,7 +29,7 @@ impl Spawner {
         if is_short {
             self.lock().push(Box::pin(work));
         } else {
-            tokio::spawn(work);
+            tokio::spawn(work.in_current_span());
         }
     }
 

@@ -2,7 +2,6 @@
 
 use super::draft::{Draft, number};
 use super::table::{Effect, Flag};
-use crate::server::config::IgnoredNumber;
 use std::fmt;
 use std::path::PathBuf;
 
@@ -64,16 +63,6 @@ impl Setting {
             Effect::Ignored(why) => {
                 let remedy = if why.starts_with("use ") { "" } else { "; remove it" };
                 let warning = format!("{} has no effect: {why}{remedy}", self.described());
-                if draft.config.is_etcd3
-                    && flag.is_number()
-                    && let Ok(value) = number(value)
-                {
-                    draft.config.ignored_numbers.push(IgnoredNumber {
-                        flag: flag.name,
-                        value,
-                        warning: warning.clone(),
-                    });
-                }
                 draft.warnings.push(warning);
             }
         }

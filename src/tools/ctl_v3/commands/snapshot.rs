@@ -71,7 +71,7 @@ impl<'a> Download<'a> {
         match File::open(self.directory) {
             // The user may write to this directory, but not read it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-                Ok(rustix::fs::syncfs(File::open(self.path)?)?)
+                crate::system::sync_file_system(&File::open(self.path)?)
             }
             directory => directory?.sync_all(),
         }

@@ -1,17 +1,11 @@
 //! The processes that this one has started, and those that they have started.
 
-use rustix::process::{Pid, Signal, getpid, kill_process, set_child_subreaper};
+use rustix::process::{Pid, Signal, getpid, kill_process};
 use std::fs;
-use std::io;
 use std::time::Duration;
 
 /// Time between two attempts to kill all descendants.
 const RETRY: Duration = Duration::from_millis(10);
-
-/// From now on, a descendant whose parent ends becomes a child of this process. So none can escape.
-pub(super) fn adopt_orphans() -> io::Result<()> {
-    Ok(set_child_subreaper(Some(getpid()))?)
-}
 
 /// Returns how many descendants have got the signal.
 pub(super) fn signal_all(signal: Signal) -> usize {

@@ -20,7 +20,7 @@ impl HeldCommand {
     /// `key` and `token` tell the command what this process owns. `entry` are the arguments with which
     /// the program runs this tool.
     pub(crate) fn spawn(entry: &[OsString], command: &[String], key: &str, token: u64) -> io::Result<Self> {
-        descendants::adopt_orphans()?;
+        crate::system::adopt_orphans()?;
         let supervisor = Command::new("/proc/self/exe")
             // The name can select the tool too.
             .arg0(std::env::args_os().next().unwrap_or_default())

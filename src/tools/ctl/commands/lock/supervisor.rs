@@ -37,11 +37,11 @@ pub(crate) async fn supervise(args: &[String]) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
     let mut parent_died = signal(SignalKind::alarm())?;
     let mut child_ended = signal(SignalKind::child())?;
-    process::set_parent_process_death_signal(Some(Signal::ALARM)).map_err(io::Error::from)?;
+    crate::system::signal_at_end_of_parent(Signal::ALARM)?;
     // The parent may have ended before the call above.
     let parent = process::getppid().filter(|pid| pid.as_raw_pid().to_string() == *parent);
     let parent = parent.ok_or_else(|| Failure::error(BAD_ARGS, "the lock has ended"))?;
-    descendants::adopt_orphans()?;
+    crate::system::adopt_orphans()?;
 
     let mut command = std::process::Command::new(program);
     command.args(args);

@@ -1,0 +1,62 @@
+//! Saves a backup for a program.
+
+use super::client::{Client, Connection};
+use super::error::Error;
+use crate::member::Consistency;
+use crate::transfer::backup::{BackupError, BackupFile, Source};
+use futures_util::TryStreamExt as _;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use tokio::runtime::Handle;
+use tokio::sync::Mutex;
+use tokio_util::sync::CancellationToken;
+
+/// Backups with the same path share a temporary file, and a cancelled one may still be writing it.
+static WRITER: Mutex<()> = Mutex::const_new(());
+
+impl Client {
+    /// Saves all keys of both APIs to a file, for [`Config::restore`](crate::Config::restore()).
+    ///
+    /// The backup has every write that was confirmed before. An existing file is replaced only when
+    /// the new one is complete, verified and durable. An etcd has no such backups.
+    ///
+    /// # Errors
+    /// [`Error::Invalid`] if the file cannot be written, and [`Error::Unavailable`] if no member sends
+    /// a backup.
+    pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), Error> {
+        let (client, path, cancel) = (self.clone(), path.into(), CancellationToken::new());
+        let _cancel = cancel.clone().drop_guard();
+        let save = async move { cancel.run_until_cancelled(client.save(&path)).await.unwrap_or(Ok(())) };
+        let thread = tokio::task::spawn_blocking(|| Handle::current().block_on(save));
+        thread.await.map_err(|error| Error::of_task(&error))?
+    }
+
+    /// Blocks its thread while it writes.
+    async fn save(&self, path: &Path) -> Result<(), Error> {
+        let _writer = WRITER.lock().await;
+        let mut file = BackupFile::create(path).map_err(failed)?;
+        match self.connection() {
+            Connection::Member(member) => {
+                let refused = |error: io::Error| Error::Unavailable(error.to_string());
+                let view = member.serving()?.read(Consistency::Linearizable).await.map_err(io::Error::other);
+                let mut chunks = pin!(view.and_then(|view| member.front.backup(&view)).map_err(refused)?);
+                while let Some(chunk) = chunks.try_next().await.map_err(refused)? {
+                    file.write(&chunk).map_err(failed)?;
+                }
+            }
+            Connection::Http(client) => {
+                let source = Source::of(client, |warning| tracing::warn!("{warning}"));
+                source.download(|chunk| file.write(chunk)).await.map_err(failed)?;
+            }
+        }
+        file.finish().map(drop).map_err(failed)
+    }
+}
+
+fn failed(error: BackupError) -> Error {
+    match error {
+        error @ BackupError::Io { .. } => Error::Invalid(error.to_string()),
+        error => Error::Unavailable(error.to_string()),
+    }
+}

@@ -1,0 +1,119 @@
+//! A live view of a directory.
+
+use super::client::{Client, Connection};
+use super::error::Error;
+use super::operations::{Depth, Lookup, Read};
+use super::types::{Event, Node};
+use super::view::View;
+use super::view::update::{CONFIRM_INTERVAL, Change, Source, Step, Steps, follow};
+use super::{local, remote};
+use crate::store::Key;
+use crate::v2_client::Polled;
+use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use tokio::sync::watch;
+
+impl Client {
+    /// Returns a live view of the keys below a directory, which need not exist yet.
+    ///
+    /// It contains neither directories nor hidden keys. Renewals are not changes, so the `ttl` of a
+    /// key is not current. [`Client::keep_alive`] has an example.
+    ///
+    /// In the v2 API, each key of a transaction has its own index. The view of the v3 client shows
+    /// them together, and also keeps up with more changes over a slow network.
+    ///
+    /// # Errors
+    /// The first read failed.
+    pub async fn follow(&self, dir: impl Into<String>) -> Result<View<Node>, Error> {
+        follow(self.local(), Directory { client: self.clone(), path: dir.into() }).await
+    }
+}
+
+struct Directory {
+    client: Client,
+    path: String,
+}
+
+impl Source for Directory {
+    type Item = Node;
+
+    async fn list(&self) -> Result<Step<Node>, Error> {
+        Ok(match self.client.look_up(&self.path, false, Depth::Descendants).await? {
+            Lookup::Found(Read { node, nodes, index }) => {
+                let keys = nodes.into_iter().chain([node]).filter(|node| !node.dir);
+                Step { changes: keys.map(put).collect(), position: index }
+            }
+            Lookup::Missing { index, .. } => Step { changes: Vec::new(), position: index },
+        })
+    }
+
+    async fn position(&self) -> Result<u64, Error> {
+        // The directory itself may be large, and the user may have no right outside of it.
+        self.client.current_index(&format!("{}/_index", self.path)).await
+    }
+
+    /// Reports the position at intervals, without being asked.
+    async fn steps(&self, after: u64, _: watch::Receiver<()>) -> Result<Steps<Node>, Error> {
+        let interval = CONFIRM_INTERVAL / 2;
+        let events = match self.client.connection() {
+            Connection::Member(member) => {
+                let watch = local::begin_watch(member.serving()?, &self.path, true, after)?;
+                let events = stream::try_unfold(watch, move |mut watch| async move {
+                    let next = match tokio::time::timeout(interval, local::next_event(&mut watch)).await {
+                        Ok(event) => Next::Event(event?),
+                        Err(_) => Next::NothingUpTo(watch.seen()),
+                    };
+                    Ok(Some((next, watch)))
+                });
+                events.boxed()
+            }
+            Connection::Http(client) => {
+                let watcher = client.watcher_from(&self.path, true, after.saturating_add(1));
+                let events = stream::try_unfold(watcher, move |mut watcher| async move {
+                    let next = match watcher
+                        .next_within(interval)
+                        .await
+                        .map_err(|error| Error::from_http(error, false))?
+                    {
+                        Polled::Event(event) => Next::Event(remote::convert_event(*event)?),
+                        Polled::NothingUpTo(index) => Next::NothingUpTo(index),
+                    };
+                    Ok(Some((next, watcher)))
+                });
+                events.boxed()
+            }
+        };
+        let dir = Key::parse(self.path.as_bytes());
+        Ok(events.map_ok(move |next| step(&dir, next)).boxed())
+    }
+}
+
+enum Next {
+    Event(Event),
+    NothingUpTo(u64),
+}
+
+fn step(dir: &Key, next: Next) -> Step<Node> {
+    let event = match next {
+        Next::Event(event) => event,
+        Next::NothingUpTo(position) => return Step { changes: Vec::new(), position },
+    };
+    let position = event.node.modified_index;
+    let key = Key::parse(event.node.key.as_bytes());
+    let changes = if dir.contains(&key) && key.hidden_below(dir) {
+        Vec::new() // the history of an etcd has them
+    } else if event.is_removal() {
+        vec![
+            Change::RemovePrefix(format!("{}/", event.node.key).into()),
+            Change::Remove(event.node.key.into()),
+        ]
+    } else if event.node.dir {
+        vec![Change::Remove(event.node.key.into())] // it may replace a key
+    } else {
+        vec![put(event.node)]
+    };
+    Step { changes, position }
+}
+
+fn put(node: Node) -> Change<Node> {
+    Change::Put(node.key.clone().into(), node)
+}

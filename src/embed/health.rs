@@ -1,0 +1,25 @@
+//! The health of an embedded member.
+
+use super::error::Error;
+use crate::server::Server;
+
+impl Server {
+    /// Checks whether this member serves reads and writes now, as `/health` does. It does not wait.
+    ///
+    /// # Errors
+    /// - [`Error::Stopped`]: it never will again.
+    /// - [`Error::NoQuorum`]: it has no leader, is cut off, is behind, or has no vote.
+    /// - [`Error::NoSpace`]: only reads and deletes work.
+    /// - [`Error::Unavailable`]: another problem, such as a disk that hangs.
+    pub fn health(&self) -> Result<(), Error> {
+        if let Some(end) = self.handle().end() {
+            return Err(Error::Stopped(end));
+        }
+        self.front.checks().into_iter().try_for_each(|check| match check {
+            (_, None) => Ok(()),
+            ("leader" | "caught-up", Some(problem)) => Err(Error::NoQuorum(problem)),
+            ("writes", Some(problem)) => Err(Error::NoSpace(problem)),
+            (_, Some(problem)) => Err(Error::Unavailable(problem)),
+        })
+    }
+}

@@ -1,0 +1,90 @@
+//! A live view of a range.
+
+use super::client::Client;
+use super::keys::Keys;
+use super::types::{Event, KeyValue};
+use crate::embed::error::Error;
+use crate::embed::view::update::{Change, Source, Step, Steps, follow};
+use crate::embed::view::{Snapshot, View};
+use bytes::Bytes;
+use futures_util::{StreamExt as _, TryStreamExt as _};
+use tokio::sync::watch;
+
+/// The pages of a list grow towards this size, in bytes. Each must arrive within the client's timeout.
+const PAGE_BYTES: usize = 1 << 20;
+const FIRST_PAGE_KEYS: usize = 16;
+
+impl Client {
+    /// Returns a live view of some keys, which need not exist yet. It shows only whole revisions, so
+    /// never a part of a transaction.
+    ///
+    /// ```
+    /// # async fn example(v3: quorate::v3::Client) -> Result<(), quorate::Error> {
+    /// let mut web = v3.follow(quorate::v3::Keys::prefix("/services/web/")).await?;
+    /// loop {
+    ///     println!("{} instances, stale: {}", web.current().len(), web.is_stale());
+    ///     web.changed().await?;
+    /// }
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The first read failed.
+    pub async fn follow(&self, keys: impl Into<Keys>) -> Result<View<KeyValue>, Error> {
+        follow(self.local(), Followed { client: self.clone(), keys: keys.into() }).await
+    }
+}
+
+impl Snapshot<KeyValue> {
+    /// The revision at which the cluster had these keys.
+    #[must_use]
+    pub fn revision(&self) -> i64 {
+        self.position.cast_signed()
+    }
+}
+
+struct Followed {
+    client: Client,
+    keys: Keys,
+}
+
+impl Source for Followed {
+    type Item = KeyValue;
+
+    async fn list(&self) -> Result<Step<KeyValue>, Error> {
+        let mut pages = self.client.range(self.keys.clone()).pages(FIRST_PAGE_KEYS);
+        let mut all = Step { changes: Vec::new(), position: 0 };
+        while let Some(page) = pages.next().await? {
+            let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
+            pages.resize((page.kvs.len() * PAGE_BYTES / bytes.max(PAGE_BYTES / 16)).max(1));
+            all.changes.extend(page.kvs.into_iter().map(put));
+            all.position = page.revision.cast_unsigned();
+        }
+        Ok(all)
+    }
+
+    async fn position(&self) -> Result<u64, Error> {
+        Ok(self.client.range(&self.keys.key).count_only().await?.revision.cast_unsigned())
+    }
+
+    async fn steps(&self, after: u64, asked: watch::Receiver<()>) -> Result<Steps<KeyValue>, Error> {
+        let mut request = self.client.watch(self.keys.clone()).after(after.cast_signed());
+        request.progress = Some(asked);
+        let steps = request.await?.batches.map_ok(|(events, revision)| Step {
+            changes: events.into_iter().map(change).collect(),
+            position: revision.cast_unsigned(),
+        });
+        Ok(steps.boxed())
+    }
+}
+
+fn change(event: Event) -> Change<KeyValue> {
+    if event.is_removal() { Change::Remove(event.kv.key) } else { put(event.kv) }
+}
+
+/// Copies the bytes, which would otherwise keep their whole response in memory.
+fn put(mut kv: KeyValue) -> Change<KeyValue> {
+    kv.key = Bytes::copy_from_slice(&kv.key);
+    kv.value = Bytes::copy_from_slice(&kv.value);
+    Change::Put(kv.key.clone(), kv)
+}

@@ -1,0 +1,206 @@
+//! Locks and elections: a place in a `queue`, and the lease that keeps it.
+
+use super::client::Client;
+use super::lease::RETRY;
+use super::queue::{Place, Queue};
+use super::txn::Compare;
+use super::types::{KeyValue, Lease};
+use crate::embed::election::Leadership;
+use crate::embed::error::Error;
+use crate::embed::keeper::Keeper;
+use crate::embed::operations::renewable;
+use bytes::Bytes;
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+
+impl Client {
+    /// Waits until this process has the lock with this name. Processes get it in the order of their calls.
+    ///
+    /// If the owner crashes, the next one follows after `ttl`. Drop the future to leave the queue; it
+    /// gets its turn even if nobody polls it. The lock uses the keys below `NAME/`, as `etcdctl lock` and
+    /// the package `concurrency` of etcd's client for Go do, so these exclude each other.
+    ///
+    /// ```
+    /// # async fn example(v3: quorate::v3::Client) -> Result<(), quorate::Error> {
+    /// let lock = v3.lock("/locks/report", std::time::Duration::from_secs(30)).await?;
+    /// let written = v3.txn().when(lock.is_owner()).then(v3.put("/report", "done")).await?;
+    /// if !written.succeeded {
+    ///     println!("the lock was lost");
+    /// }
+    /// lock.release().await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// No member can be reached at first, or the keys are forbidden. Later, the call waits through
+    /// outages. It fails with [`Error::Stopped`] when the embedded member ends.
+    pub async fn lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Lock, Error> {
+        self.campaign(name, "", ttl).await
+    }
+
+    /// Waits until this process is elected. An election is a [`lock`](Self::lock) whose owner has a value,
+    /// such as its address. Others read that with [`leader`](Self::leader).
+    pub async fn campaign(
+        &self,
+        name: impl AsRef<[u8]>,
+        value: impl AsRef<[u8]>,
+        ttl: Duration,
+    ) -> Result<Lock, Error> {
+        let (queue, value) = (Queue::new(self, name.as_ref()), Bytes::copy_from_slice(value.as_ref()));
+        let keeper = Keeper::start(self.local(), |elected, stop| async move {
+            let mut candidate = Candidate { queue, value, ttl: renewable(ttl), lease: None };
+            let outcome = stop.run_until_cancelled(Box::pin(candidate.run(elected))).await.unwrap_or(Ok(()));
+            if outcome.is_ok() {
+                // After a loss, the key must stay until the program has stopped its work.
+                stop.cancelled().await;
+            }
+            outcome.and(candidate.queue.client.give_up(candidate.lease).await)
+        });
+        let (keeper, (place, valid_until)) = keeper.await?;
+        let token = place.create_revision.cast_unsigned();
+        Ok(Lock { place, leadership: Leadership { token, valid_until, keeper } })
+    }
+
+    /// Returns the key and the value of the process that is elected under this name.
+    ///
+    /// In a [view](Self::follow) of the prefix `NAME/`, that is the key with the lowest `create_revision`.
+    pub async fn leader(&self, name: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
+        Queue::new(self, name.as_ref()).owner().await
+    }
+}
+
+/// A lock or a leadership of this process. Created by [`Client::lock`] and [`Client::campaign`].
+///
+/// A task renews it. When this is dropped, the task releases it.
+#[derive(Debug)]
+#[must_use = "the lock is released when this is dropped"]
+pub struct Lock {
+    place: Place,
+    leadership: Leadership,
+}
+
+impl Lock {
+    /// The fencing token for other systems; see [`Leadership::token`]. It is the `create_revision` of the key.
+    #[must_use]
+    pub fn token(&self) -> u64 {
+        self.leadership.token()
+    }
+
+    /// The condition for a transaction that only the owner may apply. It relies on no clock.
+    pub fn is_owner(&self) -> Compare {
+        self.place.exists()
+    }
+
+    /// Whether this process still has the lock, as far as it knows.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.leadership.is_held()
+    }
+
+    /// Waits until this process must stop acting as the owner; see [`Leadership::lost`].
+    ///
+    /// To outlast a frozen member elsewhere, the TTL must exceed three times the
+    /// [`timeout`](crate::ClientBuilder::timeout) of the client.
+    pub async fn lost(&self) {
+        self.leadership.lost().await;
+    }
+
+    /// Passes the lock to the next process.
+    ///
+    /// # Errors
+    /// The key could not be deleted, and expires after its time to live.
+    pub async fn release(self) -> Result<(), Error> {
+        self.leadership.resign().await
+    }
+}
+
+/// The key of the owner, and the time until which it certainly exists.
+type Elected = (Place, watch::Receiver<Option<Instant>>);
+
+struct Candidate {
+    queue: Queue,
+    value: Bytes,
+    ttl: Duration,
+    lease: Option<Lease>,
+}
+
+impl Candidate {
+    /// Acquires the lock, and returns when it is lost.
+    async fn run(&mut self, elected: oneshot::Sender<Elected>) -> Result<(), Error> {
+        loop {
+            let (lease, sent) = self.grant().await?;
+            let (sender, mut valid_until) = watch::channel(Some(sent + lease.ttl));
+            let mut renewals = Box::pin(self.renew(lease, sent, &sender));
+            // The owner needs a third of the TTL to stop its work.
+            let deadline = |end: &Option<Instant>| end.map_or(sent, |end| end - lease.ttl / 3);
+            let turn = async {
+                let place = self.queue.wait_for_turn(lease, &self.value).await?;
+                _ = valid_until.wait_for(|end| Instant::now() < deadline(end)).await;
+                Ok(place)
+            };
+            let turn = tokio::select! {
+                turn = turn => turn,
+                Err(error) = &mut renewals => Err(error),
+            };
+            let place = match turn {
+                Err(Error::NotFound(_)) => continue, // at the end of the queue
+                turn => turn?,
+            };
+            _ = elected.send((place.clone(), valid_until.clone()));
+            let overdue = async {
+                loop {
+                    let due = deadline(&valid_until.borrow_and_update());
+                    if timeout_at(due, valid_until.changed()).await.is_err() {
+                        return;
+                    }
+                }
+            };
+            tokio::select! {
+                _ = renewals => {}
+                _ = self.queue.observe(&place) => {}
+                () = overdue => {}
+            }
+            return Ok(());
+        }
+    }
+
+    /// Also returns when the request was sent.
+    async fn grant(&mut self) -> Result<(Lease, Instant), Error> {
+        loop {
+            let sent = Instant::now();
+            match self.queue.client.grant(self.ttl).await {
+                // The endpoints may be wrong.
+                Err(error @ Error::Unavailable(_))
+                    if self.lease.is_none() && !self.queue.client.is_embedded() =>
+                {
+                    return Err(error);
+                }
+                Err(error) if error.may_pass() => sleep(RETRY).await,
+                granted => return Ok((*self.lease.insert(granted?), sent)),
+            }
+        }
+    }
+
+    async fn renew(
+        &self,
+        lease: Lease,
+        granted: Instant,
+        valid_until: &watch::Sender<Option<Instant>>,
+    ) -> Result<Infallible, Error> {
+        let mut next = granted + lease.ttl / 3;
+        loop {
+            sleep_until(next).await;
+            let sent = Instant::now();
+            next = match self.queue.client.renew(lease.id).await {
+                Ok(ttl) => {
+                    valid_until.send_replace(Some(sent + ttl.min(lease.ttl)));
+                    sent + lease.ttl / 3
+                }
+                Err(error) if error.may_pass() => sent + RETRY,
+                Err(error) => return Err(error),
+            };
+        }
+    }
+}

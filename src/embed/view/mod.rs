@@ -1,0 +1,131 @@
+//! Live views of keys, for both APIs. `update` has the task that keeps one current.
+
+pub(super) mod update;
+
+use super::error::Error;
+use super::types::Node;
+use bytes::Bytes;
+use imbl::OrdMap;
+use std::fmt;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+/// A copy of some keys that a task keeps current. Created by [`Client::follow`](crate::Client::follow),
+/// and by `follow` of the v3 client.
+///
+/// The view continues through compactions, elections and outages, and keeps its last keys meanwhile.
+/// Clones are cheap, and the task ends with the last one.
+#[derive(Clone, Debug)]
+pub struct View<T> {
+    state: watch::Receiver<State<T>>,
+    /// The version and the staleness that [`Self::changed`] has reported.
+    seen: (u64, bool),
+}
+
+#[derive(Debug)]
+struct State<T> {
+    snapshot: Snapshot<T>,
+    /// Counts the changes of the keys.
+    version: u64,
+    fresh_until: Instant,
+    /// Why the task has ended.
+    end: Option<Error>,
+}
+
+impl<T> State<T> {
+    fn is_stale(&self) -> bool {
+        self.end.is_some() || Instant::now() >= self.fresh_until
+    }
+}
+
+impl<T: Clone> View<T> {
+    /// Returns the keys. This neither waits nor copies them, so call it for each look-up.
+    #[must_use]
+    pub fn current(&self) -> Snapshot<T> {
+        self.state.borrow().snapshot.clone()
+    }
+
+    /// Whether changes may be missing that are older than a few seconds.
+    ///
+    /// Each second, the view asks a quorum for the newest state, and checks that it gets that far. It is
+    /// stale after 3 s without such a confirmation, or up to 6 s on a slow network.
+    #[must_use]
+    pub fn is_stale(&self) -> bool {
+        self.state.borrow().is_stale()
+    }
+
+    /// Waits until the keys or [`is_stale`](Self::is_stale) have changed since the last call. It also
+    /// returns after the view has read all keys again. Dropping the future loses no change.
+    ///
+    /// # Errors
+    /// The view has ended, and stays stale: with [`Error::Stopped`] after the end of the embedded member,
+    /// and with [`Error::PermissionDenied`] if the user has lost the right to the keys.
+    pub async fn changed(&mut self) -> Result<(), Error> {
+        loop {
+            let (version, is_stale, fresh_until) = {
+                let state = self.state.borrow_and_update();
+                if let Some(end) = &state.end {
+                    return Err(end.clone());
+                }
+                (state.version, state.is_stale(), state.fresh_until)
+            };
+            if self.seen != (version, is_stale) {
+                self.seen = (version, is_stale);
+                return Ok(());
+            }
+            tokio::select! {
+                changed = self.state.changed() => {
+                    changed.map_err(|_| Error::Unavailable("the task of the view has ended".to_owned()))?;
+                }
+                () = sleep_until(fresh_until), if !is_stale => {}
+            }
+        }
+    }
+}
+
+/// The keys of a [`View`] at one point in time. Later changes do not show in it.
+#[derive(Clone)]
+pub struct Snapshot<T> {
+    keys: OrdMap<Bytes, Arc<T>>,
+    /// The index or revision.
+    pub(super) position: u64,
+}
+
+impl<T> Snapshot<T> {
+    /// Returns a key by its whole name.
+    pub fn get(&self, key: impl AsRef<[u8]>) -> Option<&T> {
+        self.keys.get(key.as_ref()).map(Arc::as_ref)
+    }
+
+    /// Returns all keys, in the order of their bytes.
+    pub fn iter(&self) -> impl Iterator<Item = &T> {
+        self.keys.values().map(Arc::as_ref)
+    }
+
+    /// The number of keys.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.keys.len()
+    }
+
+    /// Whether there are no keys.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty()
+    }
+}
+
+impl Snapshot<Node> {
+    /// The index at which the cluster had these keys.
+    #[must_use]
+    pub fn index(&self) -> u64 {
+        self.position
+    }
+}
+
+impl<T> fmt::Debug for Snapshot<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Snapshot").field("keys", &self.len()).field("position", &self.position).finish()
+    }
+}

@@ -1,0 +1,205 @@
+//! Keeps a view current: lists the keys, applies their changes, and lists again after any failure.
+//!
+//! A silent watch looks like keys that do not change. So the task regularly reads the newest position
+//! (an index or a revision) with a quorum, and the watch must report that it has reached it.
+
+use super::{Snapshot, State, View};
+use crate::embed::error::Error;
+use crate::embed::local::{Local, until_stopped};
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use futures_util::stream::BoxStream;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+/// Time between two confirmations.
+pub(crate) const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a confirmation counts on a fast network. An ordinary election takes less.
+const FRESH: Duration = Duration::from_secs(3);
+
+/// Pause before the keys are listed again. It varies, because many views fail together.
+const PAUSE_MS: std::ops::Range<u64> = 100..500;
+
+/// The keys of one API.
+pub(crate) trait Source: Send + Sync + 'static {
+    type Item: Clone + Send + Sync + 'static;
+
+    /// Reads all keys with a quorum.
+    fn list(&self) -> impl Future<Output = Result<Step<Self::Item>, Error>> + Send;
+
+    /// Reads the newest position with a quorum.
+    fn position(&self) -> impl Future<Output = Result<u64, Error>> + Send;
+
+    /// Watches the keys. Soon after each change of `asked`, a step reports the position.
+    fn steps(
+        &self,
+        after: u64,
+        asked: watch::Receiver<()>,
+    ) -> impl Future<Output = Result<Steps<Self::Item>, Error>> + Send;
+}
+
+pub(crate) type Steps<T> = BoxStream<'static, Result<Step<T>, Error>>;
+
+/// All further changes up to a position.
+pub(crate) struct Step<T> {
+    pub(crate) changes: Vec<Change<T>>,
+    pub(crate) position: u64,
+}
+
+pub(crate) enum Change<T> {
+    Put(Bytes, T),
+    Remove(Bytes),
+    RemovePrefix(Bytes),
+}
+
+impl<T: Clone> Snapshot<T> {
+    async fn after(mut self, step: Step<T>) -> Self {
+        for change in step.changes {
+            tokio::task::coop::consume_budget().await;
+            match change {
+                Change::Put(key, item) => _ = self.keys.insert(key, Arc::new(item)),
+                Change::Remove(key) => _ = self.keys.remove(&key),
+                Change::RemovePrefix(prefix) => {
+                    while let Some((key, _)) =
+                        self.keys.get_next(&prefix).filter(|(key, _)| key.starts_with(&prefix))
+                    {
+                        self.keys.remove(&key.clone());
+                        tokio::task::coop::consume_budget().await;
+                    }
+                }
+            }
+        }
+        self.position = self.position.max(step.position);
+        self
+    }
+}
+
+/// Reads the keys, and starts the task.
+pub(in crate::embed) async fn follow<S: Source>(
+    member: Option<Local>,
+    source: S,
+) -> Result<View<S::Item>, Error> {
+    let (sender, state) =
+        watch::channel(State { snapshot: empty(), version: 0, fresh_until: Instant::now(), end: None });
+    let updater = Updater { source, state: sender };
+    let took = until_stopped(member.clone(), Box::pin(updater.list())).await?;
+    let seen = {
+        let state = state.borrow();
+        (state.version, state.is_stale())
+    };
+    tokio::spawn(async move {
+        tokio::select! {
+            Err(end) = until_stopped(member, Box::pin(updater.run(took))) => {
+                updater.state.send_modify(|state| state.end = Some(end));
+            }
+            () = updater.state.closed() => {}
+        }
+    });
+    Ok(View { state, seen })
+}
+
+fn empty<T>() -> Snapshot<T> {
+    Snapshot { keys: imbl::OrdMap::new(), position: 0 }
+}
+
+struct Updater<S: Source> {
+    source: S,
+    state: watch::Sender<State<S::Item>>,
+}
+
+impl<S: Source> Updater<S> {
+    async fn run(&self, first_list_took: Duration) -> Result<Infallible, Error> {
+        let mut listed = Ok(first_list_took);
+        loop {
+            let Err(error) = match listed {
+                Ok(took) => self.watch(took).await,
+                Err(error) => Err(error),
+            };
+            if !error.may_pass() && !matches!(error, Error::EventsLost(_) | Error::Compacted) {
+                return Err(error);
+            }
+            tracing::debug!(%error, "a view reads its keys again");
+            sleep(Duration::from_millis(rand::random_range(PAUSE_MS))).await;
+            listed = self.list().await;
+        }
+    }
+
+    /// Replaces the keys, and returns how long that took.
+    async fn list(&self) -> Result<Duration, Error> {
+        let sent = Instant::now();
+        let snapshot = empty().after(self.source.list().await?).await;
+        self.publish(snapshot, true);
+        self.confirmed(sent, sent.elapsed());
+        Ok(sent.elapsed())
+    }
+
+    async fn watch(&self, list_took: Duration) -> Result<Infallible, Error> {
+        let (ask, asked) = watch::channel(());
+        let mut snapshot = self.state.borrow().snapshot.clone();
+        let (position, reached) = watch::channel(snapshot.position);
+        let apply = async move {
+            let mut steps = self.source.steps(snapshot.position, asked).await?;
+            while let Some(step) = steps.try_next().await? {
+                let has_changes = !step.changes.is_empty();
+                snapshot = snapshot.after(step).await;
+                self.publish(snapshot.clone(), has_changes);
+                position.send_replace(snapshot.position);
+            }
+            Err(Error::Unavailable("the watch has ended".to_owned()))
+        };
+        // A new list is worth its cost only if the watch is much further behind.
+        let patience = FRESH + (list_took * 2).min(FRESH * 20);
+        tokio::select! {
+            failed = apply => failed,
+            failed = self.confirm(&ask, reached, patience) => failed,
+        }
+    }
+
+    async fn confirm(
+        &self,
+        ask: &watch::Sender<()>,
+        mut reached: watch::Receiver<u64>,
+        patience: Duration,
+    ) -> Result<Infallible, Error> {
+        let mut sent = Instant::now();
+        loop {
+            sleep_until(sent + CONFIRM_INTERVAL).await;
+            sent = Instant::now();
+            let known = *reached.borrow();
+            let newest = match self.source.position().await {
+                Err(error) if error.may_pass() => continue,
+                newest => newest?,
+            };
+            let took = sent.elapsed();
+            if newest < known {
+                return Err(Error::EventsLost("the cluster was replaced".to_owned()));
+            }
+            while *reached.borrow() < newest {
+                if sent.elapsed() > took + patience {
+                    return Err(Error::Unavailable("the watch is behind".to_owned()));
+                }
+                // An etcd ignores the question while the watch catches up.
+                ask.send_replace(());
+                _ = timeout(CONFIRM_INTERVAL / 2, reached.wait_for(|reached| *reached >= newest)).await;
+            }
+            self.confirmed(sent, took);
+        }
+    }
+
+    fn publish(&self, mut snapshot: Snapshot<S::Item>, has_changes: bool) {
+        // The old keys are freed outside of the lock, which readers need.
+        self.state.send_modify(|state| {
+            std::mem::swap(&mut state.snapshot, &mut snapshot);
+            state.version += u64::from(has_changes);
+        });
+    }
+
+    /// The view has everything that was written before `sent`. A read with a quorum `took` this long.
+    fn confirmed(&self, sent: Instant, took: Duration) {
+        self.state.send_modify(|state| state.fresh_until = sent + FRESH + FRESH.min(took * 3));
+    }
+}

@@ -1,0 +1,57 @@
+//! The front end of one member. A program that embeds it calls what others request over HTTP.
+
+use super::shared::app::App;
+use super::shared::config::ServeConfig;
+use super::shared::download::TooSlow;
+use super::shared::readiness::{Check, readiness};
+use super::{admin, port, v2};
+use crate::member::{BackendError, Handle, View};
+use crate::tls::{Listener, TlsPort};
+use bytes::Bytes;
+use futures_util::{Stream, TryStreamExt as _};
+use std::io;
+use std::sync::Arc;
+use tokio::net::UnixListener;
+
+#[derive(Clone)]
+pub(crate) struct Front(Arc<App>);
+
+impl Front {
+    pub(crate) fn new(member: Handle, config: ServeConfig) -> Self {
+        Self(Arc::new(App::new(member, config)))
+    }
+
+    /// Like [`serve`](super::serve), also on Unix sockets.
+    pub(crate) fn serve<F: Future<Output = ()>>(
+        &self,
+        listeners: Vec<Listener>,
+        sockets: Vec<(UnixListener, Option<Arc<TlsPort>>)>,
+        shutdown: F,
+    ) -> impl Future<Output = ()> + use<F> {
+        port::serve_with_sockets(listeners, sockets, Arc::clone(&self.0), shutdown)
+    }
+
+    pub(crate) fn config(&self) -> &ServeConfig {
+        &self.0.config
+    }
+
+    /// The checks of `/health`.
+    pub(crate) fn checks(&self) -> Vec<Check> {
+        readiness(&self.0, &self.0.member.status())
+    }
+
+    pub(crate) async fn metrics(&self) -> String {
+        admin::metrics::text(&self.0).await.expect("the names of all metrics are valid")
+    }
+
+    /// Creates a discovery token for a cluster of this size.
+    pub(crate) async fn new_token(&self, size: u32) -> Result<String, BackendError> {
+        v2::discovery::create(&self.0, size).await
+    }
+
+    /// The parts of a backup of this state.
+    pub(crate) fn backup(&self, view: &View) -> io::Result<impl Stream<Item = io::Result<Bytes>> + use<>> {
+        let chunks = admin::backup::encode(&self.0, view, admin::backup::begin(&self.0, view)?)?;
+        Ok(chunks.map_err(|TooSlow| io::Error::other("the backup took too long, or too much memory")))
+    }
+}

@@ -1,0 +1,46 @@
+//! Why a member no longer runs.
+
+/// The reason why a member has stopped, for example a failure of its disk.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct ServerError {
+    cause: StopCause,
+    text: String,
+}
+
+/// The kind of a [`ServerError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StopCause {
+    /// The program has shut the member down, or has dropped it.
+    Shutdown,
+    /// The member was removed from its cluster. It cannot return with its data.
+    Removed,
+    /// Its files could not be read or written. It can start again when the disk works.
+    Disk,
+    /// Its directory lacks writes that it has acknowledged. Remove the member, and add a new one.
+    LostData,
+    /// A thread has panicked, or an invariant was broken. A new start may help.
+    Internal,
+}
+
+impl ServerError {
+    pub(crate) fn new(cause: StopCause, text: impl Into<String>) -> Self {
+        Self { cause, text: text.into() }
+    }
+
+    pub(crate) fn panic_of(thread: &str) -> Self {
+        Self::new(StopCause::Internal, format!("the {thread} thread panicked; this log contains its message"))
+    }
+
+    /// The kind of this error.
+    #[must_use]
+    pub fn cause(&self) -> StopCause {
+        self.cause
+    }
+
+    /// Fails unless the program or an operator wanted the member to stop.
+    pub(crate) fn into_failure(self) -> Result<(), Self> {
+        if matches!(self.cause, StopCause::Shutdown | StopCause::Removed) { Ok(()) } else { Err(self) }
+    }
+}

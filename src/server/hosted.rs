@@ -1,0 +1,88 @@
+//! The start of a member inside another program. It blocks no thread of the host's runtime, and can
+//! be cancelled.
+
+use super::config::Config;
+use super::error::StartError;
+use super::running::Server;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::{JoinHandle, JoinSet};
+use tokio_util::sync::CancellationToken;
+
+/// The data directories of cancelled starts. A token is cancelled when its directory and ports are
+/// free. The program has nothing left to wait for, so the next start does that.
+static ABANDONED: Mutex<Vec<(PathBuf, CancellationToken)>> = Mutex::new(Vec::new());
+
+impl Server {
+    /// Starts a member. If its data directory is empty, the member creates or joins a cluster.
+    /// Otherwise, it continues with this data.
+    ///
+    /// Returns when the member listens for clients. With a discovery service, this is after all
+    /// members have registered. Use [`Server::ready`] to wait until the member accepts writes.
+    ///
+    /// # Errors
+    /// The reason why the member cannot start. No thread of it is left running, and the start can
+    /// be repeated at once. So can a start whose future was dropped.
+    ///
+    /// # Panics
+    /// Outside of a tokio runtime.
+    pub async fn start(config: Config) -> Result<Self, StartError> {
+        let data_dir = config.data_dir();
+        while let Some(ended) = abandoned_start(&data_dir) {
+            ended.cancelled().await;
+        }
+        let (runtime, cancel) = (Handle::current(), CancellationToken::new());
+        let mut start = Start { data_dir, runtime: runtime.clone(), cancel: cancel.clone(), thread: None };
+        // With this level, every filter that passes an event also passes the span.
+        let span = tracing::error_span!(parent: None, "member", name = config.name);
+        let work = move || span.in_scope(|| runtime.block_on(launch(config, &cancel)));
+        let started = start.thread.insert(tokio::task::spawn_blocking(work)).await;
+        start.thread = None;
+        started.map_err(|error| StartError::Thread(error.into()))?
+    }
+}
+
+async fn launch(config: Config, cancel: &CancellationToken) -> Result<Server, StartError> {
+    let (warnings, mut tasks) = (config.warnings(), JoinSet::new());
+    let started = tokio::select! {
+        biased; // the runtime may have lost its timers
+        () = cancel.cancelled() => Err(StartError::Thread(io::ErrorKind::Interrupted.into())),
+        started = Box::pin(Server::launch(config, warnings, watch::Sender::default(), &mut tasks)) => started,
+    };
+    tasks.shutdown().await;
+    started
+}
+
+fn abandoned_start(data_dir: &Path) -> Option<CancellationToken> {
+    let mut starts = ABANDONED.lock().unwrap_or_else(PoisonError::into_inner);
+    starts.retain(|(_, ended)| !ended.is_cancelled());
+    starts.iter().find(|(dir, _)| dir == data_dir).map(|(_, ended)| ended.clone())
+}
+
+/// Ends a start whose future is dropped.
+struct Start {
+    data_dir: PathBuf,
+    runtime: Handle,
+    cancel: CancellationToken,
+    /// `None` after the program has got the result.
+    thread: Option<JoinHandle<Result<Server, StartError>>>,
+}
+
+impl Drop for Start {
+    fn drop(&mut self) {
+        let Some(thread) = self.thread.take() else { return };
+        self.cancel.cancel();
+        let ended = CancellationToken::new();
+        ABANDONED.lock().unwrap_or_else(PoisonError::into_inner).push((self.data_dir.clone(), ended.clone()));
+        let ended = ended.drop_guard();
+        self.runtime.spawn(async move {
+            if let Ok(Ok(server)) = thread.await {
+                _ = server.shutdown().await;
+            }
+            drop(ended);
+        });
+    }
+}

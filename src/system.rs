@@ -1,0 +1,132 @@
+//! The calls that only Linux has. On macOS, which is for development, they do less or fail.
+//!
+//! Code that reads `/proc` and `/sys` needs nothing here, because it expects missing files.
+
+pub(crate) use calls::*;
+
+#[cfg(target_os = "linux")]
+mod calls {
+    use rustix::fs::{Advice, AtFlags, CWD, StatxAttributes, StatxFlags};
+    use rustix::process::{self, Signal};
+    use std::fs::File;
+    use std::io;
+    use std::os::fd::AsFd;
+    use std::os::linux::net::SocketAddrExt as _;
+    use std::os::unix::net::SocketAddr;
+    use std::path::Path;
+    use std::time::Duration;
+
+    /// The memory of the machine.
+    pub(crate) fn memory_bytes() -> u64 {
+        let system = rustix::system::sysinfo();
+        (system.totalram as u64).saturating_mul(u64::from(system.mem_unit))
+    }
+
+    /// Returns `false` on Linux before 5.8, which does not report it.
+    pub(crate) fn is_volume(path: &Path) -> bool {
+        let found = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::empty());
+        found.is_ok_and(|found| found.stx_attributes.contains(StatxAttributes::MOUNT_ROOT))
+    }
+
+    /// Removes a file from the page cache.
+    pub(crate) fn evict(file: &File) -> io::Result<()> {
+        Ok(rustix::fs::fadvise(file, 0, None, Advice::DontNeed)?)
+    }
+
+    pub(crate) fn sync_file_system(file: &File) -> io::Result<()> {
+        Ok(rustix::fs::syncfs(file)?)
+    }
+
+    /// Closes the connection if sent data is not acknowledged in this time.
+    pub(crate) fn set_send_timeout(socket: impl AsFd, time: Duration) -> io::Result<()> {
+        Ok(rustix::net::sockopt::set_tcp_user_timeout(socket, time.as_millis() as u32)?)
+    }
+
+    pub(crate) fn abstract_socket(name: &str) -> io::Result<SocketAddr> {
+        SocketAddr::from_abstract_name(name)
+    }
+
+    /// Lets other threads run before this one and those that it starts. A failure does no harm.
+    pub(crate) fn lower_thread_priority() {
+        const NICENESS: i32 = 10;
+        _ = process::setpriority_process(None, NICENESS);
+    }
+
+    /// Gives this thread the policy `SCHED_BATCH`, unless the operator has chosen another one.
+    #[cfg(feature = "server")]
+    pub(crate) fn use_batch_scheduling() -> io::Result<()> {
+        use uapi::c::{SCHED_BATCH, SCHED_OTHER};
+        const CALLING_THREAD: i32 = 0;
+        if uapi::sched_getscheduler(CALLING_THREAD) != Ok(SCHED_OTHER) {
+            return Ok(());
+        }
+        // All parameters are 0. With musl there are more than the priority.
+        uapi::sched_setscheduler(CALLING_THREAD, SCHED_BATCH, &uapi::pod_zeroed())?;
+        Ok(())
+    }
+
+    /// From now on, a descendant whose parent ends becomes a child of this process.
+    pub(crate) fn adopt_orphans() -> io::Result<()> {
+        Ok(process::set_child_subreaper(Some(process::getpid()))?)
+    }
+
+    pub(crate) fn signal_at_end_of_parent(signal: Signal) -> io::Result<()> {
+        Ok(process::set_parent_process_death_signal(Some(signal))?)
+    }
+}
+
+#[cfg(target_os = "macos")]
+#[allow(clippy::unnecessary_wraps, reason = "the signatures are those for Linux")]
+mod calls {
+    use rustix::process::Signal;
+    use std::fs::File;
+    use std::io;
+    use std::os::fd::AsFd;
+    use std::os::unix::net::SocketAddr;
+    use std::path::Path;
+    use std::time::Duration;
+
+    fn needs_linux<T>() -> io::Result<T> {
+        Err(io::Error::new(io::ErrorKind::Unsupported, "this needs Linux"))
+    }
+
+    /// A share of a developer's machine.
+    pub(crate) fn memory_bytes() -> u64 {
+        4 << 30
+    }
+
+    pub(crate) fn is_volume(_: &Path) -> bool {
+        false
+    }
+
+    pub(crate) fn evict(_: &File) -> io::Result<()> {
+        Ok(())
+    }
+
+    pub(crate) fn sync_file_system(_: &File) -> io::Result<()> {
+        needs_linux()
+    }
+
+    pub(crate) fn set_send_timeout(_: impl AsFd, _: Duration) -> io::Result<()> {
+        Ok(())
+    }
+
+    pub(crate) fn abstract_socket(_: &str) -> io::Result<SocketAddr> {
+        needs_linux()
+    }
+
+    /// Does nothing, because `setpriority` would slow down the whole process.
+    pub(crate) fn lower_thread_priority() {}
+
+    pub(crate) fn use_batch_scheduling() -> io::Result<()> {
+        needs_linux()
+    }
+
+    pub(crate) fn adopt_orphans() -> io::Result<()> {
+        needs_linux()
+    }
+
+    pub(crate) fn signal_at_end_of_parent(_: Signal) -> io::Result<()> {
+        needs_linux()
+    }
+}

@@ -1,0 +1,157 @@
+//! Receives a backup from one of several members.
+
+use super::MAGIC;
+use super::error::BackupError;
+use super::read::BackupReader;
+use crate::member::BackendError;
+use crate::proto::state::record::Body;
+use crate::storage::Owner;
+use crate::text::root_cause;
+use crate::v2_client::Client;
+use bytes::Bytes;
+use std::io::Cursor;
+use std::path::Path;
+use std::time::Duration;
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long the member may send nothing. A linearizable read fails earlier.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The advice if a member cannot confirm that its state is the newest.
+const WITHOUT_QUORUM: &str = "Without a quorum, `quorate backup --local` saves the state of this member, in which the \
+                              last writes may be missing. To recover the cluster, see -force-new-cluster in repair.md";
+
+/// The members that are asked for a backup.
+pub(crate) struct Source<'a> {
+    client: &'a Client,
+    /// Not empty.
+    endpoints: Vec<String>,
+    /// Whether the state of the member itself is enough.
+    pub(crate) local: bool,
+    /// Members of other clusters are skipped.
+    pub(crate) cluster_id: Option<u64>,
+    warn: fn(&str),
+}
+
+impl<'a> Source<'a> {
+    pub(crate) fn of(client: &'a Client, warn: fn(&str)) -> Self {
+        Self { client, endpoints: client.endpoints(), local: false, cluster_id: None, warn }
+    }
+
+    pub(crate) fn restrict_to(&mut self, data_dir: &Path, has_endpoints: bool) -> Result<(), BackupError> {
+        let found = Owner::of(data_dir).map_err(|error| error.to_string());
+        let owner = match found.and_then(|owner| owner.ok_or("it is no data directory of quorate".to_owned()))
+        {
+            Ok(owner) => owner,
+            Err(reason) if has_endpoints => {
+                (self.warn)(&format!("{}: {reason}. Saving the cluster of --endpoints", data_dir.display()));
+                return Ok(());
+            }
+            Err(reason) => {
+                let reason =
+                    format!("{reason}. Name the directory of the member, or the cluster with --endpoints");
+                return Err(BackupError::State { path: data_dir.to_owned(), reason });
+            }
+        };
+        self.cluster_id = Some(owner.cluster_id);
+        if !has_endpoints && !owner.client_urls.is_empty() {
+            self.endpoints.clear();
+        }
+        for url in owner.client_urls {
+            if !self.endpoints.contains(&url) {
+                self.endpoints.push(url);
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the backup of the first member that answers to `write`, in pieces. Returns the URL of the
+    /// member.
+    pub(crate) async fn download(
+        &self,
+        mut write: impl FnMut(&[u8]) -> Result<(), BackupError>,
+    ) -> Result<String, BackupError> {
+        let mut failure: Option<BackupError> = None;
+        for endpoint in &self.endpoints {
+            if let Some(earlier) = &failure {
+                (self.warn)(&earlier.to_string());
+            }
+            let broken = |reason| BackupError::Member { endpoint: endpoint.clone(), reason };
+            match self.begin(endpoint).await {
+                Ok((start, mut response)) => {
+                    write(&start)?;
+                    while let Some(chunk) = next_chunk(&mut response).await.map_err(broken)? {
+                        write(&chunk)?;
+                    }
+                    return Ok(endpoint.clone());
+                }
+                Err(reason) => failure = Some(broken(reason)),
+            }
+        }
+        Err(failure.expect("there is at least one endpoint"))
+    }
+
+    /// Receives a backup until its head shows the cluster. Returns these bytes, and the rest.
+    async fn begin(&self, endpoint: &str) -> Result<(Bytes, reqwest::Response), String> {
+        let mut response = self.request(endpoint).await?;
+        let mut start = Vec::new();
+        while lacks_head(&start) {
+            start.extend(next_chunk(&mut response).await?.ok_or("it sent no complete backup")?);
+        }
+        let start = Bytes::from(start);
+        let reader = BackupReader::new(Path::new("its response"), Box::new(Cursor::new(start.clone())));
+        let first =
+            reader.and_then(|mut reader| reader.next().transpose()).map_err(|error| error.to_string())?;
+        let Some(Body::Head(head)) = first.and_then(|record| record.body) else {
+            return Err("its backup has no head".to_owned());
+        };
+        if let Some(expected) = self.cluster_id.filter(|id| *id != head.cluster_id) {
+            return Err(format!(
+                "it is in cluster {:x}, but the data directory in {expected:x}",
+                head.cluster_id
+            ));
+        }
+        if let Some(omitted) =
+            response.headers().get(super::OMITTED_HEADER).and_then(|text| text.to_str().ok())
+        {
+            (self.warn)(&format!(
+                "the backup lacks {omitted}, because a member only sends them while authentication is enabled. \
+                 `etcdctl user list` and `etcdctl role list` name them"
+            ));
+        }
+        Ok((start, response))
+    }
+
+    async fn request(&self, endpoint: &str) -> Result<reqwest::Response, String> {
+        let request = self.client.backup_request(endpoint, !self.local).map_err(|error| error.to_string())?;
+        let response = tokio::time::timeout(CONNECT_TIMEOUT + IDLE_TIMEOUT, request.send()).await;
+        let mut response = response
+            .map_err(|_| "no answer".to_owned())?
+            .map_err(|error| crate::tls::explain(&error).unwrap_or_else(|| root_cause(&error)))?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response);
+        }
+        if status == reqwest::StatusCode::NOT_FOUND {
+            return Err("this server has no backups; it is an etcd, or an older version of quorate".into());
+        }
+        let body = next_chunk(&mut response).await?.unwrap_or_default();
+        let reason = format!("{status}: {}", String::from_utf8_lossy(&body).trim());
+        let lacks_quorum = [BackendError::NoLeader, BackendError::Timeout]
+            .iter()
+            .any(|error| reason.contains(&error.to_string()));
+        Err(if lacks_quorum && !self.local { format!("{reason}. {WITHOUT_QUORUM}") } else { reason })
+    }
+}
+
+/// Whether these bytes may be a backup that ends within its first record.
+fn lacks_head(start: &[u8]) -> bool {
+    let Some(records) = start.strip_prefix(MAGIC) else { return start.len() < MAGIC.len() };
+    records.split_first_chunk().is_none_or(|(length, head)| head.len() < u32::from_le_bytes(*length) as usize)
+}
+
+async fn next_chunk(response: &mut reqwest::Response) -> Result<Option<Bytes>, String> {
+    let chunk = tokio::time::timeout(IDLE_TIMEOUT, response.chunk()).await;
+    chunk.map_err(|_| "it stopped sending")?.map_err(|error| root_cause(&error))
+}

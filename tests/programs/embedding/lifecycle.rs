@@ -1,0 +1,171 @@
+//! The start and the end of a member.
+
+use super::{LONG, config, eventually, soon, start};
+use crate::support::cluster::configs;
+use crate::support::process::free_port;
+use futures_util::FutureExt as _;
+use quorate::v3::Keys;
+use quorate::{Client, Error, Server, StartError, StopCause};
+use std::time::Duration;
+
+#[tokio::test]
+async fn a_start_that_has_failed_or_was_cancelled_can_be_repeated_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let registry = start(config(dir.path())).await;
+    let own = config(&dir.path().join("own"))
+        .client_url(("127.0.0.1", free_port()))
+        .peer_url(("127.0.0.1", free_port()));
+    for _ in 0..3 {
+        let unknown = format!("{}/{:032}", registry.client_urls()[0], 1);
+        let failed = Server::start(own.clone().discovery(unknown)).await;
+        assert!(matches!(failed, Err(StartError::Discovery(_))), "{failed:?}");
+        let failed = Server::start(own.clone().restore("/dev/null")).await;
+        assert!(matches!(failed, Err(StartError::Backup(_))), "{failed:?}");
+    }
+    let waiting = own.clone().discovery(registry.client().new_discovery_url(3).await.unwrap());
+    assert!(tokio::time::timeout(Duration::from_millis(300), Server::start(waiting)).await.is_err());
+    for millis in [0, 1, 5, 20, 300] {
+        let mut cancelled = Box::pin(Server::start(own.clone()));
+        if let Some(started) = (&mut cancelled).now_or_never() {
+            started.unwrap().shutdown().await.unwrap();
+        }
+        tokio::time::sleep(Duration::from_millis(millis)).await;
+        drop(cancelled);
+        start(own.clone()).await.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn a_shutdown_completes_the_releases_of_dropped_guards_and_futures() {
+    let dir = tempfile::tempdir().unwrap();
+    for _ in 0..6 {
+        let server = start(config(dir.path()).without_client_port()).await;
+        let (v2, v3) = (server.client(), server.client().v3());
+        assert_eq!(v3.range(Keys::all()).await.unwrap().kvs, []);
+        let guards = tokio::try_join!(
+            v2.keep_alive("/a", "", LONG),
+            v2.campaign("/b", "", LONG),
+            v3.register("/c", "", LONG),
+            v3.lock("/d", LONG)
+        );
+        drop(guards.unwrap());
+        assert!(v2.keep_alive("/e", "", LONG).now_or_never().is_none());
+        server.shutdown().await.unwrap();
+    }
+}
+
+/// Lets the member end while all kinds of calls wait.
+pub async fn expect_end(client: &Client, cause: StopCause, end: impl Future<Output = ()>) {
+    let v3 = client.v3();
+    let (leadership, lock) = tokio::try_join!(client.campaign("/a", "", LONG), v3.lock("/b", LONG)).unwrap();
+    let (mut old, mut new) = tokio::try_join!(client.follow("/c"), v3.follow("/c")).unwrap();
+    let end = async {
+        eventually(async || v3.range(Keys::prefix("/b/")).await.unwrap().count == 2).await;
+        end.await;
+        tokio::join!(leadership.lost(), lock.lost());
+        while old.changed().await.is_ok() || new.changed().await.is_ok() {}
+    };
+    let (a, b, ()) =
+        soon(async { tokio::join!(client.campaign("/a", "", LONG), v3.lock("/b", LONG), end) }).await;
+    for result in [a.map(drop), b.map(drop), old.changed().await, new.changed().await] {
+        assert!(matches!(&result, Err(Error::Stopped(end)) if end.cause() == cause), "{result:?}");
+    }
+    assert!(!leadership.is_held() && !lock.is_held() && old.is_stale() && new.is_stale());
+    for result in [
+        client.leader().await.map(drop),
+        client.get("/a").allow_stale().await.map(drop),
+        client.set("/k", "").await.map(drop),
+        v3.put("/k", "").await.map(drop),
+    ] {
+        assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
+    }
+}
+
+#[tokio::test]
+async fn waiting_calls_end_with_a_shutdown() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = start(config(dir.path())).await;
+    soon(expect_end(&server.client(), StopCause::Shutdown, async { server.shutdown().await.unwrap() })).await;
+}
+
+#[tokio::test]
+async fn waiting_calls_end_with_a_removal() {
+    let dir = tempfile::tempdir().unwrap();
+    let servers = futures_util::future::join_all(configs(dir.path(), 3).into_iter().map(start)).await;
+    let id = servers[0].handle().status().id;
+    let removal =
+        eventually(async || servers[1].client().remove_member(id).await.is_ok() || servers[0].is_removed());
+    soon(expect_end(&servers[0].client(), StopCause::Removed, removal)).await;
+    assert_eq!(servers[0].ready().await.unwrap_err().cause(), StopCause::Removed);
+}
+
+#[tokio::test]
+async fn the_limits_follow_the_memory_setting() {
+    let dir = tempfile::tempdir().unwrap();
+    assert!(config(dir.path()).memory_bytes(256).validate().is_err());
+    let server = start(config(dir.path()).memory_bytes(256 << 20)).await;
+    assert!(server.metrics().await.contains("\netcd_server_quota_backend_bytes 16777216\n"));
+    let mut written = 0;
+    while server.client().v3().put([1, written], vec![0; 1 << 20]).await.is_ok() {
+        written += 1;
+        assert!(written < 32);
+    }
+    eventually(async || matches!(server.health(), Err(Error::NoSpace(_)))).await;
+}
+
+#[tokio::test]
+async fn extreme_settings_cause_no_panic() {
+    for (time, number) in [(Duration::MAX, u64::MAX), (Duration::ZERO, 1)] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut c = config(dir.path()).memory_bytes(u64::MAX);
+        [c.auth_token_ttl, c.grpc_keepalive_interval, c.grpc_keepalive_timeout, c.watch_progress_interval] =
+            [time; 4];
+        [c.snapshot_count, c.log_bytes_min, c.log_bytes_max] = [number; 3];
+        [c.history_events, c.history_bytes, c.v3_history_bytes, c.max_txn_ops] = [number as usize; 4];
+        c.max_connections_per_address = Some(u32::MAX);
+        c.max_streams = u32::MAX;
+        c.quota_backend_bytes = i64::MAX;
+        let server = start(c).await;
+        for client in [server.client(), Client::new(server.client_urls()).unwrap()] {
+            let _watches =
+                (client.watch("/k").after(u64::MAX).await, client.v3().watch("/k").after(i64::MAX).await);
+            client.v3().put("/k", "v").await.unwrap();
+            assert_eq!(
+                client.v3().range("/k").limit(usize::MAX).at_revision(i64::MIN).await.unwrap().count,
+                1
+            );
+            assert!(client.v3().grant(Duration::MAX).await.is_err());
+        }
+        server.shutdown().await.unwrap();
+    }
+}
+
+#[test]
+fn debug_shows_no_secret() {
+    let config = config("dir".as_ref()).discovery("https://ann:secret@host/0123456789secret");
+    let builder = Client::builder().credentials("ann", "secret").identity_pem("", "secret");
+    let client = builder.clone().build(["http://ann:secret@host"]).unwrap();
+    let shown = format!("{config:?} {builder:?} {client:?} {:?}", client.v3());
+    assert!(shown.contains("guest") && shown.contains("host") && !shown.contains("secret"), "{shown}");
+}
+
+#[tokio::test]
+async fn a_supervisor_can_run_in_a_task() {
+    let dir = tempfile::tempdir().unwrap();
+    let supervisor = tokio::spawn(async move {
+        let server = start(config(dir.path())).await;
+        let (v2, v3) = (server.client(), server.client().v3());
+        let (mut old, mut new) = (v2.follow("/s").await?, v3.follow("/s/1").await?);
+        let service = v3.register("/s/1", v2.new_discovery_url(3).await?, LONG).await?;
+        tokio::try_join!(old.changed(), new.changed(), v2.backup(dir.path().join("backup")))?;
+        let lock = v3.lock("/l", LONG).await?;
+        tokio::select! {
+            () = lock.lost() => panic!("the lock was lost"),
+            ended = server.ended() => panic!("{ended:?}"),
+            metrics = server.metrics() => assert!(metrics.contains("\netcd_server_has_leader 1\n")),
+        }
+        tokio::try_join!(lock.release(), service.stop())?;
+        server.shutdown().await.map_err(Error::Stopped)
+    });
+    soon(supervisor).await.unwrap().unwrap();
+}

@@ -1,0 +1,88 @@
+//! Views, registrations and locks while members fail.
+
+use super::{eventually, soon, start, until};
+use crate::support::cluster::configs;
+use crate::support::single::{Product, Single};
+use futures_util::future::join_all;
+use quorate::v3::Keys;
+use quorate::{Client, Error};
+use rustix::process::Signal;
+use std::time::Duration;
+
+#[tokio::test]
+async fn everything_notices_the_loss_of_the_quorum_and_recovers() {
+    let dir = tempfile::tempdir().unwrap();
+    let configs = configs(dir.path(), 3);
+    let mut servers = join_all(configs.iter().cloned().map(start)).await;
+    // The member of this client does not return.
+    let remote = Client::new(servers.iter().rev().flat_map(quorate::Server::client_urls)).unwrap();
+    let (v3, ttl) = (servers[0].client().v3(), Duration::from_secs(5));
+    v3.put("/s/old", "").await.unwrap();
+    let mut views = Vec::new();
+    for client in [servers[0].client(), remote] {
+        views.push((
+            client.follow("/s").await.unwrap(),
+            client.v3().follow(Keys::prefix("/s/")).await.unwrap(),
+        ));
+    }
+    let lock = v3.lock("job", ttl).await.unwrap();
+    let waiting = tokio::spawn({
+        let v3 = v3.clone();
+        async move { v3.lock("job", ttl).await }
+    });
+    for server in servers.drain(1..) {
+        server.shutdown().await.unwrap();
+    }
+    soon(lock.lost()).await;
+    eventually(async || matches!(servers[0].health(), Err(Error::NoQuorum(_)))).await;
+    for (v2, v3) in &mut views {
+        until(v2, |view| view.is_stale() && view.current().len() == 1).await;
+        until(v3, |view| view.is_stale() && view.current().len() == 1).await;
+    }
+    let _second = start(configs[1].clone()).await;
+    eventually(async || v3.put("/s/new", "").await.is_ok()).await;
+    for (v2, v3) in &mut views {
+        until(v2, |view| !view.is_stale() && view.current().len() == 2).await;
+        until(v3, |view| !view.is_stale() && view.current().len() == 2).await;
+    }
+    assert!(soon(waiting).await.unwrap().unwrap().token() > lock.token());
+}
+
+#[tokio::test]
+async fn views_outlast_a_compaction_a_frozen_member_and_a_wiped_cluster() {
+    let mut server = Single::start(Product::Quorate, &["--history-events=2"]);
+    let client = Client::new([&server.client_url]).unwrap();
+    client.set("/s/old", "").await.unwrap();
+    let mut v2 = client.follow("/s").await.unwrap();
+    let mut v3 = client.v3().follow(Keys::prefix("/s/")).await.unwrap();
+    let mut expect = async |key: &str, is_stale: bool| {
+        until(&mut v2, |view| {
+            view.is_stale() == is_stale && view.current().iter().map(|node| &node.key).eq([key])
+        })
+        .await;
+        until(&mut v3, |view| {
+            view.is_stale() == is_stale && view.current().iter().map(|kv| &kv.key).eq([key])
+        })
+        .await;
+    };
+    // The tasks of the views cannot run meanwhile.
+    server.restart();
+    for line in ["del /s/old", "put /s/new 1", "put /s/new 2", "put /s/new 3", "compaction 6"] {
+        let mut ctl = std::process::Command::new(env!("CARGO_BIN_EXE_quorate"));
+        let done =
+            ctl.args(["ctl", "--endpoints", &server.client_url]).args(line.split(' ')).output().unwrap();
+        assert!(done.status.success(), "{done:?}");
+    }
+    expect("/s/new", false).await;
+
+    server.process.signal(Signal::STOP);
+    expect("/s/new", true).await;
+    server.process.signal(Signal::CONT);
+    expect("/s/new", false).await;
+
+    server.process.kill();
+    std::fs::remove_dir_all(&server.data_dir).unwrap();
+    server.restart();
+    eventually(async || client.set("/s/other", "").await.is_ok()).await;
+    expect("/s/other", false).await;
+}
