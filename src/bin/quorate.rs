@@ -4,7 +4,8 @@ use quorate::internals::frontend::EtcdVersion;
 use quorate::internals::server::config::{Config, Invocation, parse, parse_as_etcd3, read_text};
 use quorate::internals::server::{Restored, dry_run, print_problem};
 use quorate::internals::tools::launchers::{self, Program};
-use quorate::internals::transfer::{Point, archive, undo};
+use quorate::internals::tools::{self, undo};
+use quorate::internals::transfer::{Point, archive};
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
@@ -76,8 +77,8 @@ fn main() -> ExitCode {
             checked.map_or_else(|error| usage(&error.to_string()), |()| printed)
         }
         Ok(Invocation::Demo(args)) => quorate::internals::tools::demo::run(&args),
-        Ok(Invocation::Backup(args)) => quorate::internals::transfer::backup::run(&args),
-        Ok(Invocation::Archive(args)) => archive::run(&args),
+        Ok(Invocation::Backup(args)) => tools::backup::run(&args),
+        Ok(Invocation::Archive(args)) => tools::archive::run(&args),
         Ok(Invocation::Undo(args)) => undo::run(&args),
         Ok(Invocation::Limit(args)) => quorate::internals::tools::limit::run(&args),
         Ok(Invocation::Gateway(args)) => quorate::internals::tools::gateway::run(&args),
@@ -85,7 +86,7 @@ fn main() -> ExitCode {
         Ok(Invocation::Utl(args)) => {
             quorate::internals::tools::utl::run(args.into_iter().map(OsString::from).collect())
         }
-        Ok(Invocation::Import(args)) => quorate::internals::transfer::run_import(&args),
+        Ok(Invocation::Import(args)) => tools::import::run(&args),
         Ok(Invocation::Restore(file, until, config)) => restore(&file, until, &config),
         Ok(Invocation::Check { path, json: false }) if archive::is_archive(&path) => archive::check(&path)
             .map_or_else(|error| fail(&error), |found| report(&found.lines, &found.problems)),
@@ -103,11 +104,11 @@ fn command() -> clap::Command {
     let commands = [
         #[cfg(feature = "v3")]
         ("ctl", quorate::internals::tools::ctl_v3::command()),
-        ("backup", quorate::internals::transfer::backup::command()),
-        ("archive", archive::command()),
+        ("backup", tools::backup::command()),
+        ("archive", tools::archive::command()),
         ("undo", undo::command()),
         ("limit", quorate::internals::tools::limit::command()),
-        ("import", quorate::internals::transfer::import_command()),
+        ("import", tools::import::command()),
         ("cert", quorate::internals::tools::cert::command()),
         ("utl", quorate::internals::tools::utl::command()),
         ("demo", quorate::internals::tools::demo::command()),
@@ -157,7 +158,7 @@ fn restore(file: &Path, until: Option<Point>, config: &Config) -> ExitCode {
 /// Runs `quorate check` for a backup.
 fn check_backup(path: &Path, json: bool) -> ExitCode {
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
-    let checked = quorate::internals::transfer::check(path, json, &mut out);
+    let checked = tools::check::check(path, json, &mut out);
     match checked {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => fail(&error),

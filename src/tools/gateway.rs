@@ -1,7 +1,7 @@
 //! `etcd gateway start`: forwards TCP connections to the members, so that clients need only one address.
 
 use crate::text::parse_duration;
-use crate::transfer::remote::{Failure, run_command};
+use crate::tools::remote::{Failure, run_command};
 use clap::{Parser, ValueEnum};
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,8 +1,9 @@
 //! `quorate limit`: shows and sets the quotas of prefixes and the rates of users.
 
 use crate::text::printable;
-use crate::transfer::remote::{Failure, Remote, run_command};
-use crate::v2_client::{ConnectionArgs, form};
+use crate::tools::connection::ConnectionArgs;
+use crate::tools::remote::{Failure, Remote, run_command};
+use crate::v2_client::form;
 use bytes::Bytes;
 use clap::{ArgGroup, Parser, value_parser};
 use reqwest::Method;

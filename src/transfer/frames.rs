@@ -12,14 +12,14 @@ use std::io::{self, BufReader, Read as _};
 use std::path::{Path, PathBuf};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-pub(super) fn encode(number: u64, message: &impl Message) -> Vec<u8> {
+pub(crate) fn encode(number: u64, message: &impl Message) -> Vec<u8> {
     let bytes = message.encode_to_vec();
     let length = u32::try_from(bytes.len()).expect("a message is smaller than 4 GiB");
     [&length.to_le_bytes()[..], &bytes, &xxh3_64_with_seed(&bytes, number).to_le_bytes()].concat()
 }
 
 /// Checks the first line of a file, which ends with the number of its format.
-pub(super) fn check_magic(path: &Path, found: &[u8], magic: &[u8]) -> Result<(), BackupError> {
+pub(crate) fn check_magic(path: &Path, found: &[u8], magic: &[u8]) -> Result<(), BackupError> {
     let name = &magic[..magic.len() - b"1\n".len()];
     match found.strip_prefix(name) {
         _ if found.starts_with(magic) => Ok(()),
@@ -32,15 +32,15 @@ pub(super) fn check_magic(path: &Path, found: &[u8], magic: &[u8]) -> Result<(),
 }
 
 /// Reads the frames of a file.
-pub(super) struct FrameReader {
+pub(crate) struct FrameReader {
     path: PathBuf,
     file: BufReader<File>,
     /// That of the next frame.
-    pub(super) number: u64,
+    pub(crate) number: u64,
 }
 
 impl FrameReader {
-    pub(super) fn open(path: &Path, magic: &[u8], number: u64) -> Result<Self, BackupError> {
+    pub(crate) fn open(path: &Path, magic: &[u8], number: u64) -> Result<Self, BackupError> {
         let file = File::open(path).map_err(|error| BackupError::io(path, error))?;
         let mut reader = Self { path: path.to_owned(), file: BufReader::new(file), number };
         let found = reader.take(magic.len() as u64).map_err(|error| BackupError::io(path, error))?;
@@ -54,7 +54,7 @@ impl FrameReader {
     }
 
     /// Reads a frame that must exist.
-    pub(super) fn read<T: Message + Default>(&mut self) -> Result<T, BackupError> {
+    pub(crate) fn read<T: Message + Default>(&mut self) -> Result<T, BackupError> {
         let (mut length, mut checksum) = ([0; 4], [0; 8]);
         let bytes =
             self.file.read_exact(&mut length).and_then(|()| self.take(u32::from_le_bytes(length).into()));

@@ -10,7 +10,7 @@ pub enum Point {
 }
 
 #[cfg(feature = "server")]
-pub(super) use text::{now_ms, show_time};
+pub(crate) use text::{now_ms, show_time};
 
 #[cfg(feature = "server")]
 mod text {
@@ -20,12 +20,12 @@ mod text {
     use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
     /// Milliseconds since 1970.
-    pub(in crate::transfer) fn now_ms() -> u64 {
+    pub(crate) fn now_ms() -> u64 {
         UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
     }
 
     /// Formats milliseconds since 1970 so that [`Point`] parses them.
-    pub(in crate::transfer) fn show_time(ms: u64) -> String {
+    pub(crate) fn show_time(ms: u64) -> String {
         let since = Duration::from_millis(ms);
         Timestamp { seconds: since.as_secs().cast_signed(), nanos: since.subsec_nanos().cast_signed() }
             .to_string()

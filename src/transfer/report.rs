@@ -4,20 +4,20 @@ use crate::store::{Key, Node, Store};
 use crate::text::printable;
 
 /// Maximum number of names in a message.
-pub(super) const NAMES_SHOWN: usize = 5;
+pub(crate) const NAMES_SHOWN: usize = 5;
 
 /// Maximum length of a name in a message, in bytes.
 const NAME_BYTES_MAX: usize = 200;
 
 /// Returns a text such as `what: 7 (a, b, c, d, e, ...)`, or `None` if there are no names.
-pub(super) fn list(what: &str, names: impl IntoIterator<Item: AsRef<[u8]>>) -> Option<String> {
+pub(crate) fn list(what: &str, names: impl IntoIterator<Item: AsRef<[u8]>>) -> Option<String> {
     let mut names = names.into_iter().fuse();
     let first: Vec<_> = names.by_ref().take(NAMES_SHOWN).collect();
     count(what, first.len() + names.count(), &first)
 }
 
 /// Like [`list`], if only the first names are known.
-pub(super) fn count(what: &str, count: usize, first: &[impl AsRef<[u8]>]) -> Option<String> {
+pub(crate) fn count(what: &str, count: usize, first: &[impl AsRef<[u8]>]) -> Option<String> {
     let mut shown: Vec<String> = first.iter().map(|text| name(text.as_ref())).collect();
     if shown.is_empty() {
         return (count > 0).then(|| format!("{what}: {count}"));
@@ -29,14 +29,14 @@ pub(super) fn count(what: &str, count: usize, first: &[impl AsRef<[u8]>]) -> Opt
 }
 
 /// Makes a key or a name safe for a terminal.
-pub(super) fn name(bytes: &[u8]) -> String {
+pub(crate) fn name(bytes: &[u8]) -> String {
     let (shown, rest) = bytes.split_at(bytes.len().min(NAME_BYTES_MAX));
     let end = if rest.is_empty() { "" } else { "..." };
     format!("{}{end}", printable(&String::from_utf8_lossy(shown)))
 }
 
 /// Lists the nodes that may have lost bytes in the JSON of an etcd.
-pub(super) fn replaced_bytes(store: &Store) -> Option<String> {
+pub(crate) fn replaced_bytes(store: &Store) -> Option<String> {
     let is_replaced =
         |bytes: &[u8]| bytes.utf8_chunks().any(|chunk| chunk.valid().contains(char::REPLACEMENT_CHARACTER));
     let root = Key::root();
@@ -51,7 +51,7 @@ pub(super) fn replaced_bytes(store: &Store) -> Option<String> {
 
 /// Prints a warning of a command.
 #[cfg(feature = "server")]
-pub(super) fn warn(text: &str) {
+pub(crate) fn warn(text: &str) {
     eprintln!("warning: {}", printable(text));
 }
 

@@ -18,8 +18,6 @@
 //! The client has no cache and does not resolve DNS SRV records. It discovers new members only in
 //! [`Client::sync`] and [`Client::sync_and_keep`].
 
-#[cfg(feature = "server")]
-mod args;
 mod auth;
 mod builder;
 mod encode;
@@ -38,8 +36,6 @@ mod transport;
 mod types;
 mod watch;
 
-#[cfg(feature = "server")]
-pub(crate) use args::{ConnectionArgs, SecurityArgs};
 pub use auth::{Role, User};
 pub use builder::{Client, ClientBuilder};
 pub(crate) use encode::{form, key_url_path};

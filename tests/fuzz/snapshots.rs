@@ -11,5 +11,5 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     content.extend(digest(&SHA256, &content).as_ref());
     let mut file = tempfile::NamedTempFile::new().expect("a temporary file is created");
     file.write_all(&content).expect("the file is written");
-    _ = quorate::internals::transfer::check(file.path(), true, &mut io::sink());
+    _ = quorate::internals::tools::check::check(file.path(), true, &mut io::sink());
 });

@@ -1,7 +1,7 @@
 //! A continuous backup, from which the state of any past moment can be restored.
 //!
 //! The state is a pure function of the log. So an archive needs only some states, its *bases*, and the
-//! entries after them. `follow` asks a member for new entries each second, and `writer` appends them.
+//! entries after them. `tools::archive` asks a member for new entries each second, and `writer` appends them.
 //! `replay` applies them to a base, and `check` reports what is damaged.
 //!
 //! # Format 1
@@ -22,9 +22,6 @@
 //!   crash leaves only bytes that `end` does not count, and anything else that is missing is damage.
 
 mod check;
-mod command;
-mod follow;
-mod metrics;
 mod replay;
 mod run;
 #[cfg(test)]
@@ -32,6 +29,6 @@ mod tests;
 mod writer;
 
 pub use check::{Report, check};
-pub use command::{command, run};
 pub use replay::state_at;
 pub use run::is_archive;
+pub(crate) use writer::Writer;

@@ -62,7 +62,7 @@ impl Segment {
 }
 
 impl Base {
-    pub(super) fn of(head: &Head) -> Self {
+    pub(crate) fn of(head: &Head) -> Self {
         Self {
             wall_ms: head.wall_ms,
             index: head.applied_index,

@@ -23,15 +23,15 @@ const BASES_KEPT: u64 = 4;
 
 /// The only writer of an archive.
 #[derive(Debug)]
-pub(super) struct Writer {
+pub(crate) struct Writer {
     archive: PathBuf,
     /// How long a point stays, in milliseconds.
     keep_ms: u64,
     _lock: File,
     /// 0 before the first run.
-    pub(super) run_number: u64,
+    pub(crate) run_number: u64,
     /// 0 before the first run.
-    pub(super) cluster_id: u64,
+    pub(crate) cluster_id: u64,
     /// `None` if the next chunk begins a run.
     run: Option<Run>,
     /// The open segment and its size.
@@ -67,7 +67,7 @@ fn save_end(dir: &Path, end: &End) -> Result<(), BackupError> {
 
 impl Writer {
     /// Continues the newest run, if there is one. Verifies its log after the newest base.
-    pub(super) fn open(archive: &Path, keep_ms: u64) -> Result<Self, BackupError> {
+    pub(crate) fn open(archive: &Path, keep_ms: u64) -> Result<Self, BackupError> {
         create_dir(archive)?;
         let lock = create_file(&archive.join("lock"))?;
         lock.try_lock().map_err(|error| match error {
@@ -125,21 +125,21 @@ impl Writer {
     }
 
     /// The position after which the next chunk must begin; `None` if it begins a run.
-    pub(super) fn position(&self) -> Option<Position> {
+    pub(crate) fn position(&self) -> Option<Position> {
         self.run.as_ref()?.end.position
     }
 
-    pub(super) fn has_base(&self) -> bool {
+    pub(crate) fn has_base(&self) -> bool {
         self.run.as_ref().is_some_and(|run| !run.end.bases.is_empty())
     }
 
     /// The log cannot be continued.
-    pub(super) fn end_run(&mut self) {
+    pub(crate) fn end_run(&mut self) {
         (self.run, self.segment) = (None, None);
     }
 
     /// Returns when the chunk is durable. After an error, the writer must not be used.
-    pub(super) fn append(&mut self, chunk: &Chunk) -> Result<(), BackupError> {
+    pub(crate) fn append(&mut self, chunk: &Chunk) -> Result<(), BackupError> {
         let mut run = match self.run.take() {
             Some(run) => run,
             None => self.begin_run(chunk)?,
@@ -182,7 +182,7 @@ impl Writer {
     }
 
     /// Whether the log after the newest base is too long for a quick restore, or too old to expire in time.
-    pub(super) fn needs_base(&self, now_ms: u64) -> bool {
+    pub(crate) fn needs_base(&self, now_ms: u64) -> bool {
         let Some(run) = &self.run else { return false };
         let Some(newest) = run.end.bases.last() else { return true };
         let Ok(file) = base_path(&run.dir, newest.wall_ms).metadata() else { return true };
@@ -192,13 +192,13 @@ impl Writer {
 
     /// Returns where the next base must be written. The entries after it get a new segment, so that the
     /// earlier ones can expire.
-    pub(super) fn begin_base(&mut self) -> PathBuf {
+    pub(crate) fn begin_base(&mut self) -> PathBuf {
         self.segment = None;
         self.archive.join("next-base.gz")
     }
 
     /// Adds the base in `file` to the run that it was begun in, unless that has ended.
-    pub(super) fn add_base(&mut self, file: &Path, run_number: u64, base: Base) -> Result<(), BackupError> {
+    pub(crate) fn add_base(&mut self, file: &Path, run_number: u64, base: Base) -> Result<(), BackupError> {
         let Some(run) = self.run.as_mut().filter(|_| run_number == self.run_number) else {
             return remove_file(file);
         };
@@ -214,7 +214,7 @@ impl Writer {
     }
 
     /// Removes all that comes before the newest base that is older than the time to keep.
-    pub(super) fn expire(&mut self, now_ms: u64) -> Result<(), BackupError> {
+    pub(crate) fn expire(&mut self, now_ms: u64) -> Result<(), BackupError> {
         let is_old = |base: &Base| now_ms.saturating_sub(base.wall_ms) >= self.keep_ms;
         let Some(run) = &mut self.run else { return Ok(()) };
         let Some(oldest_kept) = run.end.bases.iter().rposition(is_old) else { return Ok(()) };

@@ -61,12 +61,12 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    pub(in crate::transfer) fn io(path: &Path, source: io::Error) -> Self {
+    pub(crate) fn io(path: &Path, source: io::Error) -> Self {
         Self::Io { path: path.to_owned(), source }
     }
 
     /// Invalid data means that the file is damaged.
-    pub(in crate::transfer) fn reading(path: &Path, error: io::Error) -> Self {
+    pub(crate) fn reading(path: &Path, error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::InvalidData {
             Self::damaged(path, error.to_string())
         } else {
@@ -74,7 +74,7 @@ impl BackupError {
         }
     }
 
-    pub(in crate::transfer) fn damaged(path: &Path, reason: impl Into<String>) -> Self {
+    pub(crate) fn damaged(path: &Path, reason: impl Into<String>) -> Self {
         Self::Damaged { path: path.to_owned(), reason: reason.into() }
     }
 }

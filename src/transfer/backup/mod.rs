@@ -6,10 +6,10 @@
 //!
 //! - A member sends a backup while it encodes it (`GET /v2/backup`, `stream`). This and `quorate backup` use
 //!   only a part of a core (`pace`).
-//! - `quorate backup` and `etcdctl backup` save it as a compressed file (`download`), or read the data
+//! - `quorate backup` and `etcdctl backup` save it as a compressed file (`source`, `file`), or read the data
 //!   directory of a stopped member (`stopped`).
-//! - `quorate check FILE` verifies a file, and prints its keys with `--json` (`transfer::check`).
-//! - `quorate import` can also copy the keys to an etcd (`to_etcd`).
+//! - `quorate check FILE` verifies a file, and prints its keys with `--json` (`tools::check`).
+//! - `quorate import` can also copy the keys to an etcd (`tools::import`).
 //! - `quorate restore FILE` creates the data directory of a member of a new cluster
 //!   (`server::start::restore`).
 //!
@@ -20,8 +20,6 @@
 //! `Tail` contains a checksum of all other records, so truncated and damaged backups are detected.
 //! Files are compressed with gzip.
 
-#[cfg(feature = "server")]
-mod download;
 mod error;
 mod file;
 mod pace;
@@ -31,24 +29,17 @@ mod stopped;
 mod stream;
 #[cfg(test)]
 mod tests;
-#[cfg(feature = "server")]
-mod to_etcd;
 
 use crate::storage::BACKUP_NAME as FILE_IN_DIR;
 use std::path::Path;
 
-#[cfg(feature = "server")]
-pub(crate) use download::{PART_BYTES, save_to_dir};
-#[cfg(feature = "server")]
-pub use download::{command, run};
 pub use error::BackupError;
 pub(crate) use file::BackupFile;
 pub(crate) use pace::Pace;
 pub(crate) use read::{BackupReader, Contents, Records, summarize};
 pub(crate) use source::Source;
+pub(crate) use stopped::save_stopped;
 pub(crate) use stream::{BackupStream, head_of};
-#[cfg(feature = "server")]
-pub(super) use to_etcd::{ExportError, copy_to_etcd};
 
 /// The header of `/v2/backup` that counts the users and roles that the backup lacks.
 pub(crate) const OMITTED_HEADER: &str = "x-quorate-omitted";

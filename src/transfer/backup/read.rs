@@ -38,7 +38,7 @@ impl BackupReader {
     }
 
     /// Reads a backup from `file`. Error messages call it `path`.
-    pub(super) fn new(path: &Path, mut file: Box<dyn BufRead>) -> Result<Self, BackupError> {
+    pub(crate) fn new(path: &Path, mut file: Box<dyn BufRead>) -> Result<Self, BackupError> {
         let is_gzip = file.fill_buf().map_err(|error| BackupError::io(path, error))?.starts_with(GZIP_MAGIC);
         let mut file: Box<dyn Read> =
             if is_gzip { Box::new(BufReader::new(MultiGzDecoder::new(file))) } else { file };

@@ -14,7 +14,7 @@ use std::path::Path;
 const HISTORY: HistoryLimits = HistoryLimits { events: 0, bytes: 0, v3_bytes: 0 };
 
 /// Saves the state that the member would have if it was the leader: its whole log is applied.
-pub(super) fn save_stopped(data_dir: &Path, out: &Path) -> Result<Contents, BackupError> {
+pub(crate) fn save_stopped(data_dir: &Path, out: &Path) -> Result<Contents, BackupError> {
     let stopped = read_stopped(data_dir, |records| {
         let mut progress = Progress::new("loading the keys");
         State::from_stream(records.inspect(|record| progress.add_record(record)).map(Ok), HISTORY, None)

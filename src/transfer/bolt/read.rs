@@ -12,12 +12,12 @@ use std::path::Path;
 const PAGE_SIZES: [u64; 7] = [1 << 10, 2 << 10, 4 << 10, 8 << 10, 16 << 10, 32 << 10, 64 << 10];
 
 /// The error for a damaged file.
-pub(in crate::transfer) fn invalid(reason: impl Into<String>) -> io::Error {
+pub(crate) fn invalid(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.into())
 }
 
 /// Whether a file looks like one of bbolt, even if one of its meta pages is damaged.
-pub(in crate::transfer) fn has_magic(path: &Path) -> bool {
+pub(crate) fn has_magic(path: &Path) -> bool {
     let Ok(file) = File::open(path) else { return false };
     let mut magic = [0; 4];
     (file.read_exact_at(&mut magic, HEADER_BYTES as u64).is_ok() && magic == MAGIC.to_le_bytes())
@@ -26,7 +26,7 @@ pub(in crate::transfer) fn has_magic(path: &Path) -> bool {
 
 /// An open bbolt file.
 #[derive(Debug)]
-pub(in crate::transfer) struct Reader {
+pub(crate) struct Reader {
     file: File,
     meta: Meta,
 }
@@ -41,7 +41,7 @@ struct Meta {
 
 /// A key of a bucket. `key` and `value` keep their whole page in memory.
 #[derive(Debug)]
-pub(in crate::transfer) struct Pair {
+pub(crate) struct Pair {
     pub key: Bytes,
     pub value: Bytes,
     /// The position of the value in the file.
@@ -49,7 +49,7 @@ pub(in crate::transfer) struct Pair {
 }
 
 impl Reader {
-    pub(in crate::transfer) fn new(file: File) -> io::Result<Self> {
+    pub(crate) fn new(file: File) -> io::Result<Self> {
         let first = Meta::read(&file, 0);
         let second = PAGE_SIZES
             .into_iter()
@@ -65,7 +65,7 @@ impl Reader {
     }
 
     /// Iterates over a bucket in the order of its keys. A missing bucket is empty.
-    pub(in crate::transfer) fn bucket(&self, name: &str) -> io::Result<Pairs<'_>> {
+    pub(crate) fn bucket(&self, name: &str) -> io::Result<Pairs<'_>> {
         let mut pairs = Pairs::new(self, None);
         let Some(Pair { mut value, offset, .. }) = Pairs::new(self, Some(self.meta.root)).get(name)? else {
             return Ok(pairs);
@@ -82,7 +82,7 @@ impl Reader {
 
     /// The names of all buckets, in order.
     #[cfg(feature = "server")]
-    pub(in crate::transfer) fn bucket_names(&self) -> io::Result<Vec<String>> {
+    pub(crate) fn bucket_names(&self) -> io::Result<Vec<String>> {
         let name = |pair: Pair| {
             String::from_utf8(pair.key.into()).map_err(|_| invalid("a bucket has no valid name"))
         };
@@ -90,21 +90,21 @@ impl Reader {
     }
 
     /// The size of all pages, in bytes. The file may be longer.
-    pub(in crate::transfer) fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         self.meta.pages * self.meta.page_bytes
     }
 
-    pub(in crate::transfer) fn has_bucket(&self, name: &str) -> io::Result<bool> {
+    pub(crate) fn has_bucket(&self, name: &str) -> io::Result<bool> {
         Ok(Pairs::new(self, Some(self.meta.root)).get(name)?.is_some())
     }
 
     /// Returns a value of a small bucket.
-    pub(in crate::transfer) fn get(&self, bucket: &str, key: &str) -> io::Result<Option<Bytes>> {
+    pub(crate) fn get(&self, bucket: &str, key: &str) -> io::Result<Option<Bytes>> {
         Ok(self.bucket(bucket)?.get(key)?.map(|pair| pair.value))
     }
 
     /// Reads a value again. See [`Pair::offset`].
-    pub(in crate::transfer) fn read_at(&self, offset: u64, length: usize) -> io::Result<Bytes> {
+    pub(crate) fn read_at(&self, offset: u64, length: usize) -> io::Result<Bytes> {
         let mut bytes = vec![0; length];
         self.file.read_exact_at(&mut bytes, offset)?;
         Ok(bytes.into())
@@ -147,7 +147,7 @@ impl Meta {
 
 /// The keys of a tree, in order. Ends after the first error.
 #[derive(Debug)]
-pub(in crate::transfer) struct Pairs<'a> {
+pub(crate) struct Pairs<'a> {
     reader: &'a Reader,
     /// The pages to visit, and the rest of the present leaf. The next one is the last.
     pages: Vec<u64>,

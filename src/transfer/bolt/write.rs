@@ -19,10 +19,10 @@ const META: u16 = 4;
 const BUCKET: u32 = 1;
 
 /// A key and its value.
-pub(in crate::transfer) type Item = (Vec<u8>, Vec<u8>);
+pub(crate) type Item = (Vec<u8>, Vec<u8>);
 
 /// Passes all pages after the two meta pages to a function, in order.
-pub(in crate::transfer) struct Writer<'a> {
+pub(crate) struct Writer<'a> {
     out: &'a mut dyn FnMut(Vec<u8>) -> io::Result<()>,
     next_page: u64,
     buckets: Vec<Item>,
@@ -31,25 +31,21 @@ pub(in crate::transfer) struct Writer<'a> {
 impl<'a> Writer<'a> {
     /// Where the pages for the function begin in the file.
     #[cfg(feature = "server")]
-    pub(in crate::transfer) const FIRST_OFFSET: u64 = 2 * PAGE_BYTES as u64;
+    pub(crate) const FIRST_OFFSET: u64 = 2 * PAGE_BYTES as u64;
 
-    pub(in crate::transfer) fn new(out: &'a mut dyn FnMut(Vec<u8>) -> io::Result<()>) -> Self {
+    pub(crate) fn new(out: &'a mut dyn FnMut(Vec<u8>) -> io::Result<()>) -> Self {
         Self { out, next_page: 2, buckets: Vec::new() }
     }
 
     /// Writes a bucket. Its keys must ascend.
-    pub(in crate::transfer) fn bucket(
-        &mut self,
-        name: &str,
-        items: impl IntoIterator<Item = Item>,
-    ) -> io::Result<()> {
+    pub(crate) fn bucket(&mut self, name: &str, items: impl IntoIterator<Item = Item>) -> io::Result<()> {
         let root = self.tree(0, &mut items.into_iter())?;
         self.buckets.push((name.into(), [root.to_le_bytes(), [0; 8]].concat()));
         Ok(())
     }
 
     /// Returns the meta pages, with which the file begins, and the size of the whole file.
-    pub(in crate::transfer) fn finish(mut self) -> io::Result<(Vec<u8>, u64)> {
+    pub(crate) fn finish(mut self) -> io::Result<(Vec<u8>, u64)> {
         let mut buckets = std::mem::take(&mut self.buckets);
         buckets.sort();
         let root = self.tree(BUCKET, &mut buckets.into_iter())?;

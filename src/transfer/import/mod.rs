@@ -8,7 +8,7 @@ mod v3;
 
 pub(crate) use error::ImportError;
 pub(crate) use stopped::{StoppedEtcd, read_stopped_etcd};
-pub(super) use v3::open_snapshot;
+pub(crate) use v3::open_snapshot;
 
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Record};
@@ -23,7 +23,7 @@ use v3::Api;
 
 /// The options for the data directory of an etcd.
 #[derive(Debug, Args)]
-pub(super) struct DirArgs {
+pub(crate) struct DirArgs {
     /// The data directory of a stopped etcd, a backup by `etcdctl backup`, or a file of `etcdctl snapshot save`.
     /// It is not changed
     #[arg(long, value_name = "DIR", required = false, requires = "out")]
@@ -52,7 +52,7 @@ pub(super) struct DirArgs {
 }
 
 /// Writes the data of an etcd to a backup. Returns a summary.
-pub(super) fn import_dir(args: &DirArgs) -> Result<String, ImportError> {
+pub(crate) fn import_dir(args: &DirArgs) -> Result<String, ImportError> {
     let mut warnings = Vec::new();
     let found = read(args, &mut warnings);
     for warning in &warnings {

@@ -31,8 +31,6 @@
 //!
 //! `left_behind` counts and names these, as far as the etcd shows them.
 
-#[cfg(feature = "server")]
-mod command;
 mod compare;
 mod copier;
 mod etcd;
@@ -43,8 +41,6 @@ mod queue;
 #[cfg(test)]
 mod tests;
 
-#[cfg(feature = "server")]
-pub(super) use command::{Cluster, Failure, abort, cut_over, start};
 pub(crate) use copier::run as copy_from_etcd;
 pub(crate) use etcd::{EtcdError, EtcdRequest, index_of, read_body, split_credentials};
 pub(crate) use forwarder::Forwarder;

@@ -10,20 +10,10 @@
 //! A step finds its key equal if it was made before. So a request can be repeated, and an interrupted
 //! plan can be applied again. The member keeps nothing between two requests.
 
-#[cfg(feature = "server")]
-mod command;
 mod judge;
 mod past;
-#[cfg(feature = "server")]
-mod plan;
-#[cfg(feature = "server")]
-mod report;
-#[cfg(feature = "server")]
-mod saved;
 #[cfg(test)]
 mod tests;
 
-#[cfg(feature = "server")]
-pub use command::{command, run};
 pub(crate) use judge::{BATCH_BYTES, BATCH_STEPS, Verdict, Write, judge};
 pub(crate) use past::{Hidden, Past, page};

@@ -5,11 +5,11 @@
 //! Like etcd's command, it needs no quorum then.
 
 use crate::text::printable;
+use crate::tools::backup;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::connect::DEFAULT_ENDPOINTS;
 use crate::tools::ctl::failure::{BAD_ARGS, Failure};
 use crate::tools::ctl::flags::Flag;
-use crate::transfer::backup;
 use std::path::Path;
 
 const FLAGS: &[Flag] = &[

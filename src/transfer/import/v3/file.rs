@@ -20,10 +20,7 @@ use std::io::{self, Read as _};
 use std::path::Path;
 
 /// Returns the records of a snapshot, and a checksum that identifies it. Prints warnings.
-pub(in crate::transfer) fn open_snapshot(
-    path: &Path,
-    checks_hash: bool,
-) -> Result<(Records, u64), BackupError> {
+pub(crate) fn open_snapshot(path: &Path, checks_hash: bool) -> Result<(Records, u64), BackupError> {
     let failed = |error| BackupError::reading(path, error);
     let file = File::open(path).map_err(failed)?;
     let (found, expected) = hashes(&file, checks_hash).map_err(failed)?;

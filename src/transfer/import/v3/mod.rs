@@ -13,6 +13,6 @@ mod users;
 
 pub(super) use convert::convert;
 pub(super) use database::Database;
-pub(in crate::transfer) use file::open_snapshot;
+pub(crate) use file::open_snapshot;
 pub(super) use file::with_path;
 pub(super) use rights::{Api, choose_users};

@@ -1,10 +1,11 @@
 //! The commands of `quorate import` for a migration: start, cut over, abort.
 
-use super::etcd::split_credentials;
 use crate::store::Key;
 use crate::text::printable;
+use crate::tools::connection::SecurityArgs;
+use crate::transfer::migration::split_credentials;
 use crate::transfer::report::{self, NAMES_SHOWN, warn};
-use crate::v2_client::{Client, Error, SecurityArgs};
+use crate::v2_client::{Client, Error};
 use reqwest::Method;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -56,7 +57,7 @@ struct WriteEvent {
 
 /// Why the command failed.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::transfer) enum Failure {
+pub(crate) enum Failure {
     /// No member answered.
     #[error("{0}")]
     NoAnswer(String),
@@ -66,7 +67,7 @@ pub(in crate::transfer) enum Failure {
 }
 
 /// Starts a migration, or continues to show its progress. Returns when the copy is in sync.
-pub(in crate::transfer) async fn start(
+pub(crate) async fn start(
     cluster: &Cluster<'_>,
     from: &[String],
     also: &[String],
@@ -115,7 +116,7 @@ async fn warn_of_left_behind(cluster: &Cluster<'_>) -> bool {
 }
 
 /// Ends a migration, and empties the new cluster.
-pub(in crate::transfer) async fn abort(cluster: &Cluster<'_>) -> Result<String, Failure> {
+pub(crate) async fn abort(cluster: &Cluster<'_>) -> Result<String, Failure> {
     cluster.send(Method::DELETE, "").await?;
     Ok("The cluster is empty again. Its clients must use the etcd.".to_owned())
 }
@@ -154,11 +155,7 @@ async fn copy(cluster: &Cluster<'_>) -> Result<String, Failure> {
 
 /// Lets the new cluster take over. If clients wrote to the etcd directly in the last `observe` seconds,
 /// refuses, or only warns if `force` is set.
-pub(in crate::transfer) async fn cut_over(
-    cluster: &Cluster<'_>,
-    force: bool,
-    observe: u64,
-) -> Result<String, Failure> {
+pub(crate) async fn cut_over(cluster: &Cluster<'_>, force: bool, observe: u64) -> Result<String, Failure> {
     match find_direct_writes(cluster, observe, !force).await {
         Ok(None) => {}
         Ok(Some(text)) if force => warn(&format!("{text}. Later writes of these clients are lost")),
@@ -260,18 +257,18 @@ fn direct_writes(status: &Status, forwarded: &BTreeSet<u64>) -> Option<String> {
 }
 
 /// The new cluster, or one of its members.
-pub(in crate::transfer) struct Cluster<'a> {
+pub(crate) struct Cluster<'a> {
     client: Client,
     security: &'a SecurityArgs,
 }
 
 impl<'a> Cluster<'a> {
-    pub(in crate::transfer) fn new(urls: &[String], security: &'a SecurityArgs) -> Result<Self, Failure> {
+    pub(crate) fn new(urls: &[String], security: &'a SecurityArgs) -> Result<Self, Failure> {
         Ok(Self { client: security.client(urls)?, security })
     }
 
     /// Whether these are members of a Quorate cluster. Otherwise, they have no migrations.
-    pub(in crate::transfer) async fn is_quorate(&self) -> Result<bool, Failure> {
+    pub(crate) async fn is_quorate(&self) -> Result<bool, Failure> {
         let (status, _) = self.client.migration(Method::GET, "").await?;
         Ok(status != 404)
     }

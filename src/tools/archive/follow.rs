@@ -1,12 +1,13 @@
 //! Asks the members for new entries and bases, and passes them to the writer.
 
 use super::metrics::Lag;
-use super::writer::Writer;
 use crate::proto::archive::{Base, Chunk};
 use crate::text::printable;
-use crate::transfer::backup::{BackupError, BackupFile, PART_BYTES, Pace};
+use crate::tools::backup::PART_BYTES;
+use crate::tools::remote::{Failure, IDLE_TIMEOUT, Remote, Unserved};
+use crate::transfer::archive::Writer;
+use crate::transfer::backup::{BackupError, BackupFile, Pace};
 use crate::transfer::point::{now_ms, show_time};
-use crate::transfer::remote::{Failure, IDLE_TIMEOUT, Remote, Unserved};
 use bytes::Bytes;
 use prost::Message as _;
 use reqwest::{Method, StatusCode};

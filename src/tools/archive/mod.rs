@@ -1,12 +1,15 @@
 //! `quorate archive`: keeps a continuous backup in a directory.
 
-use super::follow::Follower;
-use super::metrics::Lag;
-use super::writer::Writer;
+mod follow;
+mod metrics;
+
 use crate::text::parse_long_duration;
-use crate::transfer::remote::{Failure, Remote, run_command};
-use crate::v2_client::ConnectionArgs;
+use crate::tools::connection::ConnectionArgs;
+use crate::tools::remote::{Failure, Remote, run_command};
+use crate::transfer::archive::Writer;
 use clap::Parser;
+use follow::Follower;
+use metrics::Lag;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -1,17 +1,13 @@
 //! `quorate backup`: saves a backup of a running cluster.
 
-use super::FILE_IN_DIR;
-use super::error::BackupError;
-use super::file::BackupFile;
-use super::pace::Pace;
-use super::read::Contents;
-use super::source::Source;
-use super::stopped::save_stopped;
+use crate::storage::BACKUP_NAME as FILE_IN_DIR;
 use crate::storage::StorageError;
 use crate::text::printable;
+use crate::tools::connection::ConnectionArgs;
+use crate::transfer::backup::{BackupError, BackupFile, Contents, Pace, Source, save_stopped};
 use crate::transfer::progress::Progress;
 use crate::transfer::report::warn;
-use crate::v2_client::{Client, ConnectionArgs};
+use crate::v2_client::Client;
 use clap::Parser;
 use std::fs;
 use std::path::{Path, PathBuf};

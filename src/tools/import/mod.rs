@@ -1,12 +1,16 @@
 //! `quorate import`: moves keys between an etcd and a cluster, in both directions.
 
-use super::backup::{ExportError, copy_to_etcd};
-use super::import::{DirArgs, ImportError, import_dir};
-use super::migration::{Cluster, Failure, abort, cut_over, start};
+mod migration;
+mod to_etcd;
+
 use crate::text::printable;
-use crate::v2_client::{Client, SecurityArgs};
+use crate::tools::connection::SecurityArgs;
+use crate::transfer::import::{DirArgs, ImportError, import_dir};
+use crate::v2_client::Client;
 use clap::{ArgGroup, Parser};
+use migration::{Cluster, Failure, abort, cut_over, start};
 use std::process::ExitCode;
+use to_etcd::{ExportError, copy_to_etcd};
 
 /// Exit status for wrong arguments.
 const EXIT_USAGE: u8 = 2;

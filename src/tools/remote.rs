@@ -2,7 +2,8 @@
 //! one member after the other.
 
 use crate::text::{printable, root_cause};
-use crate::v2_client::{Client, ConnectionArgs};
+use crate::tools::connection::ConnectionArgs;
+use crate::v2_client::Client;
 use bytes::{Bytes, BytesMut};
 use reqwest::{Method, Response, StatusCode};
 use std::error::Error;

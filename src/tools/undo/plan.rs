@@ -3,11 +3,11 @@
 //! The file has a line with its format, and then one frame (`transfer::frames`) for each batch. A batch
 //! without steps is the last one.
 
-use super::judge::{BATCH_BYTES, BATCH_STEPS};
 use crate::proto::undo::{Step, Steps};
 use crate::storage::sync_parent;
 use crate::transfer::backup::BackupError;
 use crate::transfer::frames::{self, FrameReader};
+use crate::transfer::undo::{BATCH_BYTES, BATCH_STEPS};
 use prost::Message as _;
 use std::fs::OpenOptions;
 use std::io::Write as _;

@@ -1,19 +1,23 @@
 //! `quorate undo`: shows the steps, asks, and makes them.
 
-use super::report::{Report, say, writes};
-use super::{plan, saved};
+mod plan;
+mod report;
+mod saved;
+
 use crate::proto::undo::{Outcome, Page, Results, Step, Steps};
 use crate::store::v3::KeyRange;
 use crate::text::parse_long_duration;
+use crate::tools::connection::ConnectionArgs;
+use crate::tools::remote::{Failure, Remote, run_command};
 use crate::transfer::backup::BackupError;
 use crate::transfer::point::{Point, now_ms};
 use crate::transfer::progress::Progress;
-use crate::transfer::remote::{Failure, Remote, run_command};
 use crate::transfer::report::warn;
-use crate::v2_client::{ConnectionArgs, form};
+use crate::v2_client::form;
 use bytes::Bytes;
 use clap::{ArgGroup, Parser};
 use prost::Message as _;
+use report::{Report, say, writes};
 use reqwest::Method;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};

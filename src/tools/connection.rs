@@ -1,8 +1,7 @@
 //! Command line options for a connection to a cluster.
 
-use super::builder::Client;
-use super::error::Error;
 use crate::tls;
+use crate::v2_client::{Client, Error};
 use clap::Args;
 use clap::builder::OsStringValueParser;
 use std::ffi::OsString;

@@ -1,10 +1,10 @@
 //! `quorate check FILE`: verifies a backup or a snapshot, and prints its keys as JSON.
 
-use super::backup::{BackupError, Contents, summarize};
-use super::source::open_saved;
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Membership, Node};
 use crate::text::{is_unprintable, printable};
+use crate::transfer::backup::{BackupError, Contents, summarize};
+use crate::transfer::open_saved;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as BASE64;
 use serde_json::{Map, Value};

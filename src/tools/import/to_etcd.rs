@@ -1,10 +1,8 @@
 //! Copies all keys of a running cluster to an empty etcd.
 
-use super::error::BackupError;
-use super::read::BackupReader;
-use super::source::Source;
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Node};
+use crate::transfer::backup::{BackupError, BackupReader, Source};
 use crate::transfer::report::{list, warn};
 use crate::v2_client::{Client, Error, GetOptions, SetOptions};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -19,7 +17,7 @@ const NODE_EXISTS: u16 = 105;
 
 /// Why the keys were not copied.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::transfer) enum ExportError {
+pub(crate) enum ExportError {
     #[error(transparent)]
     Backup(#[from] BackupError),
     #[error("the etcd: {0}")]
@@ -31,10 +29,7 @@ pub(in crate::transfer) enum ExportError {
 }
 
 /// Copies all keys of a cluster to an empty etcd. Returns a summary.
-pub(in crate::transfer) async fn copy_to_etcd(
-    cluster: &Client,
-    etcd: &Client,
-) -> Result<String, ExportError> {
+pub(crate) async fn copy_to_etcd(cluster: &Client, etcd: &Client) -> Result<String, ExportError> {
     if !etcd.get("/", &GetOptions::default()).await?.node.nodes.is_empty() {
         return Err(ExportError::NotEmpty);
     }
