@@ -113,6 +113,7 @@ mod tls;
 mod tools;
 mod transfer;
 mod transport;
+mod typed;
 mod unix_socket;
 mod url;
 mod v2_client;

@@ -57,7 +57,7 @@ pub enum DiscoveryError {
     /// The token does not exist at a service with the v3 API.
     #[error(
         "discovery: size key not found: {url} does not exist; check -discovery-token, or create it with \
-         `etcdctl put /_etcd/registry/TOKEN/_config/size N` at the service"
+         `quorate ctl put /_etcd/registry/TOKEN/_config/size N` at the service"
     )]
     TokenMissing {
         /// The endpoints and the directory of the token.
@@ -74,7 +74,7 @@ pub enum DiscoveryError {
     /// Other members have taken all slots.
     #[error(
         "discovery: cluster is full: all {size} slots of {url} are taken, by {}; \
-         add this member with `etcdctl member add` and start it with -initial-cluster-state existing, or use a new \
+         add this member with `quorate ctl member add` and start it with -initial-cluster-state existing, or use a new \
          discovery URL for a new cluster",
         holders.join(", ")
     )]

@@ -7,16 +7,12 @@ use super::service::{LOG_INTERVAL, Timing};
 use super::settings::{V3Settings, directory};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tls;
-use crate::v3_client::{
-    self, Call, Failure, Kind, LOGINS_MAX, Link, Messages, decode, origin, parse_endpoint,
-};
+use crate::v3_client::{self, Call, Credentials, Failure, Kind, Link, Messages, Session, decode, origin};
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use hyper::header::HeaderValue;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use prost::Message;
 use reqwest::Url;
-use std::sync::Arc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tonic::{Code, Status};
@@ -33,24 +29,19 @@ pub(super) struct V3Service {
     timing: Timing,
     /// The position of the endpoint in use.
     current: usize,
-    session: Option<Session>,
+    link: Option<Link>,
+    session: Session,
     /// Whether the service has returned a usable response. If it has, the settings are right and later
     /// errors are temporary.
     contacted: bool,
     started: Instant,
 }
 
-/// A connection, and the login on it.
-struct Session {
-    link: Link,
-    token: Option<HeaderValue>,
-}
-
 impl V3Service {
     pub(super) fn new(settings: &V3Settings, timing: Timing) -> Result<Self, DiscoveryError> {
         let bad = |reason| DiscoveryError::BadSettings { reason };
         let parse = |name: &String| {
-            parse_endpoint(name, settings.prefers_tls())
+            crate::typed::endpoint(name, settings.prefers_tls())
                 .map_err(|reason| bad(format!("-discovery-endpoints has {:?}: {reason}", redact(name))))
         };
         let endpoints: Vec<Url> = settings.endpoints.iter().map(parse).collect::<Result<_, _>>()?;
@@ -58,13 +49,16 @@ impl V3Service {
             return Err(bad("-discovery-endpoints is empty".to_owned()));
         }
         let tls = endpoints.iter().any(uses_tls).then(|| connector(settings)).transpose().map_err(bad)?;
+        let credentials =
+            settings.credentials().map(|(name, password)| Credentials::password(name, password));
         Ok(Self {
             settings: Box::new(settings.clone()),
             endpoints,
             tls,
             timing,
             current: 0,
-            session: None,
+            link: None,
+            session: Session::new(credentials.unwrap_or_default()),
             contacted: false,
             started: Instant::now(),
         })
@@ -149,8 +143,8 @@ impl V3Service {
         let create = pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
         let call = Call::new("/etcdserverpb.Watch/Watch", Kind::Watch, &pb::WatchRequest { request_union });
-        let session = self.session.as_ref().ok_or_else(|| Status::unavailable("there is no connection"))?;
-        let (_created, mut responses) = self.send(session, &call).await?;
+        let link = self.link.as_ref().ok_or_else(|| Status::unavailable("there is no connection"))?;
+        let (_created, mut responses) = self.send(link, &call).await?;
         while let Some(response) = responses.next().await {
             let response: pb::WatchResponse = decode(response?)?;
             if !response.events.is_empty() {
@@ -195,7 +189,8 @@ impl V3Service {
                     }
                     Err(status) => reasons.push(status.message().to_owned()),
                 }
-                (self.session, self.current) = (None, (self.current + 1) % self.endpoints.len());
+                self.link = None;
+                self.current = (self.current + 1) % self.endpoints.len();
             }
             let (reason, waited) = (reasons.join("; "), self.started.elapsed());
             if !self.contacted && waited + delay > self.timing.first_contact {
@@ -210,49 +205,38 @@ impl V3Service {
         }
     }
 
-    /// Sends a call to the current endpoint, and again with a new login if the old one has expired.
+    /// Sends a call to the current endpoint.
     async fn attempt(&mut self, call: &Call) -> Result<Bytes, Status> {
-        let mut logins = 0;
-        loop {
-            let session = match self.session.take().filter(|session| session.link.is_usable()) {
-                Some(session) => session,
-                None => self.connect().await?,
-            };
-            match self.send(&session, call).await {
-                Err(status) if logins < LOGINS_MAX && v3_client::needs_login(&status) => logins += 1,
-                sent => {
-                    self.session = Some(session);
-                    return sent.map(|(response, _)| response);
-                }
-            }
-        }
+        let link = match self.link.take().filter(Link::is_usable) {
+            Some(link) => link,
+            None => self.connect().await?,
+        };
+        let sent = self.send(&link, call).await;
+        self.link = Some(link);
+        sent.map(|(response, _)| response)
     }
 
-    async fn connect(&self) -> Result<Session, Status> {
+    async fn connect(&self) -> Result<Link, Status> {
         let (endpoint, limit) = (&self.endpoints[self.current], self.settings.dial_timeout);
-        let tls = self.tls.clone().filter(|_| uses_tls(endpoint));
-        let link =
-            timeout(limit, Link::open_with(endpoint, tls, limit)).await.map_err(|_| silent(endpoint))?;
-        let link = link.map_err(|unreachable| Status::unavailable(unreachable.0))?;
-        let mut session = Session { link, token: None };
-        if let Some((name, password)) = self.settings.credentials() {
-            match self.send(&session, &Call::login(name, password)).await {
-                Ok((response, _)) => session.token = Some(v3_client::token(response)?),
-                Err(status) if v3_client::has_no_users(&status) => {}
-                Err(status) => return Err(status),
-            }
-        }
-        Ok(session)
+        // TCP, TLS and the first call take up to four round trips.
+        let link = timeout(
+            limit.saturating_add(self.settings.request_timeout),
+            Link::open_with(endpoint, self.tls.clone(), limit),
+        );
+        link.await.map_err(|_| silent(endpoint))?.map_err(|unreachable| Status::unavailable(unreachable.0))
     }
 
     /// Returns the first response, and the later ones.
-    async fn send(&self, session: &Session, call: &Call) -> Result<(Bytes, Messages), Status> {
-        let sent =
-            timeout(self.settings.request_timeout, session.link.send(call, session.token.as_ref())).await;
-        sent.map_err(|_| silent(&session.link.endpoint))?.map_err(|failure| match failure {
-            Failure::NotSent(unreachable) => Status::unavailable(unreachable.0),
-            Failure::Sent(status) => status,
-        })
+    async fn send(&self, link: &Link, call: &Call) -> Result<(Bytes, Messages), Status> {
+        self.session.send(link, call, &|| self.settings.request_timeout).await.map_err(
+            |failure| match failure {
+                Failure::NotSent(unreachable) => Status::unavailable(unreachable.0),
+                Failure::Login(status) | Failure::Sent(status) if status.code() == Code::DeadlineExceeded => {
+                    silent(&link.endpoint)
+                }
+                Failure::Login(status) | Failure::Sent(status) => status,
+            },
+        )
     }
 }
 
@@ -270,13 +254,9 @@ fn connector(settings: &V3Settings) -> Result<TlsConnector, String> {
         _ => return Err("-discovery-cert and -discovery-key need each other".to_owned()),
     };
     let ca = settings.cacert.as_deref().map(tls::read_authorities).transpose();
-    let mut config =
+    let config =
         tls::client_config(ca.map_err(|error| error.to_string())?.as_deref(), identity.as_deref(), None)?;
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    if settings.skips_verification {
-        tls::accept_any_server(&mut config);
-    }
-    Ok(Arc::new(config).into())
+    Ok(v3_client::connector(config, settings.skips_verification))
 }
 
 /// Whether the service has refused the request itself, so that neither time nor another member helps.

@@ -88,7 +88,7 @@ pub(crate) fn log_raised(before: &[RaisedAlarm], now: &[RaisedAlarm]) {
     for alarm in now.iter().filter(|alarm| !before.contains(alarm)) {
         tracing::warn!(
             alarm = alarm.kind.name(),
-            "ALARM: an operator has raised an alarm. The cluster refuses writes until `etcdctl alarm disarm`"
+            "ALARM: an operator has raised an alarm. The cluster refuses writes until `quorate ctl alarm disarm`"
         );
     }
     for alarm in before.iter().filter(|alarm| !now.contains(alarm)) {

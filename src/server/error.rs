@@ -59,7 +59,7 @@ pub enum StartError {
     Newer(String),
     /// The running cluster does not know this member.
     #[error(
-        "the running cluster does not know a member at {urls}: add it with `etcdctl member add {name} --peer-urls={urls}`, then \
+        "the running cluster does not know a member at {urls}: add it with `quorate ctl member add {name} --peer-urls={urls}`, then \
          start this member again"
     )]
     NotAdded {
@@ -80,7 +80,7 @@ pub enum StartError {
     /// Another process uses a copy of the data directory.
     #[error(
         "member {id:x} already runs at {url}, with a copy of this data directory. Stop one of the two: both would vote. \
-         To add another member, use `etcdctl member add`, and start it with an empty data directory"
+         To add another member, use `quorate ctl member add`, and start it with an empty data directory"
     )]
     Copied {
         /// The id of this member.

@@ -35,7 +35,7 @@ impl Owner {
         if dir.note(CLIENT_URLS).ok().flatten().as_ref() != Some(&note)
             && let Err(error) = dir.save_note(CLIENT_URLS, &note)
         {
-            tracing::warn!(%error, "could not save the client URLs, so `etcdctl backup` needs --endpoints");
+            tracing::warn!(%error, "could not save the client URLs, so `quorate v2 backup` needs --endpoints");
         }
     }
 }

@@ -33,6 +33,11 @@ pub(crate) fn explain(error: &(dyn Error + 'static)) -> Option<String> {
     })
 }
 
+/// Whether a message contains a text of [`explain`]. Another attempt would fail in the same way.
+pub(crate) fn is_explained(message: &str) -> bool {
+    message.contains(": x509: ") || message.contains(": tls: ")
+}
+
 pub(super) fn certificate_text(problem: &CertificateError) -> String {
     let text = match problem {
         CertificateError::UnknownIssuer => {

@@ -42,7 +42,7 @@ pub(crate) use config::{Settings, Verified};
 pub(crate) use credentials::Credentials;
 pub use error::TlsError;
 pub use expiry::Expiry;
-pub(crate) use explain::explain;
+pub(crate) use explain::{explain, is_explained};
 #[cfg(feature = "v3")]
 pub(crate) use http_client::accept_any_server;
 pub(crate) use http_client::{

@@ -2,8 +2,8 @@
 
 use crate::storage::BACKUP_NAME as FILE_IN_DIR;
 use crate::storage::StorageError;
-use crate::text::printable;
 use crate::tools::connection::ConnectionArgs;
+use crate::tools::tool::{Failure, Tool, Usage, print};
 use crate::transfer::backup::{BackupError, BackupFile, Contents, Pace, Source, save_stopped};
 use crate::transfer::progress::Progress;
 use crate::transfer::report::warn;
@@ -11,10 +11,6 @@ use crate::v2_client::Client;
 use clap::Parser;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
-
-/// Exit status for wrong arguments.
-const EXIT_USAGE: u8 = 2;
 
 /// Size of the parts that are compressed without a pause, in bytes.
 pub(crate) const PART_BYTES: usize = 16 * 1024;
@@ -23,14 +19,12 @@ pub(crate) const PART_BYTES: usize = 16 * 1024;
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate backup",
-    max_term_width = 80,
-    disable_version_flag = true,
     about = "Save all keys of a running cluster to a file. The backup is consistent: it contains the state of one moment, \
              with every write that was acknowledged before.",
     after_help = "`quorate check FILE` verifies the file, and `quorate restore FILE` creates a new cluster from it.\n\n\
                   Exit status: 0 the backup is complete and durable, 1 there is no backup, 2 wrong arguments."
 )]
-struct Args {
+pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
     /// The file to write. An existing file is replaced when the new backup is complete
@@ -44,54 +38,21 @@ struct Args {
     data_dir: Option<PathBuf>,
 }
 
-/// Describes the command line.
-#[must_use]
-pub fn command() -> clap::Command {
-    <Args as clap::CommandFactory>::command()
-}
-
-/// Runs `quorate backup` with these arguments. Blocks until it ends.
-pub fn run(args: &[String]) -> ExitCode {
-    let words = std::iter::once("quorate backup").chain(args.iter().map(String::as_str));
-    let args = match Args::try_parse_from(words) {
-        Ok(args) => args,
-        Err(message) => {
-            let _ = message.print();
-            return if message.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS };
-        }
-    };
-    if let Some(data_dir) = &args.data_dir {
-        return report(save_stopped(data_dir, &args.out), &args.out);
-    }
-    let client = match args.connection.client() {
-        Ok(client) => client,
-        Err(error) => {
-            eprintln!("quorate backup: {error}");
-            return ExitCode::from(EXIT_USAGE);
-        }
-    };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let saved = match runtime {
-        Ok(runtime) => {
+impl Tool for Args {
+    async fn execute(self) -> Result<(), Failure> {
+        let Contents { head, nodes, .. } = if let Some(data_dir) = &self.data_dir {
+            save_stopped(data_dir, &self.out)?
+        } else {
+            let client = self.connection.client().map_err(|error| Usage(error.to_string()))?;
             let mut source = Source::of(&client, warn);
-            source.local = args.local;
-            runtime.block_on(save(&source, &args.out))
-        }
-        Err(error) => Err(BackupError::io(&args.out, error)),
-    };
-    report(saved, &args.out)
-}
-
-fn report(saved: Result<Contents, BackupError>, out: &Path) -> ExitCode {
-    match saved {
-        Ok(Contents { head, nodes, .. }) => {
-            println!("{}: {nodes} keys and directories at index {}", out.display(), head.store_index);
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("quorate backup: {}", printable(&error.to_string()));
-            ExitCode::FAILURE
-        }
+            source.local = self.local;
+            save(&source, &self.out).await?
+        };
+        Ok(print(&format!(
+            "{}: {nodes} keys and directories at index {}\n",
+            self.out.display(),
+            head.store_index
+        ))?)
     }
 }
 

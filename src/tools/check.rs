@@ -1,9 +1,11 @@
-//! `quorate check FILE`: verifies a backup or a snapshot, and prints its keys as JSON.
+//! `quorate check`: verifies stored data, and prints the keys of a backup as JSON.
 
+use super::tool::{Failure, Tool, print};
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, Membership, Node};
 use crate::text::{is_unprintable, printable};
-use crate::transfer::backup::{BackupError, Contents, summarize};
+use crate::transfer::archive;
+use crate::transfer::backup::{BackupError, Contents, is_backup, summarize};
 use crate::transfer::open_saved;
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD as BASE64;
@@ -11,7 +13,43 @@ use serde_json::{Map, Value};
 use std::collections::HashMap;
 use std::fmt::Write as _;
 use std::io::{self, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+/// Check stored data for damage. The exit status is 1 if something is damaged, or if an archive has a gap
+#[derive(clap::Parser)]
+#[command(name = "quorate check")]
+pub(super) struct Args {
+    /// The data directory of a stopped member, a backup, a snapshot, or an archive
+    path: PathBuf,
+    /// Print the keys of a backup as lines of JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Tool for Args {
+    async fn execute(self) -> Result<(), Failure> {
+        if !self.json && archive::is_archive(&self.path) {
+            let found = archive::check(&self.path)?;
+            return report(&found.lines, &found.problems);
+        }
+        if self.json || is_backup(&self.path) {
+            let mut out = io::BufWriter::new(io::stdout().lock());
+            check(&self.path, self.json, &mut out)?;
+            return Ok(out.flush()?);
+        }
+        let found = crate::storage::check(&self.path)?;
+        report(&found.lines, &found.problems)
+    }
+}
+
+fn report(lines: &[String], problems: &[impl std::fmt::Display]) -> Result<(), Failure> {
+    print(&(lines.join("\n") + "\n"))?;
+    let Some((last, others)) = problems.split_last() else { return Ok(()) };
+    for problem in others {
+        eprintln!("quorate check: {}", printable(&problem.to_string()));
+    }
+    Err(last.to_string().into())
+}
 
 /// Verifies the backup at `path`, and writes a summary to `out`. With `as_json`, writes one line of
 /// JSON for each key and directory instead.

@@ -1,85 +1,215 @@
-//! Command line options for a connection to a cluster.
+//! The settings with which every command reaches a cluster.
+//!
+//! etcd's tools for v2 and v3 spell them differently. Each spelling is a flag, and a variable such as
+//! `ETCDCTL_CA_FILE` for `--ca-file`. An empty one counts as missing.
 
-use crate::tls;
+use super::ctl::password;
 use crate::v2_client::{Client, Error};
-use clap::Args;
-use clap::builder::OsStringValueParser;
-use std::ffi::OsString;
-use std::path::Path;
+use crate::{tls, typed};
+use clap::{Arg, ArgAction, ArgMatches, Command};
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
 
 const DEFAULT_ENDPOINT: &str = "http://127.0.0.1:4001";
 
-/// The endpoints and certificates of a command that needs a running cluster. The options and variables have
-/// the names that `etcdctl` uses, and empty ones count as missing.
-#[derive(Debug, Args)]
-pub(crate) struct ConnectionArgs {
-    /// Client URLs of members. The first one that answers is used
-    #[arg(
-        long,
-        visible_alias = "endpoint",
-        value_name = "URL",
-        value_delimiter = ',',
-        env = "ETCDCTL_ENDPOINTS",
-        default_value = DEFAULT_ENDPOINT
-    )]
-    endpoints: Vec<String>,
-    #[command(flatten)]
-    security: SecurityArgs,
+/// The endpoints in `tls.env`. The member on this machine has one of them.
+pub(super) const LOCAL_TLS_ENDPOINTS: &str = "https://127.0.0.1:4001,https://127.0.0.1:2379";
+
+/// Looks up a flag or a variable.
+pub(super) type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+
+pub(super) struct Setting {
+    /// That of v3 comes first.
+    pub(super) spellings: &'static [&'static str],
+    value_name: &'static str,
+    help: &'static str,
 }
 
-/// The certificates and credentials of a command.
-#[derive(Debug, Args)]
-pub(crate) struct SecurityArgs {
-    /// Trust the servers whose certificates this authority has signed, instead of those that the system trusts
-    #[arg(long, value_name = "FILE", env = "ETCDCTL_CA_FILE", value_parser = OsStringValueParser::new())]
-    ca_file: Option<OsString>,
-    /// The certificate of this client
-    #[arg(long, value_name = "FILE", env = "ETCDCTL_CERT_FILE", value_parser = OsStringValueParser::new())]
-    cert_file: Option<OsString>,
-    /// The private key of the certificate
-    #[arg(long, value_name = "FILE", env = "ETCDCTL_KEY_FILE", value_parser = OsStringValueParser::new())]
-    key_file: Option<OsString>,
-    /// The user, if authentication is enabled
-    #[arg(long, short, value_name = "USER:PASSWORD", env = "ETCDCTL_USERNAME", hide_env_values = true)]
-    username: Option<String>,
+const fn setting(
+    spellings: &'static [&'static str],
+    value_name: &'static str,
+    help: &'static str,
+) -> Setting {
+    Setting { spellings, value_name, help }
+}
+
+const ENDPOINTS: Setting = setting(
+    &["endpoints", "endpoint", "peers"],
+    "URL",
+    "Client URLs of members, separated by commas [default: http://127.0.0.1:4001]",
+);
+pub(super) const CA: Setting =
+    setting(&["cacert", "ca-file"], "FILE", "Trust this authority instead of those of the system");
+pub(super) const CERT: Setting = setting(&["cert", "cert-file"], "FILE", "The certificate of this client");
+pub(super) const KEY: Setting = setting(&["key", "key-file"], "FILE", "The private key of the certificate");
+pub(super) const USER: Setting =
+    setting(&["user", "username"], "NAME[:PASSWORD]", "The user, if authentication is enabled");
+pub(super) const PASSWORD: Setting = setting(&["password"], "PASSWORD", "Its password, instead of a prompt");
+
+pub(super) const SETTINGS: [Setting; 6] = [ENDPOINTS, CA, CERT, KEY, USER, PASSWORD];
+
+/// The variable of a flag.
+pub(super) fn variable(flag: &str) -> String {
+    format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"))
+}
+
+/// What the user has set, for a command that uses HTTP.
+#[derive(Clone, Copy)]
+pub(super) struct Given<'a> {
+    pub(super) flags: Lookup<'a>,
+    pub(super) env: Lookup<'a>,
+}
+
+impl Given<'_> {
+    /// Flags come before variables, and then the first of these spellings wins.
+    fn find(
+        self,
+        spellings: impl Iterator<Item = &'static &'static str> + Clone,
+    ) -> Option<(&'static str, String)> {
+        let flags = spellings.clone().map(|name| (*name, (self.flags)(name)));
+        let variables = spellings.map(|name| (*name, (self.env)(&variable(name))));
+        flags
+            .chain(variables)
+            .find_map(|(name, value)| Some((name, value.filter(|value| !value.is_empty())?)))
+    }
+
+    /// The spelling of v2 wins, because released commands have ignored the other one.
+    pub(super) fn get(self, setting: &Setting) -> Option<String> {
+        self.find(setting.spellings.iter().rev()).map(|(_, value)| value)
+    }
+
+    /// Splits a list. With the certificates of the v3 tool, an endpoint without a scheme uses TLS, as there.
+    pub(super) fn endpoints(self, list: &str) -> Vec<String> {
+        let is_v3 = |setting: &Setting| {
+            self.find(setting.spellings.iter().rev()).is_some_and(|(name, _)| name == setting.spellings[0])
+        };
+        let scheme = if is_v3(&CA) || is_v3(&CERT) { "https://" } else { "" };
+        typed::endpoint_names(list)
+            .map(|name| if name.contains("://") { name } else { format!("{scheme}{name}") })
+            .collect()
+    }
+
+    /// The user, and its password unless that must be asked for.
+    pub(super) fn user(self) -> Option<(String, Option<String>)> {
+        let (spelling, user) = self.find(USER.spellings.iter().rev())?;
+        Some(match (user.split_once(':'), self.get(&PASSWORD)) {
+            // Only a user of v3 can have a colon in its name.
+            (Some((name, password)), given) if given.is_none() || spelling != "user" => {
+                (name.to_owned(), Some(password.to_owned()))
+            }
+            (_, given) => (user, given),
+        })
+    }
+}
+
+/// The flags of [`SETTINGS`], except those that the command has for another purpose.
+pub(crate) struct ConnectionArgs {
+    flags: BTreeMap<&'static str, String>,
+    asked_password: OnceCell<String>,
+}
+
+fn id(flag: &str) -> String {
+    format!("connection {flag}")
+}
+
+impl clap::Args for ConnectionArgs {
+    fn augment_args(mut command: Command) -> Command {
+        for Setting { spellings, value_name, help } in SETTINGS {
+            let is_taken = |name: &str| {
+                command.get_arguments().any(|arg| {
+                    arg.get_long() == Some(name)
+                        || arg.get_all_aliases().is_some_and(|all| all.contains(&name))
+                })
+            };
+            let free: Vec<&str> = spellings.iter().copied().filter(|name| !is_taken(name)).collect();
+            for (position, name) in free.into_iter().enumerate() {
+                let arg = Arg::new(id(name)).long(name).value_name(value_name).hide(position > 0);
+                let action =
+                    if spellings == ENDPOINTS.spellings { ArgAction::Append } else { ArgAction::Set };
+                let arg = arg.action(action).short((name == "username").then_some('u'));
+                command = command.arg(arg.help(format!("{help} [env: {}]", variable(name))));
+            }
+        }
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl clap::FromArgMatches for ConnectionArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let given = |name: &&'static str| {
+            let values: Vec<String> = matches.try_get_many(&id(name)).ok()??.cloned().collect();
+            Some((*name, values.join(",")))
+        };
+        let flags = SETTINGS.iter().flat_map(|setting| setting.spellings).filter_map(given).collect();
+        Ok(Self { flags, asked_password: OnceCell::new() })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+/// Shows no password.
+impl std::fmt::Debug for ConnectionArgs {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.flags.keys()).finish()
+    }
 }
 
 impl ConnectionArgs {
-    /// Creates a client with these options.
+    fn with_given<T>(&self, read: impl FnOnce(Given<'_>) -> T) -> T {
+        read(Given { flags: &|name| self.flags.get(name).cloned(), env: &|name| std::env::var(name).ok() })
+    }
+
     pub(crate) fn client(&self) -> Result<Client, Error> {
-        let mut endpoints: Vec<&str> = self.endpoints.iter().map(|endpoint| endpoint.trim()).collect();
-        endpoints.retain(|endpoint| !endpoint.is_empty());
-        self.security.client(if endpoints.is_empty() { &[DEFAULT_ENDPOINT] } else { &endpoints })
+        let list = self.with_given(|given| given.find(ENDPOINTS.spellings.iter()));
+        self.client_of(&[list.map_or_else(|| DEFAULT_ENDPOINT.to_owned(), |(_, list)| list)])
     }
-}
 
-impl SecurityArgs {
-    /// Creates a client of the cluster with these endpoints.
-    pub(crate) fn client<S: AsRef<str>>(&self, endpoints: &[S]) -> Result<Client, Error> {
-        let mut builder = Client::builder();
-        let invalid = |error: tls::TlsError| Error::InvalidConfig(error.to_string());
-        if let Some(path) = path(self.ca_file.as_ref()) {
-            builder = builder.ca_pem(tls::read_authorities(path).map_err(invalid)?);
-        }
-        builder = match (path(self.cert_file.as_ref()), path(self.key_file.as_ref())) {
-            (None, None) => builder,
-            (Some(certificate), Some(key)) => {
-                let (certificate, key) = tls::read_identity(certificate, key).map_err(invalid)?;
-                builder.identity_pem(certificate, key)
+    /// Creates a client with other endpoints.
+    pub(crate) fn client_of(&self, endpoints: &[String]) -> Result<Client, Error> {
+        self.with_given(|given| {
+            let mut builder = Client::builder();
+            let invalid = |error: tls::TlsError| Error::InvalidConfig(error.to_string());
+            if let Some(path) = given.get(&CA) {
+                builder = builder.ca_pem(tls::read_authorities(path.as_ref()).map_err(invalid)?);
             }
-            _ => return Err(Error::InvalidConfig("--cert-file and --key-file need each other".to_owned())),
-        };
-        if let Some(user) = self.username.as_deref().filter(|user| !user.is_empty()) {
-            let (name, password) = user.split_once(':').unwrap_or((user, ""));
-            builder = builder.credentials(name, password);
-        }
-        builder.build(endpoints)
+            builder = match (given.get(&CERT), given.get(&KEY)) {
+                (None, None) => builder,
+                (Some(certificate), Some(key)) => {
+                    let (certificate, key) =
+                        tls::read_identity(certificate.as_ref(), key.as_ref()).map_err(invalid)?;
+                    builder.identity_pem(certificate, key)
+                }
+                _ => return Err(Error::InvalidConfig("--cert and --key need each other".to_owned())),
+            };
+            if let Some((name, password)) = given.user() {
+                builder = builder.credentials(
+                    name,
+                    password.unwrap_or_else(|| self.asked_password.get_or_init(password::ask_person).clone()),
+                );
+            }
+            builder.build(given.endpoints(&endpoints.join(",")))
+        })
     }
-}
 
-/// An empty name counts as missing.
-fn path(name: Option<&OsString>) -> Option<&Path> {
-    name.filter(|name| !name.is_empty()).map(Path::new)
+    /// These flags for a command line that is printed, without a password.
+    pub(super) fn shown(&self) -> String {
+        let shown = self.flags.iter().filter(|(name, _)| **name != "password").map(|(name, value)| {
+            let value = if USER.spellings.contains(name) {
+                value.split(':').next().unwrap_or_default()
+            } else {
+                value
+            };
+            [" --", name, " ", &crate::text::quoted(value)].concat()
+        });
+        shown.collect()
+    }
 }
 
 #[cfg(test)]
@@ -106,6 +236,23 @@ mod tests {
             client(&["--endpoints=http://a, ,http://b,"]).unwrap().endpoints(),
             ["http://a", "http://b"]
         );
+    }
+
+    #[test]
+    fn a_flag_in_either_spelling_wins_over_all_variables() {
+        let env = |name: &str| {
+            ["ETCDCTL_CA_FILE", "ETCDCTL_CACERT", "ETCDCTL_USER", "ETCDCTL_PASSWORD"]
+                .contains(&name)
+                .then(|| name.to_owned())
+        };
+        for (flag, authority, endpoint) in
+            [("", "ETCDCTL_CA_FILE", "h:1"), ("ca-file", "flag", "h:1"), ("cacert", "flag", "https://h:1")]
+        {
+            let given = Given { flags: &|name| (name == flag).then(|| "flag".to_owned()), env: &env };
+            assert_eq!(given.get(&CA).unwrap(), authority);
+            assert_eq!(given.endpoints("\"h:1, http://h:2\""), [endpoint, "http://h:2"]);
+            assert_eq!(given.user(), Some(("ETCDCTL_USER".to_owned(), Some("ETCDCTL_PASSWORD".to_owned()))));
+        }
     }
 
     #[test]

@@ -1,13 +1,11 @@
 //! `etcd gateway start`: forwards TCP connections to the members, so that clients need only one address.
 
-use crate::text::parse_duration;
-use crate::tools::remote::{Failure, run_command};
+use crate::tools::tool::{Failure, Tool};
+use crate::typed;
 use clap::{Parser, ValueEnum};
-use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{sleep, timeout};
 
@@ -26,11 +24,9 @@ enum Action {
 #[derive(Debug, Parser)]
 #[command(
     name = "etcd gateway",
-    max_term_width = 80,
-    disable_version_flag = true,
     about = "Forward each TCP connection to one of the members, in turn. TLS passes through."
 )]
-struct Args {
+pub(crate) struct Args {
     /// What to do
     action: Action,
     /// Client URLs of the members
@@ -40,14 +36,15 @@ struct Args {
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:23790")]
     listen_addr: String,
     /// How long a member that has refused a connection is only tried after all others
-    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = |text: &str| parse_duration(text).ok_or("it must be a time such as 30s"))]
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = typed::duration)]
     retry_delay: Duration,
 }
 
 /// Returns `host:port`.
 fn parse_endpoint(text: &str) -> Result<String, String> {
-    let url = if text.contains("://") { text.to_owned() } else { format!("http://{text}") };
-    url.parse::<crate::url::HttpUrl>().map(|url| url.listen_address()).map_err(|error| error.to_string())
+    let url = typed::endpoint(text, false)?;
+    let (host, port) = url.host_str().zip(url.port_or_known_default()).ok_or("it must be HOST:PORT")?;
+    Ok(format!("{host}:{port}"))
 }
 
 /// The addresses of the members, each with the time of its last failure.
@@ -76,16 +73,18 @@ impl Members {
     }
 }
 
-/// Runs `etcd gateway` with these arguments. Blocks until it ends.
-pub fn run(args: &[String]) -> ExitCode {
-    run_command(args, |args: Args, runtime: &Runtime| runtime.block_on(serve(args)))
+impl Tool for Args {
+    async fn execute(self) -> Result<(), Failure> {
+        serve(self).await
+    }
 }
 
 async fn serve(
     Args { action: Action::Start, endpoints, listen_addr, retry_delay }: Args,
 ) -> Result<(), Failure> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    let address = parse_endpoint(&listen_addr)?;
+    let address = if listen_addr.contains("://") { listen_addr } else { format!("http://{listen_addr}") };
+    let address = address.parse::<crate::url::HttpUrl>()?.listen_address();
     if endpoints.contains(&address) {
         return Err(format!("{address} is the address of the gateway itself").into());
     }

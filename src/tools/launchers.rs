@@ -5,11 +5,12 @@
 //! and keeps the process ID. Unlike a link, it cannot be confused with a `quorate` that somebody has
 //! named `etcd`, which must keep its defaults. `deploy/package/package.py` writes the same lines.
 
+use crate::tools::tool::{Failure, Tool};
 use std::ffi::OsString;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 const FLAG: &str = "--launch=";
 
@@ -18,7 +19,7 @@ const LINE_BYTES_MAX: usize = 255;
 
 /// A program of the edition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Program {
+pub(crate) enum Program {
     /// The server.
     Etcd,
     /// The client.
@@ -31,7 +32,7 @@ const PROGRAMS: [(&str, Program); 3] =
     [("etcd", Program::Etcd), ("etcdctl", Program::Etcdctl), ("etcdutl", Program::Etcdutl)];
 
 /// Returns the program if a launcher has started this process, and removes the launcher's arguments.
-pub fn take_program(args: &mut Vec<OsString>) -> Option<Program> {
+pub(crate) fn take_program(args: &mut Vec<OsString>) -> Option<Program> {
     let [flag, _path, ..] = &args[..] else { return None };
     let name = flag.to_str()?.strip_prefix(FLAG)?;
     let (_, program) = PROGRAMS.into_iter().find(|(known, _)| *known == name)?;
@@ -39,8 +40,22 @@ pub fn take_program(args: &mut Vec<OsString>) -> Option<Program> {
     Some(program)
 }
 
-/// Writes launchers for this program into a directory. Replaces no other files.
-pub fn write(dir: &Path) -> Result<(), String> {
+/// Write the files etcd, etcdctl and etcdutl. They run this program, at its present path, with the commands and
+/// the defaults of etcd 3. They need no shell. Other files with these names are not replaced
+#[derive(clap::Parser)]
+#[command(name = "quorate launchers")]
+pub(super) struct Args {
+    /// The directory for them
+    dir: PathBuf,
+}
+
+impl Tool for Args {
+    async fn execute(self) -> Result<(), Failure> {
+        Ok(write(&self.dir)?)
+    }
+}
+
+fn write(dir: &Path) -> Result<(), String> {
     let program = std::env::current_exe().map_err(|error| format!("cannot find this program: {error}"))?;
     for (name, _) in PROGRAMS {
         let line = format!("#!{} {FLAG}{name}\n", program.display());

@@ -2,22 +2,19 @@
 
 use crate::text::printable;
 use crate::tools::connection::ConnectionArgs;
-use crate::tools::remote::{Failure, Remote, run_command};
+use crate::tools::remote::Remote;
+use crate::tools::tool::{Failure, Tool};
 use crate::v2_client::form;
 use bytes::Bytes;
 use clap::{ArgGroup, Parser, value_parser};
 use reqwest::Method;
 use serde::Deserialize;
 use std::io::Write as _;
-use std::process::ExitCode;
-use tokio::runtime::Runtime;
 
 /// The arguments after `quorate limit`.
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate limit",
-    max_term_width = 80,
-    disable_version_flag = true,
     about = "Limit the keys of a prefix or the requests of a user, and list all limits. With authentication, this needs \
              the role root.",
     override_usage = "\n  \
@@ -29,11 +26,11 @@ use tokio::runtime::Runtime;
     group(ArgGroup::new("tenant").args(["prefix", "user"]).requires("limit")),
     group(ArgGroup::new("limit").args(["bytes", "keys", "rate", "remove"]).multiple(true).requires("tenant"))
 )]
-struct Args {
+pub(crate) struct Args {
     /// The beginning of the keys, such as /team-a/. The new quota replaces both numbers of an older one
     #[arg(long)]
     prefix: Option<String>,
-    /// Maximum size of its keys and values, such as 500000, 64K, 100M or 2G
+    /// Maximum size of its keys and values, such as 500000, 100MB or 2GiB
     #[arg(long, value_name = "SIZE", value_parser = parse_size, conflicts_with = "user")]
     bytes: Option<u64>,
     /// Maximum number of its keys
@@ -79,25 +76,14 @@ struct Rate {
     rate: u32,
 }
 
-/// The units are powers of 1,024.
 fn parse_size(text: &str) -> Result<u64, &'static str> {
-    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
-    let shift = [("", 0), ("K", 10), ("M", 20), ("G", 30)]
-        .into_iter()
-        .find(|(name, _)| *name == unit.trim_end_matches("iB"));
-    let bytes = shift.and_then(|(_, shift)| number.parse::<u64>().ok()?.checked_mul(1 << shift));
-    bytes.filter(|bytes| *bytes > 0).ok_or("it must be a size such as 500000, 64K, 100M or 2G")
+    Some(crate::typed::size(text)?).filter(|bytes| *bytes > 0).ok_or("it must be more than 0; see --remove")
 }
 
-/// Describes the command line.
-#[must_use]
-pub fn command() -> clap::Command {
-    <Args as clap::CommandFactory>::command()
-}
-
-/// Runs `quorate limit` with these arguments. Blocks until it ends.
-pub fn run(args: &[String]) -> ExitCode {
-    run_command(args, |args: Args, runtime: &Runtime| runtime.block_on(limit(args)))
+impl Tool for Args {
+    async fn execute(self) -> Result<(), Failure> {
+        limit(self).await
+    }
 }
 
 async fn limit(args: Args) -> Result<(), Failure> {
@@ -151,7 +137,7 @@ fn a_limit_needs_its_tenant() {
         ("limit --user u --remove", Some(None)),
         ("limit --prefix /a", None),
         ("limit --prefix /a --bytes 0", None),
-        ("limit --prefix /a --bytes 1MB", None),
+        ("limit --prefix /a --bytes 1MB", Some(Some(1_000_000))),
         ("limit --prefix /a --bytes 99999999999G", None),
         ("limit --prefix /a --rate 5", None),
         ("limit --prefix /a --user u --remove", None),

@@ -17,7 +17,7 @@ const SECTIONS: [Section; 3] =
 ///
 /// One page describes all subcommands, so that a search in it finds everything.
 #[must_use]
-pub fn man_page(command: &Command) -> String {
+pub(crate) fn man_page(command: &Command) -> String {
     let name = command.get_name();
     let man = describe(name, command)
         .title(name.to_uppercase())
@@ -37,7 +37,7 @@ pub fn man_page(command: &Command) -> String {
 ///
 /// # Errors
 /// The shell is not one of these. The text names them.
-pub fn completion(mut command: Command, shell: &str) -> Result<String, &'static str> {
+pub(crate) fn completion(mut command: Command, shell: &str) -> Result<String, &'static str> {
     let shell = match shell {
         "bash" => Shell::Bash,
         "zsh" => Shell::Zsh,

@@ -1,21 +1,29 @@
-//! Commands that use a cluster, but do not run a member: `etcdctl`, `quorate ctl`, `quorate demo`,
-//! `quorate cert`, `quorate limit`, `quorate utl` and `etcd gateway`.
-//! `manual` creates the manual pages and completions of both programs.
+//! The command lines of the programs `quorate` and `etcdctl`.
+//!
+//! `commands` has the table of commands. `connection` has the settings with which all of them reach a
+//! cluster. `manual` creates the manual pages and completions.
 
-pub mod archive;
-pub mod backup;
+mod archive;
+mod backup;
 pub mod cert;
 pub mod check;
+mod commands;
 mod connection;
 pub mod ctl;
 #[cfg(feature = "v3")]
-pub mod ctl_v3;
-pub mod demo;
-pub mod gateway;
-pub mod import;
-pub mod launchers;
-pub mod limit;
-pub mod manual;
+mod ctl_v3;
+mod demo;
+mod gateway;
+mod import;
+mod launchers;
+mod limit;
+mod manual;
+mod member;
 mod remote;
-pub mod undo;
-pub mod utl;
+mod restore;
+mod status;
+mod tool;
+mod undo;
+mod utl;
+
+pub use commands::run;

@@ -1,19 +1,13 @@
-//! What `quorate archive`, `quorate undo` and `quorate limit` share: their start, and their requests to
-//! one member after the other.
+//! The requests of a command, to one member after the other.
 
-use crate::text::{printable, root_cause};
+use super::tool::Failure;
+use crate::text::root_cause;
 use crate::tools::connection::ConnectionArgs;
 use crate::v2_client::Client;
 use bytes::{Bytes, BytesMut};
 use reqwest::{Method, Response, StatusCode};
-use std::error::Error;
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
-use tokio::runtime::Runtime;
 use tokio::time::timeout;
-
-/// Exit status for wrong arguments.
-const EXIT_USAGE: u8 = 2;
 
 /// How long a member may send nothing. A linearizable read fails earlier.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -24,32 +18,6 @@ const BODY_BYTES_MAX: usize = 256 << 20;
 /// How long [`Remote::call`] repeats a request that no member serves.
 const PATIENCE: Duration = Duration::from_secs(15);
 const PAUSE: Duration = Duration::from_millis(200);
-
-/// Why a command failed.
-pub(crate) type Failure = Box<dyn Error>;
-
-/// Parses the arguments of a command, runs it, and prints its error.
-pub(crate) fn run_command<A: clap::Parser>(
-    args: &[String],
-    execute: fn(A, &Runtime) -> Result<(), Failure>,
-) -> ExitCode {
-    let name = A::command().get_name().to_owned();
-    let args = match A::try_parse_from(std::iter::once(&name).chain(args)) {
-        Ok(args) => args,
-        Err(message) => {
-            let _ = message.print();
-            return if message.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS };
-        }
-    };
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    match runtime.map_err(Failure::from).and_then(|runtime| execute(args, &runtime)) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("{name}: {}", printable(&error.to_string()));
-            ExitCode::FAILURE
-        }
-    }
-}
 
 /// A member has not served a request.
 #[derive(Debug, thiserror::Error)]
@@ -62,6 +30,10 @@ pub(crate) struct Unserved {
 }
 
 impl Unserved {
+    pub(super) fn is_tls_mistake(&self) -> bool {
+        self.status.is_none() && crate::tls::is_explained(&self.to_string())
+    }
+
     /// Whether every member would respond the same, also later.
     pub(super) fn is_final(&self) -> bool {
         // During an upgrade, only some members have the route.
@@ -89,6 +61,15 @@ impl Remote {
     ) -> Result<Self, Failure> {
         let client = connection.client()?;
         Ok(Self { endpoints: client.endpoints(), client, path, rights })
+    }
+
+    pub(super) fn endpoints(&self) -> &[String] {
+        &self.endpoints
+    }
+
+    /// The same settings for another member.
+    pub(super) fn only(&self, endpoint: &str) -> Self {
+        Self { endpoints: vec![endpoint.to_owned()], ..self.clone() }
     }
 
     pub(super) fn members(&self) -> usize {
@@ -167,7 +148,9 @@ impl Remote {
             };
             attempts += 1;
             let is_late = first_failure.get_or_insert_with(Instant::now).elapsed() >= PATIENCE;
+            // The other members get one chance, because only this one may have a wrong certificate.
             match served {
+                Err(error) if error.is_tls_mistake() && attempts >= self.members() => return Err(error),
                 Err(error) if !(error.is_final() || (is_late && attempts >= self.members())) => {}
                 served => return served,
             }

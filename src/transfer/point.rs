@@ -17,7 +17,7 @@ mod text {
     use super::Point;
     use prost_types::Timestamp;
     use std::str::FromStr;
-    use std::time::{Duration, SystemTime, UNIX_EPOCH};
+    use std::time::{Duration, UNIX_EPOCH};
 
     /// Milliseconds since 1970.
     pub(crate) fn now_ms() -> u64 {
@@ -34,21 +34,15 @@ mod text {
     impl FromStr for Point {
         type Err = String;
 
-        /// A time needs its zone, because a wrong guess would silently choose another point.
         fn from_str(text: &str) -> Result<Self, String> {
-            if let Ok(revision @ 1..) = text.parse() {
+            // The web page groups the digits of a revision.
+            let is_grouped = text.split(',').skip(1).all(|group| group.len() == 3);
+            if is_grouped && let Ok(revision @ 1..) = text.replace(',', "").parse() {
                 return Ok(Self::Revision(revision));
             }
-            let has_zone =
-                text.get("2000-01-01T".len()..).is_some_and(|time| time.contains(['Z', 'z', '+', '-']));
-            let time = Some(text).filter(|text| has_zone && text.is_ascii()).and_then(|text| {
-                SystemTime::try_from(text.parse::<Timestamp>().ok()?).ok()?.duration_since(UNIX_EPOCH).ok()
-            });
-            time.map(|since| Self::Time(since.as_millis() as u64)).ok_or_else(|| {
-                format!(
-                    "{text:?} is neither a revision nor a time with its zone, such as 2030-05-01T14:30:00Z"
-                )
-            })
+            crate::typed::time(text)
+                .map(Self::Time)
+                .map_err(|cause| format!("{text:?} is neither a revision nor a time: {cause}"))
         }
     }
 
@@ -63,6 +57,8 @@ mod text {
             ("2030-05-01T14:30:00", None),
             ("2030-05-01", None),
             ("1969-01-01T00:00:00Z", None),
+            ("1,234", Some(Point::Revision(1234))),
+            ("1,5", None),
             ("0", None),
             ("10m", None),
         ] {

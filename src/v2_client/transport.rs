@@ -270,9 +270,7 @@ impl Transport {
 /// Parses an endpoint. The default scheme is http.
 pub(super) fn parse_endpoint(text: &str) -> Result<Url, Error> {
     let invalid = |reason: String| Error::InvalidEndpoint { endpoint: text.to_owned(), reason };
-    let trimmed = text.trim();
-    let full = if trimmed.contains("://") { trimmed.to_owned() } else { format!("http://{trimmed}") };
-    let mut url = Url::parse(&full).map_err(|error| invalid(error.to_string()))?;
+    let mut url = crate::typed::endpoint(text, false).map_err(invalid)?;
     if !matches!(url.scheme(), "http" | "https") {
         return Err(invalid(format!("unsupported protocol scheme {:?}", url.scheme())));
     }

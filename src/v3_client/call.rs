@@ -3,7 +3,6 @@
 use crate::proto::v3::etcdserverpb as pb;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use hyper::header::HeaderValue;
 use prost::Message;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -13,12 +12,6 @@ use tonic::Status;
 /// How often a watch asks for the revision that it has reached. Without that, a watch of keys that
 /// rarely change would continue at a revision that was compacted long ago.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The errors after which a new token can help. The request has changed nothing.
-const STALE_LOGIN: [&str; 3] = ["invalid auth token", "user name is empty", "revision of auth store is old"];
-
-/// How often a call logs in again. A new token can be stale at once, if the users change meanwhile.
-pub(crate) const LOGINS_MAX: usize = 3;
 
 /// Encoded messages, without the prefix of gRPC. Nothing follows an error.
 pub(crate) type Messages = BoxStream<'static, Result<Bytes, Status>>;
@@ -51,12 +44,6 @@ impl Call {
 
     pub(crate) fn encoded(path: &'static str, kind: Kind, request: Bytes) -> Self {
         Self { path, kind, request, progress: None }
-    }
-
-    /// Asks for a token.
-    pub(crate) fn login(name: &str, password: &str) -> Self {
-        let request = pb::AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
-        Self::new("/etcdserverpb.Auth/Authenticate", Kind::Repeatable, &request)
     }
 
     /// The messages to the member.
@@ -97,21 +84,4 @@ impl Call {
 
 pub(crate) fn decode<T: Message + Default>(message: Bytes) -> Result<T, Status> {
     T::decode(message).map_err(|error| Status::internal(format!("invalid response: {error}")))
-}
-
-pub(crate) fn needs_login(status: &Status) -> bool {
-    STALE_LOGIN.contains(&status.message().trim_start_matches("etcdserver: "))
-}
-
-/// Whether a login has failed because none is necessary.
-pub(crate) fn has_no_users(status: &Status) -> bool {
-    status.message().ends_with("authentication is not enabled")
-}
-
-/// Reads the response to [`Call::login`].
-pub(crate) fn token(response: Bytes) -> Result<HeaderValue, Status> {
-    let response: pb::AuthenticateResponse = decode(response)?;
-    let mut token = HeaderValue::try_from(response.token).map_err(|_| Status::internal("invalid token"))?;
-    token.set_sensitive(true);
-    Ok(token)
 }

@@ -56,6 +56,8 @@ pub(crate) struct Unreachable(pub(crate) String);
 pub(crate) enum Failure {
     /// The member has not received the request.
     NotSent(Unreachable),
+    /// The login before the request has failed.
+    Login(Status),
     Sent(Status),
 }
 
@@ -83,7 +85,7 @@ impl Link {
                 Err(rejected(endpoint, status.message()))
             }
             // A proxy may not know this method.
-            Ok(_) | Err(Failure::Sent(_)) => Ok(link),
+            _ => Ok(link),
         }
     }
 
@@ -153,12 +155,22 @@ impl Link {
     }
 }
 
+/// Prepares TLS for gRPC.
+pub(crate) fn connector(mut config: rustls::ClientConfig, accepts_any_server: bool) -> TlsConnector {
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    if accepts_any_server {
+        crate::tls::accept_any_server(&mut config);
+    }
+    std::sync::Arc::new(config).into()
+}
+
 /// Opens the socket, and returns the result of the handshake of HTTP/2.
 async fn connect(
     endpoint: &Url,
     tls: Option<TlsConnector>,
     timeout: Duration,
 ) -> io::Result<hyper::Result<SendRequest<Body>>> {
+    let tls = tls.filter(|_| matches!(endpoint.scheme(), "https" | "unixs"));
     if !endpoint.has_host() {
         let path = percent_decode_str(endpoint.path()).decode_utf8_lossy();
         // As in etcd's client, the certificate must be for the name of the file, without a port.

@@ -7,7 +7,6 @@ import textwrap
 
 from checking import check, eventually, expect, expect_equal
 from cluster import free_port
-from programs import v3_directory
 
 MANUAL = "\n".join(page.read_text() for page in sorted(pathlib.Path(__file__).resolve().parents[2].glob("deploy/*.md")))
 PASSWORD = "correct horse battery"
@@ -20,8 +19,7 @@ on() { local host=${1#*@}; shift; echo "${*//\\/etc\\/quorate/$MACHINES\\/$host}
 ssh() { eval "$(on "$@")"; }
 scp() { local target=${*: -1}; cp "${@:1:$#-1}" "$(on "${target%%:*}" "${target#*:}")"; }
 chown() { :; }
-quoratectl() { echo "$PASSWORD" | "$QUORATECTL" "$@"; }
-etcdctl() { "$ETCD_V3_DIR/etcdctl" "$@"; }
+quorate() { command quorate "$@" <<< "$PASSWORD"; }
 curl() { echo "$PASSWORD" | command curl --fail --cacert "$ETCDCTL_CA_FILE" --cert "$ETCDCTL_CERT_FILE" --key "$ETCDCTL_KEY_FILE" "$@"; }
 """
 
@@ -42,7 +40,7 @@ class Cluster:
         self.ctx = ctx
         self.ports = {port: str(free_port()) for port in PORTS}
         self.variables = {
-            "MACHINES": str(ctx.dir), "PASSWORD": PASSWORD, "QUORATECTL": ctx.programs["etcdctl"], "ETCD_V3_DIR": str(v3_directory()),
+            "MACHINES": str(ctx.dir), "PASSWORD": PASSWORD,
             "PATH": f"{os.path.dirname(ctx.programs['quorate'])}:{os.environ['PATH']}",
         }  # fmt: skip
         initial = ",".join(f"n{number}=http://10.0.0.{number}:7001" for number in (1, 2, 3))
@@ -57,7 +55,7 @@ class Cluster:
             ETCD_INITIAL_ADVERTISE_PEER_URLS=http://10.0.0.1:7001
         """, wait=False)  # fmt: skip
         self.run(f"export ETCDCTL_ENDPOINTS={self.url(1, '4001')}")
-        eventually(lambda: self.try_run("quoratectl cluster-health").returncode == 0, 30, "a healthy cluster")
+        eventually(lambda: self.try_run("quorate v2 cluster-health").returncode == 0, 30, "a healthy cluster")
 
     def translate(self, text):
         """Replaces the addresses."""
@@ -102,8 +100,8 @@ class Cluster:
 
 
 def update_peer_urls(cluster, command):
-    """Runs `quoratectl member update ID URL` for each member instead of the first one."""
-    listed = cluster.run("quoratectl member list")
+    """Runs `quorate v2 member update ID URL` for each member instead of the first one."""
+    listed = cluster.run("quorate v2 member list")
     for number in (1, 2, 3):
         member_id = re.search(rf"(\w+): name=n{number} ", listed)[1]
         cluster.run(re.sub(r"update \w+", f"update {member_id}", command).replace("10.0.0.1", f"10.0.0.{number}"))
@@ -112,7 +110,7 @@ def update_peer_urls(cluster, command):
 @check("documented-tls-and-users", timeout=240)
 def tls_and_users(ctx):
     cluster = Cluster(ctx)
-    cluster.run("quoratectl set /before 1")
+    cluster.run("quorate v2 set /before 1")
     for block in blocks("Create certificates") + blocks("Certificates for the tools"):
         if not block.startswith("[Service]"):  # `restart` reads this file
             cluster.run(block)
@@ -123,8 +121,8 @@ def tls_and_users(ctx):
             update_peer_urls(cluster, block.splitlines()[-1])
         else:
             cluster.run(block)
-    expect_equal(cluster.run("quoratectl get /before"), "1\n", "a key from the time before TLS")
-    listed = cluster.run("quoratectl member list")
+    expect_equal(cluster.run("quorate v2 get /before"), "1\n", "a key from the time before TLS")
+    listed = cluster.run("quorate v2 member list")
     expect_equal((listed.count("https://"), listed.count("http://")), (6, 0), f"the URLs in {listed!r}")
     without = ctx.run("curl", "--silent", "--cacert", ctx.dir / "certs/admin/ca.crt", f"{cluster.url(1, '2379')}/v2/keys")
     expect(without.returncode != 0, "a client without a certificate is served")
@@ -132,17 +130,17 @@ def tls_and_users(ctx):
     for block in blocks("Users and roles"):
         for command in block.replace("http://10.0.0.1:4001", "https://10.0.0.1:2379").splitlines():
             if "auth disable" in command:
-                expect(cluster.try_run("quoratectl get /before").returncode != 0, "a client without a password reads a key")
-                expect(cluster.try_run("quoratectl -u web get /before").returncode != 0, "a user without a right reads a key")
+                expect(cluster.try_run("quorate v2 get /before").returncode != 0, "a client without a password reads a key")
+                expect(cluster.try_run("quorate v2 -u web get /before").returncode != 0, "a user without a right reads a key")
                 cluster.run("quorate cert client web")
                 certificate = "ETCDCTL_CERT_FILE=certs/web/client.crt ETCDCTL_KEY_FILE=certs/web/client.key"
-                value = cluster.run(f"{certificate} quoratectl get /services/web/1")
+                value = cluster.run(f"{certificate} quorate v2 get /services/web/1")
                 expect_equal(value, cluster.translate("10.0.0.7:80\n"), "the value for a user with a certificate")
             cluster.run(command)
-    expect_equal(cluster.run("quoratectl get /before"), "1\n", "a key after `auth disable`")
+    expect_equal(cluster.run("quorate v2 get /before"), "1\n", "a key after `auth disable`")
 
     [v3_users] = blocks("Users of the v3 API")
     cluster.run(v3_users)
-    expect_equal(cluster.run("quoratectl -u app:PASSWORD get /app/greeting"), "hello\n", "a key for a user of v3, through v2")
-    denied = cluster.try_run("etcdctl --user app:PASSWORD get /before")
+    expect_equal(cluster.run("quorate v2 -u app:PASSWORD get /app/greeting"), "hello\n", "a key for a user of v3, through v2")
+    denied = cluster.try_run("quorate ctl --user app:PASSWORD get /before")
     expect("permission denied" in denied.stderr, f"a user of v3 without a right: {denied.stdout!r} {denied.stderr!r}")

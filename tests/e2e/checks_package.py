@@ -11,6 +11,7 @@ from machines import Machine, Network
 
 # Blocks of the manual that no check runs, by their beginning.
 NOT_RUN = {
+    "$ ": "The check `tutorial` runs these commands.",
     "docker load": "There is no container engine; `run_image` runs the image without one.",
     "ctr -n k8s.io": "tests/node/run loads the image like this.",
     "etcd:\n": "tests/node/run gives kubeadm this configuration.",
@@ -19,11 +20,11 @@ NOT_RUN = {
     "openssl pkcs12": "It asks for a password at the terminal.",
     "rule_files:": "The check `alerts` uses the rules with Prometheus.",
     "curl http://127.0.0.1:4001/v3/maintenance/alarm": "The checks `alarms-*` raise and disarm alarms.",
-    "etcdctl --endpoints http://HOST:2379 put /_etcd": "The checks `discovery-v3-*` form clusters like this.",
-    "quoratectl announce": "The check `announce` runs this command.",
-    "quoratectl lock": "The checks `lock-*` run this command.",
-    "quoratectl elect": "The checks `elect-*` run this command.",
-    "quoratectl member promote": "The check `members-standby` promotes a member.",
+    "quorate ctl --endpoints http://HOST:2379 put /_etcd": "The checks `discovery-v3-*` form clusters like this.",
+    "quorate v2 announce": "The check `announce` runs this command.",
+    "quorate v2 lock": "The checks `lock-*` run this command.",
+    "quorate v2 elect": "The checks `elect-*` run this command.",
+    "quorate v2 member promote": "The check `members-standby` promotes a member.",
     "quorate import": "The suites `migration` and `import` run these commands with real etcd servers.",
     "quorate ctl put": "The checks `ctl-*` compare these commands with those of etcdctl.",
     "kube-apiserver": "The checks `kubernetes-*` start the API server with these flags.",
@@ -131,7 +132,7 @@ def run_cluster(ctx, packages):
     [members] = blocks("Members")
     endpoints = members.splitlines()[0].partition("=")[2]
     network.env["ETCDCTL_ENDPOINTS"] = endpoints
-    network.run("quoratectl set /before 1")
+    network.run("quorate v2 set /before 1")
     [look, look_at_member] = blocks("Operating Quorate")
     network.run(look)
     n1.run(look_at_member)
@@ -156,7 +157,7 @@ def run_cluster(ctx, packages):
 def replace(network, new):
     """Replaces n3, which has failed, with n4."""
     [remove, add, settings, start] = blocks("Replace a dead machine")
-    listed = network.run("quoratectl member list")
+    listed = network.run("quorate v2 member list")
     dead = re.search(r"(\w+): name=n3 ", listed)[1]
     network.run(re.sub(r"member remove \w+", f"member remove {dead}", remove))
     printed = network.run(add)
@@ -166,9 +167,9 @@ def replace(network, new):
     expect(not missing, f"`member add` does not print {missing}, but {printed!r}")
     new.write("/etc/default/quorate", settings.encode())
     new.run(start)
-    eventually(lambda: "n4" in network.run("quoratectl member list"), 20, "the new member is listed")
+    eventually(lambda: "n4" in network.run("quorate v2 member list"), 20, "the new member is listed")
     eventually(lambda: network.try_run("curl --fail --silent http://10.0.0.4:4001/health").returncode == 0, 60, "n4 is healthy")
-    expect_equal(network.run("quoratectl --endpoints http://10.0.0.4:4001 get /before"), "1\n", "an old key on the new member")
+    expect_equal(network.run("quorate v2 --endpoints http://10.0.0.4:4001 get /before"), "1\n", "an old key on the new member")
 
 
 def restore_service(machine):
@@ -238,4 +239,4 @@ def firewall(network, machine):
     reach = "curl --silent --max-time 2 --output /dev/null http://10.0.0.1:{}/version"
     expect_equal(network.try_run(reach.format(4001)).returncode, 0, "exit code for the client port")
     expect_equal(network.try_run(reach.format(7001)).returncode, 28, "exit code for the peer port, which must time out")
-    eventually(lambda: network.try_run("quoratectl cluster-health").returncode == 0, 10, "a healthy cluster behind the firewall")
+    eventually(lambda: network.try_run("quorate v2 cluster-health").returncode == 0, 10, "a healthy cluster behind the firewall")

@@ -7,7 +7,6 @@ import re
 from checking import MOUNTS, CheckFailed, check, eventually, expect, expect_equal
 from checks_documented import MANUAL, blocks
 from machines import Machine, Network
-from programs import v3_directory
 
 DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
 # What a recovery adds to indexes and revisions.
@@ -63,7 +62,7 @@ class Site:
         return self.network.run(f"export ETCDCTL_ENDPOINTS=http://10.0.0.{number}:4001\n{commands}")
 
     def v3(self, number, arguments):
-        return json.loads(self.ask(number, f"etcdctl --write-out json {arguments}"))
+        return json.loads(self.ask(number, f"quorate ctl --write-out json {arguments}"))
 
     def join(self, number, through_v3):
         """Adds a machine through n1, with the settings that the command prints and the addresses in the manual."""
@@ -83,7 +82,7 @@ class Data:
     def __init__(self, site):
         self.site = site
         self.lease = site.v3(1, "lease grant 3600")["ID"]
-        site.ask(1, f"quoratectl set /v2 a; quoratectl set /_hidden b; etcdctl put /v3 c; etcdctl put flat d --lease {self.lease:x}")
+        site.ask(1, f"quorate v2 set /v2 a; quorate v2 set /_hidden b; quorate ctl put /v3 c; quorate ctl put flat d --lease {self.lease:x}")
         self.kvs = site.v3(1, "get --prefix ''")["kvs"]
         expect_equal([kv.get("lease") for kv in self.kvs], [None, None, self.lease], "the leases of the keys that v3 sees")
 
@@ -94,17 +93,17 @@ class Data:
             voters = sorted(member["name"] for member in members if not member.get("isLearner"))
             expect_equal((voters, len(members)), ([f"n{n}" for n in numbers], len(numbers)), f"the members that n{number} lists")
             expect_equal(self.site.v3(number, "get --prefix ''")["kvs"], self.kvs, f"the keys of v3 on n{number}")
-            values = self.site.ask(number, "for key in /v2 /_hidden /v3; do quoratectl --no-sync get $key; done")
+            values = self.site.ask(number, "for key in /v2 /_hidden /v3; do quorate v2 --no-sync get $key; done")
             expect_equal(values, "a\nb\nc\n", f"the keys of v2 on n{number}")
             expect(self.site.v3(number, f"lease timetolive {self.lease:x}")["ttl"] > 3000, f"the lease has ended on n{number}")
-            self.site.ask(number, "etcdctl put /new 1; quoratectl --no-sync rm /new")
+            self.site.ask(number, "quorate ctl put /new 1; quorate v2 --no-sync rm /new")
 
     def expect_jumps(self, count):
         """Checks that indexes and revisions have grown by `count` recoveries, and that watchers must read again."""
         revision = self.site.v3(1, "get /v2")["header"]["revision"]
         written = json.loads(self.site.ask(1, "curl --fail --silent -X PUT $ETCDCTL_ENDPOINTS/v2/keys/_index"))
         expect_equal((revision // JUMP, written["node"]["modifiedIndex"] // JUMP), (count, count), "the jumps of revision and index")
-        expect_error(self.site.try_ask(1, "etcdctl watch /v2 --rev 2"), "required revision has been compacted")
+        expect_error(self.site.try_ask(1, "quorate ctl watch /v2 --rev 2"), "required revision has been compacted")
         watched = json.loads(self.site.ask(1, 'curl --silent "$ETCDCTL_ENDPOINTS/v2/keys/v2?wait=true&waitIndex=2"'))
         expect_equal(watched.get("errorCode"), 401, "the error of an old watch of v2")
 
@@ -119,8 +118,8 @@ def replace_dead_machine(site, data):
     [remove, *_] = blocks("Replace a dead machine")
     [dead] = [member["ID"] for member in site.v3(1, "member list")["members"] if member["name"] == "n3"]
     site.machines[3].power_off()
-    eventually(lambda: site.try_ask(1, "etcdctl del /nothing").returncode == 0, 30, "a write without n3")
-    site.ask(1, re.sub(r"quoratectl member remove \w+", f"etcdctl --command-timeout 20s member remove {dead:x}", remove))
+    eventually(lambda: site.try_ask(1, "quorate ctl del /nothing").returncode == 0, 30, "a write without n3")
+    site.ask(1, re.sub(r"quorate v2 member remove \w+", f"quorate ctl --command-timeout 20s member remove {dead:x}", remove))
     site.boot(4)
     site.join(4, through_v3=True)
     data.expect_on(1, 2, 4)
@@ -130,10 +129,10 @@ def lose_quorum(site, data):
     """n1 continues alone, and the machines n2 and n4 join it as new members."""
     [inspect, force, look, unforce, move] = blocks("Recover after a lost quorum")
     site.machines[2].run("systemctl stop quorate")
-    site.ask(1, "etcdctl --command-timeout 20s put /late 1; etcdctl del /late")
+    site.ask(1, "quorate ctl --command-timeout 20s put /late 1; quorate ctl del /late")
     site.machines[4].run("systemctl stop quorate")
-    expect_error(site.try_ask(1, "etcdctl --command-timeout 1s get /v3"), "context deadline exceeded")
-    expect_equal(site.ask(1, "etcdctl get --consistency=s /v3"), "/v3\nc\n", "a serializable read without a quorum")
+    expect_error(site.try_ask(1, "quorate ctl --command-timeout 1s get /v3"), "context deadline exceeded")
+    expect_equal(site.ask(1, "quorate ctl get --consistency=s /v3"), "/v3\nc\n", "a serializable read without a quorum")
 
     def last_entry(number):
         index, term = re.search(r"last (\d+) \(term (\d+)\)", site.machines[number].run(inspect)).groups()
@@ -158,7 +157,7 @@ def restore(site, data, file, jumps):
     """Restores the machines n1, n2 and n4. n4 has lost its disk."""
     [_, commands] = blocks("Restore")
     numbers = (1, 2, 4)
-    site.ask(1, "etcdctl put /after-the-backup 1")
+    site.ask(1, "quorate ctl put /after-the-backup 1")
     for number in numbers:
         site.machines[number].run("systemctl stop quorate")
     site.machines[4].run("rm -r /var/lib/quorate")
@@ -189,6 +188,5 @@ def ports_of_etcd_3(ctx):
     [settings, look] = blocks("With the ports of etcd 3")
     site = Site(ctx)
     site.form(settings, port=2379)
-    site.machines[2].copy(v3_directory() / "etcdctl", "/tmp/etcdctl")
-    printed = site.machines[2].run(f"chmod 755 /tmp/etcdctl; PATH=/tmp; exec 2>&1; {look}")
+    printed = site.machines[2].run(f"exec 2>&1; {look}")
     expect_equal(printed.count(":2379 is healthy"), 3, f"healthy members in {printed!r}")

@@ -9,7 +9,6 @@ import pathlib
 import subprocess
 
 from checking import eventually, expect, expect_equal
-from programs import v3_directory
 
 BOOT = """
 set -e
@@ -87,8 +86,6 @@ class Machine:
 # The workstation uses `ssh` to run commands on machines, by name or by address.
 WORKSTATION = """
 set -euo pipefail
-quoratectl() { "$QUORATECTL" "$@"; }
-etcdctl() { "$ETCD_V3_DIR/etcdctl" "$@"; }
 ssh() {
     local process=PROCESS_${1#*@}
     process=${process//./_}
@@ -108,7 +105,7 @@ class Network:
         self.ip("-n", self.name, "link", "add", "switch", "type", "bridge")
         self.ip("-n", self.name, "link", "set", "switch", "up")
         self.ip("-n", self.name, "address", "add", "10.0.0.100/24", "dev", "switch")
-        self.env = {"QUORATECTL": ctx.programs["etcdctl"], "ETCD_V3_DIR": str(v3_directory())}
+        self.env = {}
         self.env["PATH"] = f"{os.path.dirname(ctx.programs['quorate'])}:{os.environ['PATH']}"
 
     def ip(self, *arguments):

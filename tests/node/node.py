@@ -33,7 +33,7 @@ KUBELET = {
     "apiVersion": "kubelet.config.k8s.io/v1beta1", "kind": "KubeletConfiguration",
     "oomScoreAdj": 0, "maxOpenFiles": resource.getrlimit(resource.RLIMIT_NOFILE)[1],
     "protectKernelDefaults": True, "makeIPTablesUtilChains": False, "cgroupDriver": "cgroupfs", "failSwapOn": False,
-    "resolvConf": "", "volumePluginDir": PLUGINS, "imageGCHighThresholdPercent": 100,
+    "clusterDNS": [ADDRESS], "resolvConf": "", "volumePluginDir": PLUGINS, "imageGCHighThresholdPercent": 100,
     "evictionHard": {"nodefs.available": "0%", "nodefs.inodesFree": "0%", "imagefs.available": "0%"},
 }  # fmt: skip
 NETWORK = {

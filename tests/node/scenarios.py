@@ -8,6 +8,7 @@ from checking import expect, expect_equal
 from images import REPOSITORY, etcd_tag
 from node import MANIFESTS, PKI, TIMEOUT, attempt, ctr, fetch, get, is_ready, processes, replace_in_manifest, run, say, start, wait
 from sandbox import NAME
+from stateful import statefulset
 from workload import config_maps, create_config_map, deploy, expect_objects, lasting_objects, serving, steady_writes
 
 OUR_REPOSITORY = "localhost/quorate"
@@ -215,4 +216,4 @@ def upgrade(node, edition, old_tag):
     say("with Quorate's image in its configuration, kubeadm upgrade apply succeeds")
 
 
-SCENARIOS = {function.__name__: function for function in (external, restore, swap)}
+SCENARIOS = {function.__name__: function for function in (external, restore, swap, statefulset)}

@@ -74,11 +74,11 @@ test("control and direction characters are shown and copied as escapes", async (
   }
   assert.equal(await page.locator("pre.value").textContent(), String.raw`v\u{202e}\u{9b}`);
   await page.getByText("Do this in a terminal").click();
-  await page.getByRole("button", { name: "Copy: etcdctl get" }).click();
+  await page.getByRole("button", { name: "Copy: quorate v2 get" }).click();
   await until(() => page.evaluate(() => navigator.clipboard.readText()));
   const copied = await page.evaluate(() => navigator.clipboard.readText());
   assert.match(copied, /^[ -~]+$/);
-  assert.equal(execFileSync("bash", ["-c", `etcdctl() { printf %s "$2"; }; ${copied}`], { encoding: "utf8" }), `/${name}`);
+  assert.equal(execFileSync("bash", ["-c", `quorate() { printf %s "$3"; }; ${copied}`], { encoding: "utf8" }), `/${name}`);
   assert.deepEqual(page.errors, []);
   await page.context().close();
 });

@@ -232,7 +232,7 @@ test("the page says that v3 is off until an upgrade is finished", async (context
   renameSync(join(cluster.dir, "data/m0"), join(cluster.dir, member.name));
   await cluster.restart(member);
   const page = await open(context, `${member.url}/#/v3`);
-  await page.getByRole("status").filter({ hasText: "etcdctl upgrade finish" }).waitFor();
+  await page.getByRole("status").filter({ hasText: "quorate ctl upgrade finish" }).waitFor();
   assert.equal((await fetch(`${member.url}/debug/v3/keys`)).status, 503);
   await fetch(`${member.url}/v2/upgrade`, { method: "POST" });
   await until(async () => (await fetch(`${member.url}/debug/v3/keys`)).ok);

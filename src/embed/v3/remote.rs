@@ -1,21 +1,19 @@
-//! Calls to a cluster elsewhere: chooses the member, logs in, and decides what is sent again.
+//! Calls to a cluster elsewhere: chooses the member, and decides what is sent again.
 
 use super::call;
 use crate::embed::error::Error;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::v2_client;
 use crate::v3_client::{
-    Call, Failure, Kind, LOGINS_MAX, Link, Messages, decode, has_no_users, needs_login, origin, token,
+    Call, Credentials, Failure, Kind, Link, Messages, Session, connector, decode, origin,
 };
 use bytes::Bytes;
-use hyper::header::HeaderValue;
 use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
-use tonic::Status;
 
 /// Time between two requests for the members.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(10);
@@ -29,8 +27,7 @@ pub(super) struct Remote {
     tls: OnceLock<Result<TlsConnector, String>>,
     /// Locked while a call connects, so that the others share its connection.
     current: Mutex<Current>,
-    /// Locked while a call logs in. `None` before the first login.
-    login: Mutex<Option<Arc<Login>>>,
+    session: Session,
 }
 
 #[derive(Default)]
@@ -40,20 +37,17 @@ struct Current {
     next: usize,
 }
 
-struct Login {
-    /// `None` if authentication was off.
-    token: Option<HeaderValue>,
-}
-
 impl Remote {
     pub(super) fn new(settings: v2_client::Client, given: Option<Vec<String>>) -> Self {
+        let credentials =
+            settings.credentials().map(|(name, password)| Credentials::password(name, password));
         Self {
             settings,
             given,
             follower: std::sync::Mutex::default(),
             tls: OnceLock::new(),
             current: Mutex::default(),
-            login: Mutex::default(),
+            session: Session::new(credentials.unwrap_or_default()),
         }
     }
 
@@ -112,15 +106,11 @@ impl Remote {
     }
 
     fn tls(&self) -> Result<TlsConnector, Error> {
-        let connector = self.tls.get_or_init(|| {
-            let mut config = self.settings.tls_config()?;
-            config.alpn_protocols = vec![b"h2".to_vec()];
-            Ok(Arc::new(config).into())
-        });
+        let connector = self.tls.get_or_init(|| Ok(connector(self.settings.tls_config()?, false)));
         connector.clone().map_err(Error::Invalid)
     }
 
-    /// Sends a call to one member, and again if that refuses the token.
+    /// Sends a call to one member.
     async fn attempt(
         &self,
         link: &Link,
@@ -128,42 +118,11 @@ impl Remote {
         time_left: &(impl Fn() -> Duration + Sync),
     ) -> Result<(Bytes, Messages), Error> {
         let limit = || self.settings.timeouts().0.min(time_left());
-        let (mut stale, mut logins) = (None, 0);
-        loop {
-            let login = timeout(limit(), self.log_in(link, stale.take())).await;
-            let login = login.map_err(|_| Error::NoQuorum("the login timed out".to_owned()))??;
-            let token = login.as_ref().and_then(|login| login.token.as_ref());
-            let sent = timeout(limit(), link.send(call, token)).await;
-            let late = |_| Err(Failure::Sent(Status::deadline_exceeded("request timed out")));
-            match sent.unwrap_or_else(late) {
-                Ok(responses) => return Ok(responses),
-                Err(Failure::NotSent(error)) => return Err(error.into()),
-                Err(Failure::Sent(status)) => {
-                    if login.is_none() || logins == LOGINS_MAX || !needs_login(&status) {
-                        return Err(call::failed(call, &status));
-                    }
-                }
-            }
-            (stale, logins) = (login, logins + 1);
-        }
-    }
-
-    /// Returns the current login, or a new one if that is `stale`. Returns `None` without credentials.
-    async fn log_in(&self, link: &Link, stale: Option<Arc<Login>>) -> Result<Option<Arc<Login>>, Error> {
-        let Some((name, password)) = self.settings.credentials() else { return Ok(None) };
-        let mut current = self.login.lock().await;
-        current.take_if(|current| stale.is_some_and(|stale| Arc::ptr_eq(current, &stale)));
-        if current.is_none() {
-            let call = Call::login(name, password);
-            let token = match link.send(&call, None).await {
-                Ok((response, _)) => Some(token(response).map_err(|status| call::failed(&call, &status))?),
-                Err(Failure::NotSent(error)) => return Err(error.into()),
-                Err(Failure::Sent(status)) if has_no_users(&status) => None,
-                Err(Failure::Sent(status)) => return Err(call::failed(&call, &status)),
-            };
-            *current = Some(Arc::new(Login { token }));
-        }
-        Ok(current.clone())
+        self.session.send(link, call, &limit).await.map_err(|failure| match failure {
+            Failure::NotSent(error) => error.into(),
+            Failure::Login(status) => call::error(&status, false),
+            Failure::Sent(status) => call::failed(call, &status),
+        })
     }
 
     /// Starts the task that looks for new members, unless it runs. It ends after the last client.

@@ -7,7 +7,7 @@
 use super::v3_lists::Availability;
 use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
-use crate::frontend::shared::readiness::is_healthy;
+use crate::frontend::shared::readiness::{is_healthy, readiness};
 use crate::frontend::shared::statistics::counters::{
     BOUNDED_BUCKETS, Counters, FAILURE_STATUSES, RequestKind,
 };
@@ -16,6 +16,7 @@ use crate::store::ClusterTime;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 #[derive(Debug, Serialize)]
@@ -36,6 +37,8 @@ struct MemberStatus<'a> {
     applied: u64,
     /// The same as in `/health`.
     healthy: bool,
+    /// The checks of `/health` that fail, by their names in `/readyz`.
+    problems: BTreeMap<&'static str, String>,
     alarms: Vec<&'static str>,
     /// Why this member serves no keys.
     refusal: Option<String>,
@@ -45,6 +48,9 @@ struct MemberStatus<'a> {
     keys_with_ttl: usize,
     /// Size of all keys and values.
     bytes: u64,
+    /// What counts for the quota.
+    used_bytes: u64,
+    quota_bytes: Option<u64>,
     free_disk_bytes: Option<u64>,
     connections: u64,
     watchers: u64,
@@ -97,6 +103,8 @@ struct ListedMember<'a> {
     is_learner: bool,
     /// Whether this member has a connection to it; `null` for this member itself.
     connected: Option<bool>,
+    #[serde(rename = "roundTrip")]
+    round_trip: Option<f64>,
 }
 
 /// Responds to `/v2/status`. Uses only what the member knows, so the response never waits.
@@ -116,12 +124,18 @@ pub(crate) fn handle(app: &App) -> Response {
         committed: status.commit,
         applied: status.applied,
         healthy: is_healthy(app, &status),
+        problems: readiness(app, &status)
+            .into_iter()
+            .filter_map(|(name, problem)| Some((name, problem?)))
+            .collect(),
         alarms: status.alarms.iter().map(|alarm| alarm.name()).collect(),
         refusal: app.member.refusal().map(|refusal| refusal.to_string()),
         index: state.index,
         keys: state.nodes,
         keys_with_ttl: state.ttl_nodes,
         bytes: state.bytes,
+        used_bytes: state.memory_bytes,
+        quota_bytes: app.member.quota_bytes(),
         free_disk_bytes: status.free_disk_bytes,
         connections: app.counters.connections(),
         watchers: app.counters.watchers(),
@@ -182,13 +196,17 @@ impl Requests {
 
 impl<'a> ListedMember<'a> {
     fn new(member: &'a Member, traffic: &Traffic) -> Self {
+        let peer = traffic.peers.get(&member.id);
         Self {
             id: hex(member.id),
             name: &member.name,
             peer_urls: &member.peer_urls,
             client_urls: &member.client_urls,
             is_learner: member.learner,
-            connected: traffic.peers.get(&member.id).map(|peer| peer.connected),
+            connected: peer.map(|peer| peer.connected),
+            round_trip: peer
+                .filter(|peer| peer.connected && peer.receipts > 0)
+                .map(|peer| peer.latency.last.as_secs_f64()),
         }
     }
 }

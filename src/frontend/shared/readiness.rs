@@ -31,7 +31,7 @@ pub(crate) fn readiness(app: &App, status: &Status) -> Vec<Check> {
     } else if has_alarm(Alarm::WritesRefused) {
         Some("the cluster refuses writes, because the disks of too many members are nearly full")
     } else if !status.raised.is_empty() {
-        Some("an operator has raised an alarm; `etcdctl alarm disarm` ends it")
+        Some("an operator has raised an alarm; `quorate ctl alarm disarm` ends it")
     } else {
         None
     };

@@ -88,7 +88,7 @@ pub(crate) fn on_change(
                 // The words of etcd, for which Bitnami's scripts wait.
                 error = "the member has been permanently removed from the cluster",
                 "this member was removed from its cluster, and stops. To let this machine join again, add it \
-                 with `etcdctl member add`, and start it with an empty data directory and \
+                 with `quorate ctl member add`, and start it with an empty data directory and \
                  -initial-cluster-state existing"
             );
             alarms.left.cancel();
@@ -180,7 +180,7 @@ impl UnansweredSurveys {
                 "no other member that this one lists answers, and there is no leader. This member keeps its \
                  data and waits for one of them. If all their addresses have changed, set -initial-cluster to \
                  the new ones. {RECOVERY}. Only if the cluster runs with new members and has all data, add this \
-                 member to it again with `etcdctl member add`"
+                 member to it again with `quorate ctl member add`"
             );
         }
     }
@@ -218,7 +218,7 @@ pub(crate) fn replaced_message(id: u64) -> String {
     format!(
         "the other members know member {id:x} with another data directory. Log entries that the member acknowledged are \
          missing in this one, so it must not vote. Put the old data directory back; or remove the member with \
-         `etcdctl member remove {id:x}`, add it again with `etcdctl member add`, and start it with an empty data \
+         `quorate ctl member remove {id:x}`, add it again with `quorate ctl member add`, and start it with an empty data \
          directory and -initial-cluster-state existing. If the others have no leader, first start one that has its \
          data with -force-new-cluster"
     )

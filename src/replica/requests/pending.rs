@@ -484,7 +484,7 @@ mod tests {
         pending.tick(MS * 11, |_, _| panic!("the queue has moved"));
         assert_eq!(numbers(pending.take_unsent(MS * 11)), vec![2]);
         pending.tick(MS * 21, |_, _| {});
-        assert_eq!((pending.len(), pending.bytes_under_way), (0, 0));
+        assert_eq!((pending.len(), pending.lanes[0].bytes_under_way), (0, 0));
     }
 
     #[test]

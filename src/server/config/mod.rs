@@ -20,6 +20,8 @@ mod warnings;
 
 pub use crate::url::{HttpUrl, UrlError};
 #[cfg(feature = "server")]
+pub(crate) use cli::suggestion;
+#[cfg(feature = "server")]
 pub use cli::{Invocation, ReadFile, UsageError, command, parse, parse_as_etcd3, read_text};
 pub(super) use port::Port;
 

@@ -56,7 +56,7 @@ pub(crate) fn force_new_cluster(member: RecoveredMember) -> Result<RecoveredMemb
         index = state.applied.index,
         removed = removed.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(","),
         "-force-new-cluster: this member is now the only one of its cluster. Remove the flag. Before you start \
-         another member, empty its data directory and add it with `etcdctl member add`"
+         another member, empty its data directory and add it with `quorate ctl member add`"
     );
     let base = state.applied;
     let recovered = Recovered { base, state, entries: Vec::new(), hard_state, clock, lost_entries };

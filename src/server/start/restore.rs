@@ -171,7 +171,7 @@ pub(crate) fn restore_in_place(
     let member = found_cluster(config, dir, alone, (saved, checksum))?;
     tracing::warn!(
         "-force-new-cluster: restored {nodes} keys and directories from {}. This member is the only one of a new \
-         cluster. Remove the flag, and add other members with `etcdctl member add`",
+         cluster. Remove the flag, and add other members with `quorate ctl member add`",
         file.display()
     );
     Ok(Some(member))

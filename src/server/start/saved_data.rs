@@ -6,6 +6,7 @@
 
 use crate::server::config::{Config, HttpUrl};
 use crate::storage::{self, BACKUP_NAME, StorageError};
+use crate::text::quoted;
 use crate::transfer::{Saved, recognize};
 use std::path::{Path, PathBuf};
 
@@ -165,13 +166,4 @@ fn restore(config: &Config, file: &Path, data_dir: &Path) -> String {
     ];
     let flags = flags.into_iter().filter_map(|(flag, value)| Some(format!("-{flag} {}", quoted(value?))));
     format!("quorate restore {} {}", quoted(file), flags.collect::<Vec<_>>().join(" "))
-}
-
-/// Makes one word for a shell.
-fn quoted(word: impl AsRef<Path>) -> String {
-    let word = word.as_ref().to_string_lossy();
-    if !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "/.,:=_-".contains(c)) {
-        return word.into_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }

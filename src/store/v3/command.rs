@@ -29,7 +29,7 @@ pub fn tree_key(name: Bytes) -> Option<Key> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     #[error(
-        "etcdserver: the v3 API is off until a majority has started and any upgrade or migration is finished: etcdctl upgrade finish"
+        "etcdserver: the v3 API is off until a majority has started and any upgrade or migration is finished: quorate ctl upgrade finish"
     )]
     NotStarted,
     #[error("etcdserver: mvcc: required revision has been compacted")]

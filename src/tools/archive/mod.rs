@@ -3,34 +3,31 @@
 mod follow;
 mod metrics;
 
-use crate::text::parse_long_duration;
 use crate::tools::connection::ConnectionArgs;
-use crate::tools::remote::{Failure, Remote, run_command};
+use crate::tools::remote::Remote;
+use crate::tools::tool::{Failure, Tool};
 use crate::transfer::archive::Writer;
+use crate::typed;
 use clap::Parser;
 use follow::Follower;
 use metrics::Lag;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The arguments after `quorate archive`.
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate archive",
-    max_term_width = 80,
-    disable_version_flag = true,
     about = "Follow a cluster, and keep a backup from which each past moment can be restored. Name all members \
              in --endpoints. With authentication, the user needs the role root.",
     after_help = "`quorate check DIR` verifies the archive, and shows how far it reaches. `quorate restore DIR --until \
                   POINT` creates a new cluster from it, and `quorate undo --from DIR` brings single keys back.\n\n\
                   Exit status: 0 after a signal, 1 the disk has failed or the members refuse, 2 wrong arguments."
 )]
-struct Args {
+pub(crate) struct Args {
     /// The directory. An archive in it is continued
     dir: PathBuf,
     /// How long each point stays in the archive, such as 12h or 30d
@@ -44,18 +41,13 @@ struct Args {
 }
 
 fn parse_keep(text: &str) -> Result<Duration, &'static str> {
-    parse_long_duration(text).filter(|keep| !keep.is_zero()).ok_or("it must be a time such as 12h or 30d")
+    Some(typed::duration(text)?).filter(|keep| !keep.is_zero()).ok_or("it must be a time such as 12h or 30d")
 }
 
-/// Describes the command line.
-#[must_use]
-pub fn command() -> clap::Command {
-    <Args as clap::CommandFactory>::command()
-}
-
-/// Runs `quorate archive` with these arguments. Blocks until it ends.
-pub fn run(args: &[String]) -> ExitCode {
-    run_command(args, |args: Args, runtime: &Runtime| runtime.block_on(follow(args)))
+impl Tool for Args {
+    async fn execute(self) -> Result<(), Failure> {
+        follow(self).await
+    }
 }
 
 async fn follow(args: Args) -> Result<(), Failure> {

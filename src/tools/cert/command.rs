@@ -4,22 +4,16 @@ use super::directory::{CertDirectory, ENVIRONMENT_FILE, Issued, SETTINGS, settin
 use super::error::CertError;
 use super::names::{self, AUTHORITIES, Member};
 use super::records::{Record, Usage};
+use crate::tools::tool::{Failure, Tool, print};
 use clap::{Parser, Subcommand};
 use std::fmt::Write as _;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use time::Duration;
-
-/// Exit status for wrong arguments.
-const EXIT_USAGE: u8 = 2;
 
 /// The arguments after `quorate cert`.
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate cert",
-    max_term_width = 80,
-    disable_version_flag = true,
     disable_help_subcommand = true,
     about = "Create the certificates of a cluster that uses TLS.",
     after_help = "Example: a cluster of three members, and a client:\n\n  \
@@ -27,7 +21,7 @@ const EXIT_USAGE: u8 = 2;
                   quorate cert client admin\n\n\
                   Exit status: 0 success, 1 failure, 2 wrong arguments."
 )]
-struct Args {
+pub(crate) struct Args {
     #[command(subcommand)]
     action: Action,
     /// The directory of all certificates
@@ -87,32 +81,9 @@ impl Validity {
     }
 }
 
-/// Describes the command line.
-#[must_use]
-pub fn command() -> clap::Command {
-    <Args as clap::CommandFactory>::command()
-}
-
-/// Runs `quorate cert` with these arguments.
-pub fn run(args: &[String]) -> ExitCode {
-    let words = std::iter::once("quorate cert").chain(args.iter().map(String::as_str));
-    let args = match Args::try_parse_from(words) {
-        Ok(args) => args,
-        Err(message) => {
-            let _ = message.print();
-            return if message.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS };
-        }
-    };
-    match execute(&args) {
-        Ok(text) => {
-            // The files exist, even if stdout is closed.
-            let _ = std::io::stdout().write_all(text.as_bytes());
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("quorate cert: {error}");
-            ExitCode::FAILURE
-        }
+impl Tool for Args {
+    async fn execute(self) -> Result<(), Failure> {
+        Ok(print(&execute(&self)?)?)
     }
 }
 

@@ -26,10 +26,10 @@ pub(super) const SETTINGS: [(&str, &str); 10] = [
     ("peer-crl-file", "peer-ca.crl"),
 ];
 
-/// The variables with which `etcdctl` and `quorate backup` connect to the member on the same machine. The member
+/// The variables with which the commands connect to the member on the same machine. The member
 /// may use either port.
 const TOOL_VARIABLES: [(&str, &str); 4] = [
-    ("ETCDCTL_ENDPOINTS", "https://127.0.0.1:4001,https://127.0.0.1:2379"),
+    ("ETCDCTL_ENDPOINTS", crate::tools::connection::LOCAL_TLS_ENDPOINTS),
     ("ETCDCTL_CA_FILE", "ca.crt"),
     ("ETCDCTL_CERT_FILE", "server.crt"),
     ("ETCDCTL_KEY_FILE", "server.key"),

@@ -31,4 +31,4 @@ mod records;
 #[cfg(test)]
 mod tests;
 
-pub use command::{command, run};
+pub(super) use command::Args;

@@ -5,6 +5,7 @@ use super::flags::{Flag, Kind, Parsed};
 use super::password;
 use crate::discovery::dns;
 use crate::tls::{self, TlsError};
+use crate::tools::connection::{CA, CERT, Given, KEY, SETTINGS};
 use crate::v2_client::{Client, Error, TracedRequest, go_text};
 use std::time::Duration;
 
@@ -13,6 +14,8 @@ pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The port of Quorate and etcd 0.4, then the port of etcd 2 and 3.
 pub(super) const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:4001,http://127.0.0.1:2379";
+/// The order of etcd's tool.
+pub(super) const EDITION_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 /// Default of `--timeout`.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Default of `--total-timeout`.
@@ -48,6 +51,14 @@ pub(super) const GLOBAL_FLAGS: &[Flag] = &[
     Flag::bool(&["version", "v"], "print the version"),
 ];
 
+/// [`GLOBAL_FLAGS`], and the spellings of the v3 tool.
+pub(super) fn all_spellings() -> Vec<Flag> {
+    let settings = SETTINGS.iter().map(|setting| Flag::text(&setting.spellings[..1], ""));
+    let timeouts = [&["command-timeout"], &["dial-timeout"]]
+        .map(|names| Flag { kind: Kind::Duration, ..Flag::text(names, "") });
+    GLOBAL_FLAGS.iter().copied().chain(settings).chain(timeouts).collect()
+}
+
 /// The value of an option. If it is not set or empty, the value of its environment variable.
 fn option(globals: &Parsed, flag: &str, variable: &str, env: Environment<'_>) -> Option<String> {
     let given = globals.text(flag).map(str::to_owned).filter(|text| !text.is_empty());
@@ -60,13 +71,8 @@ fn endpoints(globals: &Parsed, env: Environment<'_>) -> Vec<String> {
     let sources =
         [("endpoints", "ETCDCTL_ENDPOINTS"), ("endpoint", "ETCDCTL_ENDPOINT"), ("peers", "ETCDCTL_PEERS")];
     let chosen = sources.iter().find_map(|(flag, variable)| option(globals, flag, variable, env));
-    chosen
-        .as_deref()
-        .unwrap_or(DEFAULT_ENDPOINTS)
-        .split(',')
-        .map(|endpoint| endpoint.trim().to_owned())
-        .filter(|endpoint| !endpoint.is_empty())
-        .collect()
+    Given { flags: &|name| globals.text(name).map(str::to_owned), env }
+        .endpoints(chosen.as_deref().unwrap_or(DEFAULT_ENDPOINTS))
 }
 
 /// Returns the endpoints in the DNS records of the domain in `--discovery-srv`. As in etcd's tool, those
@@ -107,17 +113,17 @@ pub(super) async fn client(globals: &Parsed, env: Environment<'_>) -> Result<Cli
 }
 
 fn build(globals: &Parsed, env: Environment<'_>, endpoints: Vec<String>) -> Result<Client, Failure> {
-    let timeout = globals.duration("timeout").unwrap_or(TIMEOUT);
+    let given = Given { flags: &|name| globals.text(name).map(str::to_owned), env };
+    let total = globals.duration("total-timeout").or(globals.duration("command-timeout"));
+    let timeout = globals.duration("timeout").or(globals.duration("dial-timeout")).unwrap_or(TIMEOUT);
     let mut builder = Client::builder()
         // As in etcd's tool, zero disables `--timeout` but makes `--total-timeout` expire at once.
         .timeout((!timeout.is_zero()).then_some(timeout))
-        .total_timeout(globals.duration("total-timeout").unwrap_or(TOTAL_TIMEOUT));
-    if let Some(path) = option(globals, "ca-file", "ETCDCTL_CA_FILE", env) {
+        .total_timeout(total.unwrap_or(TOTAL_TIMEOUT));
+    if let Some(path) = given.get(&CA) {
         builder = builder.ca_pem(tls::read_authorities(path.as_ref()).map_err(unusable)?);
     }
-    let cert = option(globals, "cert-file", "ETCDCTL_CERT_FILE", env);
-    let key = option(globals, "key-file", "ETCDCTL_KEY_FILE", env);
-    builder = match (cert, key) {
+    builder = match (given.get(&CERT), given.get(&KEY)) {
         (None, None) => builder,
         (Some(cert), Some(key)) => {
             let (cert, key) = tls::read_identity(cert.as_ref(), key.as_ref()).map_err(unusable)?;
@@ -135,8 +141,8 @@ fn build(globals: &Parsed, env: Environment<'_>, endpoints: Vec<String>) -> Resu
         // A forged record could name any host that has a certificate for its own name.
         builder = builder.server_name(domain.trim_end_matches('.'));
     }
-    if let Some(user) = option(globals, "username", "ETCDCTL_USERNAME", env) {
-        let (user, password) = password::split(&user, "Password: ")?;
+    if let Some((user, password)) = given.user() {
+        let password = password.map_or_else(|| password::ask("Password: "), Ok)?;
         builder = builder.credentials(user, password);
     }
     if globals.bool("debug") {
@@ -185,7 +191,7 @@ pub(super) async fn synced_client(globals: &Parsed, env: Environment<'_>) -> Res
 /// responds.
 pub(super) fn follow_members(client: &Client) {
     let mut kept = client.endpoints();
-    if kept.join(",") == DEFAULT_ENDPOINTS {
+    if [DEFAULT_ENDPOINTS, EDITION_ENDPOINTS].contains(&&*kept.join(",")) {
         kept.clear();
     }
     client.follow_members(kept);

@@ -2,7 +2,7 @@
 
 use super::command::{Action, Command, Context};
 use super::commands::COMMANDS;
-use super::connect::{Environment, GLOBAL_FLAGS};
+use super::connect::{Environment, all_spellings};
 use super::failure::{BAD_ARGS, Failure, UNKNOWN_COMMAND, print_stderr};
 use super::flags::{Parsed, parse_command, parse_global};
 use super::{help, manual};
@@ -13,7 +13,7 @@ const IGNORED_VERSION: &str =
 
 /// Parses and executes a command line.
 pub(super) async fn run(args: &[String], env: Environment<'_>) -> Result<(), Failure> {
-    let globals = match parse_global(GLOBAL_FLAGS, args) {
+    let globals = match parse_global(&all_spellings(), args) {
         Ok(globals) => globals,
         Err(error) => {
             help::print(&format!("Incorrect Usage. {error}\n\n{}", help::app()))?;

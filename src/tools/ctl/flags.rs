@@ -12,7 +12,7 @@
 //! These are the rules of Go's `flag` package and of the library that etcd's tool uses. `clap`
 //! cannot be configured to follow all of them.
 
-use crate::text::parse_duration;
+use crate::typed;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -215,9 +215,12 @@ fn convert(kind: Kind, name: &str, text: &str) -> Result<Value, String> {
         Kind::Int => parse_int(text)
             .map(Value::Int)
             .map_err(|why| format!("invalid value {text:?} for flag -{name}: {why}")),
-        Kind::Duration => parse_duration(text)
-            .map(Value::Duration)
-            .ok_or_else(|| format!("invalid value {text:?} for flag -{name}: parse error")),
+        Kind::Duration => typed::duration(text).map(Value::Duration).map_err(|cause| {
+            format!(
+                "invalid value {text:?} for flag -{name}: {}",
+                if text.starts_with(|c: char| c.is_ascii_digit()) { cause } else { "parse error" }
+            )
+        }),
     }
 }
 

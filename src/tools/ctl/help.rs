@@ -20,6 +20,9 @@ pub(super) const MORE_COMMANDS: &[(&str, &str)] = &[
 
 /// Prints a text to stdout.
 pub(super) fn print(text: &str) -> Result<(), Failure> {
+    let is_subcommand =
+        std::env::args_os().skip(1).take(2).any(|word| word == "v2") && text.contains("USAGE:");
+    let text = if is_subcommand { &text.replace("etcdctl ", "quorate v2 ") } else { text };
     Ok(std::io::stdout().lock().write_all(text.as_bytes())?)
 }
 

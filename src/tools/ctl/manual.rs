@@ -12,7 +12,7 @@ use clap::{Arg, ArgAction};
 const NOTES: &str = "\
 Global options must be before the command. Each of these variables sets the option with its name: ETCDCTL_ENDPOINTS, \
 ETCDCTL_CA_FILE, ETCDCTL_CERT_FILE, ETCDCTL_KEY_FILE, ETCDCTL_USERNAME, ETCDCTL_DISCOVERY_SRV, \
-ETCDCTL_DISCOVERY_SRV_NAME and ETCDCTL_INSECURE_DISCOVERY.
+ETCDCTL_DISCOVERY_SRV_NAME and ETCDCTL_INSECURE_DISCOVERY. The options and variables of the v3 tool work too.
 
 Exit status: 0 success, 1 wrong arguments, or a failed member, user, role, auth, \
 upgrade or backup command, 2 no endpoint could be reached, 3 unknown command, 4 the cluster returned an \
@@ -31,7 +31,7 @@ pub(super) fn print_completion(args: &[String]) -> Result<(), Failure> {
     help::print(&script)
 }
 
-fn describe() -> clap::Command {
+pub(crate) fn describe() -> clap::Command {
     let shells = Arg::new("shell").value_name("bash|zsh|fish").value_parser(["bash", "zsh", "fish"]);
     clap::Command::new("etcdctl")
         .about("a command line client for the etcd v2 API")

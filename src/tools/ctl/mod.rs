@@ -34,9 +34,36 @@ use std::process::ExitCode;
 /// generic nor async, because the program would then compile the whole tool again.
 #[inline(never)]
 pub fn run(args: Vec<OsString>) -> ExitCode {
+    run_either(args, connect::DEFAULT_ENDPOINTS)
+}
+
+/// `quorate v2`, which passes nothing on.
+pub(super) fn run_only_v2(args: Vec<OsString>) -> ExitCode {
+    finish(run_v2(args, &|name| {
+        if name == "ETCDCTL_API" { Some("2".to_owned()) } else { std::env::var(name).ok() }
+    }))
+}
+
+/// The `etcdctl` of the edition for etcd 3. As in etcd 3.4, it uses v3 unless `ETCDCTL_API` is 2.
+pub(super) fn run_as_edition(args: Vec<OsString>) -> ExitCode {
+    #[cfg(feature = "v3")]
+    if std::env::var_os("ETCDCTL_API").is_none_or(|api| api != "2") {
+        return super::ctl_v3::run(args, "127.0.0.1:2379");
+    }
+    run_either(args, connect::EDITION_ENDPOINTS)
+}
+
+fn run_either(args: Vec<OsString>, default_endpoints: &str) -> ExitCode {
+    // This variable has the lowest priority.
+    let default = |name: &str| {
+        (name == "ETCDCTL_PEERS")
+            .then(|| default_endpoints.to_owned())
+            .filter(|list| list != connect::DEFAULT_ENDPOINTS)
+    };
+    let env = &|name: &str| std::env::var(name).ok().or_else(|| default(name));
     #[cfg(feature = "v3")]
     {
-        let pass_on = |args| super::ctl_v3::run_for_v2(args, connect::DEFAULT_ENDPOINTS);
+        let pass_on = |args| super::ctl_v3::run_for_v2(args, default_endpoints);
         let note = |flag: &str| {
             failure::print_stderr(format_args!(
                 "Note: {flag} has no effect after an argument. For the v3 API, write it before the arguments"
@@ -47,24 +74,27 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
             v3::Api::V3 => return pass_on(args),
             v3::Api::V2Ignoring(flag) => note(&flag),
             v3::Api::V3UnlessFound(flag) => {
-                let Ok(()) = run_v2(args.clone()) else { return pass_on(args) };
+                let Ok(()) = run_v2(args.clone(), env) else { return pass_on(args) };
                 note(&flag);
                 return ExitCode::SUCCESS;
             }
         }
     }
-    let Err(failure) = run_v2(args) else { return ExitCode::SUCCESS };
+    finish(run_v2(args, env))
+}
+
+fn finish(outcome: Result<(), Failure>) -> ExitCode {
+    let Err(failure) = outcome else { return ExitCode::SUCCESS };
     // If stderr is closed, the exit code still reports the failure.
     let _ = std::io::stderr().write_all(terminal::message(&failure.stderr).as_bytes());
     ExitCode::from(failure.exit_code)
 }
 
-fn run_v2(args: Vec<OsString>) -> Result<(), Failure> {
+fn run_v2(args: Vec<OsString>, env: connect::Environment<'_>) -> Result<(), Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::error(BAD_ARGS, format_args!("cannot start: {error}")))?;
-    let env = |name: &str| std::env::var(name).ok();
     match args.into_iter().map(OsString::into_string).collect::<Result<Vec<_>, _>>() {
-        Ok(args) => runtime.block_on(dispatch::run(&args, &env)),
+        Ok(args) => runtime.block_on(dispatch::run(&args, env)),
         Err(arg) => {
             let text = format!("an argument is not valid UTF-8: {}", arg.display());
             Err(Failure::error(BAD_ARGS, text))

@@ -25,6 +25,17 @@ pub(crate) fn ask(prompt: &str) -> Result<String, Failure> {
     password.map_err(|error| Failure::plain(BAD_ARGS, format_args!("cannot read the password: {error}")))
 }
 
+/// Asks on stderr, because stdout may be data. Without a terminal, the password is empty.
+pub(crate) fn ask_person() -> String {
+    if !io::stdin().is_terminal() {
+        return String::new();
+    }
+    eprint!("Password: ");
+    let password = read_hidden().unwrap_or_default();
+    eprintln!();
+    password
+}
+
 fn read_hidden() -> io::Result<String> {
     // A process in a session of its own has no /dev/tty.
     let path = if File::open("/dev/tty").is_ok() { "/dev/tty" } else { "/dev/stdin" };

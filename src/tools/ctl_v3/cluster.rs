@@ -5,13 +5,11 @@
 
 use super::error::{BAD_CONNECTION, Error, FAILED, Result};
 use super::methods::{AUTHENTICATE, Method, Reply};
-use super::settings::{COMMAND_TIMEOUT, Endpoint, Login, Settings};
-use crate::proto::v3::etcdserverpb as pb;
+use super::settings::{COMMAND_TIMEOUT, Endpoint, Settings};
 use crate::tools::ctl::failure::print_stderr;
-use crate::v3_client::{self, Call, Failure, Kind, Link, Messages};
+use crate::v3_client::{Call, Credentials, Failure, Kind, Link, Messages, Session};
 use bytes::Bytes;
-use futures_util::future::{LocalBoxFuture, select_all};
-use hyper::header::HeaderValue;
+use futures_util::future::{LocalBoxFuture, select_ok};
 use prost::Message;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -37,7 +35,7 @@ pub(super) struct Cluster {
     link: Mutex<Option<Rc<Link>>>,
     /// The position of the endpoint of the latest link.
     used: Cell<Option<usize>>,
-    token: RefCell<Option<HeaderValue>>,
+    session: Session,
     has_logged_in: Cell<bool>,
     /// Why the latest attempt at each endpoint has failed.
     problems: RefCell<BTreeMap<usize, String>>,
@@ -49,11 +47,11 @@ impl Cluster {
     pub(super) fn new(settings: Rc<Settings>, names: &[String]) -> Result<Self> {
         Ok(Self {
             endpoints: names.iter().map(|name| settings.endpoint(name)).collect::<Result<_>>()?,
+            session: Session::new(settings.login.clone()),
+            has_logged_in: Cell::new(!matches!(settings.login, Credentials::Password { .. })),
             settings,
             link: Mutex::default(),
             used: Cell::default(),
-            token: RefCell::default(),
-            has_logged_in: Cell::default(),
             problems: RefCell::default(),
             has_warned: Cell::default(),
         })
@@ -92,11 +90,17 @@ impl Cluster {
             check_size("trying to send", call.request.len(), self.settings.request_bytes_max)?;
             if !self.has_logged_in.get() {
                 let limit = self.limit(AUTHENTICATE).map(|limit| limit.max(self.settings.dial_timeout));
-                let login = self.within(limit, Box::pin(self.log_in())).await;
+                let login = self.repeat(AUTHENTICATE.path, AUTHENTICATE.kind, async |link| {
+                    self.session.token(link, None).await
+                });
+                let login = self.within(limit, Box::pin(login)).await;
                 login.map_err(|error| error.with_code(BAD_CONNECTION))?;
                 self.has_logged_in.set(true);
             }
-            let responses = self.within(limit, Box::pin(self.send_as_user(call))).await?;
+            let send = self.repeat(call.path, call.kind, async |link| {
+                self.session.send(link, call, &|| Duration::MAX).await
+            });
+            let responses = self.within(limit, Box::pin(send)).await?;
             check_size("grpc: received", responses.0.len(), self.settings.response_bytes_max)?;
             Ok(responses)
         })
@@ -135,65 +139,33 @@ impl Cluster {
         }
     }
 
-    /// Sends a call, and again with a new token if the member refuses the old one.
-    async fn send_as_user(&self, call: &Call) -> Result<Responses> {
-        let mut logins = 0;
-        loop {
-            let token = self.token.borrow().clone();
-            match self.send(call, token.as_ref()).await {
-                Err(status) if logins < v3_client::LOGINS_MAX && v3_client::needs_login(&status) => {
-                    if !matches!(self.settings.login, Login::Password { .. }) {
-                        return Err(status.into());
-                    }
-                    logins += 1;
-                    self.log_in().await?;
-                }
-                outcome => return Ok(outcome?),
-            }
-        }
-    }
-
-    async fn log_in(&self) -> Result {
-        let token = match &self.settings.login {
-            Login::None => return Ok(()),
-            Login::Token(token) => token.clone(),
-            Login::Password { name, password } => {
-                let request = pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
-                match self.send(&Call::new(AUTHENTICATE.path, AUTHENTICATE.kind, &request), None).await {
-                    Ok((response, _)) => v3_client::decode::<pb::AuthenticateResponse>(response)?.token,
-                    Err(status) if status.message().ends_with("authentication is not enabled") => {
-                        self.token.take();
-                        return Ok(());
-                    }
-                    Err(status) => return Err(status.into()),
-                }
-            }
-        };
-        let mut token = HeaderValue::try_from(token).map_err(|_| Error::new(FAILED, "invalid token"))?;
-        token.set_sensitive(true);
-        self.token.replace(Some(token));
-        Ok(())
-    }
-
     /// Sends a call until a member serves or refuses it.
-    async fn send(&self, call: &Call, token: Option<&HeaderValue>) -> std::result::Result<Responses, Status> {
+    async fn repeat<T>(
+        &self,
+        path: &str,
+        kind: Kind,
+        send: impl AsyncFn(&Link) -> std::result::Result<T, Failure>,
+    ) -> Result<T> {
         loop {
-            let link = Box::pin(self.link()).await;
+            let link = Box::pin(self.link()).await?;
             let position = self.used.get().unwrap_or_default();
             let name = &self.endpoints[position].name;
             if self.settings.is_debug {
-                print_stderr(format_args!("{name}: {}", call.path));
+                print_stderr(format_args!("{name}: {path}"));
             }
-            let problem = match Box::pin(link.send(call, token)).await {
+            let problem = match Box::pin(send(&link)).await {
                 Ok(responses) => {
                     self.problems.take();
                     return Ok(responses);
                 }
                 Err(Failure::NotSent(error)) => error.to_string(),
-                Err(Failure::Sent(status)) if self.may_repeat(call, &status) => {
+                Err(Failure::Login(status)) if self.may_repeat(Kind::Repeatable, &status) => {
                     format!("{name}: {}", status.message())
                 }
-                Err(Failure::Sent(status)) => return Err(status),
+                Err(Failure::Sent(status)) if self.may_repeat(kind, &status) => {
+                    format!("{name}: {}", status.message())
+                }
+                Err(Failure::Login(status) | Failure::Sent(status)) => return Err(status.into()),
             };
             link.leave();
             self.note(position, problem);
@@ -201,11 +173,11 @@ impl Cluster {
         }
     }
 
-    fn may_repeat(&self, call: &Call, status: &Status) -> bool {
+    fn may_repeat(&self, kind: Kind, status: &Status) -> bool {
         if status.message().ends_with("rpc not supported for learner") {
             return self.endpoints.len() > 1;
         }
-        status.code() == Code::Unavailable && call.kind != Kind::Write
+        status.code() == Code::Unavailable && kind != Kind::Write
     }
 
     fn note(&self, position: usize, problem: String) {
@@ -216,28 +188,33 @@ impl Cluster {
     }
 
     /// Returns the link in use, or else one to the endpoint that responds first.
-    async fn link(&self) -> Rc<Link> {
+    async fn link(&self) -> Result<Rc<Link>> {
         let mut current = self.link.lock().await;
         if let Some(link) = current.as_ref().filter(|link| link.is_usable()) {
-            return Rc::clone(link);
+            return Ok(Rc::clone(link));
         }
         let attempts = (0..self.endpoints.len()).map(|position| Box::pin(self.connect(position)));
-        let (link, position, _) = select_all(attempts).await;
+        let ((link, position), _) = select_ok(attempts).await?;
         // The other endpoints do not matter now.
         self.problems.borrow_mut().retain(|other, _| *other == position && self.used.get() == Some(position));
         self.used.set(Some(position));
-        Rc::clone(current.insert(Rc::new(link)))
+        Ok(Rc::clone(current.insert(Rc::new(link))))
     }
 
-    async fn connect(&self, position: usize) -> Link {
+    async fn connect(&self, position: usize) -> Result<(Link, usize)> {
         let endpoint = &self.endpoints[position];
         if self.used.get() == Some(position) && self.endpoints.len() > 1 {
             sleep(PENALTY).await;
         }
         self.problems.borrow_mut().entry(position).or_insert(format!("{} does not respond", endpoint.name));
         loop {
-            match Link::open(&endpoint.url, self.settings.tls_for(endpoint)).await {
-                Ok(link) => return link,
+            match Link::open(&endpoint.url, Some(self.settings.tls.clone())).await {
+                Ok(link) => return Ok((link, position)),
+                // A command that has had a connection waits until the certificate is repaired.
+                Err(error) if self.used.get().is_none() && crate::tls::is_explained(&error.0) => {
+                    self.note(position, error.to_string());
+                    return Err(Error::new(FAILED, error.0));
+                }
                 Err(error) => self.note(position, error.to_string()),
             }
             sleep(PAUSE * 2).await;

@@ -8,6 +8,7 @@ use super::line::Line;
 use super::printer::Printer;
 use super::settings::{Defaults, GLOBAL_FLAGS, read_variables};
 use crate::tools::ctl::commands::lock::supervisor;
+use crate::tools::ctl::failure::print_stderr;
 use crate::tools::ctl::flags::{Flag, Kind};
 use std::ffi::OsString;
 
@@ -144,11 +145,37 @@ pub(super) async fn run(words: Vec<OsString>, defaults: Defaults<'_>) -> Result 
         let arguments = command.usage.trim_start_matches(command.name());
         return Err(Error::bad_args(format_args!("wrong number of arguments; usage: {name}{arguments}")));
     }
-    read_variables(&mut line.flags, GLOBAL_FLAGS, defaults)?;
+    read_variables(&mut line.flags, GLOBAL_FLAGS)?;
     if let [_, group, _] = found.path[..] {
-        read_variables(&mut line.flags, group.flags, defaults)?;
+        read_variables(&mut line.flags, group.flags)?;
+    }
+    if defaults.is_v2_tool {
+        keep_one_meaning(&found.path, &line)?;
     }
     run(&Context { printer: Printer::new(&line)?, line, defaults, entry }).await
+}
+
+/// The v2 tool has passed a line on. It must not silently mean something else than its other lines.
+fn keep_one_meaning(path: &[&Command], line: &Line) -> Result {
+    let ([_, command], [name, ..]) = (path, &line.args[..]) else { return Ok(()) };
+    match command.name() {
+        "elect" if !line.flags.bool("listen") => {
+            return Err(Error::bad_args(
+                "with these flags, this would be another election than without them. Use 'quorate ctl elect' or \
+             'quorate v2 elect' for all candidates",
+            ));
+        }
+        "elect" => print_stderr(
+            "Note: this shows the leaders of 'quorate ctl elect'. For those of this tool, use watch",
+        ),
+        "put" | "del" | "watch" if name.first().is_some_and(|first| *first != b'/') => {
+            print_stderr(
+                "Note: this line uses the v3 API, which adds no / before a key, unlike set, rm and ls",
+            );
+        }
+        _ => {}
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::io::Write as _;
 
 /// Describes all commands and their flags.
 #[must_use]
-pub fn command() -> clap::Command {
+pub(crate) fn command() -> clap::Command {
     describe(&ROOT)
 }
 

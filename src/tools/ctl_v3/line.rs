@@ -3,6 +3,7 @@
 //! As in etcd's tool, flags may be anywhere, and a boolean flag takes a value only after `=`.
 
 use super::error::{Error, FAILED, Result};
+use super::settings::other_spellings;
 use crate::tools::ctl::flags::{Flag, Kind, Parsed};
 use crate::tools::ctl::manual::describe_flag;
 use bytes::Bytes;
@@ -64,7 +65,7 @@ impl Line {
 }
 
 fn argument(flag: &Flag) -> Arg {
-    let arg = describe_flag(flag).action(ArgAction::Append);
+    let arg = describe_flag(flag).aliases(other_spellings(flag.names[0])).action(ArgAction::Append);
     match flag.kind {
         Kind::Bool => arg.num_args(0..=1).require_equals(true).default_missing_value("true"),
         _ => arg.allow_hyphen_values(true),

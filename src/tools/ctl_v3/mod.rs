@@ -25,7 +25,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 pub(super) use dispatch::{Recognized, recognize};
-pub use help::command;
+pub(crate) use help::command;
 
 /// Runs one command line, given without the program's name. `args` must be the last arguments of the
 /// process, because `lock` starts the program again with those before them.
@@ -33,13 +33,13 @@ pub use help::command;
 /// Reads the process's environment and writes to its stdout and stderr. This function is neither
 /// generic nor async, because the program would then compile the whole tool again.
 #[inline(never)]
-pub fn run(args: Vec<OsString>, default_endpoint: &str) -> ExitCode {
-    start(args, Defaults { endpoints: default_endpoint, has_v2_variables: false })
+pub(crate) fn run(args: Vec<OsString>, default_endpoint: &str) -> ExitCode {
+    start(args, Defaults { endpoints: default_endpoint, is_v2_tool: false })
 }
 
 /// Runs a command line that was given to the v2 tool. It reaches the same cluster as that tool.
 pub(super) fn run_for_v2(args: Vec<OsString>, default_endpoints: &str) -> ExitCode {
-    start(args, Defaults { endpoints: default_endpoints, has_v2_variables: true })
+    start(args, Defaults { endpoints: default_endpoints, is_v2_tool: true })
 }
 
 fn start(args: Vec<OsString>, defaults: Defaults<'_>) -> ExitCode {

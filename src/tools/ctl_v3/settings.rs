@@ -4,13 +4,14 @@ use super::error::{BAD_CONNECTION, Error, FAILED, Result};
 use super::line::Line;
 use crate::discovery::dns;
 use crate::tls::{self, TlsError};
+use crate::tools::connection::{LOCAL_TLS_ENDPOINTS, SETTINGS, variable};
 use crate::tools::ctl::failure::print_stderr;
 use crate::tools::ctl::flags::{Flag, Kind, Parsed};
 use crate::tools::ctl::password;
+use crate::typed;
 use crate::v2_client::go_text;
-use crate::v3_client::parse_endpoint;
+use crate::v3_client::{self, Credentials};
 use reqwest::Url;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio_rustls::TlsConnector;
 
@@ -19,7 +20,7 @@ pub(super) const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
 const REQUEST_BYTES_MAX: usize = 2 << 20;
 
 pub(super) const GLOBAL_FLAGS: &[Flag] = &[
-    Flag::list(&["endpoints"], "Client URLs of members, or HOST:PORT, separated by commas"),
+    Flag::list(&["endpoints", "C"], "Client URLs of members, or HOST:PORT, separated by commas"),
     Flag::text(&["write-out", "w"], "Output format: simple, json, table, fields or protobuf").or("simple"),
     Flag::bool(&["hex"], "Print keys, values and IDs as hexadecimal numbers"),
     Flag::text(&["cacert"], "File with the authorities that have signed the members' certificates"),
@@ -27,11 +28,13 @@ pub(super) const GLOBAL_FLAGS: &[Flag] = &[
     Flag::text(&["key"], "File with the key of --cert"),
     Flag::bool(&["insecure-transport"], "With =false, endpoints without a scheme use TLS").or("true"),
     Flag::bool(&["insecure-skip-tls-verify"], "Accept every certificate, also that of an attacker"),
-    Flag::text(&["user"], "NAME:PASSWORD, or NAME to be asked for the password"),
+    Flag::text(&["user", "u"], "NAME:PASSWORD, or NAME to be asked for the password"),
     Flag::text(&["password"], "The password, if --user has only the name"),
     Flag::text(&["auth-jwt-token"], "Send this token instead of logging in"),
-    duration(&["command-timeout"], "How long a request may take, with its connection").or("5s"),
-    duration(&["dial-timeout"], "After this time without a connection, say why there is none").or("2s"),
+    duration(&["command-timeout", "total-timeout"], "How long a request may take, with its connection")
+        .or("5s"),
+    duration(&["dial-timeout", "timeout"], "After this time without a connection, say why there is none")
+        .or("2s"),
     Flag::int(&["max-request-bytes"], "Do not send larger requests").or("2 MiB"),
     Flag::int(&["max-recv-bytes"], "Do not accept larger responses").or("512 MiB"),
     Flag::text(&["discovery-srv", "d"], "Find the endpoints in the SRV records of this domain"),
@@ -42,15 +45,13 @@ pub(super) const GLOBAL_FLAGS: &[Flag] = &[
     duration(&["keepalive-timeout"], "Accepted for compatibility"),
 ];
 
-/// Flags, and the variables with which the v2 tool sets the same.
-const V2_VARIABLES: [(&str, &str); 6] = [
-    ("endpoints", "ETCDCTL_ENDPOINT"),
-    ("endpoints", "ETCDCTL_PEERS"),
-    ("cacert", "ETCDCTL_CA_FILE"),
-    ("cert", "ETCDCTL_CERT_FILE"),
-    ("key", "ETCDCTL_KEY_FILE"),
-    ("user", "ETCDCTL_USERNAME"),
-];
+/// The spellings of the v2 tool for a flag.
+pub(super) fn other_spellings(name: &str) -> &'static [&'static str] {
+    SETTINGS
+        .iter()
+        .find(|setting| setting.spellings[0] == name)
+        .map_or(&[], |setting| &setting.spellings[1..])
+}
 
 const fn duration(names: &'static [&'static str], help: &'static str) -> Flag {
     Flag { names, kind: Kind::Duration, help, default: "" }
@@ -61,17 +62,16 @@ const fn duration(names: &'static [&'static str], help: &'static str) -> Flag {
 pub(super) struct Defaults<'a> {
     /// Separated by commas. They may belong to several clusters, so only one is used.
     pub(super) endpoints: &'a str,
-    pub(super) has_v2_variables: bool,
+    /// Whether other command lines of the program use the v2 API.
+    pub(super) is_v2_tool: bool,
 }
 
 /// Sets the flags that were not given from their variables.
-pub(super) fn read_variables(parsed: &mut Parsed, flags: &[Flag], defaults: Defaults<'_>) -> Result {
+pub(super) fn read_variables(parsed: &mut Parsed, flags: &[Flag]) -> Result {
     for flag in flags {
         let name = flag.names[0];
-        let own = format!("ETCDCTL_{}", name.to_uppercase().replace('-', "_"));
-        let of_v2 = V2_VARIABLES.iter().filter(|(flag, _)| defaults.has_v2_variables && *flag == name);
-        for variable in [own.as_str()].into_iter().chain(of_v2.map(|(_, variable)| *variable)) {
-            let Some(value) = std::env::var_os(variable) else { continue };
+        for variable in [name].iter().chain(other_spellings(name)).map(|name| variable(name)) {
+            let Some(value) = std::env::var_os(&variable) else { continue };
             if !value.is_empty() && !parsed.has(name) {
                 let text = value.to_str().ok_or_else(|| "it is not valid UTF-8".to_owned());
                 let set = text.and_then(|text| parsed.set(flag, name, text));
@@ -82,12 +82,6 @@ pub(super) fn read_variables(parsed: &mut Parsed, flags: &[Flag], defaults: Defa
     Ok(())
 }
 
-pub(super) enum Login {
-    None,
-    Password { name: String, password: String },
-    Token(String),
-}
-
 #[derive(Clone)]
 pub(super) struct Endpoint {
     /// As the user has written it.
@@ -96,10 +90,10 @@ pub(super) struct Endpoint {
 }
 
 pub(super) struct Settings {
-    tls: TlsConnector,
+    pub(super) tls: TlsConnector,
     /// Whether an endpoint without a scheme uses TLS.
     prefers_tls: bool,
-    pub(super) login: Login,
+    pub(super) login: Credentials,
     pub(super) dial_timeout: Duration,
     /// `None` unless the user has set it.
     pub(super) command_timeout: Option<Duration>,
@@ -130,11 +124,7 @@ impl Settings {
 
     pub(super) fn endpoint(&self, name: &str) -> Result<Endpoint> {
         let invalid = |reason| Error::bad_args(format_args!("invalid endpoint {name:?}: {reason}"));
-        Ok(Endpoint { name: name.to_owned(), url: parse_endpoint(name, self.prefers_tls).map_err(invalid)? })
-    }
-
-    pub(super) fn tls_for(&self, endpoint: &Endpoint) -> Option<TlsConnector> {
-        matches!(endpoint.url.scheme(), "https" | "unixs").then(|| self.tls.clone())
+        Ok(Endpoint { name: name.to_owned(), url: typed::endpoint(name, self.prefers_tls).map_err(invalid)? })
     }
 }
 
@@ -166,24 +156,23 @@ fn connector(line: &Line) -> Result<TlsConnector> {
     let ca =
         path("cacert")?.map(|path| tls::read_authorities(path.as_ref())).transpose().map_err(unusable)?;
     let config = tls::client_config(ca.as_deref(), identity.as_deref(), certified_domain(line));
-    let mut config = config.map_err(Error::bad_args)?;
-    config.alpn_protocols = vec![b"h2".to_vec()];
-    if line.flags.bool("insecure-skip-tls-verify") {
-        tls::accept_any_server(&mut config);
-    }
-    Ok(Arc::new(config).into())
+    Ok(v3_client::connector(config.map_err(Error::bad_args)?, line.flags.bool("insecure-skip-tls-verify")))
 }
 
-fn login(line: &Line) -> Result<Login> {
+fn login(line: &Line) -> Result<Credentials> {
     let (name, password) = match (line.option("auth-jwt-token"), line.option("user"), line.option("password"))
     {
-        ("", "", _) => return Ok(Login::None),
+        ("", "", _) => return Ok(Credentials::None),
         ("", user, "") => password::split(user, "Password: ")?,
         ("", user, password) => (user.to_owned(), password.to_owned()),
-        (token, ..) => return Ok(Login::Token(token.to_owned())),
+        (token, ..) => return Ok(Credentials::Token(token.to_owned())),
     };
     // As in etcd's client. The member may then take the user from the certificate.
-    Ok(if name.is_empty() || password.is_empty() { Login::None } else { Login::Password { name, password } })
+    Ok(if name.is_empty() || password.is_empty() {
+        Credentials::None
+    } else {
+        Credentials::Password { name, password }
+    })
 }
 
 /// Returns the endpoints in DNS, or else those of the user, or else a default one.
@@ -195,8 +184,11 @@ pub(super) async fn endpoint_names(line: &Line, defaults: Defaults<'_>) -> Resul
     if !line.flags.has("endpoints") {
         return Ok(vec![default_endpoint(defaults.endpoints).await.to_owned()]);
     }
-    let names = line.flags.list("endpoints").iter().flat_map(|list| list.split(',')).map(str::trim);
-    let names: Vec<String> = names.filter(|name| !name.is_empty()).map(str::to_owned).collect();
+    let list = line.flags.list("endpoints").join(",");
+    if list == LOCAL_TLS_ENDPOINTS {
+        return Ok(vec![default_endpoint(&list).await.to_owned()]);
+    }
+    let names: Vec<String> = typed::endpoint_names(&list).collect();
     if names.is_empty() {
         return Err(Error::new(BAD_CONNECTION, "--endpoints is empty"));
     }
@@ -207,7 +199,7 @@ pub(super) async fn endpoint_names(line: &Line, defaults: Defaults<'_>) -> Resul
 async fn default_endpoint(list: &str) -> &str {
     let Some((first, _)) = list.split_once(',') else { return list };
     for endpoint in list.split(',') {
-        if tokio::net::TcpStream::connect(endpoint.trim_start_matches("http://")).await.is_ok() {
+        if tokio::net::TcpStream::connect(endpoint.rsplit('/').next().unwrap_or_default()).await.is_ok() {
             return endpoint;
         }
     }

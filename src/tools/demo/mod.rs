@@ -56,12 +56,12 @@ enum Outcome {
 
 /// Describes the command line.
 #[must_use]
-pub fn command() -> clap::Command {
+pub(crate) fn command() -> clap::Command {
     <Args as clap::CommandFactory>::command()
 }
 
 /// Runs the demonstration with the arguments after `quorate demo`. Blocks until it ends.
-pub fn run(args: &[String]) -> ExitCode {
+pub(crate) fn run(args: &[String]) -> ExitCode {
     let args = match args::parse(args) {
         Ok(args) => args,
         Err(message) if message.is_help => {
@@ -170,7 +170,7 @@ fn how_to_use(cluster: &Cluster, deletes_dir: bool) -> String {
          curl '{first}/v2/keys/announce/services?recursive=true'\n  \
          curl {first}/v2/keys/hello -XPUT -d value=world\n  \
          curl -N '{first}/v2/keys/?wait=true&recursive=true&stream=true'\n  \
-         etcdctl --endpoints {} ls --recursive /announce\n",
+         quorate v2 --endpoints {} ls --recursive /announce\n",
         cluster.dir.display(),
         if deletes_dir { ", which is deleted at the end" } else { "" },
         urls.join(","),

@@ -2,7 +2,7 @@
 
 use crate::store::Key;
 use crate::text::printable;
-use crate::tools::connection::SecurityArgs;
+use crate::tools::connection::ConnectionArgs;
 use crate::transfer::migration::split_credentials;
 use crate::transfer::report::{self, NAMES_SHOWN, warn};
 use crate::v2_client::{Client, Error};
@@ -259,12 +259,12 @@ fn direct_writes(status: &Status, forwarded: &BTreeSet<u64>) -> Option<String> {
 /// The new cluster, or one of its members.
 pub(crate) struct Cluster<'a> {
     client: Client,
-    security: &'a SecurityArgs,
+    security: &'a ConnectionArgs,
 }
 
 impl<'a> Cluster<'a> {
-    pub(crate) fn new(urls: &[String], security: &'a SecurityArgs) -> Result<Self, Failure> {
-        Ok(Self { client: security.client(urls)?, security })
+    pub(crate) fn new(urls: &[String], security: &'a ConnectionArgs) -> Result<Self, Failure> {
+        Ok(Self { client: security.client_of(urls)?, security })
     }
 
     /// Whether these are members of a Quorate cluster. Otherwise, they have no migrations.

@@ -3,24 +3,18 @@
 mod migration;
 mod to_etcd;
 
-use crate::text::printable;
-use crate::tools::connection::SecurityArgs;
-use crate::transfer::import::{DirArgs, ImportError, import_dir};
+use crate::tools::connection::ConnectionArgs;
+use crate::tools::tool::{Failure, Tool, print};
+use crate::transfer::import::{DirArgs, import_dir};
 use crate::v2_client::Client;
 use clap::{ArgGroup, Parser};
-use migration::{Cluster, Failure, abort, cut_over, start};
-use std::process::ExitCode;
-use to_etcd::{ExportError, copy_to_etcd};
-
-/// Exit status for wrong arguments.
-const EXIT_USAGE: u8 = 2;
+use migration::{Cluster, abort, cut_over, start};
+use to_etcd::copy_to_etcd;
 
 /// The arguments after `quorate import`.
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate import",
-    max_term_width = 80,
-    disable_version_flag = true,
     about = "Move the keys of an etcd to an empty Quorate cluster, or copy them back to an etcd.",
     override_usage = "\n  \
                       quorate import --from ETCD --to QUORATE [--also KEY]\n      \
@@ -37,12 +31,12 @@ const EXIT_USAGE: u8 = 2;
                   Exit status: 0 success, 1 failure, 2 wrong arguments.",
     group(ArgGroup::new("task").required(true).args(["from", "cut_over", "abort", "from_dir"]))
 )]
-struct Args {
+pub(crate) struct Args {
     /// Client URLs of the cluster with the keys. Name all members, so that one of them may fail
     #[arg(long, value_name = "URL", value_delimiter = ',')]
     from: Vec<String>,
     /// Client URLs of the empty cluster
-    #[arg(long, value_name = "URL", value_delimiter = ',', default_value = "http://127.0.0.1:4001")]
+    #[arg(long, value_name = "URL", aliases = ["endpoints", "endpoint", "peers"], value_delimiter = ',', default_value = "http://127.0.0.1:4001")]
     to: Vec<String>,
     /// A hidden directory to copy, such as /_coreos.com. etcd does not list them
     #[arg(long, value_name = "KEY", value_delimiter = ',', conflicts_with_all = ["cut_over", "abort", "from_dir"])]
@@ -62,60 +56,21 @@ struct Args {
     #[command(flatten, next_help_heading = "Stopped etcd")]
     dir: Option<DirArgs>,
     #[command(flatten, next_help_heading = "Access to the Quorate cluster")]
-    security: SecurityArgs,
+    security: ConnectionArgs,
 }
 
-/// Why the command failed.
-#[derive(Debug, thiserror::Error)]
-enum CommandError {
-    #[error(transparent)]
-    Migration(#[from] Failure),
-    #[error(transparent)]
-    Directory(#[from] ImportError),
-    #[error(transparent)]
-    Export(#[from] ExportError),
-    #[error(transparent)]
-    Client(#[from] crate::v2_client::Error),
-    #[error("{0}")]
-    Other(String),
-}
-
-/// Describes the command line.
-#[must_use]
-pub fn command() -> clap::Command {
-    <Args as clap::CommandFactory>::command()
-}
-
-/// Runs `quorate import` with these arguments. Blocks until it ends.
-pub fn run(args: &[String]) -> ExitCode {
-    let words = std::iter::once("quorate import").chain(args.iter().map(String::as_str));
-    let args = match Args::try_parse_from(words) {
-        Ok(args) => args,
-        Err(message) => {
-            let _ = message.print();
-            return if message.use_stderr() { ExitCode::from(EXIT_USAGE) } else { ExitCode::SUCCESS };
-        }
-    };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let result = match (&args.dir, runtime) {
-        (Some(dir), _) => import_dir(dir).map_err(CommandError::from),
-        (None, Ok(runtime)) => runtime.block_on(execute(&args)),
-        (None, Err(error)) => Err(CommandError::Other(error.to_string())),
-    };
-    match result {
-        Ok(summary) => {
-            println!("{summary}");
-            ExitCode::SUCCESS
-        }
-        Err(error) => {
-            eprintln!("quorate import: {}", printable(&error.to_string()));
-            ExitCode::FAILURE
-        }
+impl Tool for Args {
+    async fn execute(self) -> Result<(), Failure> {
+        let summary = match &self.dir {
+            Some(dir) => import_dir(dir)?,
+            None => execute(&self).await?,
+        };
+        Ok(print(&(summary + "\n"))?)
     }
 }
 
 /// Returns a summary.
-async fn execute(args: &Args) -> Result<String, CommandError> {
+async fn execute(args: &Args) -> Result<String, Failure> {
     let cluster = Cluster::new(&args.to, &args.security)?;
     if args.abort {
         return Ok(abort(&cluster).await?);
@@ -126,10 +81,10 @@ async fn execute(args: &Args) -> Result<String, CommandError> {
     if cluster.is_quorate().await? {
         return Ok(start(&cluster, &args.from, &args.also).await?);
     }
-    let source = args.security.client(&args.from)?;
+    let source = args.security.client_of(&args.from)?;
     if !Cluster::new(&args.from, &args.security)?.is_quorate().await? {
         let (from, to) = (args.from.join(","), args.to.join(","));
-        return Err(CommandError::Other(format!("neither {from} nor {to} is a Quorate cluster")));
+        return Err(format!("neither {from} nor {to} is a Quorate cluster").into());
     }
     Ok(copy_to_etcd(&source, &Client::new(&args.to)?).await?)
 }

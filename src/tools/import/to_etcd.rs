@@ -72,7 +72,7 @@ pub(crate) async fn copy_to_etcd(cluster: &Client, etcd: &Client) -> Result<Stri
             .as_ref()
             .and_then(|auth| list("users that are not copied", auth.users.iter().map(|user| &user.name))),
         head.v3.filter(|v3| v3.used).map(|_| {
-            "v3 clients of the etcd will see no keys; `etcdctl snapshot save` moves them".to_owned()
+            "v3 clients of the etcd will see no keys; `quorate ctl snapshot save` moves them".to_owned()
         }),
     ];
     for warning in warnings.iter().flatten() {

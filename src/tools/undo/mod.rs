@@ -6,13 +6,14 @@ mod saved;
 
 use crate::proto::undo::{Outcome, Page, Results, Step, Steps};
 use crate::store::v3::KeyRange;
-use crate::text::parse_long_duration;
 use crate::tools::connection::ConnectionArgs;
-use crate::tools::remote::{Failure, Remote, run_command};
+use crate::tools::remote::Remote;
+use crate::tools::tool::{Failure, Tool};
 use crate::transfer::backup::BackupError;
 use crate::transfer::point::{Point, now_ms};
 use crate::transfer::progress::Progress;
 use crate::transfer::report::warn;
+use crate::typed;
 use crate::v2_client::form;
 use bytes::Bytes;
 use clap::{ArgGroup, Parser};
@@ -22,9 +23,7 @@ use reqwest::Method;
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::{Duration, Instant};
-use tokio::runtime::Runtime;
 
 /// How much later than the given time the chosen revision may be.
 const TIME_ERROR_MAX: Duration = Duration::from_secs(1);
@@ -34,8 +33,6 @@ const TIME_ATTEMPTS: usize = 10;
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate undo",
-    max_term_width = 80,
-    disable_version_flag = true,
     about = "Bring the keys of a prefix back to an earlier state, while the cluster runs. Shows the changes first, and \
              never overwrites what somebody has changed after that.",
     override_usage = "\n  \
@@ -47,7 +44,7 @@ const TIME_ATTEMPTS: usize = 10;
                   arguments.",
     group(ArgGroup::new("source").required(true).multiple(true).args(["to", "from", "apply"]))
 )]
-struct Args {
+pub(crate) struct Args {
     /// The beginning of the keys, such as /app/
     #[arg(required_unless_present = "apply")]
     prefix: Option<String>,
@@ -83,23 +80,19 @@ struct Args {
 }
 
 fn parse_point(text: &str) -> Result<Point, String> {
-    match parse_long_duration(text).filter(|ago| !ago.is_zero()) {
-        Some(ago) => {
+    match typed::duration(text) {
+        Ok(ago) if !ago.is_zero() => {
             Ok(Point::Time(now_ms().saturating_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX))))
         }
-        None => text.parse().map_err(|error| format!("{error}, nor a duration such as 10m")),
+        Err(cause) if text.ends_with(char::is_alphabetic) && !text.contains(':') => Err(cause.to_owned()),
+        _ => text.parse(),
     }
 }
 
-/// Describes the command line.
-#[must_use]
-pub fn command() -> clap::Command {
-    <Args as clap::CommandFactory>::command()
-}
-
-/// Runs `quorate undo` with these arguments. Blocks until it ends.
-pub fn run(args: &[String]) -> ExitCode {
-    run_command(args, |args: Args, runtime: &Runtime| runtime.block_on(undo(&args)))
+impl Tool for Args {
+    async fn execute(self) -> Result<(), Failure> {
+        undo(&self).await
+    }
 }
 
 async fn undo(args: &Args) -> Result<(), Failure> {
@@ -112,7 +105,7 @@ async fn undo(args: &Args) -> Result<(), Failure> {
             }
             other => other.to_string(),
         })?;
-        return apply(remote, batches, path, args.verbose).await;
+        return apply(remote, batches, path, args).await;
     }
     let prefix = Bytes::copy_from_slice(args.prefix.as_deref().unwrap_or_default().as_bytes());
     let has_slash = prefix.starts_with(b"/");
@@ -136,21 +129,23 @@ async fn undo(args: &Args) -> Result<(), Failure> {
     let path = args.plan.as_deref().unwrap_or(&own);
     if args.plan.is_some() && !args.yes {
         plan::save(path, &batches)?;
-        return Ok(say(&format!(
-            "Nothing was changed. To make these changes: quorate undo --apply {}",
-            path.display()
-        ))?);
+        return Ok(say(&format!("Nothing was changed. To make these changes: {}", applying(args, path)))?);
     }
     if !args.yes && !confirm()? {
         return Err("nothing was changed".into());
     }
     plan::save(path, &batches)?;
-    say(&format!("If this is interrupted, continue with: quorate undo --apply {}", path.display()))?;
-    apply(remote, batches, path, args.verbose).await?;
+    say(&format!("If this is interrupted, continue with: {}", applying(args, path)))?;
+    apply(remote, batches, path, args).await?;
     if args.plan.is_none() {
         std::fs::remove_file(path)?;
     }
     incomplete()
+}
+
+/// The command line that applies a plan.
+fn applying(args: &Args, plan: &Path) -> String {
+    format!("quorate undo --apply {}{}", crate::text::quoted(plan), args.connection.shown())
 }
 
 fn confirm() -> Result<bool, Failure> {
@@ -280,10 +275,10 @@ async fn preview(
     Ok((plan::batches(&template, planned), report.count(&[Outcome::Failed])))
 }
 
-async fn apply(remote: &mut Remote, batches: Vec<Steps>, plan: &Path, verbose: bool) -> Result<(), Failure> {
+async fn apply(remote: &mut Remote, batches: Vec<Steps>, plan: &Path, args: &Args) -> Result<(), Failure> {
     let (mut report, mut progress, mut has_warned) =
-        (Report::new(false, verbose), Progress::new("writing the keys"), false);
-    let again = format!("quorate undo --apply {}", plan.display());
+        (Report::new(false, args.verbose), Progress::new("writing the keys"), false);
+    let again = applying(args, plan);
     for batch in batches {
         let sent = send(remote, &batch, &mut progress).await;
         let results =

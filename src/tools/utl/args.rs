@@ -19,7 +19,7 @@ pub(super) struct Cli {
     #[arg(short, long, global = true, value_name = "FORMAT", default_value = "simple")]
     pub write_out: String,
     /// How long to wait for a file that is in use; 0 means forever
-    #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    #[arg(long, global = true, value_name = "DURATION", default_value = "10s", value_parser = crate::typed::duration)]
     pub timeout: Duration,
 }
 
@@ -91,10 +91,6 @@ pub(super) struct RestoreArgs {
     /// Has no effect, because Quorate maps no file into memory
     #[arg(long = "initial-memory-map-size", value_name = "BYTES")]
     _map_size: Option<u64>,
-}
-
-fn duration(text: &str) -> Result<Duration, &'static str> {
-    crate::text::parse_duration(text).ok_or("expected a duration such as 10s")
 }
 
 /// `args` does not contain the name of the program.

@@ -36,12 +36,12 @@ fn failed(error: impl Display) -> Failure {
 }
 
 /// Describes the command line, for the manual page and completions.
-pub fn command() -> clap::Command {
+pub(crate) fn command() -> clap::Command {
     Cli::command()
 }
 
 /// Runs a command line such as `snapshot status FILE`. `args` does not contain the name of the program.
-pub fn run(args: Vec<OsString>) -> ExitCode {
+pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
     let result = match args::parse(args) {
         Ok(cli) => execute(cli),
         Err(error)

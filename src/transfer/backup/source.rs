@@ -117,7 +117,7 @@ impl<'a> Source<'a> {
         {
             (self.warn)(&format!(
                 "the backup lacks {omitted}, because a member only sends them while authentication is enabled. \
-                 `etcdctl user list` and `etcdctl role list` name them"
+                 `quorate ctl user list` and `quorate ctl role list` name them"
             ));
         }
         Ok((start, response))

@@ -209,10 +209,11 @@ impl World {
         self.end_renewals();
         self.set_all_links(40, THIN_BYTES_PER_MS);
         self.clients.queue_ms = 5_000;
-        let announce = |world: &mut Self| world.write_sized(writer, 3 << 10, Some(60_000));
+        let announce = |world: &mut Self| world.write_sized(writer, 3 << 10, Some(20_000));
         let mut announcements: Vec<Token> = (0..400).map(|_| announce(self)).collect();
         let (mut ordinary, mut written) = (self.write_sized(leader, 100, None), 0);
-        for _ in 0..400 {
+        // A commit takes up to 2.5 s, of which 0.5 s count for TTLs. So the abandoned lease needs 25 s.
+        for _ in 0..700 {
             self.live_for(50);
             for token in &mut announcements {
                 if let Some(succeeded) = self.patients.answers.remove(token) {

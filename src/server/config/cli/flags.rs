@@ -4,10 +4,9 @@ use super::draft::Draft;
 use super::setting::{Setting, Source, boolean, suggestion};
 use super::{file, help, report, table};
 use crate::server::config::Config;
-use crate::transfer::Point;
 use std::collections::BTreeMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The command that the command line requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,43 +15,10 @@ pub enum Invocation {
     Serve(Box<Config>, Vec<String>),
     /// Print the configuration of a member, and check it. The warnings should be shown to the user.
     ShowConfig(String, Box<Config>, Vec<String>),
-    /// Run the demonstration with these arguments.
-    Demo(Vec<String>),
-    /// Check a data directory or a backup for damage.
-    Check {
-        /// The directory or file.
-        path: PathBuf,
-        /// Print the keys of the backup as JSON.
-        json: bool,
-    },
-    /// Create certificates, with these arguments.
-    Cert(Vec<String>),
-    /// Work on a snapshot like `etcdutl`, with these arguments.
-    Utl(Vec<String>),
-    /// Save a backup, with these arguments.
-    Backup(Vec<String>),
-    /// Keep a continuous backup, with these arguments.
-    Archive(Vec<String>),
-    /// Bring keys back, with these arguments.
-    Undo(Vec<String>),
-    /// Show or set the limits of tenants, with these arguments.
-    Limit(Vec<String>),
-    /// Forward connections like `etcd gateway`, with these arguments.
-    Gateway(Vec<String>),
-    /// Move the keys of an etcd to a new cluster or back, with these arguments.
-    Import(Vec<String>),
-    /// Create the data directory of this member from a backup, or from a point of an archive.
-    Restore(PathBuf, Option<Point>, Box<Config>),
-    /// Write the launchers of the edition for etcd 3 into this directory.
-    Launchers(PathBuf),
-    /// Print this text.
+    /// Print the usage, and then this description of the flags.
     Help(String),
     /// Print the version.
     Version,
-    /// Print the manual page.
-    ManPage,
-    /// Print completions for a shell.
-    Completion(String),
 }
 
 /// An invalid command line or environment. The message is one line.
@@ -73,9 +39,7 @@ where
     let args: Vec<String> = args.into_iter().collect();
     let inputs = Inputs { env: env.into_iter().collect(), read_file, defaults: Config::default() };
     match args.split_first() {
-        Some((word, rest)) if word == "restore" => inputs.restore(rest),
         Some((word, rest)) if word == "config" => inputs.show_config(rest),
-        Some((word, rest)) if !word.starts_with('-') => command(word, rest),
         _ => inputs.serve(&args),
     }
     .map_err(UsageError)
@@ -90,68 +54,12 @@ pub fn parse_as_etcd3(
     let inputs = Inputs { env: env.into_iter().collect(), read_file, defaults: Config::etcd3() };
     match args.split_first() {
         Some((word, rest)) if word == "config" => inputs.show_config(rest),
-        Some((word, rest)) if word == "gateway" => Ok(Invocation::Gateway(rest.to_vec())),
         Some((word, _)) if word == "grpc-proxy" => {
             Err(format!("{word} is not supported: use a load balancer, or the program of etcd"))
         }
         _ => inputs.serve(args),
     }
     .map_err(UsageError)
-}
-
-fn is_help(args: &[String]) -> bool {
-    args.first().is_some_and(|arg| ["-h", "-help", "--help"].contains(&arg.as_str()))
-}
-
-fn command(word: &str, rest: &[String]) -> Result<Invocation, String> {
-    const COMMANDS: [&str; 17] = [
-        "config",
-        "ctl",
-        "demo",
-        "check",
-        "backup",
-        "archive",
-        "undo",
-        "limit",
-        "restore",
-        "import",
-        "cert",
-        "utl",
-        "launchers",
-        "man",
-        "completion",
-        "help",
-        "version",
-    ];
-    if let Some(help) = help::command(word).filter(|_| is_help(rest)) {
-        return Ok(Invocation::Help(help));
-    }
-    match (word, rest) {
-        ("demo", _) => Ok(Invocation::Demo(rest.to_vec())),
-        ("backup", _) => Ok(Invocation::Backup(rest.to_vec())),
-        ("archive", _) => Ok(Invocation::Archive(rest.to_vec())),
-        ("undo", _) => Ok(Invocation::Undo(rest.to_vec())),
-        ("limit", _) => Ok(Invocation::Limit(rest.to_vec())),
-        ("cert", _) => Ok(Invocation::Cert(rest.to_vec())),
-        ("utl", _) => Ok(Invocation::Utl(rest.to_vec())),
-        ("import", _) => Ok(Invocation::Import(rest.to_vec())),
-        ("check", [path]) if !path.starts_with('-') => {
-            Ok(Invocation::Check { path: path.into(), json: false })
-        }
-        ("check", [path, json] | [json, path]) if json == "--json" => {
-            Ok(Invocation::Check { path: path.into(), json: true })
-        }
-        ("check", _) => Err("usage: quorate check DATA-DIR, or quorate check BACKUP [--json]".to_owned()),
-        ("launchers", [path]) if !path.starts_with('-') => Ok(Invocation::Launchers(path.into())),
-        ("launchers", _) => Err("usage: quorate launchers DIR".to_owned()),
-        ("help", []) => Ok(Invocation::Help(help::short(&Config::default()))),
-        ("version", []) => Ok(Invocation::Version),
-        ("man", []) => Ok(Invocation::ManPage),
-        ("completion", [shell]) => Ok(Invocation::Completion(shell.clone())),
-        ("completion", _) => Err("usage: quorate completion bash|zsh|fish".to_owned()),
-        ("help" | "version" | "man", _) => Err(format!("{word} takes no arguments")),
-        _ => Err(format!("unknown command {word:?}{}; see --help", suggestion(word, "", COMMANDS))),
-    }
 }
 
 /// Where settings come from, besides the command line.
@@ -180,24 +88,7 @@ impl Inputs<'_> {
         })
     }
 
-    fn restore(&self, args: &[String]) -> Result<Invocation, String> {
-        if let Some(help) = help::command("restore").filter(|_| is_help(args)) {
-            return Ok(Invocation::Help(help));
-        }
-        let Some((file, flags)) = args.split_first().filter(|(file, _)| !file.starts_with('-')) else {
-            return Err("usage: quorate restore BACKUP [the flags of the new member]".to_owned());
-        };
-        let (until, flags) = take_until(flags)?;
-        Ok(match self.serve(&flags)? {
-            Invocation::Serve(config, _) => Invocation::Restore(file.into(), until, config),
-            other => other,
-        })
-    }
-
     fn show_config(&self, args: &[String]) -> Result<Invocation, String> {
-        if let Some(help) = help::command("config").filter(|_| is_help(args)) {
-            return Ok(Invocation::Help(help));
-        }
         let mut warnings = Vec::new();
         Ok(match command_line(args, &self.defaults, &mut warnings)? {
             CommandLine::Settings(settings) => {
@@ -284,23 +175,6 @@ impl Inputs<'_> {
         };
         file::read(path, &text, &address)
     }
-}
-
-/// Separates `--until POINT` from the flags of a member.
-fn take_until(args: &[String]) -> Result<(Option<Point>, Vec<String>), String> {
-    let (mut until, mut others, mut args) = (None, Vec::new(), args.iter());
-    while let Some(arg) = args.next() {
-        let text = match arg.strip_prefix("--until").or_else(|| arg.strip_prefix("-until")) {
-            Some("") => args.next().ok_or("flag needs an argument: --until POINT")?,
-            Some(rest) if rest.starts_with('=') => &rest[1..],
-            _ => {
-                others.push(arg.clone());
-                continue;
-            }
-        };
-        until = Some(text.parse().map_err(|error| format!("--until: {error}"))?);
-    }
-    Ok((until, others))
 }
 
 /// Takes the variables that `etcdctl member add` prints about the cluster. They have priority over a

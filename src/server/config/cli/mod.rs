@@ -14,3 +14,4 @@ mod tests;
 pub use file::read_text;
 pub use flags::{Invocation, ReadFile, UsageError, parse, parse_as_etcd3};
 pub use manual::command;
+pub(crate) use setting::suggestion;

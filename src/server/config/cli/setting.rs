@@ -93,7 +93,7 @@ pub(super) fn boolean(text: &str) -> Result<bool, String> {
 }
 
 /// Returns `, did you mean ...?` if there is a similar name.
-pub(super) fn suggestion<'a>(word: &str, dash: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+pub(crate) fn suggestion<'a>(word: &str, dash: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let similar = known.into_iter().filter(|name| word.len() <= 2 * name.len());
     let nearest = similar.map(|name| (strsim::levenshtein(word, name), name)).min();
     match nearest {

@@ -1,10 +1,10 @@
 //! `get`: prints the value of a key.
 
 use crate::tools::ctl::command::{Command, Context, QUORUM};
-use crate::tools::ctl::failure::{BAD_ARGS, Failure};
+use crate::tools::ctl::failure::{BAD_ARGS, Failure, print_stderr};
 use crate::tools::ctl::flags::Flag;
 use crate::tools::ctl::terminal;
-use crate::v2_client::GetOptions;
+use crate::v2_client::{Client, Error, GetOptions, Node, Response};
 
 pub(super) const COMMAND: Command =
     Command::new("get", "retrieve the value of a key", "<key>", |context| Box::pin(run(context)))
@@ -17,7 +17,15 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
         sorted: context.command.bool("sort"),
         quorum: context.command.optional_bool("quorum"),
     };
-    let response = context.client().await?.get(key, &options).await?;
+    let client = context.client().await?;
+    let response = client.get(key, &options).await;
+    #[cfg(feature = "v3")]
+    let response = if key.starts_with('/') || context.command.args.len() > 1 {
+        response
+    } else {
+        with_v3_key(client, key, response).await
+    };
+    let response = response?;
     if response.node.dir {
         return Err(Failure::plain(
             BAD_ARGS,
@@ -25,4 +33,31 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
         ));
     }
     context.print(&response)
+}
+
+/// `put NAME` writes the key `NAME`, but `set NAME` writes `/NAME`. This tool has both commands.
+#[cfg(feature = "v3")]
+async fn with_v3_key(client: Client, key: &str, of_v2: Result<Response, Error>) -> Result<Response, Error> {
+    /// A v2 key was found. The warning is not worth a long wait for a server without v3.
+    const PATIENCE: std::time::Duration = std::time::Duration::from_secs(1);
+    let (v3, shown) = (crate::Client::over_http(client).v3(), terminal::message_line(key));
+    match &of_v2 {
+        Ok(_) => {
+            if let Ok(Ok(Some(_))) = tokio::time::timeout(PATIENCE, v3.get(key)).await {
+                print_stderr(format_args!(
+                    "Warning: this is /{shown}. The v3 key {shown} exists too; see 'quorate ctl get'"
+                ));
+            }
+        }
+        Err(Error::Api(error)) if error.code == crate::store::ErrorCode::KeyNotFound.number() => {
+            if let Ok(Some(found)) = v3.get(key).await {
+                print_stderr(format_args!("Note: /{shown} does not exist. This is the v3 key {shown}"));
+                let value = Some(String::from_utf8_lossy(&found.value).into_owned());
+                let node = Node { key: key.to_owned(), value, ..Node::default() };
+                return Ok(Response { action: "get".to_owned(), node, ..Response::default() });
+            }
+        }
+        Err(_) => {}
+    }
+    of_v2
 }

@@ -48,6 +48,6 @@ pub(crate) fn describe(CommandVersions { enabled, supported, newest }: CommandVe
     } else if supported < newest {
         "Some members still have the old program. All members can go back to it."
     } else {
-        "All members have the new program, and can go back. Run `etcdctl upgrade finish` to use its new features."
+        "All members have the new program, and can go back. Run `quorate ctl upgrade finish` to use its new features."
     }
 }

@@ -155,6 +155,19 @@ async fn get(context: &Context<'_>) -> Result {
     } else {
         cluster.call(methods::RANGE, &request).await?
     };
+    let is_relative = context.line.args[0].first().is_some_and(|first| *first != b'/');
+    if context.defaults.is_v2_tool && is_relative && reply.decode::<pb::RangeResponse>()?.count == 0 {
+        // `set` of the same tool puts a slash before each key.
+        let absolute: Vec<Bytes> =
+            context.line.args.iter().map(|key| [b"/", &key[..]].concat().into()).collect();
+        let (key, range_end) = range(&context.line, &absolute)?;
+        if !context.line.flags.bool("from-key")
+            && let Ok(reply) =
+                cluster.call(methods::RANGE, &pb::RangeRequest { key, range_end, ..request }).await
+        {
+            return print_found(&mut printer, &reply);
+        }
+    }
     print_found(&mut printer, &reply)
 }
 

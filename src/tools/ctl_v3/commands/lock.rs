@@ -3,6 +3,7 @@
 use super::keys;
 use super::lease::Kept;
 use crate::proto::v3::{etcdserverpb as pb, v3electionpb, v3lockpb};
+use crate::store::Key;
 use crate::tools::ctl::commands::lock::held_command::HeldCommand;
 use crate::tools::ctl::commands::lock::signals::Signals;
 use crate::tools::ctl::failure::print_stderr;
@@ -111,8 +112,18 @@ async fn hold(
     running: &mut Option<HeldCommand>,
 ) -> Result {
     let mut signals = Signals::new()?;
+    let name = &context.line.args[0];
+    let acquire_all = async {
+        // Other lines of the v2 tool lock `/job` for `job`, and other v3 clients lock `job`.
+        let path = Key::parse(name).to_bytes();
+        // This one comes first, because its queue also contains that of `/job/`.
+        if context.defaults.is_v2_tool && path != name {
+            acquire(cluster, path, lease, None).await?;
+        }
+        acquire(cluster, name.clone(), lease, value).await
+    };
     let (key, revision) = tokio::select! {
-        acquired = acquire(cluster, context.line.args[0].clone(), lease, value) => acquired?,
+        acquired = acquire_all => acquired?,
         _ = signals.recv() => return Err(Error::new(FAILED, "context canceled")),
     };
     if program.is_empty() {

@@ -3,8 +3,9 @@
 use crate::tools::ctl::commands::upgrade::{describe, describe_finished};
 use crate::tools::ctl_v3::command::{Command, Context};
 use crate::tools::ctl_v3::error::{Error, FAILED, Result};
-use crate::tools::ctl_v3::settings::{COMMAND_TIMEOUT, Login};
+use crate::tools::ctl_v3::settings::COMMAND_TIMEOUT;
 use crate::v2_client::Client;
+use crate::v3_client::Credentials;
 
 pub(super) const COMMAND: Command =
     Command::group("upgrade", "Show or finish an upgrade of Quorate. etcd's tool lacks this", SUBCOMMANDS);
@@ -40,9 +41,9 @@ async fn client(context: &Context<'_>) -> Result<Client> {
         builder = builder.identity_pem(certificate, key);
     }
     match &cluster.settings.login {
-        Login::None => {}
-        Login::Password { name, password } => builder = builder.credentials(name, password),
-        Login::Token(_) => return Err(Error::bad_args("this command needs --user instead of a token")),
+        Credentials::None => {}
+        Credentials::Password { name, password } => builder = builder.credentials(name, password),
+        Credentials::Token(_) => return Err(Error::bad_args("this command needs --user instead of a token")),
     }
     builder.build(cluster.endpoints.iter().map(|endpoint| endpoint.url.as_str())).map_err(failed)
 }

@@ -3,7 +3,7 @@
 mod es512;
 mod signatures;
 
-use crate::text::parse_duration;
+use crate::typed;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, EncodingKey, Header, Validation};
 use openssl::bn::BigNumContext;
 use openssl::ec::{EcKey, PointConversionForm};
@@ -66,8 +66,9 @@ impl Jwt {
             let read = |path| std::fs::read(path).map_err(|error| format!("cannot read {path}: {error}"));
             option(name).map(read).transpose()
         };
-        let ttl =
-            option("ttl").map_or(Some(DEFAULT_TTL), parse_duration).ok_or("ttl must be a time such as 5m")?;
+        let ttl = option("ttl")
+            .map_or(Ok(DEFAULT_TTL), typed::duration)
+            .map_err(|cause| format!("ttl: {cause}"))?;
         let (private, public) = (read("priv-key")?, read("pub-key")?);
         let signs = private.is_some();
         let keys = match option("sign-method").unwrap_or_default() {

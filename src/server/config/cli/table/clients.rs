@@ -243,11 +243,9 @@ pub(super) fn positive_duration(draft: &mut Draft, flag: &str, text: &str) -> Op
 
 /// Parses a duration. Released versions accept any value for these flags, so an invalid one is no error.
 fn duration(draft: &mut Draft, flag: &str, text: &str) -> Option<Duration> {
-    let parsed = crate::text::parse_duration(text);
-    if parsed.is_none() {
-        draft.warnings.push(format!("-{flag} is ignored: use a time such as 5s"));
-    }
-    parsed
+    crate::typed::duration(text)
+        .inspect_err(|cause| draft.warnings.push(format!("-{flag} is ignored: {cause}")))
+        .ok()
 }
 
 /// Parses a number, of which 0 means the default. Released versions accept any value for these flags,

@@ -1,7 +1,7 @@
 //! The flags for limits and tuning.
 
 use super::flag::{Flag, Group::Tuning, also, switch, text, valued};
-use crate::server::config::cli::draft::{milliseconds, number};
+use crate::server::config::cli::draft::{milliseconds, number, size};
 use crate::store::COMMAND_BYTES_MAX;
 
 pub(super) static TUNING_FLAGS: &[Flag] = &[
@@ -66,7 +66,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "quorate",
         "Lower bound of the log between two checkpoints, which is 60 % of the state",
         |d, v| {
-            d.config.log_bytes_min = number(v)?;
+            d.config.log_bytes_min = size(v)?;
             Ok(())
         },
     ),
@@ -78,7 +78,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "quorate",
         "Upper bound of the log between two checkpoints",
         |d, v| {
-            d.config.log_bytes_max = if v == "none" { u64::MAX } else { number(v)? };
+            d.config.log_bytes_max = if v == "none" { u64::MAX } else { size(v)? };
             Ok(())
         },
     ),
@@ -102,7 +102,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "quorate",
         "Maximum memory for these events",
         |d, v| {
-            d.config.history_bytes = number(v)?;
+            d.config.history_bytes = size(v)?;
             Ok(())
         },
     ),
@@ -114,7 +114,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "quorate",
         "Maximum memory for old revisions of the v3 API; 0: 256 MiB, at most 1/16 of the memory",
         |d, v| {
-            d.config.v3_history_bytes = number(v)?;
+            d.config.v3_history_bytes = size(v)?;
             Ok(())
         },
     ),
@@ -126,7 +126,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "3.0",
         "Maximum memory for all keys. 0 means up to half of the memory of the machine or container, -1 no limit",
         |d, v| {
-            d.config.quota_backend_bytes = number(v)?;
+            d.config.quota_backend_bytes = size(v)?;
             Ok(())
         },
     ),
@@ -138,7 +138,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "quorate",
         "Refuse writes if less disk space is free. Deletes, reads and watches still work",
         |d, v| {
-            d.config.disk_reserve_bytes = Some(number(v)?);
+            d.config.disk_reserve_bytes = Some(size(v)?);
             Ok(())
         },
     ),
@@ -150,7 +150,7 @@ pub(super) static TUNING_FLAGS: &[Flag] = &[
         "3.1",
         "Maximum size of the body of a client's request",
         |d, v| {
-            let bytes: usize = number(v)?;
+            let bytes: usize = size(v)?;
             if bytes > COMMAND_BYTES_MAX {
                 d.warnings.push(format!(
                     "members cannot send writes of {bytes} bytes to each other: lower -max-request-bytes to \

@@ -270,12 +270,6 @@ fn errors_name_the_flag_and_its_value() {
             "-election-timeout[60000ms] is too long, and should be set less than 50000ms",
         ),
         ("-name a=b", "-name must not contain \"=\", \",\" or control characters: \"a=b\""),
-        ("server", "unknown command \"server\"; see --help"),
-        ("chekc x", "unknown command \"chekc\", did you mean check?; see --help"),
-        ("check", "usage: quorate check DATA-DIR, or quorate check BACKUP [--json]"),
-        ("restore -name x", "usage: quorate restore BACKUP [the flags of the new member]"),
-        ("restore file -nmae x", "unknown flag -nmae, did you mean -name?; see --help-all"),
-        ("version 2", "version takes no arguments"),
     ];
     for (args, expected) in cases {
         assert_eq!(error_message(args, &[]), *expected, "{args}");
@@ -407,30 +401,11 @@ fn an_embedded_config_is_checked_too() {
 }
 
 #[test]
-fn commands_are_parsed() {
-    assert_eq!(
-        run("check /var/lib/etcd", &[]),
-        Ok(Invocation::Check { path: "/var/lib/etcd".into(), json: false })
-    );
-    assert_eq!(run("check --json b.gz", &[]), Ok(Invocation::Check { path: "b.gz".into(), json: true }));
-    let config = Config { name: "n1".into(), ..Config::default() };
-    assert_eq!(
-        run("restore b.gz -name n1", &[]),
-        Ok(Invocation::Restore("b.gz".into(), None, config.into()))
-    );
-    for line in ["restore dir --until 7 -name n1", "restore dir -name n1 -until=7"] {
-        let point = Some(crate::transfer::Point::Revision(7));
-        assert!(
-            matches!(run(line, &[]), Ok(Invocation::Restore(_, until, config)) if until == point && config.name == "n1")
-        );
-    }
-    assert!(run("restore dir --until 10m", &[]).is_err() && run("restore dir --until", &[]).is_err());
-    assert_eq!(run("demo --fast 3", &[]), Ok(Invocation::Demo(vec!["--fast".to_owned(), "3".to_owned()])));
-    assert_eq!(run("cert renew", &[]), Ok(Invocation::Cert(vec!["renew".to_owned()])));
-    for version in ["version", "-version", "--version", "-name x --version"] {
+fn flags_ask_for_the_version_and_for_help() {
+    for version in ["-version", "--version", "-name x --version"] {
         assert_eq!(run(version, &[("ETCD_ELECTION_TIMEOUT", "x")]), Ok(Invocation::Version), "{version}");
     }
-    for help in ["help", "-h", "-help", "--help"] {
+    for help in ["-h", "-help", "--help"] {
         assert!(matches!(run(help, &[]), Ok(Invocation::Help(_))), "{help}");
     }
 }
@@ -442,13 +417,12 @@ fn the_help_lists_every_flag_and_fits_the_screen() {
         assert!(text.contains(&format!("-{}", flag.name)), "{}", flag.name);
         flag.variables.iter().for_each(|name| assert!(flag.help.is_empty() || text.contains(name), "{name}"));
     }
-    let commands = ["check", "config", "launchers", "restore"].map(|name| help::command(name).unwrap());
-    for text in [text, help::short(&Config::default())].into_iter().chain(commands) {
+    for text in [text, help::short(&Config::default())] {
         let wide: Vec<&str> =
             text.lines().filter(|line| line.len() > help::WIDTH || line.trim_end() != *line).collect();
         assert!(wide.is_empty(), "{wide:#?}");
     }
-    assert!(help::short(&Config::default()).lines().count() < 70);
+    assert!(help::short(&Config::default()).lines().count() < 50);
 }
 
 #[test]

@@ -21,7 +21,7 @@ const ALARMS = {
   REMOVED: ["was removed from the cluster, and serves no keys", "Stop it. To use the machine again, delete its data directory and add it as a new member."],
   SUSPENDED: ["is checking whether it still belongs to the cluster", "Wait. If this takes longer than a minute, read its log."],
   SPLIT: ["has noticed a second cluster with the same ID", "Its log names a member of that cluster."],
-  RAISED: ["refuses writes, because an operator has raised an alarm", "End it with etcdctl alarm disarm."],
+  RAISED: ["refuses writes, because an operator has raised an alarm", "End it with quorate ctl alarm disarm."],
   OUTDATED: ["runs a version that is too old for the cluster", "Install the version of the other members on it."],
 };
 

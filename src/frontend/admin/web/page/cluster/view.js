@@ -18,7 +18,7 @@ export function ClusterView({ monitor }) {
     <${Numbers} members=${members} />
     <${Commands} items=${[
       { what: "List the members", curl: ["/v2/members"], etcdctl: "member list" },
-      { what: "Check the health", curl: ["/health"], etcdctl: "cluster-health" },
+      { what: "Check the health", curl: ["/health"], shell: "quorate status" },
       { what: "Read the state of one member", curl: ["/v2/status"] },
       { what: "Read the metrics for Prometheus", curl: ["/metrics"] },
     ]} client=${monitor.client} />

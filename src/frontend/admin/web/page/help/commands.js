@@ -28,17 +28,16 @@ export function Commands({ items, client, title = "Do this in a terminal" }) {
 export function CommandList({ items, client }) {
   const usesEtcdctl = items.some((item) => item.etcdctl);
   return html`<dl>
-    ${usesEtcdctl && html`<dt>First tell <code>etcdctl</code> where the members are</dt><${Command} text=${environment(client)} />`}
+    ${usesEtcdctl && html`<dt>First tell <code>quorate</code> where the members are</dt><${Command} text=${environment(client)} />`}
     ${items.map((item) => html`<dt>${item.what}</dt>
       ${item.curl && html`<${Command} text=${curl(client, item.curl)} />`}
-      ${item.etcdctl && html`<${Command} text=${`etcdctl ${item.etcdctl}`} />`}
+      ${item.etcdctl && html`<${Command} text=${`quorate v2 ${item.etcdctl}`} />`}
       ${item.shell && html`<${Command} text=${item.shell} />`}`)}
   </dl>`;
 }
 
-/** The `etcdctl` of etcd 3.4 and 3.5 needs `ETCDCTL_API`. */
 function environment({ urls, user }) {
-  const variables = ["ETCDCTL_API=2", `ETCDCTL_ENDPOINTS=${quote(urls.join(","))}`];
+  const variables = [`ETCDCTL_ENDPOINTS=${quote(urls.join(","))}`];
   if (user) variables.push(`ETCDCTL_USERNAME=${quote(user)}`);
   return `export ${variables.join(" ")}`;
 }

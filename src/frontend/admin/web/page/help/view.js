@@ -11,7 +11,7 @@ export function HelpView({ monitor }) {
     <h1 id="help-title">Help</h1>
     <h2>Use the keys</h2>
     ${usesTls && html`<p>If your computer does not know the authority of the certificates, add <code>--cacert FILE</code> to
-      <code>curl</code> and <code>--ca-file FILE</code> to <code>etcdctl</code>.</p>`}
+      <code>curl</code> and <code>--ca-file FILE</code> to <code>quorate</code>.</p>`}
     <${CommandList} client=${client} items=${!hasV2 ? v3Commands(client) : [
       { what: "Set a key", curl: ["/v2/keys/hello", "-XPUT", "-d", "value=world"], etcdctl: "set /hello world" },
       { what: "Read it", curl: ["/v2/keys/hello"], etcdctl: "get /hello" },
@@ -37,9 +37,9 @@ export function HelpView({ monitor }) {
 
 /** For a member without the v2 API. */
 function v3Commands({ urls, user }) {
-  const etcdctl = ["ETCDCTL_API=3 etcdctl --endpoints", quote(urls.join(",")), ...(user ? ["--user", quote(user)] : [])].join(" ");
+  const etcdctl = ["quorate ctl --endpoints", quote(urls.join(",")), ...(user ? ["--user", quote(user)] : [])].join(" ");
   return [
-    { what: "Set a key with the etcdctl of etcd", shell: `${etcdctl} put /hello world` },
+    { what: "Set a key", shell: `${etcdctl} put /hello world` },
     { what: "Read it", shell: `${etcdctl} get /hello` },
     { what: "Follow the changes of all services", shell: `${etcdctl} watch --prefix /services/` },
   ];

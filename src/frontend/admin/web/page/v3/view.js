@@ -34,7 +34,7 @@ function Unavailable({ client, state }) {
   }
   return html`
     <p class="message warning" role="status">v3 is off. A new cluster turns it on when a majority of its members has started.
-      After an upgrade, run <code>etcdctl upgrade finish</code>. Older versions of Quorate cannot use the data afterwards.</p>
+      After an upgrade, run <code>quorate ctl upgrade finish</code>. Older versions of Quorate cannot use the data afterwards.</p>
     <${Commands} client=${client} items=${[{ what: "Turn v3 on", curl: ["/v2/upgrade", "-XPOST"], etcdctl: "upgrade finish" }]} />`;
 }
 

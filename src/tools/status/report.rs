@@ -1,0 +1,294 @@
+//! Judges a cluster by the answers of its members. This module does no I/O.
+
+use crate::text::printable;
+use bytesize::ByteSize;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+
+const REPLACE: &str =
+    "Remove it with `quorate ctl member remove`, and add it again with an empty directory (members.md).";
+const READ_LOG: &str = "If this lasts, read its log.";
+
+/// Each alarm with its meaning and its remedy.
+const ALARMS: [(&str, &str, &str); 10] = [
+    ("NOSPACE", "its disk is nearly full", "Free some space on that disk."),
+    ("DISKFULL", "its disk is full", "Free some space on that disk."),
+    (
+        "QUOTA",
+        "the keys have reached the quota",
+        "Delete keys, or raise -quota-backend-bytes on all members.",
+    ),
+    ("WRITESREFUSED", "the cluster refuses writes that need space", "End the other alarms."),
+    ("RAISED", "an operator has stopped the writes", "Run `quorate ctl alarm disarm`."),
+    ("CORRUPT", "its keys differ from those of the others", REPLACE),
+    ("REMOVED", "it is no longer a member", "Stop it."),
+    ("SUSPENDED", "it checks whether it still is a member", READ_LOG),
+    ("OUTDATED", "its program is too old", "Install the version of the other members."),
+    (
+        "SPLIT",
+        "there is a second cluster with this ID",
+        "Stop one of the two; the log names the other (repair.md).",
+    ),
+];
+
+/// The response to `/v2/status`. Older members lack some fields.
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Answer {
+    pub(super) id: String,
+    name: String,
+    cluster_id: String,
+    version: String,
+    leader: Option<String>,
+    pub(super) term: u64,
+    committed: u64,
+    pub(super) applied: u64,
+    healthy: bool,
+    problems: BTreeMap<String, String>,
+    alarms: Vec<String>,
+    used_bytes: Option<u64>,
+    quota_bytes: Option<u64>,
+    free_disk_bytes: Option<u64>,
+    pub(super) members: Vec<Listed>,
+}
+
+#[derive(Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Listed {
+    pub(super) id: String,
+    name: String,
+    #[serde(rename = "clientURLs")]
+    pub(super) client_urls: Vec<String>,
+    is_learner: bool,
+    connected: Option<bool>,
+    round_trip: Option<f64>,
+}
+
+#[derive(Serialize)]
+pub(super) struct Report {
+    pub(super) healthy: bool,
+    leader: Option<String>,
+    members: Vec<Row>,
+    problems: Vec<Problem>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Row {
+    id: String,
+    name: String,
+    role: &'static str,
+    version: Option<String>,
+    /// Committed entries that it has not applied.
+    lag: Option<u64>,
+    /// From the leader, in seconds.
+    round_trip: Option<f64>,
+    used_bytes: Option<u64>,
+    quota_bytes: Option<u64>,
+    free_disk_bytes: Option<u64>,
+    alarms: Vec<String>,
+}
+
+#[derive(PartialEq, Serialize)]
+struct Problem {
+    text: String,
+    remedy: &'static str,
+}
+
+impl Answer {
+    fn link_to(&self, id: &str) -> Option<&Listed> {
+        self.members.iter().find(|member| member.id == id)
+    }
+}
+
+impl Report {
+    /// Each of the `failures` begins with its URL.
+    pub(super) fn new(listed: &[Listed], answers: &[Answer], failures: &[String]) -> Self {
+        let newest = answers.iter().max_by_key(|answer| (answer.leader.is_some(), answer.term));
+        let leader = newest.and_then(|answer| answer.leader.clone());
+        let mut report = Self { healthy: true, leader, members: Vec::new(), problems: Vec::new() };
+        if answers.is_empty() {
+            report.add(
+                format!("no member answers: {}", failures.join("; ")),
+                "Check --endpoints and the certificates, and whether the members run.",
+            );
+        } else if answers.iter().any(|answer| {
+            answer.cluster_id != answers[0].cluster_id
+                && !answer.members.is_empty()
+                && !answers[0].members.is_empty()
+        }) {
+            report.add(
+                "the endpoints belong to several clusters".to_owned(),
+                "Correct --endpoints, or -advertise-client-urls.",
+            );
+        } else if report.leader.is_none() {
+            report.add(
+                "there is no leader, so all writes fail".to_owned(),
+                "Start or reconnect a majority of the members. If they are lost, see repair.md.",
+            );
+        }
+        for member in listed {
+            report.add_member(member, answers, failures);
+        }
+        for answer in answers {
+            report.judge(answer, answers);
+        }
+        report.members.sort_by(|one, other| one.name.cmp(&other.name));
+        report
+    }
+
+    fn add(&mut self, text: String, remedy: &'static str) {
+        self.healthy = false;
+        let problem = Problem { text, remedy };
+        if !self.problems.contains(&problem) {
+            self.problems.push(problem);
+        }
+    }
+
+    fn add_member(&mut self, member: &Listed, answers: &[Answer], failures: &[String]) {
+        let Listed { id, name, client_urls, .. } = member;
+        let answer = answers.iter().find(|answer| answer.id == *id);
+        let is_connected =
+            answers.iter().any(|other| other.link_to(id).is_some_and(|link| link.connected == Some(true)));
+        let failure = failures
+            .iter()
+            .find(|failure| client_urls.iter().any(|url| failure.starts_with(&format!("{url}: "))));
+        let reason = failure.map(|failure| format!(": {failure}")).unwrap_or_default();
+        match (answer, is_connected) {
+            (None, false) => self.add(
+                format!("{name} ({id}) is down or cut off{reason}"),
+                "Start it, or check its network. If it is lost, replace it (members.md).",
+            ),
+            // An embedded member may have no client port.
+            (None, true) if !client_urls.is_empty() => self.add(
+                format!("{name} runs, but does not answer this command{reason}"),
+                "Check its -advertise-client-urls and firewall, or name it in --endpoints.",
+            ),
+            _ => {}
+        }
+        let role = match answer {
+            None if !is_connected => "down",
+            _ if self.leader.as_ref() == Some(id) => "leader",
+            _ if member.is_learner => "learner",
+            _ => "follower",
+        };
+        let leader = answers.iter().find(|answer| self.leader.as_ref() == Some(&answer.id));
+        self.members.push(Row {
+            id: id.clone(),
+            name: name.clone(),
+            role,
+            version: answer.map(|answer| answer.version.clone()),
+            lag: answer.zip(leader).map(|(answer, leader)| leader.committed.saturating_sub(answer.applied)),
+            round_trip: leader.and_then(|leader| leader.link_to(id)?.round_trip),
+            used_bytes: answer.and_then(|answer| answer.used_bytes),
+            quota_bytes: answer.and_then(|answer| answer.quota_bytes),
+            free_disk_bytes: answer.and_then(|answer| answer.free_disk_bytes),
+            alarms: answer.map(|answer| answer.alarms.clone()).unwrap_or_default(),
+        });
+    }
+
+    fn judge(&mut self, answer: &Answer, answers: &[Answer]) {
+        let name = if answer.name.is_empty() { "a member" } else { &answer.name };
+        for alarm in &answer.alarms {
+            let (_, meaning, remedy) =
+                ALARMS.iter().find(|known| known.0 == alarm).unwrap_or(&("", "unknown", READ_LOG));
+            self.add(format!("{name} has the alarm {alarm}: {meaning}"), remedy);
+        }
+        for (check, problem) in &answer.problems {
+            let remedy = match check.as_str() {
+                "writes" | "membership" if !answer.alarms.is_empty() => continue,
+                "leader" if self.leader.is_none() => continue,
+                "leader" | "caught-up" => "Wait if its lag falls. Otherwise check its network (network.md).",
+                "disk" => "Check that disk, and what else writes to it (failures.md).",
+                _ => READ_LOG,
+            };
+            self.add(format!("{name}: {problem}"), remedy);
+        }
+        if !answer.healthy && answer.problems.is_empty() && answer.alarms.is_empty() {
+            self.add(format!("{name} is not healthy"), "See its /readyz.");
+        }
+        for other in answers {
+            if answer.link_to(&other.id).is_some_and(|link| link.connected == Some(false)) {
+                self.add(
+                    format!("{name} cannot connect to {}", other.name),
+                    "Open the peer port in both directions (network.md).",
+                );
+            }
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let size = |bytes: Option<u64>| bytes.map(|bytes| ByteSize(bytes).to_string());
+        let mut table = vec![
+            ["NAME", "ID", "ROLE", "VERSION", "LAG", "ROUND TRIP", "KEYS", "QUOTA", "FREE DISK"]
+                .map(str::to_owned),
+        ];
+        for row in &self.members {
+            let cells = [
+                Some(row.name.clone()),
+                Some(row.id.clone()),
+                Some(row.role.to_owned()),
+                row.version.clone(),
+                row.lag.map(|lag| lag.to_string()),
+                row.round_trip.map(|seconds| format!("{:.1} ms", seconds * 1e3)),
+                size(row.used_bytes),
+                size(row.quota_bytes),
+                size(row.free_disk_bytes),
+            ];
+            table.push(cells.map(|cell| printable(cell.as_deref().unwrap_or("-")).into_owned()));
+        }
+        let width =
+            |column: usize| table.iter().map(|row| row[column].chars().count()).max().unwrap_or(0).min(80);
+        let mut text = String::new();
+        for row in table.iter().filter(|_| !self.members.is_empty()) {
+            let cells: Vec<String> =
+                (0..).zip(row).map(|(column, cell)| format!("{cell:0$}", width(column))).collect();
+            _ = writeln!(text, "{}", cells.join("  ").trim_end());
+        }
+        for problem in &self.problems {
+            _ = writeln!(text, "Problem: {}\n  {}", printable(&problem.text), problem.remedy);
+        }
+        if self.healthy { text + "The cluster is healthy.\n" } else { text }
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn each_problem_is_named_once() {
+    type Fault = fn(&mut Vec<Answer>);
+    let cases: [(Fault, &str); 8] = [
+        (|_| (), ""),
+        (|all| all.truncate(1), ""), // it has no client port
+        (|all| all[0].members[1].connected = Some(false), "a cannot connect to b"),
+        (|all| all[1].alarms = vec!["QUOTA".to_owned()], "b has the alarm QUOTA"),
+        (|all| all[1].healthy = false, "b is not healthy"),
+        (|all| all[1].cluster_id = "2".to_owned(), "several clusters"),
+        (|all| all.iter_mut().for_each(|answer| answer.leader = None), "no leader"),
+        (Vec::clear, "no member answers"),
+    ];
+    for (fault, expected) in cases {
+        let listed = ["a", "b"].map(|id| Listed {
+            id: id.to_owned(),
+            name: id.to_owned(),
+            connected: Some(true),
+            ..Listed::default()
+        });
+        let answer = |own: &Listed| Answer {
+            id: own.id.clone(),
+            name: own.id.clone(),
+            leader: Some("a".to_owned()),
+            healthy: true,
+            members: listed.to_vec(),
+            ..Answer::default()
+        };
+        let mut answers = listed.iter().map(answer).collect();
+        fault(&mut answers);
+        let report = Report::new(answers.first().map_or(&[], |first| &first.members), &answers, &[]);
+        assert_eq!(
+            (report.healthy, report.problems.len()),
+            (expected.is_empty(), usize::from(!expected.is_empty()))
+        );
+        assert!(report.text().contains(expected), "{}", report.text());
+    }
+}

@@ -1,0 +1,216 @@
+//! Reads what people type: durations, times, sizes and endpoints. Each error names its cause.
+
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use reqwest::Url;
+use std::time::Duration;
+
+/// Reads `1.5h` as Go does, and also `10min`, `1d12h` or `2 weeks`. A negative duration counts as zero.
+pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
+    let text = text.trim();
+    match go_duration(text) {
+        Some(duration) => Ok(duration),
+        None if text.parse::<f64>().is_ok() => Err("it needs a unit, as in 10s or 10min"),
+        None if text.contains('M') => Err("M could mean minutes or months; write min, or a number of days"),
+        None => humantime::parse_duration(text).map_err(|_| "it must be a time such as 30s, 10min or 1d12h"),
+    }
+}
+
+/// The syntax of etcd's flags, of which `humantime` lacks signs and `.5s`. Only `0` needs no unit.
+fn go_duration(text: &str) -> Option<Duration> {
+    let (negative, mut rest) = match text.strip_prefix(['-', '+']) {
+        Some(rest) => (text.starts_with('-'), rest),
+        None => (false, text),
+    };
+    if rest == "0" {
+        return Some(Duration::ZERO);
+    }
+    if rest.is_empty() {
+        return None;
+    }
+    let mut nanos = 0.0;
+    while !rest.is_empty() {
+        let unit_at = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
+        let (number, after) = rest.split_at(unit_at);
+        let end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
+        let (unit, next) = after.split_at(end);
+        let scale = match unit {
+            "ns" => 1.0,
+            "us" | "µs" | "μs" => 1e3,
+            "ms" => 1e6,
+            "s" => 1e9,
+            "m" => 60e9,
+            "h" => 3600e9,
+            _ => return None,
+        };
+        nanos += number.parse::<f64>().ok()? * scale;
+        rest = next;
+    }
+    if negative { Some(Duration::ZERO) } else { Duration::try_from_secs_f64(nanos / 1e9).ok() }
+}
+
+/// Reads `2030-05-01T14:30:00Z` or `2030-05-01 14:30 UTC`. Returns milliseconds since 1970.
+#[cfg(feature = "server")]
+pub(crate) fn time(text: &str) -> Result<u64, &'static str> {
+    const FORM: &str = "it must be a time such as 2030-05-01T14:30:00Z or \"2030-05-01 14:30 UTC\"";
+    let text = text.trim().to_ascii_uppercase();
+    let (date, rest) = text.split_once(['T', ' ']).filter(|_| text.is_ascii()).ok_or(FORM)?;
+    let (clock, zone) =
+        rest.split_at(rest.find(|c| !matches!(c, '0'..='9' | ':' | '.')).unwrap_or(rest.len()));
+    let seconds = if clock.len() == "14:30".len() { ":00" } else { "" };
+    let read =
+        |zone| format!("{date}T{clock}{seconds}{zone}").parse::<prost_types::Timestamp>().map_err(|_| FORM);
+    let as_utc = read("Z")?;
+    // A wrong guess would silently choose another moment.
+    let time = match zone.trim() {
+        "Z" | "UTC" | "GMT" => as_utc,
+        offset if offset.starts_with(['+', '-']) => read(offset)?,
+        "" => return Err("the time needs its zone, such as UTC or +02:00"),
+        _ => {
+            return Err(
+                "the name of a zone can have several meanings; write UTC, or an offset such as +02:00",
+            );
+        }
+    };
+    let since = std::time::SystemTime::try_from(time)
+        .ok()
+        .and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    since.map(|since| since.as_millis() as u64).ok_or("the time is before 1970")
+}
+
+/// Reads a number of bytes. `MB` is a power of 1,000; `M`, `Mi` and `MiB` are powers of 1,024.
+#[cfg(feature = "server")]
+pub(crate) fn size(text: &str) -> Result<u64, &'static str> {
+    let text = text.trim();
+    let unit = text.trim_start_matches(|c: char| !c.is_alphabetic());
+    let text = match unit {
+        _ if text.contains(',') => {
+            return Err("a comma could separate decimals or thousands; write 1.5G or 1500M");
+        }
+        "Kb" | "Mb" | "Gb" | "Tb" => return Err("b could mean bits or bytes; write B"),
+        "K" | "M" | "G" | "T" | "k" | "m" | "g" | "t" => format!("{text}iB"),
+        _ => text.to_owned(),
+    };
+    let size = text
+        .parse::<bytesize::ByteSize>()
+        .map_err(|_| "it must be a size such as 500000, 100MB or 1.5GiB")?;
+    // The crate saturates.
+    if size.0 < u64::MAX || unit.is_empty() { Ok(size.0) } else { Err("this size is too large") }
+}
+
+/// Splits a list of endpoints at its commas.
+pub(crate) fn endpoint_names(list: &str) -> impl Iterator<Item = String> {
+    let names = list.split(',').map(|name| name.trim().trim_matches('"'));
+    names.filter(|name| !name.is_empty()).map(str::to_owned)
+}
+
+/// Reads a URL, `HOST:PORT` or a Unix socket. `prefers_tls` decides if the scheme does not.
+pub(crate) fn endpoint(name: &str, prefers_tls: bool) -> Result<Url, String> {
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#').add(b' ');
+    let name = name.trim();
+    let s = if prefers_tls || name.starts_with("unixs:") { "s" } else { "" };
+    let text = match (name.split_once(':'), name.split_once("://")) {
+        (Some(("unix" | "unixs", path)), _) => {
+            format!("unix{s}:{}", utf8_percent_encode(path.strip_prefix("//").unwrap_or(path), ESCAPED))
+        }
+        (_, Some((scheme, rest))) if ["http", "https"].contains(&&*scheme.to_ascii_lowercase()) => {
+            format!("{scheme}://{}", address(rest)?)
+        }
+        (_, Some((scheme, _))) => return Err(format!("unsupported protocol scheme {scheme:?}")),
+        (_, None) => format!("http{s}://{}", address(name)?),
+    };
+    Url::parse(&text).map_err(|error| error.to_string())
+}
+
+/// Go also takes `:2379`, and brackets around any host.
+fn address(text: &str) -> Result<String, &'static str> {
+    if text.parse::<std::net::Ipv6Addr>().is_ok() {
+        return Err("an IPv6 address needs brackets, as in [::1]:4001");
+    }
+    Ok(match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+        Some((host, rest)) if !host.contains(':') => format!("{host}{rest}"),
+        _ if text.starts_with(':') => format!("127.0.0.1{text}"),
+        _ => text.to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn certificates_decide_if_the_scheme_does_not() {
+        for (name, plain, secure) in [
+            ("h:1", "http://h:1/", "https://h:1/"),
+            (":1", "http://127.0.0.1:1/", "https://127.0.0.1:1/"),
+            ("[::1]:1", "http://[::1]:1/", "https://[::1]:1/"),
+            ("http://h:1", "http://h:1/", "http://h:1/"),
+            ("https://h:1", "https://h:1/", "https://h:1/"),
+            ("[127.0.0.1]:1", "http://127.0.0.1:1/", "https://127.0.0.1:1/"),
+            ("HTTP://[h]:1 ", "http://h:1/", "http://h:1/"),
+            ("unix://h:1", "unix:h:1", "unixs:h:1"),
+            ("unixs:///a/b?", "unixs:/a/b%3F", "unixs:/a/b%3F"),
+        ] {
+            let parsed = [false, true].map(|tls| String::from(endpoint(name, tls).unwrap()));
+            assert_eq!(parsed, [plain, secure]);
+        }
+        assert!(endpoint("ftp://h", false).is_err() && endpoint("h:x", false).is_err());
+    }
+
+    #[test]
+    fn durations() {
+        for (text, millis) in [
+            ("1h2m3.5s", 3_723_500),
+            ("300ms", 300),
+            ("0", 0),
+            ("-1s", 0),
+            (".5s", 500),
+            ("10min", 600_000),
+            ("1d12h", 129_600_000),
+            ("1w", 604_800_000),
+            ("2 hours", 7_200_000),
+        ] {
+            assert_eq!(duration(text), Ok(Duration::from_millis(millis)), "{text}");
+        }
+        for text in ["", "1", "s", "1x", "1s2", "1.2.3s", "-", "10M", "-1d"] {
+            assert!(duration(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn times() {
+        for text in [
+            "1970-01-01T00:01:00Z",
+            "1970-01-01 00:01 UTC",
+            "1970-01-01 02:01 +02:00",
+            "1970-01-01t01:01:00.0+0100",
+        ] {
+            assert_eq!(time(text), Ok(60_000), "{text}");
+        }
+        for (text, cause) in [
+            ("2030-05-01 14:30", "needs its zone"),
+            ("2030-05-01 14:30 CST", "several"),
+            ("2030-05-01", "such as"),
+            ("01/05/2030 14:30 UTC", "such as"),
+            ("1969-01-01T00:00Z", "1970"),
+        ] {
+            assert!(time(text).unwrap_err().contains(cause), "{text}");
+        }
+    }
+
+    #[test]
+    fn sizes() {
+        for (text, bytes) in [
+            ("500", 500),
+            ("64K", 64 << 10),
+            ("100MB", 100_000_000),
+            ("1Gi", 1 << 30),
+            ("1.5G", 3 << 29),
+            ("2 GiB", 2 << 30),
+        ] {
+            assert_eq!(size(text), Ok(bytes), "{text}");
+        }
+        for text in ["", "-1", "1,5G", "100Mb", "99999999999G", "G", "1x"] {
+            assert!(size(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,62 @@
+"""Runs deploy/statefulset.yaml unchanged."""
+
+import json
+import os
+from pathlib import Path
+
+from checking import expect, expect_equal
+from images import PACKAGE, REPOSITORY, etcd_tag
+from node import TIMEOUT, attempt, ctr, get, run, say, start, wait
+from sandbox import ADDRESS
+
+PODS = [f"quorate-{number}" for number in range(3)]
+DNS = f""".:53 {{
+    bind {ADDRESS}
+    kubernetes cluster.local {{
+        kubeconfig /etc/kubernetes/admin.conf
+        ttl 30
+    }}
+    cache 30
+}}
+"""
+
+
+def create_volumes():
+    for pod in PODS:
+        path = f"/var/lib/volumes/{pod}"
+        os.makedirs(path)
+        spec = {
+            "capacity": {"storage": "4Gi"}, "accessModes": ["ReadWriteOnce"], "local": {"path": path},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}]}},
+        }  # fmt: skip
+        volume = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": pod}, "spec": spec}
+        run("kubectl", "create", "--filename=-", stdin=json.dumps(volume))
+
+
+def expect_keys(written, event):
+    """Waits for the health of the cluster, and writes one more key. Returns the IDs of the Pods."""
+    wait(lambda: attempt("kubectl", "exec", PODS[0], "--", "quorate", "status").returncode == 0, f"a healthy cluster: {event}")
+    run("kubectl", "exec", PODS[0], "--", "quorate", "ctl", "put", f"/{len(written)}", event)
+    written.append(event)
+    for pod in PODS:
+        found = run("kubectl", "exec", pod, "--", "quorate", "ctl", "get", "--prefix", "/", "--print-value-only")
+        expect_equal(found.splitlines(), written, f"the keys of {pod}")
+    say(event)
+    return {get("pod", pod)["metadata"]["uid"] for pod in PODS}
+
+
+def statefulset(node):
+    node.start_containerd()
+    ctr("images", "import", *node.images.glob("quorate-*-image-amd64.tar"))
+    node.init(REPOSITORY, etcd_tag(node.tools))
+    Path("/etc/Corefile").write_text(DNS)
+    start("coredns", "coredns", "-conf", "/etc/Corefile")
+    create_volumes()
+    run("kubectl", "apply", "--filename", PACKAGE.parent / "statefulset.yaml")
+    written = []
+    expect_keys(written, "the cluster has formed")
+    run("kubectl", "delete", "pod", PODS[1])
+    before = expect_keys(written, "a deleted Pod has returned")
+    run("kubectl", "rollout", "restart", "statefulset/quorate")
+    run("kubectl", "rollout", "status", "statefulset/quorate", f"--timeout={TIMEOUT}s")
+    expect(before.isdisjoint(expect_keys(written, "all Pods were restarted in turn")), "a Pod was not restarted")
