@@ -54,6 +54,9 @@ pub(super) struct Follower {
     gone_in_a_row: usize,
     gone_since: Option<Instant>,
     wait: Duration,
+    /// Whether a member has sent a chunk. From then on, a wrong certificate may be a rotation that
+    /// is half done.
+    was_served: bool,
     /// A failure that lasts is logged once a minute.
     logged: Option<Instant>,
     base: Option<BaseJob>,
@@ -74,6 +77,7 @@ impl Follower {
             gone_in_a_row: 0,
             gone_since: None,
             wait: WAIT_MIN,
+            was_served: false,
             logged: None,
             base: None,
             next_base: Instant::now(),
@@ -103,6 +107,7 @@ impl Follower {
             return Err("a member has sent other entries than the next ones".into());
         }
         self.writer.append(&chunk)?;
+        self.was_served = true;
         (self.failures, self.gone_in_a_row, self.gone_since) = (0, 0, None);
         self.wait = (2 * asked.elapsed()).clamp(WAIT_MIN, IDLE_TIMEOUT);
         if self.logged.take().is_some() {
@@ -157,7 +162,8 @@ impl Follower {
                 (self.failures, self.gone_in_a_row, self.gone_since) = (0, 0, None);
             }
         } else if self.failures >= members {
-            if error.is_final() && self.gone_since.is_none() {
+            let is_final = error.is_final() || (error.is_tls_mistake() && !self.was_served);
+            if is_final && self.gone_since.is_none() {
                 return Err(error.into());
             }
             if self.logged.is_none_or(|logged| logged.elapsed() >= Duration::from_secs(60)) {
