@@ -5,6 +5,7 @@ import subprocess
 import time
 
 from checking import check, eventually, expect, expect_equal
+from cluster import ROOT
 from programs import start
 
 
@@ -67,8 +68,8 @@ def connect_alike(ctx):
         new |= {"cacert": files.ca, "cert": files.cert, "key": files.key}
         old |= {"ca-file": files.ca, "cert-file": files.cert, "key-file": files.key}
     if ctx.user:
-        new |= dict(zip(("user", "password"), ctx.user.split(":", 1), strict=True))
-        old["username"] = ctx.user
+        new |= dict(zip(("user", "password"), ROOT.split(":", 1), strict=True))
+        old["username"] = ROOT
     for command in commands:
         for settings in (new, old):
             for as_flags in (True, False):

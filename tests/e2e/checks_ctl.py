@@ -400,7 +400,10 @@ def tls(ctx):
     expect_equal(succeed(ctx, f"get a {identity} --insecure-skip-tls-verify", patient), "a\n1\n", "without the authority")
     for flags in (identity, f"--cacert {files.ca}", "", "--cacert missing", "--cert="):
         found = [run(ctx, tool, f"get a --command-timeout=500ms {flags}", env) for tool in (theirs(), ours(ctx))]
-        expect(found[0] == found[1] and found[1][0] != 0, f"with {flags!r}: {found}")
+        expect(found[0][:2] == found[1][:2] and found[1][0] != 0, f"with {flags!r}: {found}")
+        # Where etcd's tool only reports its deadline, ours names the cause.
+        cause = {identity: "unknown authority", f"--cacert {files.ca}": "tls: "}.get(flags)
+        expect(cause in found[1][2] if cause else found[0] == found[1], f"the error with {flags!r}: {found}")
     # The v2 tool passes on its own variables.
     env = PATIENT | files.client_settings | {"ETCDCTL_PEERS": f"https://{member.address}"}
     expect_equal(succeed(ctx, "get --prefix a", env, [ctx.programs["etcdctl"]]), "a\n1\n", "through the v2 tool")

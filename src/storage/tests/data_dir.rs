@@ -105,7 +105,9 @@ fn lost_and_found_files_are_ignored_everywhere() {
 const CHILD_DIR: &str = "QUORATE_TEST_CHILD_DIR";
 
 fn child(test: &str, dir: &Path) -> Command {
-    let mut command = Command::new(std::env::current_exe().unwrap());
+    // The kernel cannot start a program for another processor: see tests/platforms.
+    let mut command = Command::new(std::env::var_os("TEST_EMULATOR").unwrap_or("env".into()));
+    command.arg(std::env::current_exe().unwrap());
     command.args([&format!("storage::tests::data_dir::{test}"), "--exact", "--ignored", "--nocapture"]);
     command.env(CHILD_DIR, dir).stdin(Stdio::piped()).stdout(Stdio::piped());
     command

@@ -307,7 +307,8 @@ mod tests {
                 "invalid value \"99999999999999999999\" for flag -ttl: value out of range",
             ),
             ("-r=x", "invalid boolean value \"x\" for -r: parse error"),
-            ("--timeout 1", "invalid value \"1\" for flag -timeout: parse error"),
+            ("--timeout x", "invalid value \"x\" for flag -timeout: parse error"),
+            ("--timeout 1", "invalid value \"1\" for flag -timeout: it needs a unit, as in 10s or 10min"),
         ] {
             assert_eq!(parse_command(FLAGS, &line(text)), Err(error.to_owned()), "{text}");
         }

@@ -96,8 +96,8 @@ fn errors_name_the_line() {
         ("- name\n", "f:1: expected settings of the form \"name: value\""),
         ("coreos:\n  units: []\n", "f:1: the section coreos has neither etcd nor etcd2"),
         (
-            "election-timeout: 1s\n",
-            "invalid value \"1s\" for election-timeout in f:1: it must be a whole number, and not too large",
+            "snapshot-count: 1s\n",
+            "invalid value \"1s\" for snapshot-count in f:1: it must be a whole number, and not too large",
         ),
     ] {
         assert_eq!(error_in(text), expected);
