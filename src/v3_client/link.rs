@@ -17,7 +17,7 @@ use rustls::pki_types::ServerName;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::oneshot;
 use tokio_rustls::TlsConnector;
@@ -74,15 +74,23 @@ impl Link {
         tls: Option<TlsConnector>,
         timeout: Duration,
     ) -> Result<Self, Unreachable> {
-        let handshake =
-            connect(endpoint, tls, timeout).await.map_err(|error| unavailable(endpoint, &error))?;
-        let sender = handshake.map_err(|error| rejected(endpoint, &describe(endpoint, &error)))?;
+        let tls = tls.filter(|_| matches!(endpoint.scheme(), "https" | "unixs"));
+        let socket =
+            connect(endpoint, tls.as_ref(), timeout).await.map_err(|error| unavailable(endpoint, &error))?;
+        match Self::check(endpoint, socket).await {
+            Ok(link) => Ok(link),
+            Err(text) => Err(Box::pin(rejected(endpoint, tls.as_ref(), timeout, &text)).await),
+        }
+    }
+
+    async fn check(endpoint: &Url, socket: Box<dyn Socket>) -> Result<Self, String> {
+        let sender = handshake(socket).await.map_err(|error| describe(endpoint, &error))?;
         let link = Self { endpoint: endpoint.clone(), sender, is_left: AtomicBool::new(false) };
         let check = Call::new("/grpc.health.v1.Health/Check", Kind::Repeatable, &());
         match link.send(&check, None).await {
-            Err(Failure::NotSent(Unreachable(text))) => Err(rejected(endpoint, &text)),
+            Err(Failure::NotSent(Unreachable(text))) => Err(text),
             Err(Failure::Sent(status)) if status.code() == Code::Unavailable => {
-                Err(rejected(endpoint, status.message()))
+                Err(status.message().to_owned())
             }
             // A proxy may not know this method.
             _ => Ok(link),
@@ -164,13 +172,11 @@ pub(crate) fn connector(mut config: rustls::ClientConfig, accepts_any_server: bo
     std::sync::Arc::new(config).into()
 }
 
-/// Opens the socket, and returns the result of the handshake of HTTP/2.
 async fn connect(
     endpoint: &Url,
-    tls: Option<TlsConnector>,
+    tls: Option<&TlsConnector>,
     timeout: Duration,
-) -> io::Result<hyper::Result<SendRequest<Body>>> {
-    let tls = tls.filter(|_| matches!(endpoint.scheme(), "https" | "unixs"));
+) -> io::Result<Box<dyn Socket>> {
     if !endpoint.has_host() {
         let path = percent_decode_str(endpoint.path()).decode_utf8_lossy();
         // As in etcd's client, the certificate must be for the name of the file, without a port.
@@ -192,11 +198,11 @@ impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 async fn secure(
     socket: Box<dyn Socket>,
     host: &str,
-    tls: Option<TlsConnector>,
-) -> io::Result<hyper::Result<SendRequest<Body>>> {
-    let Some(tls) = tls else { return Ok(handshake(socket).await) };
+    tls: Option<&TlsConnector>,
+) -> io::Result<Box<dyn Socket>> {
+    let Some(tls) = tls else { return Ok(socket) };
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-    Ok(handshake(Box::new(Box::pin(tls.connect(name, socket)).await?)).await)
+    Ok(Box::new(Box::pin(tls.connect(name, socket)).await?))
 }
 
 async fn handshake(socket: Box<dyn Socket>) -> hyper::Result<SendRequest<Body>> {
@@ -224,15 +230,19 @@ pub(crate) fn origin(endpoint: &Url) -> String {
     if endpoint.has_host() { endpoint.origin().ascii_serialization() } else { endpoint.to_string() }
 }
 
-/// A new connection has ended. With TLS 1.3, a client learns only now that its certificate was refused,
-/// and the reason is lost if the member closes the socket first.
-fn rejected(endpoint: &Url, text: &str) -> Unreachable {
-    let hint = if matches!(endpoint.scheme(), "http" | "unix") {
-        "if it uses TLS, its URL begins with https://"
-    } else {
-        "it may require another client certificate"
-    };
-    Unreachable(format!("{text}; {hint}"))
+/// Finds out why a new connection has ended.
+///
+/// With TLS 1.3, a client learns only after the handshake that its certificate was refused. The
+/// reason is lost if it has written meanwhile, so a second connection only reads.
+async fn rejected(endpoint: &Url, tls: Option<&TlsConnector>, timeout: Duration, text: &str) -> Unreachable {
+    if tls.is_none() {
+        return Unreachable(format!("{text}; if it uses TLS, its URL begins with https://"));
+    }
+    let read = async { connect(endpoint, tls, timeout).await?.read_u8().await };
+    match tokio::time::timeout(timeout, read).await {
+        Ok(Err(error)) if crate::tls::explain(&error).is_some() => unavailable(endpoint, &error),
+        _ => Unreachable(format!("{text}; it may require another client certificate")),
+    }
 }
 
 fn unavailable(endpoint: &Url, error: &(dyn std::error::Error + 'static)) -> Unreachable {

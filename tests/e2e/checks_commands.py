@@ -78,6 +78,8 @@ def connect_alike(ctx):
     for command in [*commands, "ctl user list", f"archive {ctx.dir}/a"] if files else ():
         done = run(command, {"endpoints": member.url}, as_flags=True)
         expect(done.returncode != 0 and "unknown authority" in done.stdout + done.stderr, f"{command} without the authority: {done}")
+        done = run(command, {"endpoints": member.url, "cacert": files.ca}, as_flags=True)
+        expect(done.returncode != 0 and "certificate" in done.stdout + done.stderr, f"{command} without a certificate: {done}")
 
 
 @check("commands-need-only-tls-env")

@@ -399,7 +399,7 @@ def tls(ctx):
     eventually(lambda: run(ctx, ours(ctx), f"--cacert {files.ca} {identity} put a 1", patient)[0] == 0, 30, "a write")
     expect_equal(succeed(ctx, f"get a {identity} --insecure-skip-tls-verify", patient), "a\n1\n", "without the authority")
     for flags in (identity, f"--cacert {files.ca}", "", "--cacert missing", "--cert="):
-        found = [run(ctx, tool, f"get a --command-timeout=500ms {flags}", env) for tool in (theirs(), ours(ctx))]
+        found = [run(ctx, tool, f"get a --command-timeout={wait} {flags}", env) for tool, wait in ((theirs(), "500ms"), (ours(ctx), "5s"))]
         expect(found[0][:2] == found[1][:2] and found[1][0] != 0, f"with {flags!r}: {found}")
         # Where etcd's tool only reports its deadline, ours names the cause.
         cause = {identity: "unknown authority", f"--cacert {files.ca}": "tls: "}.get(flags)

@@ -292,7 +292,7 @@ def wiped(ctx):
     running = next(member for member in members if member is not lost)
     lost.stop()
     shutil.rmtree(lost.data)
-    ctx.expect_refusal(lost.start(), r"etcdctl member remove", one_line=False)
+    ctx.expect_refusal(lost.start(), "quorate ctl member remove", one_line=False)
     ctx.put(running, "/meanwhile", "yes")
     remove(ctx, running, lost)
     fresh = join(ctx, running, lost.name + "b")
@@ -425,7 +425,7 @@ def refusals(ctx):
         "--initial-cluster", "m9=http://{peer}," + ",".join(f"m1={u}" for u in peer),
         "--initial-cluster-state", "existing",
     )  # fmt: skip
-    ctx.expect_refusal(unknown.start(), "etcdctl member add m9", timeout=30)
+    ctx.expect_refusal(unknown.start(), "quorate ctl member add m9", timeout=30)
     # The API of etcd 0.4 removes a member by its name, also on the member itself, but not on the peer port.
     removed = next(member for member in members if member is not ctx.leader(members))
     path = f"/v2/admin/machines/{removed.name}"
