@@ -99,6 +99,9 @@ pub struct StepResult {
     /// For `FAILED`.
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
+    /// The key exists, and ends with a lease or a TTL. Members of 0.2.0 do not say.
+    #[prost(bool, optional, tag = "4")]
+    pub has_owner: ::core::option::Option<bool>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -115,6 +118,8 @@ pub enum Outcome {
     Revived = 6,
     /// Somebody has changed the key after the preview, so nothing is written.
     Conflict = 7,
+    /// The key has an owner, so the command plans no write. Members do not send this.
+    Owned = 8,
 }
 impl Outcome {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -131,6 +136,7 @@ impl Outcome {
             Self::Ended => "OUTCOME_ENDED",
             Self::Revived => "OUTCOME_REVIVED",
             Self::Conflict => "OUTCOME_CONFLICT",
+            Self::Owned => "OUTCOME_OWNED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -144,6 +150,7 @@ impl Outcome {
             "OUTCOME_ENDED" => Some(Self::Ended),
             "OUTCOME_REVIVED" => Some(Self::Revived),
             "OUTCOME_CONFLICT" => Some(Self::Conflict),
+            "OUTCOME_OWNED" => Some(Self::Owned),
             _ => None,
         }
     }

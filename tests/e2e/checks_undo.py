@@ -188,6 +188,50 @@ def lifetimes(ctx):
     expect_equal(client.count("/app/lease"), 0, "keys whose lease has ended after the preview")
 
 
+@check("undo-owners", timeout=300)
+def owners(ctx):
+    """A lock that has passed on, and services that came later, stay with their owners."""
+    undo = Undo(ctx)
+    client = undo.client
+    first, second = client.grant(3600), client.grant(3600)
+    client.put("/app/config", "old")
+    client.put("/app/lock/first", "v", lease=first)
+    revision = client.put("/app/leader", "first", lease=first)
+    before = client.values("/app/")
+    client.delete("/app/lock/first")
+    client.put("/app/lock/second", "v", lease=second)
+    client.put("/app/leader", "second", lease=second)
+    client.set("/app/service", "v", ttl=3600)
+    client.v2("PUT", "/app/host", dir="true", ttl=3600)
+    client.set("/app/host/port", "v")
+    client.put("/app/config", "wrong")
+    owned = {key: pair for key, pair in client.pairs("/app/").items() if key != "/app/config"}
+
+    output = undo("/app/", "--to", revision, "--yes", says=["4 left alone", "restore /app/lock/first: with its lease", "revert  /app/config"])
+    expect_equal(sorted(listed(output, "owned")), sorted(owned), "the listed keys")
+    pairs = client.pairs("/app/")
+    expect_equal({key: pairs.get(key) for key in owned}, owned, "the keys with an owner")
+    expect(int(pairs["/app/lock/first"]["create_revision"]) > int(pairs["/app/lock/second"]["create_revision"]), "the lock has passed back")
+    undo("/app/", "--to", revision, "--yes", "--leases")
+    expect_equal(client.values("/app/"), before, "the keys after --leases")
+
+
+@check("undo-all", timeout=300)
+def everything(ctx):
+    undo = Undo(ctx)
+    undo.client.set("/v2", "old")
+    revision = undo.client.put("v3", "old")
+    quorate(ctx, "backup", "--out", ctx.dir / "keys.gz", *endpoints(undo.members))
+    time.sleep(1.5)
+    moment = timestamp(time.time())
+    time.sleep(1.5)
+    for source in (["--to", revision], ["--to", moment], ["--from", ctx.dir / "keys.gz"]):
+        quorate(ctx, "ctl", "del", "--prefix", "", *endpoints(undo.members), says="2")
+        undo("--all", *source, "--yes", says="2 restored")
+        expect_equal(undo.client.values("/") | undo.client.values("v"), {"/v2": "old", "v3": "old"}, f"the keys after {source}")
+    undo("/", "--all", "--to", revision, code=2)
+
+
 @check("undo-rights", timeout=300)
 def rights(ctx):
     """A user needs the whole prefix, and learns nothing about hidden keys. A quota applies."""
@@ -206,7 +250,8 @@ def rights(ctx):
         for arguments in (["/app/", "--to", revision, "--yes"], ["--apply", ctx.dir / "plan"]):
             output = undo(*arguments, *login, code=1)
             expect("/app/open" not in output, f"{login} learns a key: {output!r}")
-    undo("/", "--to", revision, "--yes", "-u", owner, code=1)
+    for more in ("/", "--all"):
+        undo(more, "--to", revision, "--yes", "-u", owner, code=1)
     undo("/app/", "--to", revision, "--yes", "--hidden", "-u", owner, code=1, says="root")
     expect_equal(root.revision(), revision + 2, "the revision after the refusals")
 

@@ -46,8 +46,11 @@ const TIME_ATTEMPTS: usize = 10;
 )]
 pub(crate) struct Args {
     /// The beginning of the keys, such as /app/
-    #[arg(required_unless_present = "apply")]
+    #[arg(required_unless_present_any = ["apply", "all"])]
     prefix: Option<String>,
+    /// All keys, in place of a prefix
+    #[arg(long, conflicts_with = "prefix")]
+    all: bool,
     /// A revision, a time such as 2030-05-01T14:30:00Z, or how long ago, such as 10m
     #[arg(long, value_name = "POINT", value_parser = parse_point)]
     to: Option<Point>,
@@ -57,6 +60,9 @@ pub(crate) struct Args {
     /// Only bring missing keys back. Keys that exist stay as they are
     #[arg(long)]
     only_deleted: bool,
+    /// Also change and delete keys that have a living lease or TTL. This can give a lock two owners
+    #[arg(long)]
+    leases: bool,
     /// Also write the keys whose lease or TTL has ended. They become permanent
     #[arg(long)]
     revive: bool,
@@ -70,7 +76,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
     /// Make the changes of a plan that are not made yet
-    #[arg(long, value_name = "PLAN", conflicts_with_all = ["prefix", "to", "from", "only_deleted", "revive", "hidden", "plan"])]
+    #[arg(long, value_name = "PLAN", conflicts_with_all = ["prefix", "all", "to", "from", "only_deleted", "leases", "revive", "hidden", "plan"])]
     apply: Option<PathBuf>,
     /// List all keys
     #[arg(long, short)]
@@ -108,16 +114,16 @@ async fn undo(args: &Args) -> Result<(), Failure> {
         return apply(remote, batches, path, args).await;
     }
     let prefix = Bytes::copy_from_slice(args.prefix.as_deref().unwrap_or_default().as_bytes());
-    let has_slash = prefix.starts_with(b"/");
-    if prefix.is_empty() {
-        return Err("the prefix is empty".into());
+    let covers_v2 = args.all || prefix.starts_with(b"/");
+    if prefix.is_empty() && !args.all {
+        return Err("the prefix is empty; for all keys, use --all".into());
     }
     let (batches, failed) =
         preview(remote, args, find_steps(remote.clone(), args, &prefix).await?, prefix).await?;
     let incomplete =
         || if failed == 0 { Ok(()) } else { Err(format!("{failed} of the keys cannot be written").into()) };
     if batches.is_empty() {
-        say(if has_slash {
+        say(if covers_v2 {
             "Nothing to change."
         } else {
             "Nothing to change. Keys of the v2 API begin with a slash."
@@ -186,6 +192,8 @@ async fn find_steps(mut remote: Remote, args: &Args, prefix: &Bytes) -> Result<P
 /// Asks a member for the revision of a time. The clocks need not agree, because the request says how long
 /// ago that was. But then it must be served at once, or it would name a later moment.
 async fn revision_at(remote: &mut Remote, prefix: &Bytes, ms: u64) -> Result<i64, Failure> {
+    // The range of all keys has no end at which an empty page could begin.
+    let prefix = &prefix.clone().max(Bytes::from_static(b"\0"));
     let no_keys = form([("prefix", prefix), ("from", &KeyRange::prefix(prefix.clone()).range_end())]);
     for _ in 0..TIME_ATTEMPTS {
         let (asked, ago) = (Instant::now(), now_ms().checked_sub(ms).ok_or("this time is in the future")?);
@@ -246,12 +254,21 @@ async fn preview(
     let template = Steps { cluster_id: found.cluster_id, prefix, revives: args.revive, ..Steps::default() };
     let (mut report, mut progress, mut planned) =
         (Report::new(true, args.verbose), Progress::new("comparing the keys"), Vec::new());
+    let mut may_harm_owners = false;
     for batch in plan::batches(&Steps { is_preview: true, ..template.clone() }, found.steps) {
         let Results { revision, results, .. } = send(remote, &batch, &mut progress).await?;
-        for (step, result) in batch.steps.into_iter().zip(results) {
+        for (step, mut result) in batch.steps.into_iter().zip(results) {
             let was_never_seen = step.wanted.is_none() && result.mod_revision == 0;
             if was_never_seen || (args.only_deleted && result.mod_revision != 0) {
                 continue;
+            }
+            // A key that gets an owner later has changed, so the plan leaves it alone too.
+            if writes(result.outcome()) && result.mod_revision != 0 && !args.leases {
+                match result.has_owner {
+                    Some(true) => result.set_outcome(Outcome::Owned),
+                    Some(false) => {}
+                    None => may_harm_owners = true,
+                }
             }
             report.add(&step, &result)?;
             if writes(result.outcome()) {
@@ -266,6 +283,11 @@ async fn preview(
     report.summarize()?;
     if found.hidden > 0 {
         say(&format!("{} left out, because they are hidden (see --hidden)", found.hidden))?;
+    }
+    if may_harm_owners {
+        warn(
+            "a member of 0.2.0 does not say which keys have a living lease or TTL. Such keys are changed too",
+        );
     }
     if found.may_lack_expiries {
         warn(

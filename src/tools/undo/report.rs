@@ -9,7 +9,7 @@ use std::io::{self, Write as _};
 const LISTED_MAX: usize = 20;
 
 /// Each outcome with its word in a list, and its texts in the summary before and after the undo.
-const TEXTS: [(Outcome, &str, &str, &str); 8] = [
+const TEXTS: [(Outcome, &str, &str, &str); 9] = [
     (Outcome::Restored, "restore", "to restore", "restored"),
     (Outcome::Reverted, "revert", "to set to their old value", "set to their old value"),
     (Outcome::Deleted, "delete", "to delete, because they are newer", "deleted"),
@@ -25,6 +25,12 @@ const TEXTS: [(Outcome, &str, &str, &str); 8] = [
         "ended",
         "left out, because their lease or TTL has ended (see --revive)",
         "not written, because their lease or TTL has ended",
+    ),
+    (
+        Outcome::Owned,
+        "owned",
+        "left alone, because they have a living lease or TTL (see --leases)",
+        "left alone",
     ),
     (Outcome::Conflict, "changed", "changed", "not written, because they have changed since the preview"),
     (Outcome::Failed, "failed", "cannot be written", "failed"),
@@ -47,6 +53,20 @@ pub(super) fn writes(outcome: Outcome) -> bool {
     matches!(outcome, Outcome::Restored | Outcome::Reverted | Outcome::Deleted | Outcome::Revived)
 }
 
+/// Says why a key fails, or that it goes back to an owner who may have given it up.
+fn remark<'a>(step: &Step, result: &'a StepResult) -> Option<&'a str> {
+    if !result.reason.is_empty() {
+        return Some(&result.reason);
+    }
+    match (result.outcome(), step.wanted.as_ref()?) {
+        (Outcome::Restored | Outcome::Reverted, wanted) if wanted.lease != 0 => Some("with its lease"),
+        (Outcome::Restored | Outcome::Reverted, wanted) if wanted.deadline_plus_one > 0 => {
+            Some("with its TTL")
+        }
+        _ => None,
+    }
+}
+
 impl Report {
     pub(super) fn new(is_preview: bool, is_verbose: bool) -> Self {
         Self { is_preview, is_verbose, counts: BTreeMap::new() }
@@ -66,8 +86,7 @@ impl Report {
         }
         let word = TEXTS.iter().find(|texts| texts.0 == outcome).map_or("", |texts| texts.1);
         if self.is_verbose || *count <= LISTED_MAX {
-            let reason =
-                if result.reason.is_empty() { String::new() } else { format!(": {}", result.reason) };
+            let reason = remark(step, result).map(|text| format!(": {text}")).unwrap_or_default();
             say(&format!("  {word:<8}{}{reason}", String::from_utf8_lossy(&step.key)))
         } else if *count == LISTED_MAX + 1 {
             say(&format!("  {word:<8}... (--verbose lists all)"))

@@ -81,10 +81,22 @@ pub(crate) fn judge(
         };
         let reason = decided.as_ref().err().map(ToString::to_string).unwrap_or_default();
         let (outcome, write) = decided.unwrap_or((Outcome::Failed, None));
-        let result = StepResult { outcome: outcome.into(), mod_revision, reason };
+        let has_owner = Some(present.is_some_and(|node| has_owner(store, node)));
+        let result = StepResult { outcome: outcome.into(), mod_revision, reason, has_owner };
         Verdict { result, write: write.map(|write| (write, bytes)) }
     });
     (verdicts.collect(), is_history_short)
+}
+
+/// Whether a program must renew this key, as it does for a lock or an announcement.
+fn has_owner(store: &Store, node: &Node) -> bool {
+    if node.is_leased() || node.expires() {
+        return true;
+    }
+    let Some(key) = tree_key(Bytes::copy_from_slice(node.key())).filter(|_| !node.is_flat()) else {
+        return false;
+    };
+    key.ancestors().take(DIRECTORIES_MAX).any(|dir| store.node(&dir).is_some_and(Node::expires))
 }
 
 /// The keys that the history shows as changed. A missing key has no revision, so only the history can
