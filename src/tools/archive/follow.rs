@@ -115,7 +115,7 @@ impl Follower {
         }
         self.begin_base()?;
         if chunk.confirmation.is_some() {
-            if self.writer.has_base() {
+            if self.writer.is_usable() {
                 self.lag.on_confirmed(asked);
             }
             return Ok(INTERVAL.saturating_sub(asked.elapsed()));

@@ -67,7 +67,7 @@ fn check_runs(runs: &[Run]) -> Report {
     report
 }
 
-fn check_base(run: &Run, base: &Base) -> Result<(), BackupError> {
+pub(super) fn check_base(run: &Run, base: &Base) -> Result<(), BackupError> {
     let path = base_path(&run.dir, base.wall_ms);
     let head = summarize(&path, BackupReader::open(&path)?)?.head;
     if Base::of(&head) != *base || head.cluster_id != run.end.cluster_id {

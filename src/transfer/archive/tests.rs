@@ -188,17 +188,28 @@ fn an_unfinished_write_is_no_damage() {
 }
 
 #[test]
-fn a_damaged_log_gets_a_new_base_at_the_next_start() {
-    let mut source = Source::new();
-    source.follow(2);
-    let run = Run::open(run_path(source.path(), 1)).unwrap();
-    fs::write(run.segments.last().unwrap().path(&run.dir), "").unwrap();
-    source.restart();
-    source.follow(1);
-    assert!(source.writer().needs_base(4000));
-    source.save_base();
-    source.follow(1);
-    assert_eq!(source.second_at(Point::Time(4600)), Ok(4));
+fn a_damaged_or_removed_file_gets_a_new_base() {
+    for (kind, restarts) in [("log-", true), ("base-", true), ("log-", false), ("base-", false)] {
+        let mut source = Source::new();
+        source.follow(2);
+        assert!(source.writer().is_usable() && !source.writer().needs_base(4000));
+        let is_of_kind = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().starts_with(kind);
+        let newest = source.files().into_iter().filter(is_of_kind).max().unwrap();
+        if restarts {
+            let mut bytes = fs::read(&newest).unwrap();
+            *bytes.last_mut().unwrap() ^= 1;
+            fs::write(newest, bytes).unwrap();
+            source.restart();
+        } else {
+            fs::remove_file(newest).unwrap();
+        }
+        source.follow(1);
+        assert!(!source.writer().is_usable() && source.writer().needs_base(4000), "{kind} {restarts}");
+        source.save_base();
+        source.follow(1);
+        assert!(source.writer().is_usable());
+        assert_eq!(source.second_at(Point::Time(4600)), Ok(4));
+    }
 }
 
 #[test]

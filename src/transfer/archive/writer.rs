@@ -1,5 +1,6 @@
 //! Adds chunks and bases to an archive, and removes old ones. A crash at any point leaves a valid archive.
 
+use super::check::check_base;
 use super::run::{END, MAGIC, Run, Segment, base_path, list, run_numbers, run_path};
 use crate::proto::archive::{Base, Chunk, End, Position};
 use crate::storage::{TMP_SUFFIX, sync_parent, with_suffix, write_atomically};
@@ -36,8 +37,10 @@ pub(crate) struct Writer {
     run: Option<Run>,
     /// The open segment and its size.
     segment: Option<(File, u64)>,
-    /// Size of the entries after the newest base; `u64::MAX` if they are damaged.
+    /// Size of the entries after the newest base.
     log_bytes: u64,
+    /// Whether the newest base or the log after it is damaged.
+    is_damaged: bool,
 }
 
 fn create_dir(path: &Path) -> Result<(), BackupError> {
@@ -65,8 +68,15 @@ fn save_end(dir: &Path, end: &End) -> Result<(), BackupError> {
     Ok(write_atomically(&dir.join(END), &[MAGIC, &end.encode_to_vec()].concat())?)
 }
 
+/// Verifies a base and the log after it. Returns the size of that log.
+fn verify_from(run: &Run, base: &Base) -> Result<u64, BackupError> {
+    check_base(run, base)?;
+    let chunks = run.chunks(run.segment_after(base).unwrap_or(0));
+    chunks.map(|chunk| Ok(chunk?.encoded_len() as u64)).sum()
+}
+
 impl Writer {
-    /// Continues the newest run, if there is one. Verifies its log after the newest base.
+    /// Continues the newest run, if there is one. Verifies its newest base and the log after it.
     pub(crate) fn open(archive: &Path, keep_ms: u64) -> Result<Self, BackupError> {
         create_dir(archive)?;
         let lock = create_file(&archive.join("lock"))?;
@@ -87,6 +97,7 @@ impl Writer {
             run: None,
             segment: None,
             log_bytes: 0,
+            is_damaged: false,
         };
         if run_number > 0 {
             writer.resume(Run::open(run_path(archive, run_number))?)?;
@@ -108,20 +119,18 @@ impl Writer {
                 remove_file(&base_path(&run.dir, wall_ms))?;
             }
         }
-        let first = run.end.bases.last().and_then(|base| run.segment_after(base));
-        let sizes = run
-            .chunks(first.unwrap_or(usize::MAX))
-            .map(|chunk| chunk.map(|chunk| chunk.encoded_len() as u64));
-        self.log_bytes = match sizes.sum() {
-            Ok(bytes) if first.is_some() => bytes,
-            Ok(_) => u64::MAX,
-            Err(damage) => {
-                warn(&format!("{damage}. A new base follows, so that later points do not depend on it"));
-                u64::MAX
-            }
-        };
+        match run.end.bases.last().map_or(Ok(0), |newest| verify_from(&run, newest)) {
+            Ok(bytes) => self.log_bytes = bytes,
+            Err(damage) => self.on_damage(&damage),
+        }
         self.run = Some(run);
         Ok(())
+    }
+
+    fn on_damage(&mut self, damage: &BackupError) {
+        if !std::mem::replace(&mut self.is_damaged, true) {
+            warn(&format!("{damage}. A new base follows, so that later points do not depend on it"));
+        }
     }
 
     /// The position after which the next chunk must begin; `None` if it begins a run.
@@ -129,8 +138,9 @@ impl Writer {
         self.run.as_ref()?.end.position
     }
 
-    pub(crate) fn has_base(&self) -> bool {
-        self.run.as_ref().is_some_and(|run| !run.end.bases.is_empty())
+    /// Whether the newest point can be restored.
+    pub(crate) fn is_usable(&self) -> bool {
+        !self.is_damaged && self.run.as_ref().is_some_and(|run| !run.end.bases.is_empty())
     }
 
     /// The log cannot be continued.
@@ -163,6 +173,10 @@ impl Writer {
         (run.end.frames, run.end.position) = (run.end.frames + 1, Some(chunk.last()));
         save_end(&run.dir, &run.end)?;
         self.log_bytes = self.log_bytes.saturating_add(bytes.len() as u64);
+        // A write to a removed file succeeds.
+        if let Some(path) = run.removed_file() {
+            self.on_damage(&BackupError::damaged(&path, "it is missing"));
+        }
         (self.run, self.segment) = (Some(run), Some((file, size + bytes.len() as u64)));
         Ok(())
     }
@@ -186,7 +200,8 @@ impl Writer {
         let Some(run) = &self.run else { return false };
         let Some(newest) = run.end.bases.last() else { return true };
         let Ok(file) = base_path(&run.dir, newest.wall_ms).metadata() else { return true };
-        self.log_bytes > file.len().max(LOG_BYTES_MIN)
+        self.is_damaged
+            || self.log_bytes > file.len().max(LOG_BYTES_MIN)
             || now_ms.saturating_sub(newest.wall_ms) >= self.keep_ms / BASES_KEPT
     }
 
@@ -204,6 +219,7 @@ impl Writer {
         };
         rename(file, &base_path(&run.dir, base.wall_ms))?;
         run.end.bases.push(base);
+        self.is_damaged = false;
         let later = run.segment_after(&base).map_or(&[][..], |first| &run.segments[first..]);
         self.log_bytes = later
             .iter()
@@ -216,7 +232,8 @@ impl Writer {
     /// Removes all that comes before the newest base that is older than the time to keep.
     pub(crate) fn expire(&mut self, now_ms: u64) -> Result<(), BackupError> {
         let is_old = |base: &Base| now_ms.saturating_sub(base.wall_ms) >= self.keep_ms;
-        let Some(run) = &mut self.run else { return Ok(()) };
+        // The older bases may be the only good ones.
+        let Some(run) = self.run.as_mut().filter(|_| !self.is_damaged) else { return Ok(()) };
         let Some(oldest_kept) = run.end.bases.iter().rposition(is_old) else { return Ok(()) };
         let bases: Vec<Base> = run.end.bases.drain(..oldest_kept).collect();
         let needed = run.segment_after(&run.end.bases[0]).unwrap_or(0);
