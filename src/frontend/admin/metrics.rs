@@ -152,7 +152,7 @@ fn member(metrics: &mut Metrics, app: &App) {
     );
     metrics.gauges(
         "etcd_cluster_version",
-        "The same without the patch number.",
+        "Version of etcd that the v3 API reports, without the patch number.",
         [(vec![("cluster_version", claimed.cluster.trim_end_matches(".0").to_owned())], 1.0)],
     );
     let version = env!("CARGO_PKG_VERSION").to_owned();
