@@ -100,7 +100,8 @@ def full_follower(ctx):
         ctx.put(rest[number % 2], f"/during/{number % 10}", f"{number} {value}")
     eventually(lambda: "DISKFULL" in health(ctx, full), 5, f"{full.name} reports that its disk is full")
     expect('"health":"false"' in health(ctx, full), "it does not count towards a quorum")
-    expect_equal(ctx.http("GET", f"{full.url}/health?exclude=NOSPACE").status, 200, "the health for load balancers of reads")
+    # It may still be applying the writes.
+    eventually(lambda: ctx.http("GET", f"{full.url}/health?exclude=NOSPACE").status == 200, 10, "the health for load balancers of reads")
     for query in ({}, {"quorum": "false"}):
         expect_equal(ctx.get(full, "/announce/web", **query).node["value"], "10.0.0.7:80", f"a key on {full.name}, read with {query}")
     expect_equal(ctx.get(full, "/during/9").node["value"][:2], "99", f"a later write, read on {full.name}")

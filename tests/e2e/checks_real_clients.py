@@ -150,7 +150,8 @@ def drive(ctx, command, env=None):
     expect_expiry(ctx, expiry, keeper)
     ctx.put(members[0], "/app/end", "")
     for role in crowd.of("watch"):
-        role.expect_over()
+        # A watcher that needs a TLS handshake for each event can be hundreds of them behind.
+        role.expect_over(timeout=60)
     crowd.expect_no_violation()
     check_results(ctx, crowd)
 
