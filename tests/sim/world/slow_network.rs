@@ -209,6 +209,8 @@ impl World {
         self.end_renewals();
         self.set_all_links(40, THIN_BYTES_PER_MS);
         self.clients.queue_ms = 5_000;
+        // All announcements have one key and one TTL, so the first one bounds the expiry.
+        self.invariants.ttl.requested(Key::parse(b"/large"), 20_000);
         let announce = |world: &mut Self| world.write_sized(writer, 3 << 10, Some(20_000));
         let mut announcements: Vec<Token> = (0..400).map(|_| announce(self)).collect();
         let (mut ordinary, mut written) = (self.write_sized(leader, 100, None), 0);
