@@ -48,6 +48,14 @@ pub(super) const PASSWORD: Setting = setting(&["password"], "PASSWORD", "Its pas
 
 pub(super) const SETTINGS: [Setting; 6] = [ENDPOINTS, CA, CERT, KEY, USER, PASSWORD];
 
+/// The spellings of the v2 tool for a flag.
+pub(super) fn other_spellings(name: &str) -> &'static [&'static str] {
+    SETTINGS
+        .iter()
+        .find(|setting| setting.spellings[0] == name)
+        .map_or(&[], |setting| &setting.spellings[1..])
+}
+
 /// The variable of a flag.
 pub(super) fn variable(flag: &str) -> String {
     format!("ETCDCTL_{}", flag.to_uppercase().replace('-', "_"))

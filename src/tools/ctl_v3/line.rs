@@ -3,7 +3,7 @@
 //! As in etcd's tool, flags may be anywhere, and a boolean flag takes a value only after `=`.
 
 use super::error::{Error, FAILED, Result};
-use super::settings::other_spellings;
+use crate::tools::connection::other_spellings;
 use crate::tools::ctl::flags::{Flag, Kind, Parsed};
 use crate::tools::ctl::manual::describe_flag;
 use bytes::Bytes;

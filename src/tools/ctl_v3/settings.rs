@@ -4,7 +4,7 @@ use super::error::{BAD_CONNECTION, Error, FAILED, Result};
 use super::line::Line;
 use crate::discovery::dns;
 use crate::tls::{self, TlsError};
-use crate::tools::connection::{LOCAL_TLS_ENDPOINTS, SETTINGS, variable};
+use crate::tools::connection::{LOCAL_TLS_ENDPOINTS, other_spellings, variable};
 use crate::tools::ctl::failure::print_stderr;
 use crate::tools::ctl::flags::{Flag, Kind, Parsed};
 use crate::tools::ctl::password;
@@ -44,14 +44,6 @@ pub(super) const GLOBAL_FLAGS: &[Flag] = &[
     duration(&["keepalive-time"], "Accepted for compatibility"),
     duration(&["keepalive-timeout"], "Accepted for compatibility"),
 ];
-
-/// The spellings of the v2 tool for a flag.
-pub(super) fn other_spellings(name: &str) -> &'static [&'static str] {
-    SETTINGS
-        .iter()
-        .find(|setting| setting.spellings[0] == name)
-        .map_or(&[], |setting| &setting.spellings[1..])
-}
 
 const fn duration(names: &'static [&'static str], help: &'static str) -> Flag {
     Flag { names, kind: Kind::Duration, help, default: "" }
