@@ -156,7 +156,7 @@ pub(crate) const LINES: &[&str] = &[
     "--bogus get /a",
     "--no-sync=x get /a",
     "--output",
-    "--timeout 1 get /a",
+    "--timeout x get /a",
     "member bogus",
     "member add",
     "member add x",

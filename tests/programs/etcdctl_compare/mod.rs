@@ -91,6 +91,14 @@ fn an_endpoint_needs_no_scheme() {
     assert_eq!((String::from_utf8_lossy(&output.stdout).as_ref(), output.status.code()), ("old\n", Some(0)));
 }
 
+/// An intended difference: the real tool only says "parse error".
+#[test]
+fn a_duration_without_a_unit_gets_its_cause() {
+    let output = Command::new(OURS).args(["--timeout", "1", "get", "/a"]).output().unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("it needs a unit"), "{output:?}");
+    assert_eq!(output.status.code(), Some(1));
+}
+
 #[test]
 fn a_closed_stdout_causes_no_panic() {
     let server = start_fake_server(FAKE_SERVERS[2].0);
