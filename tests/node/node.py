@@ -38,7 +38,9 @@ KUBELET = {
 }  # fmt: skip
 NETWORK = {
     "cniVersion": "1.0.0", "name": "pods",
-    "plugins": [{"type": "bridge", "bridge": "pods0", "isGateway": True, "ipam": {"type": "host-local", "subnet": "198.51.100.0/24"}}],
+    "plugins": [
+        {"type": "bridge", "bridge": "pods0", "isDefaultGateway": True, "ipam": {"type": "host-local", "subnet": "198.51.100.0/24"}},
+    ],
 }  # fmt: skip
 
 
