@@ -104,10 +104,11 @@ fn lost_and_found_files_are_ignored_everywhere() {
 /// Environment variable with the data directory of a test that runs in a child process.
 const CHILD_DIR: &str = "QUORATE_TEST_CHILD_DIR";
 
-fn child(test: &str, dir: &Path) -> Command {
+fn child(program: &Path, test: &str, dir: &Path) -> Command {
     // The kernel cannot start a program for another processor: see tests/platforms.
-    let mut command = Command::new(std::env::var_os("TEST_EMULATOR").unwrap_or("env".into()));
-    command.arg(std::env::current_exe().unwrap());
+    let emulator = std::env::var_os("TEST_EMULATOR");
+    let mut command = Command::new(emulator.as_deref().unwrap_or(program.as_os_str()));
+    command.args(emulator.map(|_| program));
     command.args([&format!("storage::tests::data_dir::{test}"), "--exact", "--ignored", "--nocapture"]);
     command.env(CHILD_DIR, dir).stdin(Stdio::piped()).stdout(Stdio::piped());
     command
@@ -125,7 +126,8 @@ fn child_that_holds_the_lock() {
 #[test]
 fn only_one_process_can_lock_a_directory() {
     let dir = tempfile::tempdir().unwrap();
-    let mut holder = child("child_that_holds_the_lock", dir.path()).spawn().unwrap();
+    let program = std::env::current_exe().unwrap();
+    let mut holder = child(&program, "child_that_holds_the_lock", dir.path()).spawn().unwrap();
     let output = BufReader::new(holder.stdout.take().unwrap());
     assert!(output.lines().map_while(Result::ok).any(|line| line == "locked"));
     let error = DataDir::open(dir.path()).unwrap_err();
@@ -165,8 +167,13 @@ fn the_error_contains_the_directory_without_write_permission() {
     fs::set_permissions(dir.path(), Permissions::from_mode(0o755)).unwrap();
     fs::set_permissions(&denied, Permissions::from_mode(0o555)).unwrap();
     // Root may write to every directory, so the child runs as `nobody`. If `nobody` may not execute
-    // the test program, this test does nothing.
-    let mut command = child("child_without_permission", &denied);
+    // a copy of the test program, this test does nothing.
+    let program = dir.path().join("tests");
+    // A file that this process writes could stay open in a child of another test, and would not run.
+    assert!(
+        Command::new("cp").arg(std::env::current_exe().unwrap()).arg(&program).status().unwrap().success()
+    );
+    let mut command = child(&program, "child_without_permission", &denied);
     if rustix::process::geteuid().is_root() {
         command.uid(65534);
     }
