@@ -93,6 +93,7 @@ impl Replica {
     fn is_suitable(&self, id: u64, is_urgent: bool) -> bool {
         let raft = &self.raw.raft;
         raft.prs().get(id).is_some_and(|progress| progress.matched >= raft.raft_log.committed)
+            && !self.links.lacks_quorum(id, &self.state.membership.voters)
             && !self.capacity.low_peers.contains_key(&id)
             && (is_urgent || !self.slow_peers.contains_key(&id))
     }

@@ -9,7 +9,7 @@ impl Replica {
     }
 
     /// Transfers leadership to the most up-to-date follower for which `accept` returns true.
-    /// Prefers one with a reliable disk. Returns whether there is one.
+    /// Prefers one that can win, and then one with a reliable disk. Returns whether there is one.
     pub(crate) fn transfer_leadership_to(&mut self, accept: impl Fn(u64) -> bool) -> bool {
         if !self.status.leads {
             return false;
@@ -25,7 +25,10 @@ impl Replica {
                     && self.state.membership.voters.contains(id)
                     && accept(**id)
             })
-            .max_by_key(|(id, p)| (!self.slow_peers.contains_key(id), p.matched, std::cmp::Reverse(**id)));
+            .max_by_key(|(id, p)| {
+                let can_win = !self.links.lacks_quorum(**id, &self.state.membership.voters);
+                (can_win, !self.slow_peers.contains_key(id), p.matched, std::cmp::Reverse(**id))
+            });
         let best = best.map(|(id, _)| *id);
         if let Some(id) = best {
             self.placement.wanted = None;

@@ -135,6 +135,15 @@ impl Links {
         Some(Standing { reach: times.len(), round_trip: of_quorum(times, voters)? })
     }
 
+    /// Whether a peer reports that it reaches too few voters to win an election. An older program
+    /// answers no pings, so it counts as reached.
+    pub(crate) fn lacks_quorum(&self, peer: u64, voters: &[u64]) -> bool {
+        let is_older = |voter: u64| voter != self.own_id && !self.knows_signals(voter);
+        let reached =
+            voters.iter().filter(|voter| is_older(**voter) || self.round_trip(peer, **voter).is_some());
+        self.report(peer).is_some() && reached.count() <= voters.len() / 2
+    }
+
     /// How long a leader needs to commit and apply a small entry.
     pub(crate) fn commit_time(&self, leader: u64, voters: &[u64]) -> Option<Duration> {
         let acknowledged = |voter: &u64| {
