@@ -198,6 +198,14 @@ class Member:
         """Sends SIGSTOP. The sockets stay open."""
         self.process.send_signal(signal.SIGSTOP)
 
+        def runs():
+            with contextlib.suppress(OSError):
+                return pathlib.Path(f"/proc/{self.process.pid}/stat").read_text().rsplit(")", 1)[1].split()[0] in "RS"
+            return False
+
+        # The other threads go on until the main one has had a processor and taken the signal.
+        eventually(lambda: not runs(), 30, f"{self.name} is paused", 0.001)
+
     def resume(self):
         self.process.send_signal(signal.SIGCONT)
 
