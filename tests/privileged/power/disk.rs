@@ -57,7 +57,7 @@ pub enum Mark {
     Requested(u64),
     /// The write with this number was acknowledged.
     Acknowledged(u64),
-    /// The member has applied its log up to this index, and so must have persisted it.
+    /// The member has applied its log up to this index, and the quorum has needed its disk for that.
     Applied(u64),
 }
 

@@ -130,23 +130,25 @@ pub async fn snapshot_install() -> Recording {
     }
     let mut number = 0;
     for _ in 0..3 {
+        // A follower with a slow disk applies what the others have stored. Without the second
+        // member, an entry is committed only when the recorded one has promised that it has it.
+        servers.remove(1).shutdown().await.unwrap();
         for _ in 0..8 {
             number += 1;
             recorder.mark(Mark::Requested(number));
             write_one(&servers[0], number, 100).await;
-            let applied = await_applied(&servers[0], &servers[2]).await;
+            let applied = await_applied(&servers[0], &servers[1]).await;
             recorder.mark(Mark::Applied(applied));
         }
+        servers.insert(1, start(configs[1].clone()).await);
+        await_applied(&servers[0], &servers[1]).await;
         servers.remove(2).shutdown().await.unwrap();
         for _ in 0..60 {
             number += 1;
             recorder.mark(Mark::Requested(number));
             write_one(&servers[0], number, 100).await;
         }
-        servers.push(Server::start(configs[2].clone()).await.unwrap());
-        // The member publishes a received snapshot before it has written it to its own disk,
-        // because a quorum has that state already. Entries after the snapshot are applied only
-        // after that.
+        servers.push(start(configs[2].clone()).await);
         await_applied(&servers[0], &servers[2]).await;
     }
     for server in servers {
