@@ -89,8 +89,8 @@ pub struct Replica {
     pub(super) lifetimes: Lifetimes,
     pub(super) witness: Witness,
     pub(super) promises: Promises,
-    /// Number of renewals that this process has proposed in its own name.
-    pub(super) own_renewals: u64,
+    /// Number of requests that this process has proposed in its own name.
+    pub(super) own_requests: u64,
     pub(super) failover: Failover,
     /// Members that reported an unreliable disk, and for how many more ticks the report is valid.
     pub(super) slow_peers: BTreeMap<u64, usize>,
@@ -219,7 +219,7 @@ impl Replica {
             lifetimes: Lifetimes::default(),
             witness: Witness::new(last > LogPosition::FOUNDING.index),
             promises: Promises::default(),
-            own_renewals: 0,
+            own_requests: 0,
             failover: Failover::default(),
             slow_peers: BTreeMap::new(),
             reported_end: LogPosition::default(),

@@ -149,6 +149,12 @@ fn members_with_short_memory_lose_nothing_and_the_cluster_converges() {
 }
 
 #[test]
+fn a_leader_that_has_announced_absent_founders_still_renews_leases() {
+    let seed = 62_000_657;
+    run(seed, options_of(seed));
+}
+
+#[test]
 fn a_sick_member_harms_no_client() {
     run_seeds(SEEDS / 25, "SIM_SICK=1 ", |seed| Options::from_seed(seed).with_sicknesses());
 }

@@ -5,14 +5,14 @@
 //! same way. An absent member replaces it with its own announcement when it arrives. If its program is
 //! older, the others refuse it until it is upgraded.
 
+use crate::proto::command::Announce;
 use crate::proto::command::request::Body;
-use crate::proto::command::{Announce, Batch, Request};
 use crate::replica::core::Replica;
 use crate::replica::state::v3::V3_VERSION;
 
 impl Replica {
     /// Returns the announcements for the absent members, if the leader should propose them now.
-    pub(crate) fn announcements_for_absent(&self) -> Option<Batch> {
+    pub(crate) fn announcements_for_absent(&self) -> Option<Vec<Body>> {
         // A member that was upgraded must leave the decision to the operator.
         if self.state.enabled_version != 0 || !self.started_empty {
             return None;
@@ -28,18 +28,15 @@ impl Replica {
             && present.iter().all(|(_, info)| info.command_version >= V3_VERSION)
             && !absent.is_empty()
             && !absent.iter().any(|(id, _)| self.is_recently_active(**id));
-        let requests = (0..).zip(absent).map(|(number, (id, info))| {
-            let announce = Announce {
+        let announcements = absent.into_iter().map(|(id, info)| {
+            Body::Announce(Announce {
                 member: *id,
                 name: info.name.clone(),
                 client_urls: info.client_urls.clone(),
                 incarnation: info.incarnation,
                 command_version: self.config.versions.newest,
-            };
-            Request { number, body: Some(Body::Announce(announce)) }
+            })
         });
-        // The numbers of this member's own session belong to its clients.
-        let session = !self.config.session;
-        is_ready.then(|| Batch { session, requests: requests.collect(), ..Batch::default() })
+        is_ready.then(|| announcements.collect())
     }
 }

@@ -4,7 +4,8 @@
 //! expiry gets an entry of its own, after all queued renewals. A renewal that has reached the leader
 //! therefore always wins.
 
-use crate::proto::command::{Batch, Entry as CommandEntry};
+use crate::proto::command::request::Body;
+use crate::proto::command::{Batch, Entry as CommandEntry, Request};
 use crate::replica::core::Replica;
 use crate::replica::effects::Token;
 use crate::replica::requests::batcher::RENEWAL_INTERVAL;
@@ -147,8 +148,8 @@ impl Replica {
         if !self.clock.is_ready_leader() || !self.has_room_for_entries() {
             return;
         }
-        if let Some(batch) = self.announcements_for_absent() {
-            self.propose_entry(now, vec![batch], 0);
+        if let Some(announcements) = self.announcements_for_absent() {
+            self.propose_own(now, announcements);
         }
         if !self.keep_earlier_promises(now) {
             return;
@@ -197,8 +198,19 @@ impl Replica {
         }
     }
 
+    /// Proposes requests for which no client waits. They have a session of their own, in which no number
+    /// may be used twice: the second request would count as a copy.
+    pub(super) fn propose_own(&mut self, now: Duration, bodies: Vec<Body>) -> bool {
+        let floor = self.own_requests;
+        self.own_requests += bodies.len() as u64;
+        let requests: Vec<Request> =
+            (floor..).zip(bodies).map(|(number, body)| Request { number, body: Some(body) }).collect();
+        let version = self.config.versions.needed_by_all(&requests);
+        self.propose_entry(now, vec![Batch { session: !self.config.session, floor, requests, version }], 0)
+    }
+
     /// Returns false if this leader is about to step down. The members then send their requests again.
-    pub(super) fn propose_entry(&mut self, now: Duration, batches: Vec<Batch>, expire_limit: u32) -> bool {
+    fn propose_entry(&mut self, now: Duration, batches: Vec<Batch>, expire_limit: u32) -> bool {
         let start_v3 = self.must_start_v3();
         let versions = batches.iter().map(|batch| batch.version).chain(start_v3.then_some(V3_VERSION));
         let wall = self.wall_origin.filter(|_| self.state.enabled_version >= LIMITS_VERSION);

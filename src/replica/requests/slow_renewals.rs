@@ -66,20 +66,8 @@ impl Replica {
     /// Returns false if this leader is about to step down.
     fn propose_renewals(&mut self, now: Duration, leases: &[i64]) -> bool {
         leases.chunks(LEASES_PER_ENTRY).all(|leases| {
-            let floor = self.own_renewals;
-            self.own_renewals += leases.len() as u64;
-            let request = |(number, id): (u64, &i64)| {
-                let write = codec_v3::encode(Write::new(Command::KeepAlive(*id)));
-                Request { number, body: Some(Body::WriteV3(write)) }
-            };
-            let requests: Vec<Request> = (floor..).zip(leases).map(request).collect();
-            let version = self.config.versions.needed_by_all(&requests);
-            // No client waits for these requests, so they have a session of their own.
-            self.propose_entry(
-                now,
-                vec![Batch { session: !self.config.session, floor, requests, version }],
-                0,
-            )
+            let renewal = |id: &i64| Body::WriteV3(codec_v3::encode(Write::new(Command::KeepAlive(*id))));
+            self.propose_own(now, leases.iter().map(renewal).collect())
         })
     }
 
