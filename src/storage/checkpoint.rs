@@ -22,7 +22,7 @@ use crate::replica::LogPosition;
 const KEPT: usize = 2;
 
 /// Suffix of damaged checkpoints. The newest two are kept for analysis.
-const DAMAGED_SUFFIX: &str = ".damaged";
+pub(super) const DAMAGED_SUFFIX: &str = ".damaged";
 
 /// The checkpoints of a member. Threads can share it; a mutex serializes their writes.
 #[derive(Debug)]

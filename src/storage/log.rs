@@ -92,7 +92,13 @@ impl Log {
         sync_and_evict(dir)?;
         let health = Arc::new(Health::default());
         let file_system = Arc::new(LogFileSystem::new(Arc::clone(&health)));
-        let engine = Engine::open_with_file_system(config(dir, file_size)?, file_system)
+        let config = config(dir, file_size)?;
+        // The engine panics if a file lacks its last entries, and another one follows.
+        let open = std::panic::AssertUnwindSafe(|| Engine::open_with_file_system(config, file_system));
+        let engine = std::panic::catch_unwind(open)
+            .map_err(|_| {
+                StorageError::corrupt(dir, format!("its files do not fit together; {ADVICE_REJOIN}"))
+            })?
             .map_err(|e| open_error(dir, e, health.last_read()))?;
         let synced = SyncedBatch::open(dir)?;
         let meta = match engine.get(REGION, META_KEY) {
@@ -180,9 +186,12 @@ impl Log {
 
     /// Returns the position at `index`, which must be that of the base or of an entry.
     pub(crate) fn position(&self, index: u64) -> Result<LogPosition, StorageError> {
-        let base = self.summary().base;
-        let entries = if index == base.index { Vec::new() } else { self.read(index, index)? };
-        Ok(entries.first().map_or(base, LogPosition::of))
+        Ok(self.entry(index)?.as_ref().map_or_else(|| self.summary().base, LogPosition::of))
+    }
+
+    /// Returns the entry at `index`, or `None` if that is the base.
+    pub(crate) fn entry(&self, index: u64) -> Result<Option<Entry>, StorageError> {
+        Ok(if index == self.summary().base.index { None } else { self.read(index, index)?.pop() })
     }
 
     /// Reads at least one of the entries after `previous`, and verifies their order.

@@ -24,7 +24,7 @@ const FORMAT: u64 = 1;
 
 /// Encoded size in bytes: ten numbers of 64 bits. These are format, batch, base (2), last (2), hard
 /// state (3) and checksum.
-const ENCODED_LEN: usize = 80;
+pub(super) const ENCODED_LEN: usize = 80;
 
 /// The log holds the entries `base.index + 1 ..= last.index`.
 ///

@@ -48,10 +48,12 @@ mod log_damage;
 mod log_dir;
 mod log_file_system;
 mod log_meta;
+mod log_scan;
 mod manifest;
 mod owner;
 mod read_ahead;
 mod recovery;
+mod salvage;
 mod spool;
 #[cfg(test)]
 mod tests;
