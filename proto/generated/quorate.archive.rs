@@ -19,6 +19,22 @@ pub struct Chunk {
     /// Missing if the member had applied further entries.
     #[prost(message, optional, tag = "4")]
     pub confirmation: ::core::option::Option<Confirmation>,
+    /// Not stored. Members of 0.2.0 do not send it.
+    #[prost(message, optional, tag = "5")]
+    pub lineage: ::core::option::Option<Lineage>,
+}
+/// Tells apart the histories of clusters that have the same ID.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Lineage {
+    /// Those of the present members; see `state.Member`.
+    #[prost(map = "uint64, fixed64", tag = "1")]
+    pub incarnations: ::std::collections::HashMap<u64, u64>,
+    /// The present revision.
+    #[prost(int64, tag = "2")]
+    pub revision: i64,
+    /// The wall clock in the entry before the chunk; 0 if it is not known.
+    #[prost(uint64, tag = "3")]
+    pub previous_wall_ms: u64,
 }
 /// The log up to the end of a chunk contains every write that was acknowledged before `wall_ms`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -29,8 +29,8 @@ pub struct Entry {
     /// Turns the v3 API on before anything else is applied. Needs version 2.
     #[prost(bool, tag = "7")]
     pub start_v3: bool,
-    /// The wall clock of the leader, in milliseconds since 1970. 0 until version 3 is enabled. Does not
-    /// change the state: it lets an operator name a point of an archive.
+    /// The wall clock of the leader, in milliseconds since 1970. 0 until version 3 is enabled. It lets an
+    /// operator name a point of the past. Only `state.Renumbering` depends on it.
     #[prost(uint64, tag = "8")]
     pub wall_ms: u64,
 }
@@ -123,6 +123,7 @@ pub struct Quota {
     #[prost(uint64, tag = "3")]
     pub keys: u64,
 }
+/// Limits a user. 0 means no limit.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Rate {
     #[prost(string, tag = "1")]
@@ -130,6 +131,12 @@ pub struct Rate {
     /// Requests per second, on each member.
     #[prost(uint32, tag = "2")]
     pub per_second: u32,
+    /// Bytes of writes per second, on each member. Needs version 4.
+    #[prost(uint64, tag = "3")]
+    pub bytes_per_second: u64,
+    /// Leases at a time. Needs version 4.
+    #[prost(uint64, tag = "4")]
+    pub leases: u64,
 }
 /// A change to the keyspace; see `store::Command`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -161,6 +168,9 @@ pub struct Write {
     /// The write comes from a program that embeds a member, and needs no rights.
     #[prost(bool, tag = "11")]
     pub embedded: bool,
+    /// The name of the user, if there is one. Needs version 4.
+    #[prost(bytes = "bytes", tag = "12")]
+    pub user: ::prost::bytes::Bytes,
 }
 /// A command of the v3 API; see `store::v3::Write`.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -179,6 +189,9 @@ pub struct WriteV3 {
     /// Puts below `/_etcd` succeed, and create flat keys. Needs version 3.
     #[prost(bool, tag = "10")]
     pub puts_reserved: bool,
+    /// As in `Write`.
+    #[prost(bytes = "bytes", tag = "11")]
+    pub user: ::prost::bytes::Bytes,
     #[prost(oneof = "write_v3::Command", tags = "1, 2, 3, 4, 5")]
     pub command: ::core::option::Option<write_v3::Command>,
 }

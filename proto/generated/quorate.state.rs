@@ -82,6 +82,9 @@ pub struct Head {
     /// Only in the base of an archive: the wall clock of the member, in milliseconds since 1970.
     #[prost(uint64, tag = "18")]
     pub wall_ms: u64,
+    /// Needs command version 4.
+    #[prost(enumeration = "Renumbering", tag = "19")]
+    pub renumbering: i32,
 }
 /// A migration from an etcd; see `replica::state::migration`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -237,7 +240,7 @@ pub struct Leases {
     #[prost(message, repeated, tag = "1")]
     pub leases: ::prost::alloc::vec::Vec<Lease>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Lease {
     #[prost(sfixed64, tag = "1")]
     pub id: i64,
@@ -247,6 +250,9 @@ pub struct Lease {
     /// Cluster time in milliseconds.
     #[prost(uint64, tag = "3")]
     pub deadline_ms: u64,
+    /// The user who has got it. Only with command version 4.
+    #[prost(string, tag = "4")]
+    pub user: ::prost::alloc::string::String,
 }
 /// The history of revisions, from the newest change to the oldest. The key after a change is the key
 /// before its next change, or the present one.
@@ -269,6 +275,19 @@ pub struct KeyChange {
     /// The value is omitted, because the event with the index `before.modified_index` contains it.
     #[prost(bool, tag = "5")]
     pub value_omitted: bool,
+    /// Only in the first record of a revision, and only with command version 4.
+    #[prost(message, optional, tag = "6")]
+    pub origin: ::core::option::Option<Origin>,
+}
+/// See `store::Origin`.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Origin {
+    #[prost(uint64, tag = "1")]
+    pub wall_ms: u64,
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub is_expiry: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct History {
@@ -307,6 +326,36 @@ pub struct Tail {
     /// XXH3-64 of the encoded records before this one.
     #[prost(fixed64, tag = "2")]
     pub checksum: u64,
+}
+/// Which numbers of a restored cluster its first entry raises; see `replica::state::renumbering`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Renumbering {
+    Nothing = 0,
+    Index = 1,
+    IndexAndRevision = 2,
+}
+impl Renumbering {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Nothing => "RENUMBERING_NOTHING",
+            Self::Index => "RENUMBERING_INDEX",
+            Self::IndexAndRevision => "RENUMBERING_INDEX_AND_REVISION",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RENUMBERING_NOTHING" => Some(Self::Nothing),
+            "RENUMBERING_INDEX" => Some(Self::Index),
+            "RENUMBERING_INDEX_AND_REVISION" => Some(Self::IndexAndRevision),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -7,7 +7,8 @@ pub struct Step {
     /// Missing if the key must be deleted.
     #[prost(message, optional, tag = "2")]
     pub wanted: ::core::option::Option<Version>,
-    /// What the preview found: the revision of the cluster, and the `mod_revision` of the key or 0.
+    /// What the preview found: the revision of the cluster, and the `mod_revision` of the key or 0. On a page
+    /// for a single revision: that one, and what it has left, or -1 if the key has changed again.
     #[prost(int64, tag = "3")]
     pub seen_revision: i64,
     #[prost(int64, tag = "4")]
@@ -58,6 +59,9 @@ pub struct Page {
     /// The history may lack the TTLs of some directories that were removed since.
     #[prost(bool, tag = "6")]
     pub may_lack_expiries: bool,
+    /// When `revision` was written, in milliseconds since 1970; 0 if that is not known.
+    #[prost(uint64, tag = "7")]
+    pub wall_ms: u64,
 }
 /// Steps for keys of one prefix: a request, and the content of a plan.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -87,6 +87,8 @@ pub struct Summary {
     pub supported_version: u32,
     /// The newest command version that any member supports.
     pub newest_version: u32,
+    /// The members as the state has them, with their incarnations.
+    pub member_infos: Arc<BTreeMap<u64, crate::replica::MemberInfo>>,
 }
 
 impl Summary {
@@ -120,6 +122,7 @@ impl Summary {
             enabled_version: 1,
             supported_version: 1,
             newest_version: 1,
+            member_infos: Arc::default(),
         }
     }
 }

@@ -47,6 +47,8 @@ pub enum Input {
         /// disabled. The write fails with [`ErrorCode::Unauthorized`](crate::store::ErrorCode) if
         /// another revision is in force when it is applied.
         auth_revision: u64,
+        /// The name of the user; empty if there is none.
+        user: bytes::Bytes,
     },
     /// A local client sends a command of the v3 API.
     WriteV3 {

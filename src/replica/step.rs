@@ -26,8 +26,8 @@ impl Replica {
                 let write = Write { embedded: true, ..codec::encode(command) };
                 self.add_request(now, token, Body::Write(write));
             }
-            Input::ClientWrite { token, command, auth_revision } => {
-                let write = Write { auth_revision, ..codec::encode(command) };
+            Input::ClientWrite { token, command, auth_revision, user } => {
+                let write = Write { auth_revision, user, ..codec::encode(command) };
                 self.add_request(now, token, Body::Write(write));
             }
             Input::WriteV3 { token, write } => {

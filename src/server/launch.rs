@@ -113,6 +113,7 @@ impl Server {
             Some(restored) => restored,
             None => bootstrap::open(&config, &data_dir, &tls, &phase).await?,
         };
+        super::start::force_new_cluster::note_start(&data_dir, config.force_new_cluster)?;
         let own_urls = texts(&[&client_urls[..], &config.listen_client_urls[..]].concat());
         crate::storage::Owner::save_client_urls(&data_dir, &own_urls);
         let routes = Router::new();

@@ -29,7 +29,7 @@ pub use process::serve;
 pub(crate) use running::Releases;
 pub use running::Server;
 #[cfg(feature = "server")]
-pub use start::restore::restore_point;
+pub(crate) use start::restore::restore_point;
 pub use start::restore::{RestoreError, Restored, restore};
 #[cfg(feature = "server")]
 pub(crate) use start::restore::{RestoreOptions, restore_with};

@@ -6,6 +6,7 @@ use super::key_range::KeyRange;
 use super::keyspace::Keyspace;
 use super::leases::{Lease, Leases};
 use super::node::{Node, Parts};
+use super::origin::Origin;
 use super::revisions::Counters;
 use super::revisions_builder::RevisionsBuilder;
 use super::state_machine::Store;
@@ -86,11 +87,14 @@ impl StoreBuilder {
     /// # Errors
     ///
     /// The lease is invalid, or v3 is off.
-    pub fn add_lease(&mut self, lease: Lease) -> Result<(), String> {
+    pub fn add_lease(&mut self, lease: Lease, user: &str) -> Result<(), String> {
         if lease.id == 0 || self.revisions.stored.current == 0 {
             return Err(format!("lease {:x} is invalid", lease.id));
         }
         self.leases.insert(lease);
+        if !user.is_empty() {
+            self.leases.set_owner(lease.id, user);
+        }
         Ok(())
     }
 
@@ -155,6 +159,11 @@ impl StoreBuilder {
         self.flush();
         let before = before.map(|node| self.older_version(at.0, &node).unwrap_or(node));
         self.revisions.add(&self.nodes, at, key, before)
+    }
+
+    /// Sets the origin of the revision to which the last change belongs.
+    pub fn set_origin(&mut self, origin: Origin) {
+        self.revisions.origin = origin;
     }
 
     /// Finds a node that `revision` has replaced in the older store.

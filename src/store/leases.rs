@@ -2,6 +2,7 @@
 
 use super::time::ClusterTime;
 use imbl::{OrdMap, OrdSet};
+use std::sync::Arc;
 
 /// Estimated memory of a lease, in bytes.
 const LEASE_BYTES: u64 = 100;
@@ -22,6 +23,9 @@ pub struct Lease {
 pub(super) struct Leases {
     by_id: OrdMap<i64, Lease>,
     by_deadline: OrdSet<(ClusterTime, i64)>,
+    /// The user of each lease that has one, and the number of leases of each such user.
+    owners: OrdMap<i64, Arc<str>>,
+    counts: OrdMap<Arc<str>, u64>,
 }
 
 impl Leases {
@@ -49,6 +53,28 @@ impl Leases {
         if let Some(old) = self.by_id.remove(&id) {
             self.by_deadline.remove(&(old.deadline, id));
         }
+        if let Some(user) = self.owners.remove(&id)
+            && let Some(count @ 2..) = self.counts.remove(&user)
+        {
+            self.counts.insert(user, count - 1);
+        }
+    }
+
+    /// Gives a new lease to a user.
+    pub(super) fn set_owner(&mut self, id: i64, user: &str) {
+        let known = self.counts.get_key_value(user);
+        let (user, count) =
+            known.map_or_else(|| (user.into(), 0), |(user, count)| (Arc::clone(user), *count));
+        self.owners.insert(id, Arc::clone(&user));
+        self.counts.insert(user, count + 1);
+    }
+
+    pub(super) fn owner(&self, id: i64) -> Option<&str> {
+        self.owners.get(&id).map(|user| &**user)
+    }
+
+    pub(super) fn count_of(&self, user: &str) -> u64 {
+        self.counts.get(user).copied().unwrap_or(0)
     }
 
     /// The deadline and the id of the lease that expires next.

@@ -5,6 +5,7 @@
 
 use super::key_range::KeyRange;
 use super::node::{NODE_BYTES, Node};
+use super::origin::Origin;
 use super::removed::{FREE_INLINE_MAX, Removed, free_elsewhere};
 use super::revision_index::{BLOCK_REVISIONS, BlockIndex, Place};
 use super::time::ClusterTime;
@@ -16,7 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 /// Estimated memory of a change without its nodes, in bytes.
-const CHANGE_BYTES: u64 = 80;
+const CHANGE_BYTES: u64 = 112;
 
 /// Maximum number of compacted revisions that one command frees. The next commands free the others, so
 /// that a compaction does not delay writes.
@@ -90,15 +91,18 @@ pub struct Revision {
     pub number: i64,
     /// When it was applied.
     pub time: ClusterTime,
+    /// Who has caused it.
+    pub origin: Origin,
     memory_bytes: u64,
     changes: ChangeList,
 }
 
 impl Revision {
-    pub(super) fn new(number: i64, time: ClusterTime, changes: ChangeList) -> Self {
+    pub(super) fn new(number: i64, time: ClusterTime, origin: Origin, changes: ChangeList) -> Self {
         Self {
             number,
             time,
+            origin,
             memory_bytes: changes.as_slice().iter().map(Change::memory_bytes).sum(),
             changes,
         }
@@ -204,6 +208,10 @@ pub struct Revisions {
     kept: Vector<Arc<Revision>>,
     /// The blocks that are kept completely, by their first revision.
     blocks: Arc<BTreeMap<i64, Arc<OnceLock<BlockIndex>>>>,
+    /// That of the next revision.
+    pub(super) origin: Origin,
+    /// The wall clock of the revision before the kept ones; 0 if it is not known.
+    dropped_wall_ms: u64,
     memory_bytes: u64,
 }
 
@@ -315,6 +323,22 @@ impl Revisions {
         (number >= self.earliest_undoable()).then_some(number)
     }
 
+    /// When a revision was written, in milliseconds since 1970.
+    #[must_use]
+    pub fn wall_ms(&self, number: i64) -> Option<u64> {
+        let dropped = (number == self.first_kept() - 1).then_some(self.dropped_wall_ms);
+        self.get(number).map(|revision| revision.origin.wall_ms).or(dropped).filter(|ms| *ms > 0)
+    }
+
+    /// The last revision that is not known to be later than this wall clock.
+    #[must_use]
+    pub fn last_not_after(&self, wall_ms: u64) -> i64 {
+        let is_earlier =
+            |revision: &Arc<Revision>| revision.origin.wall_ms.cmp(&wall_ms).then(Ordering::Less);
+        let count = self.kept.binary_search_by(is_earlier).unwrap_or_else(|count| count);
+        self.first_kept() - 1 + (count as u64).cast_signed()
+    }
+
     pub(super) fn first_kept(&self) -> i64 {
         self.counters.current.plus(1) - (self.kept.len() as u64).cast_signed()
     }
@@ -327,7 +351,7 @@ impl Revisions {
         limits: HistoryLimits,
     ) -> Arc<Revision> {
         self.counters.current = self.counters.current.plus(1);
-        let revision = Arc::new(Revision::new(self.counters.current, time, changes));
+        let revision = Arc::new(Revision::new(self.counters.current, time, self.origin.clone(), changes));
         self.memory_bytes += revision.memory_bytes;
         self.kept.push_back(Arc::clone(&revision));
         self.add_block(revision.number + 1 - BLOCK_REVISIONS);
@@ -367,6 +391,7 @@ impl Revisions {
                 break;
             }
             let Some(first) = self.kept.pop_front() else { break };
+            self.dropped_wall_ms = first.origin.wall_ms;
             self.memory_bytes = self.memory_bytes.minus(first.memory_bytes);
             self.counters.oldest = self.counters.oldest.max(first.number + 1);
             if first.number % BLOCK_REVISIONS == 0 {

@@ -5,6 +5,7 @@
 
 use super::keyspace::Keyspace;
 use super::node::Node;
+use super::origin::Origin;
 use super::removed::Removed;
 use super::revisions::{Change, Counters, Revision, Revisions};
 use super::time::ClusterTime;
@@ -21,8 +22,9 @@ pub(super) struct RevisionsBuilder {
     /// The changed keys, as they were before all changes that were added so far. Keys that were only
     /// created are left out, because there may be millions.
     earlier: HashMap<Box<[u8]>, Option<Node>>,
-    /// The time and the changes of the unfinished revision, last change first.
+    /// The time, the origin and the changes of the unfinished revision, last change first.
     time: ClusterTime,
+    pub(super) origin: Origin,
     changes: Vec<Change>,
     /// Deleted keys that precede `changes`, in descending order.
     deleted: Vec<Node>,
@@ -38,6 +40,7 @@ impl RevisionsBuilder {
             revisions: Revisions::new(stored),
             earlier: HashMap::new(),
             time: ClusterTime::default(),
+            origin: Origin::default(),
             changes: Vec::new(),
             deleted: Vec::new(),
             is_full: false,
@@ -109,7 +112,8 @@ impl RevisionsBuilder {
         self.finish_deletion();
         if !self.changes.is_empty() {
             let changes: Vec<_> = self.changes.drain(..).rev().collect();
-            let revision = Revision::new(self.unfinished(), self.time, changes.into());
+            let origin = std::mem::take(&mut self.origin);
+            let revision = Revision::new(self.unfinished(), self.time, origin, changes.into());
             self.is_full = !self.revisions.prepend(revision, self.limits);
         }
     }

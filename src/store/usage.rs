@@ -16,14 +16,21 @@ pub struct Usage {
     pub keys: u64,
 }
 
-/// A write was refused, because the keys of a prefix would grow beyond a limit. The text begins with that
-/// of etcd for a full database.
+/// A write was refused, because a prefix or a user would exceed a limit. The text begins with that of etcd
+/// for a full database.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{OVER_QUOTA}: the quota of the prefix \"{}\" is {limit} {unit}", prefix.escape_ascii())]
+#[error("{OVER_QUOTA}: the quota of the {tenant} \"{}\" is {limit} {unit}", name.escape_ascii())]
 pub struct OverQuota {
-    prefix: Bytes,
+    tenant: &'static str,
+    name: Bytes,
     limit: u64,
     unit: &'static str,
+}
+
+impl OverQuota {
+    pub(crate) fn leases(user: Bytes, limit: u64) -> Self {
+        Self { tenant: "user", name: user, limit, unit: "leases" }
+    }
 }
 
 /// The beginning of the text of an [`OverQuota`].
@@ -43,7 +50,7 @@ impl Usage {
             [(self.bytes, before.bytes, after.bytes, "bytes"), (self.keys, before.keys, after.keys, "keys")]
         {
             if limit > 0 && after > limit.max(before) {
-                return Err(OverQuota { prefix: prefix.clone(), limit, unit });
+                return Err(OverQuota { tenant: "prefix", name: prefix.clone(), limit, unit });
             }
         }
         Ok(())

@@ -1,15 +1,18 @@
 //! `quorate backup`: saves a backup of a running cluster.
 
+use crate::replica::State;
 use crate::storage::BACKUP_NAME as FILE_IN_DIR;
-use crate::storage::StorageError;
+use crate::storage::{DataDir, StorageError};
+use crate::tools::backup_output::{Output, STDOUT};
 use crate::tools::connection::ConnectionArgs;
 use crate::tools::tool::{Failure, Tool, Usage, print};
-use crate::transfer::backup::{BackupError, BackupFile, Contents, Pace, Source, save_stopped};
+use crate::transfer::backup::{BackupError, BackupStream, Contents, Pace, Source, salvage, stopped_state};
 use crate::transfer::progress::Progress;
 use crate::transfer::report::warn;
 use crate::v2_client::Client;
 use clap::Parser;
 use std::fs;
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 
 /// Size of the parts that are compressed without a pause, in bytes.
@@ -27,7 +30,7 @@ pub(crate) const PART_BYTES: usize = 16 * 1024;
 pub(crate) struct Args {
     #[command(flatten)]
     connection: ConnectionArgs,
-    /// The file to write. An existing file is replaced when the new backup is complete
+    /// The file to write, or - for standard output. An existing file is replaced when the new backup is complete
     #[arg(long, value_name = "FILE")]
     out: PathBuf,
     /// Save the state of the member itself, even without a quorum. The last writes may be missing
@@ -36,23 +39,39 @@ pub(crate) struct Args {
     /// Read the data directory of a member that does not run. The last writes may be missing
     #[arg(long, value_name = "DIR", conflicts_with = "local")]
     data_dir: Option<PathBuf>,
+
+    /// Save what is consistent in a damaged --data-dir, and say what is missing. Changes nothing there
+    #[arg(long, requires = "data_dir")]
+    salvage: bool,
 }
 
 impl Tool for Args {
     async fn execute(self) -> Result<(), Failure> {
+        let is_stdout = self.out == Path::new(STDOUT);
+        if is_stdout && std::io::stdout().is_terminal() {
+            return Err(Usage("a backup is binary; send it to a file or a program".to_owned()).into());
+        }
         let Contents { head, nodes, .. } = if let Some(data_dir) = &self.data_dir {
-            save_stopped(data_dir, &self.out)?
+            let state = if self.salvage {
+                let salvaged = salvage(&DataDir::open_existing(data_dir)?, None)?;
+                warn(&salvaged.report);
+                salvaged.state
+            } else {
+                stopped_state(data_dir)?
+            };
+            save_state(state, data_dir, &self.out)?
         } else {
             let client = self.connection.client().map_err(|error| Usage(error.to_string()))?;
             let mut source = Source::of(&client, warn);
             source.local = self.local;
             save(&source, &self.out).await?
         };
-        Ok(print(&format!(
-            "{}: {nodes} keys and directories at index {}\n",
-            self.out.display(),
-            head.store_index
-        ))?)
+        let summary = format!("{nodes} keys and directories at index {}", head.store_index);
+        if is_stdout {
+            eprintln!("{summary}");
+            return Ok(());
+        }
+        Ok(print(&format!("{}: {summary}\n", self.out.display()))?)
     }
 }
 
@@ -77,7 +96,7 @@ pub(crate) async fn save_to_dir(
         saved => return saved.map(drop),
     };
     let Some(data_dir) = data_dir.filter(|_| source.cluster_id.is_some()) else { return Err(failure) };
-    match save_stopped(data_dir, &out) {
+    match stopped_state(data_dir).and_then(|state| save_state(state, data_dir, &out)) {
         // The member runs. If it only lacks a quorum, it can send the state that etcd's command would copy.
         Err(BackupError::DataDir(StorageError::Locked { .. })) => {
             source.local = true;
@@ -95,9 +114,24 @@ pub(crate) async fn save_to_dir(
     Ok(())
 }
 
+fn save_state(state: State, data_dir: &Path, out: &Path) -> Result<Contents, BackupError> {
+    if state.is_migrating() {
+        let reason = "this cluster copies the keys of an etcd; back it up after the cut-over".to_owned();
+        return Err(BackupError::State { path: data_dir.to_owned(), reason });
+    }
+    let mut file = Output::create(out)?;
+    let mut backup = BackupStream::of_state(state);
+    let mut progress = Progress::new("saving the backup");
+    while let Some(chunk) = backup.next_chunk() {
+        progress.add(chunk.len());
+        file.write(&chunk)?;
+    }
+    file.finish()
+}
+
 /// Saves the backup of the first member that answers.
 async fn save(source: &Source<'_>, out: &Path) -> Result<Contents, BackupError> {
-    let mut file = BackupFile::create(out)?;
+    let mut file = Output::create(out)?;
     let (mut pace, mut progress) = (Pace::default(), Progress::new("saving the backup"));
     let write = |chunk: &[u8]| {
         progress.add(chunk.len());

@@ -94,7 +94,7 @@ pub fn check(path: &Path, as_json: bool, out: &mut dyn Write) -> Result<(), Back
 }
 
 /// Also escapes the unprintable characters that JSON allows in strings.
-fn escaped(json: &Value) -> String {
+pub(super) fn escaped(json: &Value) -> String {
     let mut text = String::new();
     for c in json.to_string().chars() {
         if is_unprintable(c) {

@@ -5,8 +5,8 @@ use super::ctl_v3;
 use super::launchers::{self, Program};
 use super::tool::{self, Tool, usage, with_text};
 use super::{
-    archive, backup, cert, check, ctl, demo, gateway, import, limit, manual, member, restore, status, undo,
-    utl,
+    archive, backup, cert, changes, check, ctl, demo, gateway, import, limit, manual, member, restore,
+    status, undo, utl,
 };
 use crate::server::config::suggestion;
 use std::ffi::OsString;
@@ -54,6 +54,7 @@ const COMMANDS: &[Command] = &[
     },
     tool::<backup::Args>("backup --out FILE", "save all keys of a running cluster"),
     tool::<archive::Args>("archive DIR", "keep a backup of each moment of a cluster"),
+    tool::<changes::Args>("changes PREFIX", "list who has changed keys, and when"),
     tool::<undo::Args>("undo PREFIX --to 10m", "bring keys back after a mistake"),
     tool::<limit::Args>("limit", "set quotas for prefixes, and rates for users"),
     Command {

@@ -20,11 +20,11 @@ use std::io::Write as _;
     override_usage = "\n  \
                       quorate limit                                       list the limits\n  \
                       quorate limit --prefix PREFIX [--bytes SIZE] [--keys N]\n  \
-                      quorate limit --user NAME --rate N\n  \
+                      quorate limit --user NAME [--rate N] [--byte-rate SIZE] [--leases N]\n  \
                       quorate limit --prefix PREFIX|--user NAME --remove",
     after_help = "Exit status: 0 success, 1 failure, 2 wrong arguments.",
     group(ArgGroup::new("tenant").args(["prefix", "user"]).requires("limit")),
-    group(ArgGroup::new("limit").args(["bytes", "keys", "rate", "remove"]).multiple(true).requires("tenant"))
+    group(ArgGroup::new("limit").args(["bytes", "keys", "rate", "byte_rate", "leases", "remove"]).multiple(true).requires("tenant"))
 )]
 pub(crate) struct Args {
     /// The beginning of the keys, such as /team-a/. The new quota replaces both numbers of an older one
@@ -36,14 +36,22 @@ pub(crate) struct Args {
     /// Maximum number of its keys
     #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..), conflicts_with = "user")]
     keys: Option<u64>,
-    /// The user to limit
+    /// The user to limit. Its other limits stay
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// Maximum number of its requests per second, on each member
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..), conflicts_with = "prefix")]
     rate: Option<u32>,
-    /// Remove the limit of the prefix or the user
-    #[arg(long, conflicts_with_all = ["bytes", "keys", "rate"])]
+    /// Maximum size of the keys and values that it writes per second, on each member
+    #[arg(long, value_name = "SIZE", value_parser = parse_size, conflicts_with = "prefix")]
+    byte_rate: Option<u64>,
+
+    /// Maximum number of its leases
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..), conflicts_with = "prefix")]
+    leases: Option<u64>,
+
+    /// Remove all limits of the prefix or the user
+    #[arg(long, conflicts_with_all = ["bytes", "keys", "rate", "byte_rate", "leases"])]
     remove: bool,
     /// Print the limits as JSON
     #[arg(long)]
@@ -56,7 +64,7 @@ pub(crate) struct Args {
 #[serde(rename_all = "camelCase")]
 struct Limits {
     quotas: Vec<Quota>,
-    rates: Vec<Rate>,
+    rates: Vec<User>,
     auth_enabled: bool,
 }
 
@@ -70,10 +78,40 @@ struct Quota {
     used_keys: u64,
 }
 
-#[derive(Deserialize)]
-struct Rate {
-    user: String,
-    rate: u32,
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct User {
+    #[serde(rename = "user")]
+    name: String,
+    rate: u64,
+    byte_rate: u64,
+    leases: u64,
+    used_leases: u64,
+}
+
+impl Quota {
+    fn describe(&self) -> String {
+        let Self { prefix, bytes, keys, used_bytes, used_keys } = self;
+        let of = |limit: u64| if limit == 0 { String::new() } else { format!(" of {limit}") };
+        format!(
+            "prefix {}: {used_bytes}{} bytes, {used_keys}{} keys",
+            printable(prefix),
+            of(*bytes),
+            of(*keys)
+        )
+    }
+}
+
+impl User {
+    fn describe(&self) -> String {
+        let Self { name, rate, byte_rate, leases, used_leases } = self;
+        let parts = [
+            (*rate > 0).then(|| format!("{rate} requests per second on each member")),
+            (*byte_rate > 0).then(|| format!("{byte_rate} bytes per second on each member")),
+            (*leases > 0).then(|| format!("{used_leases} of {leases} leases")),
+        ];
+        format!("user {}: {}", printable(name), parts.into_iter().flatten().collect::<Vec<_>>().join(", "))
+    }
 }
 
 fn parse_size(text: &str) -> Result<u64, &'static str> {
@@ -86,39 +124,52 @@ impl Tool for Args {
     }
 }
 
-async fn limit(args: Args) -> Result<(), Failure> {
-    let (bytes, keys, rate) = (args.bytes.unwrap_or(0), args.keys.unwrap_or(0), args.rate.unwrap_or(0));
-    let (method, query) = match (args.prefix, args.user) {
-        (Some(prefix), _) => {
-            (Method::PUT, format!("{}&bytes={bytes}&keys={keys}", form([("prefix", prefix)])))
+/// The query that makes the change, and the limit that it replaces.
+fn change(args: &Args, before: &Limits) -> Option<(String, Option<String>)> {
+    if let Some(prefix) = &args.prefix {
+        if prefix.ends_with('*') && !args.remove {
+            eprintln!(
+                "warning: a prefix is no pattern, so this limits only keys that contain the *. Leave it out"
+            );
         }
-        (_, Some(user)) => (Method::PUT, format!("{}&rate={rate}", form([("user", user)]))),
-        (None, None) => (Method::GET, String::new()),
-    };
-    let json = Remote::new(&args.connection, "/v2/limits", "the role root")?
-        .call(method, &query, Bytes::new())
-        .await?;
+        let numbers = format!("bytes={}&keys={}", args.bytes.unwrap_or(0), args.keys.unwrap_or(0));
+        let old = before.quotas.iter().find(|quota| quota.prefix == *prefix);
+        return Some((format!("{}&{numbers}", form([("prefix", prefix)])), old.map(Quota::describe)));
+    }
+    let user = args.user.as_ref()?;
+    let old = before.rates.iter().find(|old| old.name == *user);
+    // A member of 0.2.0 refuses the names of the newer limits.
+    let removes_newer = args.remove && old.is_some_and(|old| old.byte_rate > 0 || old.leases > 0);
+    let numbers = [
+        ("rate", args.rate.map(u64::from).or(args.remove.then_some(0))),
+        ("byteRate", args.byte_rate.or(removes_newer.then_some(0))),
+        ("leases", args.leases.or(removes_newer.then_some(0))),
+    ];
+    let given: Vec<String> =
+        numbers.iter().filter_map(|(name, number)| Some(format!("{name}={}", (*number)?))).collect();
+    Some((format!("{}&{}", form([("user", user)]), given.join("&")), old.map(User::describe)))
+}
+
+async fn limit(args: Args) -> Result<(), Failure> {
+    let mut remote = Remote::new(&args.connection, "/v2/limits", "the role root")?;
+    let mut json = remote.call(Method::GET, "", Bytes::new()).await?;
+    if let Some((query, old)) = change(&args, &serde_json::from_slice(&json)?) {
+        json = remote.call(Method::PUT, &query, Bytes::new()).await?;
+        if let Some(old) = old {
+            eprintln!("{} {old}", if args.remove { "removed" } else { "replaced" });
+        }
+    }
     let (limits, mut out) = (serde_json::from_slice::<Limits>(&json)?, std::io::stdout().lock());
     if !limits.auth_enabled && !limits.rates.is_empty() {
         eprintln!(
-            "warning: rates have no effect while authentication is disabled, because requests have no user"
+            "warning: limits of users have no effect while authentication is disabled, because requests have no user"
         );
     }
     if args.json {
         return Ok(out.write_all(&json)?);
     }
-    let of = |limit: u64| if limit == 0 { String::new() } else { format!(" of {limit}") };
-    for Quota { prefix, bytes, keys, used_bytes, used_keys } in &limits.quotas {
-        writeln!(
-            out,
-            "prefix {}: {used_bytes}{} bytes, {used_keys}{} keys",
-            printable(prefix),
-            of(*bytes),
-            of(*keys)
-        )?;
-    }
-    for Rate { user, rate } in &limits.rates {
-        writeln!(out, "user {}: {rate} requests per second on each member", printable(user))?;
+    for line in limits.quotas.iter().map(Quota::describe).chain(limits.rates.iter().map(User::describe)) {
+        writeln!(out, "{line}")?;
     }
     if limits.quotas.is_empty() && limits.rates.is_empty() {
         writeln!(out, "there are no limits")?;

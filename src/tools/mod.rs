@@ -5,7 +5,9 @@
 
 mod archive;
 mod backup;
+mod backup_output;
 pub mod cert;
+mod changes;
 pub mod check;
 mod commands;
 mod connection;

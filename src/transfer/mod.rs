@@ -4,6 +4,7 @@
 pub mod archive;
 pub mod backup;
 mod bolt;
+pub(crate) mod changes;
 #[cfg(feature = "server")]
 pub(crate) mod database_file;
 mod deep_json;

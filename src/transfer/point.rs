@@ -7,21 +7,36 @@ pub enum Point {
     Revision(i64),
     /// Milliseconds since 1970.
     Time(u64),
+    /// The newest one of an archive.
+    Latest,
+}
+
+/// Milliseconds since 1970.
+pub(crate) fn now_ms() -> u64 {
+    std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
 }
 
 #[cfg(feature = "server")]
-pub(crate) use text::{now_ms, show_time};
+pub(crate) use text::{parse_point, show_time};
 
 #[cfg(feature = "server")]
 mod text {
     use super::Point;
     use prost_types::Timestamp;
     use std::str::FromStr;
-    use std::time::{Duration, UNIX_EPOCH};
+    use std::time::Duration;
 
-    /// Milliseconds since 1970.
-    pub(crate) fn now_ms() -> u64 {
-        UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64
+    /// Also accepts how long ago a point was.
+    pub(crate) fn parse_point(text: &str) -> Result<Point, String> {
+        match crate::typed::duration(text) {
+            Ok(ago) if !ago.is_zero() => Ok(Point::Time(
+                super::now_ms().saturating_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
+            )),
+            Err(cause) if text.ends_with(char::is_alphabetic) && !text.contains(':') && text != "latest" => {
+                Err(cause.to_owned())
+            }
+            _ => text.parse(),
+        }
     }
 
     /// Formats milliseconds since 1970 so that [`Point`] parses them.
@@ -31,10 +46,24 @@ mod text {
             .to_string()
     }
 
+    impl Point {
+        /// Whether something with this revision and time is not later than the point.
+        pub(crate) fn includes(self, revision: i64, wall_ms: u64) -> bool {
+            match self {
+                Self::Revision(own) => revision <= own,
+                Self::Time(own) => wall_ms <= own,
+                Self::Latest => true,
+            }
+        }
+    }
+
     impl FromStr for Point {
         type Err = String;
 
         fn from_str(text: &str) -> Result<Self, String> {
+            if text == "latest" {
+                return Ok(Self::Latest);
+            }
             // The web page groups the digits of a revision.
             let is_grouped = text.split(',').skip(1).all(|group| group.len() == 3);
             if is_grouped && let Ok(revision @ 1..) = text.replace(',', "").parse() {
@@ -59,6 +88,7 @@ mod text {
             ("1969-01-01T00:00:00Z", None),
             ("1,234", Some(Point::Revision(1234))),
             ("1,5", None),
+            ("latest", Some(Point::Latest)),
             ("0", None),
             ("10m", None),
         ] {

@@ -5,8 +5,8 @@ use crate::frontend::http::response::{self, Response};
 use crate::frontend::shared::app::App;
 use crate::member::{Consistency, Metrics, View};
 use crate::proto::command::limit_change::Limit;
-use crate::proto::command::{LimitChange, Quota, Rate};
-use crate::replica::LIMITS_MAX;
+use crate::proto::command::{LimitChange, Quota};
+use crate::replica::{LIMITS_MAX, UserLimit};
 use crate::store::Usage;
 use hyper::{Method, StatusCode};
 use serde_json::json;
@@ -43,7 +43,17 @@ async fn serve(app: &App, method: &Method, query: Option<&str>) -> Result<Respon
     let quotas = quotas(&view).into_iter().map(|UsedQuota { prefix, limit, used }| {
         json!({"prefix": prefix, "bytes": limit.bytes, "keys": limit.keys, "usedBytes": used.bytes, "usedKeys": used.keys})
     });
-    let rates = view.summary.limits.rates.iter().map(|(user, rate)| json!({"user": user, "rate": rate}));
+    let rates = view.summary.limits.users.iter().map(|(user, limit)| {
+        let mut shown = json!({"user": user, "rate": limit.per_second});
+        if limit.bytes_per_second > 0 {
+            shown["byteRate"] = limit.bytes_per_second.into();
+        }
+        if limit.leases > 0 {
+            shown["leases"] = limit.leases.into();
+            shown["usedLeases"] = view.store.leases_of(user).into();
+        }
+        shown
+    });
     let limits = json!({
         "quotas": quotas.collect::<Vec<_>>(),
         "rates": rates.collect::<Vec<_>>(),
@@ -54,11 +64,14 @@ async fn serve(app: &App, method: &Method, query: Option<&str>) -> Result<Respon
 
 /// Refuses the removal of a limit that does not exist, and a rate for an unknown user.
 fn parse(view: &View, query: Option<&str>) -> Result<Limit, Failure> {
-    let given = Parameters::parse(query, &["prefix", "bytes", "keys", "user", "rate"])?;
-    let (bytes, keys, rate) = (given.get("bytes")?, given.get("keys")?, given.get("rate")?);
+    let given = Parameters::parse(query, &["prefix", "bytes", "keys", "user", "rate", "byteRate", "leases"])?;
+    let (bytes, keys, rate) = (given.get("bytes")?, given.get("keys")?, given.get::<u32>("rate")?);
+    let byte_rate = given.get("byteRate")?;
+    let leases = given.get("leases")?;
+    let is_for_user = rate.is_some() || byte_rate.or(leases).is_some();
     let (limits, missing) = (&view.summary.limits, |text| Err(Failure::new(StatusCode::CONFLICT, text)));
-    match (given.get::<String>("prefix")?, given.get::<String>("user")?, bytes.or(keys), rate) {
-        (Some(prefix), None, Some(_), None) => {
+    match (given.get::<String>("prefix")?, given.get::<String>("user")?, bytes.or(keys), is_for_user) {
+        (Some(prefix), None, Some(_), false) => {
             let (bytes, keys) = (bytes.unwrap_or(0), keys.unwrap_or(0));
             if !(1..=PREFIX_BYTES_MAX).contains(&prefix.len()) {
                 return Err(Failure::invalid(format!("a prefix must have 1 to {PREFIX_BYTES_MAX} bytes")));
@@ -68,14 +81,24 @@ fn parse(view: &View, query: Option<&str>) -> Result<Limit, Failure> {
             }
             Ok(Limit::Quota(Quota { prefix: prefix.into(), bytes, keys }))
         }
-        (None, Some(user), None, Some(per_second)) => match per_second {
-            0 if !limits.rates.contains_key(&user) => missing(format!("the user {user:?} has no rate")),
-            1.. if !view.summary.auth.users.contains_key(&user) => {
+        (None, Some(user), None, true) => {
+            let old = limits.users.get(&user).copied().unwrap_or_default();
+            let new = UserLimit {
+                per_second: rate.unwrap_or(old.per_second),
+                bytes_per_second: byte_rate.unwrap_or(old.bytes_per_second),
+                leases: leases.unwrap_or(old.leases),
+            };
+            if new == UserLimit::default() && new == old {
+                missing(format!("the user {user:?} has no rate"))
+            } else if new != UserLimit::default() && !view.summary.auth.users.contains_key(&user) {
                 missing(format!("there is no user {user:?}"))
+            } else {
+                Ok(new.for_user(user))
             }
-            _ => Ok(Limit::Rate(Rate { user, per_second })),
-        },
-        _ => Err(Failure::invalid("give a prefix with bytes or keys, or a user with a rate")),
+        }
+        _ => Err(Failure::invalid(
+            "give a prefix with bytes or keys, or a user with a rate, byteRate or leases",
+        )),
     }
 }
 
@@ -125,5 +148,5 @@ pub(super) fn write_metrics(metrics: &mut Metrics, app: &App, quotas: &[UsedQuot
         "The quota of a prefix, if it limits the keys.",
         samples(|quota| Some(quota.limit.keys).filter(|limit| *limit > 0)),
     );
-    app.rates.write_metrics(metrics, &app.member.summary().limits.rates);
+    app.rates.write_metrics(metrics, &app.member.summary().limits.users);
 }

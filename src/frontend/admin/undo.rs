@@ -13,7 +13,8 @@ use crate::member::shares::ClientId;
 use crate::member::{BackendError, Consistency, V3Error, View};
 use crate::proto::undo::{Outcome, Page, Results, StepResult, Steps};
 use crate::store::v3::Error;
-use crate::store::{ErrorCode, Store};
+use crate::store::{ClusterTime, ErrorCode, Store};
+use crate::transfer::point::now_ms;
 use crate::transfer::undo::{BATCH_BYTES, BATCH_STEPS, Hidden, Past, Verdict, Write, judge, page};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -31,7 +32,7 @@ pub(crate) async fn handle(
     connection: &ConnectionState,
 ) -> Response {
     let (caller, client) = (Caller::of(request, connection), connection.id());
-    if let Some(refusal) = gate::refuse_flood(app, &caller) {
+    if let Some(refusal) = gate::refuse_flood(app, &caller, gate::Cost::Request) {
         return Failure::new(StatusCode::TOO_MANY_REQUESTS, refusal.await).respond();
     }
     let encoded = if request.method() == Method::GET {
@@ -61,18 +62,26 @@ async fn read(app: &App, caller: &Caller, prefix: &[u8]) -> Result<(Arc<View>, P
     Ok((view, permit))
 }
 
+/// Cluster time stands still while all members are down. So it only counts since this one has started.
+fn time_before(app: &App, ms: u64) -> Past {
+    let was_running = app.started.elapsed().is_ok_and(|uptime| uptime.as_millis() >= ms.into());
+    let cluster = app.member.clock().cluster.0.checked_sub(ms).filter(|_| was_running).map(ClusterTime);
+    Past::Time { wall_ms: now_ms().saturating_sub(ms), cluster }
+}
+
 async fn old_versions(
     app: &App,
     caller: &Caller,
     client: ClientId,
     query: Option<&str>,
 ) -> Result<Page, Failure> {
-    let given = Parameters::parse(query, &["prefix", "from", "revision", "ago", "hidden"])?;
-    let past = match (given.get("revision")?, given.get("ago")?) {
-        (Some(revision), None) => Past::Revision(revision),
-        (None, Some(ms)) => Past::Ago(ms),
-        (None, None) => Past::Empty,
-        _ => return Err(Failure::invalid("give either revision or ago")),
+    let given = Parameters::parse(query, &["prefix", "from", "revision", "ago", "without", "hidden"])?;
+    let past = match (given.get("revision")?, given.get("ago")?, given.get("without")?) {
+        (Some(revision), None, None) => Past::Revision(revision),
+        (None, Some(ms), None) => time_before(app, ms),
+        (None, None, Some(revision)) => Past::Without(revision),
+        (None, None, None) => Past::Empty,
+        _ => return Err(Failure::invalid("give only one of revision, ago and without")),
     };
     let [prefix, from] = ["prefix", "from"].map(|name| Bytes::copy_from_slice(given.bytes(name)));
     let thread = app.member.long_work().thread(client).await;
@@ -145,6 +154,9 @@ async fn execute(
     planned: StepResult,
 ) -> Result<StepResult, BackendError> {
     let Some((write, bytes)) = write else { return Ok(planned) };
+    if let Some(delay) = gate::delay_flood(app, caller, gate::Cost::Bytes(bytes)) {
+        tokio::time::sleep(delay).await;
+    }
     let _turn = app.write_turns.take(client, bytes, 0).await?;
     let (outcome, reason) = match write {
         Write::V3(txn) => match gate::write_txn(app, permit, txn).await {

@@ -44,10 +44,12 @@ pub(crate) async fn respond(
     }
     let (method, path, started) =
         (request.method().clone(), logged_path(request.uri().path()), Instant::now());
+    let caller = Caller::of(request, connection);
     let response = Box::pin(respond_to(app, request, connection)).await;
     tracing::debug!(
         target: "access",
         client = %connection.client_address(),
+        user = caller.known_user(app).as_deref(),
         %method,
         path,
         status = response.status().as_u16(),

@@ -97,6 +97,11 @@ impl Call {
 
     /// Replicates a command, if the rights at its place in the log allow it.
     pub(super) async fn write(&self, command: Command, is_allowed: IsAllowed<'_>) -> Result<Applied> {
+        if let Some(refusal) =
+            gate::refuse_flood(&self.app, &self.caller, gate::Cost::Bytes(command.put_bytes()))
+        {
+            return Err(tonic::Status::resource_exhausted(refusal.await.to_string()));
+        }
         let leases = lease_rights::leases(&command);
         for _ in 0..WRITE_ATTEMPTS {
             let permit = gate::admit(&self.app, &self.caller, is_allowed).await?;
@@ -114,7 +119,10 @@ impl Call {
                 }
             }
             let is_partial = long.is_some() && rights.is_some();
+            // Renewals are frequent, and change no key.
+            let user = permit.user().filter(|_| !matches!(command, Command::KeepAlive(_)));
             let write = Write {
+                user: self.app.member.name_for_log(user),
                 auth_revision: Some(permit.auth_revision()),
                 writable: rights.map(lease_rights::for_log),
                 ..Write::new(command.clone())

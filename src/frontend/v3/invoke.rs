@@ -34,12 +34,17 @@ pub(super) async fn invoke(
 ) -> Result<Responses> {
     let caller = Caller::of_v3(headers, connection);
     let observed = Arc::new(ObservedCall::begin(app, method.path, method.kind, caller.address()));
+    if tracing::enabled!(target: "access", tracing::Level::DEBUG)
+        && let Some(user) = caller.known_user(app)
+    {
+        observed.name_user(user);
+    }
     let is_set = |name: &str| headers.get(name).is_some_and(|value| value == "true");
     let needs_leader = is_set("hasleader") || is_set("grpc-metadata-hasleader");
     admit(app, method, needs_leader).await.inspect_err(|status| observed.finish(status.code()))?;
     let requests = if matches!(method.kind, CallType::BidiStream) {
         at_rate(Arc::clone(app), caller.clone(), requests)
-    } else if let Some(refusal) = gate::refuse_flood(app, &caller) {
+    } else if let Some(refusal) = gate::refuse_flood(app, &caller, gate::Cost::Request) {
         observed.finish(Code::ResourceExhausted);
         return Err(Status::resource_exhausted(refusal.await.to_string()));
     } else {
@@ -72,7 +77,7 @@ pub(super) async fn invoke(
 /// Delays the messages of a stream that exceed the rate of its user.
 fn at_rate(app: Arc<App>, caller: Caller, requests: Messages<Bytes>) -> Messages<Bytes> {
     let delayed = requests.and_then(move |request| {
-        let delay = gate::delay_flood(&app, &caller);
+        let delay = gate::delay_flood(&app, &caller, gate::Cost::Request);
         async move {
             if let Some(delay) = delay {
                 tokio::time::sleep(delay).await;

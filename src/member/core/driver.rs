@@ -195,11 +195,11 @@ impl Driver {
 
     fn take_request(&mut self, now: Duration, taken: Instant, request: Request) {
         let input = match request {
-            Request::Write { command, auth_revision, submitted, reply } => {
+            Request::Write { command, auth_revision, user, submitted, reply } => {
                 let timing = self.waiters.slow_writes.begin(command.key().to_bytes(), submitted);
                 let token = self.waiters.add(Waiter::Write(reply, timing));
                 match auth_revision {
-                    Some(auth_revision) => Input::ClientWrite { token, command, auth_revision },
+                    Some(auth_revision) => Input::ClientWrite { token, command, auth_revision, user },
                     None => Input::Write { token, command },
                 }
             }

@@ -49,7 +49,7 @@ impl Published {
     /// Returns the summary only if some user has a rate. Each request asks for this.
     pub(crate) fn summary_with_rates(&self) -> Option<Arc<Summary>> {
         let summary = self.summary.load();
-        (!summary.limits.rates.is_empty()).then(|| Arc::clone(&summary))
+        (!summary.limits.users.is_empty()).then(|| Arc::clone(&summary))
     }
 
     /// Index of the last event in the published state.

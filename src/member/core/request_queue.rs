@@ -29,6 +29,7 @@ pub(crate) enum Request {
         /// See [`Input::ClientWrite`](crate::replica::Input); `None` for a program that embeds this
         /// member.
         auth_revision: Option<u64>,
+        user: bytes::Bytes,
         submitted: Instant,
         reply: WriteReply,
     },
@@ -181,6 +182,7 @@ mod tests {
         Request::Write {
             command: Command::Set { key, value, dir: false, ttl, refresh: false },
             auth_revision: None,
+            user: "".into(),
             submitted: Instant::now(),
             reply: oneshot::channel().0,
         }

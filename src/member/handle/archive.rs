@@ -4,8 +4,8 @@ use super::Handle;
 use crate::member::core::input::DriverInput;
 use crate::member::long_work::on_blocking_thread;
 use crate::member::{BackendError, Consistency, Summary};
-use crate::proto::archive::{Chunk, Confirmation, LogEntry, Position};
-use crate::replica::{LogPosition, State, without_passwords};
+use crate::proto::archive::{Chunk, Confirmation, Lineage, LogEntry, Position};
+use crate::replica::{LogPosition, State, clocks_of, without_passwords};
 use crate::storage::{Log, StorageError};
 use raft::eraftpb::EntryType;
 use std::sync::{Arc, Weak};
@@ -91,6 +91,11 @@ fn read(
     }
     let (LogPosition { term, .. }, entries) =
         if index == last { (log.position(index)?, Vec::new()) } else { log.entries_after(index, last)? };
+    let lineage = Lineage {
+        incarnations: applied.member_infos.iter().map(|(id, info)| (*id, info.incarnation)).collect(),
+        revision: applied.revision,
+        previous_wall_ms: log.entry(index)?.map_or(0, |entry| clocks_of(&entry).0),
+    };
     // The log may have been cut since the summary.
     if index < log.summary().base.index || after.is_some_and(|after| after.term != term) {
         return Err(LogError::Gone);
@@ -103,6 +108,7 @@ fn read(
     });
     Ok(Chunk {
         cluster_id: 0,
+        lineage: Some(lineage),
         after: Some(Position { index, term }),
         entries: entries.collect(),
         confirmation: is_complete.then_some(confirmation),

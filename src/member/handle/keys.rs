@@ -6,7 +6,7 @@ use crate::member::error::{BackendError, V3Error};
 use crate::member::long_work::on_blocking_thread;
 use crate::member::view::{Consistency, View, WatchRequest, Written};
 use crate::member::watch::{Watch, WatchStream};
-use crate::replica::{LIMITS_VERSION, V3_VERSION};
+use crate::replica::{LIMITS_VERSION, ORIGINS_VERSION, V3_VERSION};
 use crate::store::{Command, ErrorCode, Event, Key, Node, StoreError, v3};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const V3_START_POLL: Duration = Duration::from_millis(20);
 impl Handle {
     /// Replicates a command. Returns when this member has applied it. Needs no rights.
     pub async fn write(&self, command: Command) -> Result<Written, BackendError> {
-        self.submit_write(command, None).await
+        self.submit_write(command, None, Bytes::new()).await
     }
 
     /// Replicates a command of a client that has the right to it by this revision of the users and
@@ -30,19 +30,30 @@ impl Handle {
         &self,
         command: Command,
         auth_revision: u64,
+        user: Option<&str>,
     ) -> Result<Written, BackendError> {
-        self.submit_write(command, Some(auth_revision)).await
+        self.submit_write(command, Some(auth_revision), self.name_for_log(user)).await
+    }
+
+    /// What a write carries as its user. The log has no names before the upgrade is finished.
+    pub(crate) fn name_for_log(&self, user: Option<&str>) -> Bytes {
+        let user = user.filter(|_| self.summary().enabled_version >= ORIGINS_VERSION);
+        user.map(|user| Bytes::copy_from_slice(user.as_bytes())).unwrap_or_default()
     }
 
     async fn submit_write(
         &self,
         command: Command,
         auth_revision: Option<u64>,
+        user: Bytes,
     ) -> Result<Written, BackendError> {
         let requests = &self.running()?.requests;
         command.check_size()?;
+        if self.is_worth_a_trial(command.value().map_or(0, Bytes::len)) {
+            Box::pin(self.try_quotas(&command)).await?;
+        }
         let (reply, answer) = oneshot::channel();
-        requests.submit(Request::Write { command, auth_revision, submitted: Instant::now(), reply })?;
+        requests.submit(Request::Write { command, auth_revision, user, submitted: Instant::now(), reply })?;
         answer.await.unwrap_or(Err(BackendError::Stopped))
     }
 
@@ -157,6 +168,9 @@ impl Handle {
             history = Some(view);
         }
         write.puts_reserved = write.puts(v3::is_reserved) && self.summary().enabled_version >= LIMITS_VERSION;
+        if self.is_worth_a_trial(write.command.put_bytes()) {
+            Box::pin(self.try_quotas_v3(&write)).await?;
+        }
         let (reply, answer) = oneshot::channel();
         requests.submit(Request::WriteV3 { write, submitted: Instant::now(), reply })?;
         let mut applied = answer.await.map_err(|_| BackendError::Stopped)??;

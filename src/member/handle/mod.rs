@@ -8,6 +8,7 @@ mod archive;
 mod changes;
 mod keys;
 mod reports;
+mod trial;
 
 pub(crate) use archive::{LogError, SharedLog};
 

@@ -57,7 +57,7 @@ impl Replica {
         }
     }
 
-    /// Tells the time since 1970 at the moment `now`. Entries record it, but nothing depends on it.
+    /// Tells the time since 1970 at the moment `now`. Entries record it, but no expiry depends on it.
     pub fn set_wall_clock(&mut self, now: Duration, since_1970: Duration) {
         self.wall_origin = since_1970.checked_sub(now);
     }

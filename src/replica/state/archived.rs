@@ -1,14 +1,17 @@
 //! What an archive needs from the state and the log: see `transfer::archive`.
 
 use super::conf_change::changes_members;
+use super::version::CommandVersions;
 use super::{State, records};
 use crate::proto::command::migration_step::Step;
 use crate::proto::command::request::Body;
 use crate::proto::command::{Auth, Entry as CommandEntry, MigrationStep};
 use crate::proto::state::Head;
+use crate::store::v3::Revision;
 use bytes::Bytes;
 use prost::Message as _;
 use raft::eraftpb::Entry;
+use std::sync::Arc;
 
 fn decode(entry: &Entry) -> Option<CommandEntry> {
     if changes_members(entry) { None } else { CommandEntry::decode(entry.data.clone()).ok() }
@@ -63,6 +66,16 @@ impl State {
             clear_passwords(auth);
         }
         head
+    }
+
+    /// Applies the next entry, and returns its revisions.
+    pub(crate) fn replay_revisions(&mut self, entry: &Entry) -> Result<Vec<Arc<Revision>>, String> {
+        let entries = std::slice::from_ref(entry);
+        if changes_members(entry) {
+            return self.replay(entries).map(|()| Vec::new());
+        }
+        CommandVersions::default().check_all(self, entries)?;
+        Ok(self.apply(entry)?.changes.revisions)
     }
 
     /// Applies the next entry, but stops directly after the step that creates `revision`.

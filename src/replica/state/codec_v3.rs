@@ -20,6 +20,7 @@ pub(crate) fn encode(write: Write) -> log::WriteV3 {
         oldest_readable: write.readable.0,
         newest_readable: write.readable.1,
         puts_reserved: write.puts_reserved,
+        user: write.user,
     }
 }
 
@@ -38,6 +39,7 @@ pub(crate) fn decode(write: log::WriteV3) -> Option<Write> {
         writable: write.writable.map(|list| list.ranges.into_iter().map(decode_keys).collect()),
         readable: (write.oldest_readable, write.newest_readable),
         puts_reserved: write.puts_reserved,
+        user: write.user,
     })
 }
 

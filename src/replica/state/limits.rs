@@ -1,5 +1,5 @@
-//! The limits of tenants: quotas for prefixes, and rates for users. `quotas` enforces the first, and the
-//! front end the second.
+//! The limits of tenants: quotas for prefixes, and leases and rates for users. The front end enforces the
+//! rates, and `quotas` the others.
 
 use crate::proto::command::limit_change::Limit;
 use crate::proto::command::{LimitChange, Quota, Rate};
@@ -19,8 +19,26 @@ pub const LIMITS_MAX: usize = 1_000;
 pub struct TenantLimits {
     /// By prefix. A key counts towards each quota whose prefix it has.
     pub quotas: BTreeMap<Bytes, Usage>,
-    /// Requests per second, by user.
-    pub rates: BTreeMap<String, u32>,
+    /// By user.
+    pub users: BTreeMap<String, UserLimit>,
+}
+
+/// The limits of one user. 0 means none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UserLimit {
+    /// Requests per second, on each member.
+    pub per_second: u32,
+    /// Bytes of writes per second, on each member.
+    pub bytes_per_second: u64,
+    /// Leases at a time.
+    pub leases: u64,
+}
+
+impl UserLimit {
+    pub(crate) fn for_user(self, user: String) -> Limit {
+        let Self { per_second, bytes_per_second, leases } = self;
+        Limit::Rate(Rate { user, per_second, bytes_per_second, leases })
+    }
 }
 
 impl TenantLimits {
@@ -36,8 +54,7 @@ impl TenantLimits {
         let quotas = self.quotas.iter().map(|(prefix, Usage { bytes, keys })| {
             Limit::Quota(Quota { prefix: prefix.clone(), bytes: *bytes, keys: *keys })
         });
-        let rates =
-            self.rates.iter().map(|(user, rate)| Limit::Rate(Rate { user: user.clone(), per_second: *rate }));
+        let rates = self.users.iter().map(|(user, limit)| limit.for_user(user.clone()));
         quotas.chain(rates).map(|limit| LimitChange { limit: Some(limit) }).collect()
     }
 
@@ -58,13 +75,15 @@ impl TenantLimits {
             Some(Limit::Quota(Quota { prefix, bytes, keys })) => {
                 set(&mut self.quotas, Bytes::copy_from_slice(&prefix), Usage { bytes, keys })
             }
-            Some(Limit::Rate(Rate { user, per_second })) => set(&mut self.rates, user, per_second),
+            Some(Limit::Rate(Rate { user, per_second, bytes_per_second, leases })) => {
+                set(&mut self.users, user, UserLimit { per_second, bytes_per_second, leases })
+            }
             None => false,
         }
     }
 
     /// The quotas that cover a key, from the longest prefix to the shortest.
-    pub(super) fn quotas_of<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a Bytes, &'a Usage)> {
+    pub(crate) fn quotas_of<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a Bytes, &'a Usage)> {
         let mut rest = Some(key);
         std::iter::from_fn(move || {
             loop {

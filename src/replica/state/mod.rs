@@ -17,6 +17,7 @@ mod node_record;
 mod quotas;
 pub(crate) mod records;
 pub(crate) mod records_v3;
+mod renumbering;
 pub(crate) mod sessions;
 pub(crate) mod v3;
 pub(crate) mod version;
@@ -24,7 +25,7 @@ pub(crate) mod version;
 use crate::auth::{Auth, Tokens};
 use crate::proto::command::request::Body;
 use crate::proto::command::{Acknowledged, Announce, EnableVersion, Entry};
-use crate::proto::state::Migration;
+use crate::proto::state::{Migration, Renumbering};
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::limits::TenantLimits;
 use crate::replica::state::members::{Changed, MemberInfo, Roster};
@@ -74,6 +75,8 @@ pub struct State {
     pub limits: Arc<TenantLimits>,
     /// The migration from an etcd, also after it has finished.
     pub migration: Option<Arc<Migration>>,
+    /// What the next entry must do, after a restore.
+    pub(crate) renumbering: Renumbering,
     pub(crate) sessions: Sessions,
 }
 
@@ -126,6 +129,7 @@ impl State {
             tokens: Arc::default(),
             limits: Arc::default(),
             migration: None,
+            renumbering: Renumbering::Nothing,
             sessions: Sessions::default(),
         }
     }
@@ -155,9 +159,14 @@ impl State {
             }
         }
         self.time = self.time.max(ClusterTime(entry.time_ms));
+        if self.renumbering != Renumbering::Nothing {
+            self.renumber(self.renumbering, entry.wall_ms);
+            results.changes.cleared = true;
+        }
         if entry.start_v3 && self.awaits_v3() {
             self.store.start_v3();
         }
+        self.store.begin_entry(entry.wall_ms);
         // All readings are rounded down to a full millisecond, and deadlines are computed from
         // them. So a deadline has certainly passed only when the reading is greater than it.
         if let Some(passed) = self.time.0.checked_sub(1).filter(|_| !self.is_migrating()) {
@@ -171,10 +180,11 @@ impl State {
                 }
                 match request.body {
                     Some(Body::Write(write)) => {
+                        self.store.begin_request(&write.user);
                         let result = match codec::decode(&write) {
                             _ if self.lacks_current_rights(&write) => Err(self.rights_changed()),
                             Some(_) if self.is_migrating() => Err(self.in_migration()),
-                            Some(command) => self.apply_within_quotas(&command),
+                            Some(command) => self.limits.apply(&mut self.store, self.time, &command),
                             None => Err(self.unknown_operation()),
                         };
                         let result = result.map(|outcome| {

@@ -1,4 +1,4 @@
-//! Enforces the quotas of prefixes.
+//! Enforces the quotas of prefixes, and the number of leases of users.
 //!
 //! This happens when a write is applied, so it is exact and the same on all members. A write that may add
 //! to a prefix with a quota runs on the store, and is taken back if the prefix has grown too large. That
@@ -6,9 +6,10 @@
 
 use super::State;
 use super::alarms::RaisedAlarm;
+use super::limits::TenantLimits;
 use crate::proto::command::LimitChange;
-use crate::store::v3::{Applied, Changes, Error, Write};
-use crate::store::{Command, ErrorCode, Outcome, OverQuota, Store, StoreError, Usage};
+use crate::store::v3::{self, Applied, Changes, Error, Write};
+use crate::store::{ClusterTime, Command, ErrorCode, Outcome, OverQuota, Store, StoreError, Usage};
 use bytes::Bytes;
 use prost::Message as _;
 use std::cell::RefCell;
@@ -41,40 +42,53 @@ impl State {
         self.store.add_to_digest(&change.encode_to_vec());
         Arc::make_mut(&mut self.limits).change(change)
     }
+}
 
+impl TenantLimits {
     /// Applies a v2 command, unless it exceeds a quota.
-    pub(super) fn apply_within_quotas(&mut self, command: &Command) -> Result<Outcome, StoreError> {
-        if self.limits.quotas.is_empty() || command.value().is_none() || RaisedAlarm::owns(command.key()) {
-            return self.store.apply(self.time, command);
+    pub(crate) fn apply(
+        &self,
+        store: &mut Store,
+        time: ClusterTime,
+        command: &Command,
+    ) -> Result<Outcome, StoreError> {
+        if self.quotas.is_empty() || command.value().is_none() || RaisedAlarm::owns(command.key()) {
+            return store.apply(time, command);
         }
         let key = match command {
-            Command::CreateInOrder { key, .. } => self.store.next_in_order(key),
+            Command::CreateInOrder { key, .. } => store.next_in_order(key),
             _ => command.key().clone(),
         };
-        let (quotas, time) = (self.limits.quotas_of(key.as_bytes()).collect(), self.time);
-        within(&mut self.store, &quotas, |store| store.apply(time, command)).map_err(|error| {
-            StoreError::new(ErrorCode::RaftInternal, error.to_string(), self.store.index())
-        })?
+        within(store, &self.quotas_of(key.as_bytes()).collect(), |store| store.apply(time, command))
+            .map_err(|error| StoreError::new(ErrorCode::RaftInternal, error.to_string(), store.index()))?
     }
 
     /// Applies a v3 command, unless it exceeds a quota.
-    pub(super) fn apply_v3_within_quotas(
-        &mut self,
+    pub(crate) fn apply_v3(
+        &self,
+        store: &mut Store,
+        time: ClusterTime,
         write: &Write,
         changes: &mut Changes,
     ) -> Result<Applied, Error> {
-        if self.limits.quotas.is_empty() {
-            return self.store.apply_v3(self.time, write, changes);
+        if let v3::Command::Grant { .. } = write.command
+            && let Ok(user) = str::from_utf8(&write.user)
+            && let Some(limit) = self.users.get(user)
+            && (1..=store.leases_of(user)).contains(&limit.leases)
+        {
+            return Err(Error::OverQuota(Box::new(OverQuota::leases(write.user.clone(), limit.leases))));
+        }
+        if self.quotas.is_empty() {
+            return store.apply_v3(time, write, changes);
         }
         let quotas = RefCell::new(BTreeMap::new());
         write.puts(|key| {
-            quotas.borrow_mut().extend(self.limits.quotas_of(key));
+            quotas.borrow_mut().extend(self.quotas_of(key));
             false
         });
-        let (time, mut own) = (self.time, Changes::default());
-        let applied =
-            within(&mut self.store, &quotas.into_inner(), |store| store.apply_v3(time, write, &mut own))
-                .map_err(|error| Error::OverQuota(Box::new(error)))?;
+        let mut own = Changes::default();
+        let applied = within(store, &quotas.into_inner(), |store| store.apply_v3(time, write, &mut own))
+            .map_err(|error| Error::OverQuota(Box::new(error)))?;
         changes.events.extend(own.events);
         changes.revisions.extend(own.revisions);
         changes.cleared |= own.cleared;
@@ -114,7 +128,7 @@ mod tests {
     fn txn(state: &mut State, success: Vec<Op>) -> Option<String> {
         let (before, mut changes) = (state.store.clone(), Changes::default());
         let write = Write::new(v3::Command::Txn(Txn { success, ..Txn::default() }));
-        let error = state.apply_v3_within_quotas(&write, &mut changes).err()?;
+        let error = state.limits.apply_v3(&mut state.store, state.time, &write, &mut changes).err()?;
         assert!(changes.events.is_empty() && changes.revisions.is_empty());
         assert_eq!((state.store.digest(), state.store.revision()), (before.digest(), before.revision()));
         Some(error.to_string())
@@ -156,7 +170,11 @@ mod tests {
             (set("/d/e", true), false),
             (Command::Delete { key: key("/d/a"), dir: true, recursive: true }, true),
         ] {
-            assert_eq!(state.apply_within_quotas(&command).is_ok(), fits, "{command:?}");
+            assert_eq!(
+                state.limits.apply(&mut state.store, state.time, &command).is_ok(),
+                fits,
+                "{command:?}"
+            );
         }
     }
 
@@ -177,7 +195,14 @@ mod tests {
 
     #[test]
     fn limits_are_bounded_removed_and_saved() {
-        let rate = LimitChange { limit: Some(Limit::Rate(Rate { user: "u".into(), per_second: 5 })) };
+        let rate = LimitChange {
+            limit: Some(Limit::Rate(Rate {
+                user: "u".into(),
+                per_second: 5,
+                bytes_per_second: 6,
+                leases: 7,
+            })),
+        };
         let mut state = state((0..LIMITS_MAX).map(|at| quota(&at.to_string(), 1, 0)).chain([rate]));
         let changes = [quota("new", 1, 0), quota("0", 2, 0), quota("1", 0, 0), quota("new", 1, 0)];
         assert_eq!(changes.map(|change| state.change_limit(change)), [false, true, true, true]);

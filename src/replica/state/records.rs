@@ -14,6 +14,7 @@ use crate::replica::state::members::MemberInfo;
 use crate::replica::state::node_record::{PAGE_BYTES, node_from, node_record, with_value_of};
 use crate::replica::state::records_v3;
 use crate::replica::state::sessions::Sessions;
+use crate::replica::state::version::ORIGINS_VERSION;
 use crate::store::{Action, ClusterTime, Event, HistoryLimits, Key, Node, Parts, Store, StoreBuilder};
 use crate::strict::Strict as _;
 use raft::eraftpb::ConfState;
@@ -50,7 +51,7 @@ impl State {
     pub fn into_records(self) -> impl Iterator<Item = Record> + Send {
         let head = Record { body: Some(Body::Head(head(&self))) };
         let pages = node_pages(self.store.clone());
-        let changes = records_v3::changes(self.store.clone());
+        let changes = records_v3::changes(self.store.clone(), self.enabled_version >= ORIGINS_VERSION);
         let mut next_index = Some(0);
         let store = self.store;
         let history = std::iter::from_fn(move || {
@@ -152,6 +153,7 @@ impl State {
             auth: head.auth.clone().map(|auth| Arc::new(auth::decode(auth))).unwrap_or_default(),
             limits: Arc::new(TenantLimits::from_records(&head.limits)),
             migration: head.migration.clone().map(Arc::new),
+            renumbering: head.renumbering(),
             sessions: Sessions::from_records(&head.sessions)?,
         })
     }
@@ -181,6 +183,7 @@ pub(super) fn head(state: &State) -> Head {
         v3: records_v3::head(&state.store),
         limits: state.limits.to_records(),
         wall_ms: 0,
+        renumbering: state.renumbering.into(),
     }
 }
 

@@ -4,7 +4,7 @@ use super::node_record::{PAGE_BYTES, node_from, node_record, with_value_of};
 use crate::proto::state::record::Body;
 use crate::proto::state::{self, Changes, KeyChange, Leases, Page, Record, V3};
 use crate::store::v3::{Counters, Lease};
-use crate::store::{ClusterTime, Event, Node, Store, StoreBuilder};
+use crate::store::{ClusterTime, Event, Node, Origin, Store, StoreBuilder};
 use bytes::Bytes;
 use prost::Message;
 use std::sync::Arc;
@@ -32,10 +32,14 @@ fn take_page<T: Message>(items: &mut impl Iterator<Item = T>) -> Option<Vec<T>> 
 }
 
 pub(super) fn leases(store: Store) -> impl Iterator<Item = Record> + Send {
-    let record = |Lease { id, ttl, deadline }| state::Lease { id, ttl, deadline_ms: deadline.0 };
     // The thread that reads the records collects the leases, not the caller.
-    let mut leases =
-        std::iter::once(store).flat_map(move |store| store.leases().map(record).collect::<Vec<_>>());
+    let mut leases = std::iter::once(store).flat_map(|store| {
+        let record = |Lease { id, ttl, deadline }| {
+            let user = store.lease_owner(id).unwrap_or_default().to_owned();
+            state::Lease { id, ttl, deadline_ms: deadline.0, user }
+        };
+        store.leases().map(record).collect::<Vec<_>>()
+    });
     std::iter::from_fn(move || {
         Some(Record { body: Some(Body::Leases(Leases { leases: take_page(&mut leases)? })) })
     })
@@ -43,7 +47,10 @@ pub(super) fn leases(store: Store) -> impl Iterator<Item = Record> + Send {
 
 pub(super) fn add_leases(page: &Leases, store: &mut StoreBuilder) -> Result<(), String> {
     page.leases.iter().try_for_each(|lease| {
-        store.add_lease(Lease { id: lease.id, ttl: lease.ttl, deadline: ClusterTime(lease.deadline_ms) })
+        store.add_lease(
+            Lease { id: lease.id, ttl: lease.ttl, deadline: ClusterTime(lease.deadline_ms) },
+            &lease.user,
+        )
     })
 }
 
@@ -57,20 +64,29 @@ pub(super) fn flat_pages(store: Store) -> impl Iterator<Item = Record> + Send {
 }
 
 /// The history of revisions, newest change first.
-pub(super) fn changes(store: Store) -> impl Iterator<Item = Record> + Send {
+pub(super) fn changes(store: Store, with_origins: bool) -> impl Iterator<Item = Record> + Send {
     let history = store.revisions().clone();
     let numbers = (store.oldest_revision()..=store.revision()).rev();
-    let events = numbers.map_while(move |number| history.get(number).cloned()).flat_map(|revision| {
+    let events = numbers.map_while(move |number| history.get(number).cloned()).flat_map(move |revision| {
         let events = revision.all_events().rev();
         let nodes =
             events.map(|event| (event.before.unwrap_or(event.node()).clone(), event.before.is_none()));
         let at = (revision.number, revision.time);
-        nodes.collect::<Vec<_>>().into_iter().map(move |(node, created)| (at, node, created))
+        let mut origin = with_origins.then(|| origin_record(&revision.origin));
+        nodes.collect::<Vec<_>>().into_iter().map(move |(node, created)| (at, node, created, origin.take()))
     });
-    let mut changes = events.map(move |(at, node, created)| change_record(at, &node, created, &store));
+    let mut changes = events.map(move |(at, node, created, origin)| KeyChange {
+        origin,
+        ..change_record(at, &node, created, &store)
+    });
     std::iter::from_fn(move || {
         Some(Record { body: Some(Body::Changes(Changes { changes: take_page(&mut changes)? })) })
     })
+}
+
+fn origin_record(origin: &Origin) -> state::Origin {
+    let user = origin.user.as_deref().unwrap_or_default().to_owned();
+    state::Origin { wall_ms: origin.wall_ms, user, is_expiry: origin.is_expiry }
 }
 
 fn change_record(
@@ -86,7 +102,7 @@ fn change_record(
     } else {
         node_record(node, !value_omitted)
     };
-    KeyChange { revision, time_ms: time.0, before: Some(before), created, value_omitted }
+    KeyChange { revision, time_ms: time.0, before: Some(before), created, value_omitted, origin: None }
 }
 
 /// `events` is the stored v2 history.
@@ -107,6 +123,10 @@ pub(super) fn add_changes(
             _ => Some(node_from(record)),
         };
         store.add_change((change.revision, ClusterTime(change.time_ms)), &record.key, before)?;
+        if let Some(origin) = &change.origin {
+            let user = (!origin.user.is_empty()).then(|| origin.user.as_str().into());
+            store.set_origin(Origin { wall_ms: origin.wall_ms, user, is_expiry: origin.is_expiry });
+        }
     }
     Ok(())
 }

@@ -20,7 +20,8 @@ impl State {
 
     pub(super) fn write_v3(&mut self, write: WriteV3, changes: &mut Changes) -> Result<Applied, Error> {
         let write = self.with_current_rights(write)?;
-        self.apply_v3_within_quotas(&write, changes)
+        self.store.begin_request(&write.user);
+        self.limits.apply_v3(&mut self.store, self.time, &write, changes)
     }
 
     /// Decodes a command. Fails if the users or roles have changed since its rights were checked.

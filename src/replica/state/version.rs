@@ -15,14 +15,19 @@
 use super::limits::LIMITS_VERSION;
 use super::v3::V3_VERSION;
 use super::{State, conf_change};
+use crate::proto::command::limit_change::Limit;
 use crate::proto::command::request::Body;
-use crate::proto::command::{Entry, Request};
+use crate::proto::command::{Entry, LimitChange, Request};
 use prost::Message as _;
 use raft::eraftpb;
 use raft::eraftpb::EntryType;
 
 /// The newest command version that this program supports.
-pub const COMMAND_VERSION: u32 = 3;
+pub const COMMAND_VERSION: u32 = 4;
+
+/// The command version that records the user and the time of each change. It also brings limits for the
+/// leases and bytes of a user, and the renumbering of restored clusters.
+pub const ORIGINS_VERSION: u32 = 4;
 
 /// The command versions of a program.
 #[derive(Clone, Copy, Debug)]
@@ -88,6 +93,13 @@ impl CommandVersions {
 /// Returns the version that a request of this program needs.
 fn needed_by(body: &Body) -> u32 {
     match body {
+        Body::Write(write) if !write.user.is_empty() => ORIGINS_VERSION,
+        Body::WriteV3(write) if !write.user.is_empty() => ORIGINS_VERSION,
+        Body::Limit(LimitChange { limit: Some(Limit::Rate(rate)) })
+            if rate.bytes_per_second > 0 || rate.leases > 0 =>
+        {
+            ORIGINS_VERSION
+        }
         Body::Limit(_) => LIMITS_VERSION,
         Body::WriteV3(write) if write.puts_reserved => LIMITS_VERSION,
         Body::Auth(auth) if auth.has_added_root => LIMITS_VERSION,
@@ -117,9 +129,12 @@ pub struct Unreadable {
 
 #[cfg(test)]
 #[test]
-fn what_version_2_would_apply_differently_needs_version_3() {
-    use crate::proto::command::{Auth, LimitChange, WriteV3};
+fn what_an_older_version_would_apply_differently_needs_a_newer_one() {
+    use crate::proto::command::{Auth, Rate, Write, WriteV3};
     for (body, version) in [
+        (Body::Write(Write { user: "u".into(), ..Write::default() }), 4),
+        (Body::WriteV3(WriteV3 { user: "u".into(), ..WriteV3::default() }), 4),
+        (Body::Limit(LimitChange { limit: Some(Limit::Rate(Rate { leases: 1, ..Rate::default() })) }), 4),
         (Body::Limit(LimitChange::default()), 3),
         (Body::WriteV3(WriteV3 { puts_reserved: true, ..WriteV3::default() }), 3),
         (Body::WriteV3(WriteV3::default()), 2),

@@ -27,7 +27,7 @@ fn client_write(net: &mut Net, at: u64, auth_revision: u64) -> Result<(), StoreE
     let (key, value) = (Key::parse(b"/k"), "v".into());
     let command = Command::Set { key, value, dir: false, ttl: None, refresh: false };
     net.replies.clear();
-    net.step(at, Input::ClientWrite { token: Token(6), command, auth_revision });
+    net.step(at, Input::ClientWrite { token: Token(6), command, auth_revision, user: "".into() });
     net.run(10);
     match &net.replies[..] {
         [(_, Reply::Write { result, .. })] => result.clone().map(drop),

@@ -5,7 +5,7 @@
 //! id, because that is derived from its URLs and the token, and finds its registration at the
 //! discovery service.
 
-use super::force_new_cluster::force_new_cluster;
+use super::force_new_cluster::{force_damaged, force_new_cluster};
 use super::member::RecoveredMember;
 use super::resume::{check_not_diverged, resume};
 use super::{dns, join, saved_data};
@@ -16,7 +16,7 @@ use crate::replica::{LogPosition, MemberInfo, Recovered, State};
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, InitialMember};
 use crate::server::tls::TlsPorts;
-use crate::storage::{self, DataDir, Identity, PrivateKey};
+use crate::storage::{self, DataDir, Identity, PrivateKey, StorageError};
 use crate::store::HistoryLimits;
 use crate::transport::MemberKey;
 use raft::eraftpb::HardState;
@@ -42,7 +42,15 @@ pub(crate) async fn open(
         Some(identity) => {
             check_not_diverged(config, dir)?;
             // The member announces its present name, as in etcd.
-            let member = resume(dir, Identity { name: config.name.clone(), ..identity }, limits)?;
+            let identity = Identity { name: config.name.clone(), ..identity };
+            let member = match resume(dir, identity.clone(), limits) {
+                Err(StartError::Storage(StorageError::Corrupt { .. }))
+                    if config.force_new_cluster && identity.format == Identity::FORMAT =>
+                {
+                    return force_damaged(dir, identity, limits);
+                }
+                member => member?,
+            };
             if !config.force_new_cluster {
                 return Ok(member);
             }
@@ -52,7 +60,7 @@ pub(crate) async fn open(
             if let Some(backup) = saved_data::backup_in_data_dir(config) {
                 check_backup_is_not_needed(config, &member, &backup)?;
             }
-            force_new_cluster(member)
+            force_new_cluster(dir, member)
         }
         None => create_member(config, &config.bootstrap()?, dir, limits, tls, phase).await,
     }

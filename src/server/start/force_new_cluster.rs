@@ -10,65 +10,107 @@
 //! the log is reset, recovery uses this checkpoint as the new base of the log.
 
 use super::member::RecoveredMember;
-use crate::replica::{LogPosition, Recovered, State};
+use crate::proto::state::Renumbering;
+use crate::replica::{LogPosition, MemberInfo, Recovered, State};
 use crate::server::StartError;
+use crate::storage::{DataDir, Identity, StorageError};
+use crate::store::HistoryLimits;
+use crate::transfer::backup::{Salvaged, salvage};
+use crate::transfer::point::now_ms;
 use raft::eraftpb::{ConfState, HardState};
 use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
-/// How far the indexes of a new cluster continue after those of the survivor or of a backup.
-///
-/// Clients may have seen indexes of later writes. Indexes must not go back for them, so the margin
-/// is larger than any realistic number of lost writes. A watcher that continues from an old index
-/// gets error 401 and reads its keys again.
-pub(super) const INDEX_MARGIN: u64 = 1_000_000_000;
+/// Name of the note which says that the last start had the flag. Without it, a flag that was left in a
+/// unit would end all watches at each restart.
+const NOTE: &str = "forced";
+
+/// The content of the note. It differs in a copy of the directory, which may lack writes again.
+fn mark_of(dir: &DataDir) -> Option<Vec<u8>> {
+    let file = dir.identity_path().metadata().ok()?;
+    let created = file.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
+    Some(format!("{} {}", file.ino(), created.unwrap_or_default().as_nanos()).into_bytes())
+}
+
+/// Records whether the start that has just succeeded had the flag.
+pub(crate) fn note_start(dir: &DataDir, is_forced: bool) -> Result<(), StorageError> {
+    match mark_of(dir).filter(|_| is_forced) {
+        same if same == dir.note(NOTE)? => Ok(()),
+        Some(mark) => dir.save_note(NOTE, &mark),
+        None => dir.remove_note(NOTE),
+    }
+}
 
 /// Removes all other members from the cluster.
-pub(crate) fn force_new_cluster(member: RecoveredMember) -> Result<RecoveredMember, StartError> {
-    let RecoveredMember { identity, storage, recovered, new_log_bytes } = member;
-    let own = identity.member_id;
-    let Recovered { mut state, entries, hard_state, clock, base, lost_entries } = recovered;
-    let others = |state: &State| state.members.keys().any(|id| *id != own);
-    let info_before = state.members.get(&own).cloned().unwrap_or_default();
-    state.replay(&entries).map_err(StartError::Damaged)?;
-    if !others(&state) && state.membership.voters == [own] {
+pub(crate) fn force_new_cluster(
+    dir: &DataDir,
+    member: RecoveredMember,
+) -> Result<RecoveredMember, StartError> {
+    let own = member.identity.member_id;
+    let mut state = member.recovered.state.clone();
+    state.replay(&member.recovered.entries).map_err(StartError::Damaged)?;
+    if state.members.keys().eq([&own]) && state.membership.voters == [own] {
         tracing::warn!(
             "-force-new-cluster: this member is already the only member of its cluster; remove the flag"
         );
-        let recovered = Recovered { state, base, entries, hard_state, clock, lost_entries };
-        return Ok(RecoveredMember { identity, storage, recovered, new_log_bytes });
+        if dir.note(NOTE)? == mark_of(dir) {
+            return Ok(member);
+        }
     }
+    let highest = LogPosition { term: member.recovered.hard_state.term, ..state.applied };
+    let alone = continue_alone(state, &member.identity, highest);
+    member.storage.checkpoints.save(alone.base, alone.state.clone().into_records())?;
+    crash_point!("force.checkpointed");
+    member.storage.log.reset(alone.base, &alone.hard_state)?;
+    let Recovered { clock, lost_entries, .. } = member.recovered;
+    Ok(RecoveredMember { recovered: Recovered { clock, lost_entries, ..alone }, new_log_bytes: 0, ..member })
+}
+
+/// The same for files that do not fit together, as in a copy of a running member.
+pub(super) fn force_damaged(
+    dir: &DataDir,
+    identity: Identity,
+    limits: HistoryLimits,
+) -> Result<RecoveredMember, StartError> {
+    let Salvaged { state, highest, report } =
+        salvage(dir, Some(limits)).map_err(|error| StartError::Backup(error.to_string()))?;
+    if state.cluster_id != identity.cluster_id {
+        return Err(StartError::Damaged("its checkpoint belongs to another cluster".into()));
+    }
+    tracing::warn!(
+        "-force-new-cluster: the files are damaged, or were copied while the member ran: {report}. The old log stays in \
+         {}/*.damaged",
+        dir.log_path().display()
+    );
+    let recovered = continue_alone(state, &identity, highest);
+    let storage =
+        dir.replace_storage(recovered.base, recovered.state.clone().into_records(), &recovered.hard_state)?;
+    Ok(RecoveredMember { identity, storage, recovered, new_log_bytes: 0 })
+}
+
+fn continue_alone(mut state: State, identity: &Identity, highest: LogPosition) -> Recovered {
+    let own = identity.member_id;
     let removed: Vec<u64> = state.members.keys().copied().filter(|id| *id != own).collect();
     // The last log entries may have removed this member. It stays a member anyway.
-    let info = state.members.get(&own).cloned().unwrap_or(info_before);
+    let unlisted = || MemberInfo { peer_urls: identity.peer_urls.clone(), ..MemberInfo::default() };
+    let info = state.members.get(&own).cloned().unwrap_or_else(unlisted);
     state.members = Arc::new(BTreeMap::from([(own, info)]));
     state.removed.extend(&removed);
     state.removed.remove(&own);
     state.membership = ConfState::from((vec![own], vec![]));
-    skip_indexes(&mut state);
-    let term = hard_state.term.max(state.applied.term).saturating_add(1);
-    state.applied = LogPosition { index: state.applied.index.saturating_add(1), term };
-    let hard_state = HardState { term, commit: state.applied.index, ..HardState::default() };
-    storage.checkpoints.save(state.applied, state.clone().into_records())?;
-    crash_point!("force.checkpointed");
-    storage.log.reset(state.applied, &hard_state)?;
+    state.renumber(Renumbering::IndexAndRevision, now_ms());
+    let base = LogPosition {
+        index: highest.index.max(state.applied.index).saturating_add(1),
+        term: highest.term.max(state.applied.term).saturating_add(1),
+    };
+    state.applied = base;
     tracing::warn!(
-        index = state.applied.index,
+        index = base.index,
         removed = removed.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(","),
         "-force-new-cluster: this member is now the only one of its cluster. Remove the flag. Before you start \
          another member, empty its data directory and add it with `quorate ctl member add`"
     );
-    let base = state.applied;
-    let recovered = Recovered { base, state, entries: Vec::new(), hard_state, clock, lost_entries };
-    Ok(RecoveredMember { identity, storage, recovered, new_log_bytes: 0 })
-}
-
-/// Continues after all indexes that clients may have seen at the lost members, so that fencing tokens
-/// do not fall. Watchers get an error instead of a gap.
-fn skip_indexes(state: &mut State) {
-    // During a migration, the etcd assigns the indexes, and still has all writes.
-    if !state.is_migrating() {
-        state.store.restart_history(state.store.index().saturating_add(INDEX_MARGIN + 1));
-        state.store.skip_revisions(INDEX_MARGIN);
-    }
+    let hard_state = HardState { term: base.term, commit: base.index, ..HardState::default() };
+    Recovered { base, state, entries: Vec::new(), hard_state, clock: None, lost_entries: false }
 }

@@ -2,7 +2,7 @@
 
 pub(crate) mod bootstrap;
 mod dns;
-mod force_new_cluster;
+pub(super) mod force_new_cluster;
 pub(crate) mod join;
 pub(super) mod keyless;
 pub(crate) mod listen;

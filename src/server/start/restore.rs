@@ -7,17 +7,18 @@
 use super::bootstrap::{
     FoundingMember, history_limits, initial_hard_state, initialize, name_and_urls, own_peer_urls, with_ids,
 };
-use super::force_new_cluster::INDEX_MARGIN;
 use super::member::RecoveredMember;
 use super::saved_data::backup_to_restore;
 use crate::discovery::FoundMember;
+use crate::proto::state::Renumbering;
 use crate::proto::state::record::Body;
-use crate::replica::State;
+use crate::replica::{ORIGINS_VERSION, State};
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, ConfigError};
 use crate::storage::{DataDir, Owner};
 use crate::transfer::backup::{BackupError, Records};
 use crate::transfer::open_saved;
+use crate::transfer::point::now_ms;
 use crate::transfer::progress::Progress;
 use std::path::Path;
 
@@ -31,6 +32,8 @@ pub struct Restored {
     pub cluster_id: u64,
     /// Number of keys and directories.
     pub nodes: usize,
+    /// The numbers have risen by a fixed step, so a second restore can have lower ones.
+    pub has_fixed_step: bool,
 }
 
 /// Why a backup was not restored. The data directory is unchanged.
@@ -60,8 +63,15 @@ pub enum RestoreError {
 pub(crate) struct RestoreOptions {
     /// Whether a snapshot must end with its hash.
     pub checks_hash: bool,
-    /// How far the revision continues after that of the backup.
+    /// How far the revision continues after that of the backup, at least.
     pub skipped_revisions: u64,
+    pub renumbering: Renumbering,
+}
+
+impl Default for RestoreOptions {
+    fn default() -> Self {
+        Self { checks_hash: true, skipped_revisions: 0, renumbering: Renumbering::IndexAndRevision }
+    }
 }
 
 /// Creates the data directory of the configured member from the backup at `file`.
@@ -69,7 +79,7 @@ pub(crate) struct RestoreOptions {
 /// # Errors
 /// See [`RestoreError`].
 pub fn restore(file: &Path, config: &Config) -> Result<Restored, RestoreError> {
-    restore_with(file, config, RestoreOptions { checks_hash: true, skipped_revisions: INDEX_MARGIN })
+    restore_with(file, config, RestoreOptions::default())
 }
 
 /// Like [`restore`].
@@ -78,12 +88,9 @@ pub(crate) fn restore_with(
     config: &Config,
     options: RestoreOptions,
 ) -> Result<Restored, RestoreError> {
-    if options.skipped_revisions > COUNTER_MAX / 2 {
-        return Err(ConfigError(format!("the revision can be bumped by at most {}", COUNTER_MAX / 2)).into());
-    }
-    restore_from(config, || {
+    restore_from(config, options, || {
         let (records, checksum) = open_saved(file, options.checks_hash)?;
-        let (saved, nodes) = load(file, records, config, (INDEX_MARGIN, options.skipped_revisions))?;
+        let (saved, nodes) = load(file, records, config)?;
         Ok((saved, nodes, checksum))
     })
 }
@@ -93,24 +100,23 @@ pub(crate) fn restore_with(
 /// # Errors
 /// See [`RestoreError`].
 #[cfg(feature = "server")]
-pub fn restore_point(
+pub(crate) fn restore_point(
     archive: &Path,
     point: crate::transfer::Point,
     config: &Config,
+    options: RestoreOptions,
 ) -> Result<Restored, RestoreError> {
-    restore_from(config, || {
+    restore_from(config, options, || {
         if !crate::transfer::archive::is_archive(archive) {
             let reason = "--until needs a directory that `quorate archive` has written".to_owned();
             return Err(BackupError::State { path: archive.to_owned(), reason });
         }
-        let mut saved = crate::transfer::archive::state_at(archive, point)?;
-        let store = &mut saved.store;
+        let saved = crate::transfer::archive::state_at(archive, point)?;
+        let store = &saved.store;
         eprintln!("this point has the revision {}", store.revision());
         // Members that were restored to different points must not form one cluster.
         let identity =
             [saved.cluster_id, saved.applied.index, saved.time.0, store.digest()].map(u64::to_le_bytes);
-        store.restart_history(store.index() + INDEX_MARGIN + 1);
-        store.skip_revisions(INDEX_MARGIN);
         let nodes = store.node_count() + store.flat_count();
         Ok((saved, nodes, xxhash_rust::xxh3::xxh3_64(identity.as_flattened())))
     })
@@ -119,8 +125,12 @@ pub fn restore_point(
 /// `load` returns the state, its number of nodes, and a checksum that identifies it.
 fn restore_from(
     config: &Config,
+    options: RestoreOptions,
     load: impl FnOnce() -> Result<(State, usize, u64), BackupError>,
 ) -> Result<Restored, RestoreError> {
+    if options.skipped_revisions > COUNTER_MAX / 2 {
+        return Err(ConfigError(format!("the revision can be bumped by at most {}", COUNTER_MAX / 2)).into());
+    }
     let members = founders(config)?;
     let path = config.data_dir();
     let not_empty = || RestoreError::NotEmpty(path.display().to_string());
@@ -134,8 +144,9 @@ fn restore_from(
     if dir.identity().map_err(StartError::from)?.is_some() {
         return Err(not_empty());
     }
-    let member = found_cluster(config, &dir, members, (saved, checksum))?;
-    Ok(Restored { cluster_id: member.identity.cluster_id, nodes })
+    let has_fixed_step = has_fixed_step(&saved, &members);
+    let member = found_cluster(config, &dir, members, (saved, checksum), options)?;
+    Ok(Restored { cluster_id: member.identity.cluster_id, nodes, has_fixed_step })
 }
 
 /// The members of the new cluster.
@@ -160,15 +171,15 @@ pub(crate) fn restore_in_place(
     let Some(file) = backup_to_restore(config) else { return Ok(None) };
     let (records, checksum) =
         open_saved(&file, true).map_err(|error| StartError::Backup(error.to_string()))?;
-    let (saved, nodes) = load(&file, records, config, (INDEX_MARGIN, INDEX_MARGIN))
-        .map_err(|error| StartError::Backup(error.to_string()))?;
+    let (saved, nodes) =
+        load(&file, records, config).map_err(|error| StartError::Backup(error.to_string()))?;
     if !config.force_new_cluster {
         let members = founders(config).map_err(|error| StartError::Backup(error.to_string()))?;
         tracing::info!("restoring {nodes} keys and directories from {}", file.display());
-        return found_cluster(config, dir, members, (saved, checksum)).map(Some);
+        return found_cluster(config, dir, members, (saved, checksum), RestoreOptions::default()).map(Some);
     }
     let alone = vec![(config.name.clone(), own_peer_urls(config))];
-    let member = found_cluster(config, dir, alone, (saved, checksum))?;
+    let member = found_cluster(config, dir, alone, (saved, checksum), RestoreOptions::default())?;
     tracing::warn!(
         "-force-new-cluster: restored {nodes} keys and directories from {}. This member is the only one of a new \
          cluster. Remove the flag, and add other members with `quorate ctl member add`",
@@ -177,19 +188,41 @@ pub(crate) fn restore_in_place(
     Ok(Some(member))
 }
 
+/// Several members can only agree on a clock with an entry that the release of an older backup would not
+/// understand.
+fn has_fixed_step(saved: &State, members: &[FoundMember]) -> bool {
+    saved.command_version < ORIGINS_VERSION && members.len() > 1
+}
+
 /// Writes the data directory of a founding member, with the keys and users of a backup.
 fn found_cluster(
     config: &Config,
     dir: &DataDir,
     members: Vec<FoundMember>,
     (saved, checksum): (State, u64),
+    options: RestoreOptions,
 ) -> Result<RecoveredMember, StartError> {
+    let wall_ms = if has_fixed_step(&saved, &members) { 0 } else { now_ms() };
+    // Members with different numbers must not form one cluster.
+    let checksum = checksum.wrapping_add(options.skipped_revisions);
     let token = format!("{} restored from {checksum:016x}", config.initial_cluster_token);
     let FoundingMember { identity, members } =
         FoundingMember::new(config, own_peer_urls(config), with_ids(members, &token), &token);
     let founding = State::founding(identity.cluster_id, members, history_limits(config));
     let mut progress = Progress::new("writing the data directory");
-    let state = with_data(founding, saved);
+    let mut state = with_data(founding, saved);
+    if options.renumbering == Renumbering::IndexAndRevision {
+        state.store.restart_history(state.store.index() + options.skipped_revisions + 1);
+        state.store.skip_revisions(options.skipped_revisions);
+    } else {
+        // A watch may begin at the present revision, and would miss its events, which a backup lacks.
+        state.store.skip_revisions(options.skipped_revisions.max(1));
+    }
+    if state.enabled_version >= ORIGINS_VERSION {
+        state.renumbering = options.renumbering;
+    } else {
+        state.renumber(options.renumbering, wall_ms);
+    }
     initialize(dir, identity, state, initial_hard_state(), |record| progress.add_record(record))
 }
 
@@ -207,27 +240,18 @@ pub(super) fn with_data(founding: State, saved: State) -> State {
     }
 }
 
-/// Builds the state, and skips some indexes and revisions. Also returns the number of nodes.
-///
-/// At least one revision is skipped. A watch may begin at the present revision, and would miss the events of
-/// the last one, which the records lack.
-pub(super) fn load(
-    file: &Path,
-    records: Records,
-    config: &Config,
-    (indexes, revisions): (u64, u64),
-) -> Result<(State, usize), BackupError> {
+/// Builds the state. Also returns the number of nodes.
+pub(super) fn load(file: &Path, records: Records, config: &Config) -> Result<(State, usize), BackupError> {
     let (mut nodes, mut unreadable, mut progress) = (0, None, Progress::new("loading the keys"));
     let records = records.map(|record| {
-        let mut record = record.map_err(|error| unreadable.insert(error).to_string())?;
+        let record = record.map_err(|error| unreadable.insert(error).to_string())?;
         progress.add_record(&record);
-        match &mut record.body {
+        match &record.body {
             Some(Body::Head(head)) => {
                 let revision = head.v3.map_or(0, |v3| v3.revision.unsigned_abs());
                 if head.store_index.max(revision).max(head.time_ms) > COUNTER_MAX {
                     return Err("its index, revision or time is too high".to_owned());
                 }
-                head.store_index += indexes;
             }
             Some(Body::Page(page) | Body::Flat(page)) => nodes += page.nodes.len(),
             _ => {}
@@ -236,8 +260,7 @@ pub(super) fn load(
     });
     let saved = State::from_stream(records, history_limits(config), None);
     let damaged = |reason| BackupError::Damaged { path: file.to_owned(), reason };
-    let mut saved = saved.map_err(|reason| unreadable.unwrap_or_else(|| damaged(reason)))?;
-    saved.store.skip_revisions(revisions.max(1));
+    let saved = saved.map_err(|reason| unreadable.unwrap_or_else(|| damaged(reason)))?;
     Ok((saved, nodes))
 }
 
@@ -246,6 +269,6 @@ pub(super) fn load(
 fn an_index_that_would_overflow_is_damage() {
     use crate::proto::state::{Head, Record};
     let head = Record { body: Some(Body::Head(Head { store_index: u64::MAX - 1, ..Head::default() })) };
-    let loaded = load(Path::new("file"), Box::new(std::iter::once(Ok(head))), &Config::default(), (1, 1));
+    let loaded = load(Path::new("file"), Box::new(std::iter::once(Ok(head))), &Config::default());
     assert!(matches!(loaded, Err(BackupError::Damaged { .. })));
 }

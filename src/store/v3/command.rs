@@ -260,6 +260,20 @@ pub enum Command {
 }
 
 impl Command {
+    /// The size of the keys and values that all branches put, in bytes.
+    #[must_use]
+    pub fn put_bytes(&self) -> usize {
+        fn of(txn: &Txn) -> usize {
+            let sizes = txn.ops().map(|op| match op {
+                Op::Put(put) => put.key.len() + put.value.len(),
+                Op::Txn(nested) => of(nested),
+                Op::Range(_) | Op::Delete(_) => 0,
+            });
+            sizes.sum()
+        }
+        if let Self::Txn(txn) = self { of(txn) } else { 0 }
+    }
+
     /// Upper bound of the memory for the command and for the directories that it changes, in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
@@ -281,13 +295,22 @@ pub struct Write {
     pub readable: (i64, i64),
     /// Whether puts below `/_etcd` succeed. Command version 2 refuses them.
     pub puts_reserved: bool,
+    /// The name of the user; empty if there is none.
+    pub user: Bytes,
 }
 
 impl Write {
     /// A command that needs no rights.
     #[must_use]
     pub fn new(command: Command) -> Self {
-        Self { command, auth_revision: None, writable: None, readable: (0, i64::MAX), puts_reserved: false }
+        Self {
+            command,
+            auth_revision: None,
+            writable: None,
+            readable: (0, i64::MAX),
+            puts_reserved: false,
+            user: Bytes::new(),
+        }
     }
 
     /// Whether the command contains a range at a given revision.

@@ -103,6 +103,9 @@ impl Store {
             Command::Grant { id, ttl } => {
                 applied.ttl = ttl.max(0);
                 self.renew(time, id, applied.ttl);
+                if let Some(user) = &self.revisions.origin.user {
+                    self.leases.set_owner(id, user);
+                }
             }
             Command::KeepAlive(id) => {
                 applied.ttl = planner.check_lease(id)?;

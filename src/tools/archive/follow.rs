@@ -96,17 +96,26 @@ impl Follower {
 
     /// Returns the pause before the next step.
     async fn step(&mut self) -> Result<Duration, Failure> {
-        self.finish_base()?;
-        self.writer.expire(now_ms())?;
+        // The points before the loss of a cluster stay, however long that is ago.
+        self.writer.expire(now_ms().min(self.writer.newest_ms))?;
+        // A base counts only when a later chunk shows that the cluster still has the same history.
+        let has_base = self.base.as_ref().is_some_and(|job| job.thread.is_finished());
         let asked = Instant::now();
-        let chunk = match self.fetch().await {
+        let mut chunk = match self.fetch().await {
             Ok(bytes) => Chunk::decode(bytes)?,
             Err(error) => return self.on_failure(error).map(|()| PAUSE),
         };
         if chunk.after.is_none() || self.writer.position().is_some_and(|own| chunk.after != Some(own)) {
             return Err("a member has sent other entries than the next ones".into());
         }
+        if !self.writer.admit(&mut chunk)? {
+            self.end_run();
+            return Ok(PAUSE);
+        }
         self.writer.append(&chunk)?;
+        if has_base {
+            self.finish_base()?;
+        }
         self.was_served = true;
         (self.failures, self.gone_in_a_row, self.gone_since) = (0, 0, None);
         self.wait = (2 * asked.elapsed()).clamp(WAIT_MIN, IDLE_TIMEOUT);
@@ -154,12 +163,7 @@ impl Follower {
             if self.gone_since.get_or_insert_with(Instant::now).elapsed() >= GONE_PATIENCE
                 || self.gone_in_a_row >= members
             {
-                log(
-                    "GAP: no member sends the next entries. A new run begins; the points between the runs are lost",
-                );
-                self.writer.end_run();
-                self.lag.on_gap();
-                (self.failures, self.gone_in_a_row, self.gone_since) = (0, 0, None);
+                self.end_run();
             }
         } else if self.failures >= members {
             let is_final = error.is_final() || (error.is_tls_mistake() && !self.was_served);
@@ -172,6 +176,13 @@ impl Follower {
             }
         }
         Ok(())
+    }
+
+    fn end_run(&mut self) {
+        log("GAP: no member sends the next entries. A new run begins; the points between the runs are lost");
+        self.writer.end_run();
+        self.lag.on_gap();
+        (self.failures, self.gone_in_a_row, self.gone_since) = (0, 0, None);
     }
 
     fn begin_base(&mut self) -> Result<(), Failure> {
@@ -188,8 +199,7 @@ impl Follower {
     }
 
     fn finish_base(&mut self) -> Result<(), BackupError> {
-        let Some(BaseJob { run_number, file, thread }) = self.base.take_if(|job| job.thread.is_finished())
-        else {
+        let Some(BaseJob { run_number, file, thread }) = self.base.take() else {
             return Ok(());
         };
         match thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {

@@ -10,10 +10,9 @@ use crate::tools::connection::ConnectionArgs;
 use crate::tools::remote::Remote;
 use crate::tools::tool::{Failure, Tool};
 use crate::transfer::backup::BackupError;
-use crate::transfer::point::{Point, now_ms};
+use crate::transfer::point::{Point, now_ms, parse_point, show_time};
 use crate::transfer::progress::Progress;
 use crate::transfer::report::warn;
-use crate::typed;
 use crate::v2_client::form;
 use bytes::Bytes;
 use clap::{ArgGroup, Parser};
@@ -37,12 +36,13 @@ const TIME_ATTEMPTS: usize = 10;
              never overwrites what somebody has changed after that.",
     override_usage = "\n  \
                       quorate undo PREFIX --to POINT                 from the history\n  \
+                      quorate undo PREFIX --revision N               only that change\n  \
                       quorate undo PREFIX --from FILE                from a backup or a snapshot\n  \
                       quorate undo PREFIX --from DIR --to POINT      from an archive\n  \
                       quorate undo --apply PLAN                      confirm or continue an undo",
     after_help = "Exit status: 0 all that the preview has shown is done, or --plan has saved it; 1 anything else; 2 wrong \
                   arguments.",
-    group(ArgGroup::new("source").required(true).multiple(true).args(["to", "from", "apply"]))
+    group(ArgGroup::new("source").required(true).multiple(true).args(["to", "revision", "from", "apply"]))
 )]
 pub(crate) struct Args {
     /// The beginning of the keys, such as /app/
@@ -54,6 +54,10 @@ pub(crate) struct Args {
     /// A revision, a time such as 2030-05-01T14:30:00Z, or how long ago, such as 10m
     #[arg(long, value_name = "POINT", value_parser = parse_point)]
     to: Option<Point>,
+    /// Revert only this revision, which `quorate changes` has listed. Keys that have changed again stay
+    #[arg(long, value_name = "N", conflicts_with = "to", value_parser = clap::value_parser!(i64).range(2..))]
+    revision: Option<i64>,
+
     /// Take the keys from a backup, a snapshot or an archive
     #[arg(long, value_name = "PATH")]
     from: Option<PathBuf>,
@@ -76,23 +80,13 @@ pub(crate) struct Args {
     #[arg(long, value_name = "FILE")]
     plan: Option<PathBuf>,
     /// Make the changes of a plan that are not made yet
-    #[arg(long, value_name = "PLAN", conflicts_with_all = ["prefix", "all", "to", "from", "only_deleted", "leases", "revive", "hidden", "plan"])]
+    #[arg(long, value_name = "PLAN", conflicts_with_all = ["prefix", "all", "to", "revision", "from", "only_deleted", "leases", "revive", "hidden", "plan"])]
     apply: Option<PathBuf>,
     /// List all keys
     #[arg(long, short)]
     verbose: bool,
     #[command(flatten)]
     connection: ConnectionArgs,
-}
-
-fn parse_point(text: &str) -> Result<Point, String> {
-    match typed::duration(text) {
-        Ok(ago) if !ago.is_zero() => {
-            Ok(Point::Time(now_ms().saturating_sub(u64::try_from(ago.as_millis()).unwrap_or(u64::MAX))))
-        }
-        Err(cause) if text.ends_with(char::is_alphabetic) && !text.contains(':') => Err(cause.to_owned()),
-        _ => text.parse(),
-    }
 }
 
 impl Tool for Args {
@@ -166,13 +160,37 @@ fn confirm() -> Result<bool, Failure> {
 
 /// Returns all steps in one page.
 async fn find_steps(mut remote: Remote, args: &Args, prefix: &Bytes) -> Result<Page, Failure> {
+    if let Some(revision) = args.revision {
+        let page = if let Some(archive) = &args.from {
+            let cluster_id =
+                Page::decode(remote.call(Method::GET, &no_keys(prefix), Bytes::new()).await?)?.cluster_id;
+            saved::without(archive, revision, prefix, args.hidden, cluster_id)?
+        } else {
+            all_pages(&mut remote, prefix, &format!("&without={revision}"), args.hidden).await?
+        };
+        if page.steps.is_empty() && page.hidden == 0 {
+            return Err(
+                format!("revision {revision} has changed none of these keys; see `quorate changes`").into()
+            );
+        }
+        say(&format!("Without revision {revision}:"))?;
+        return Ok(page);
+    }
     let Some(path) = &args.from else {
-        let page = all_pages(&mut remote, prefix, args.to, args.hidden).await?;
-        say(&format!("Back to revision {}:", page.revision))?;
+        let revision = match args.to {
+            Some(Point::Revision(revision)) => revision,
+            Some(Point::Time(ms)) => revision_at(&mut remote, prefix, ms).await?,
+            Some(Point::Latest) | None => return Err("only an archive has a latest point; see --from".into()),
+        };
+        let page = all_pages(&mut remote, prefix, &format!("&revision={revision}"), args.hidden).await?;
+        say(&format!("Back to revision {revision}:"))?;
+        if page.wall_ms > 0 {
+            say(&format!("It was written at {}.", show_time(page.wall_ms)))?;
+        }
         return Ok(page);
     };
     let records = saved::open(path, args.to)?;
-    let present = all_pages(&mut remote, prefix, None, args.hidden).await?;
+    let present = all_pages(&mut remote, prefix, "", args.hidden).await?;
     let mut steps: BTreeMap<_, _> = present.steps.into_iter().map(|step| (step.key, None)).collect();
     let mut hidden = 0;
     for (key, (version, is_shown)) in saved::versions(records, prefix, present.cluster_id)? {
@@ -189,12 +207,17 @@ async fn find_steps(mut remote: Remote, args: &Args, prefix: &Bytes) -> Result<P
     Ok(Page { cluster_id: present.cluster_id, steps, hidden: hidden.max(present.hidden), ..Page::default() })
 }
 
+/// The query for an empty page.
+fn no_keys(prefix: &Bytes) -> String {
+    // The range of all keys has no end at which an empty page could begin.
+    let prefix = &prefix.clone().max(Bytes::from_static(b"\0"));
+    form([("prefix", prefix), ("from", &KeyRange::prefix(prefix.clone()).range_end())])
+}
+
 /// Asks a member for the revision of a time. The clocks need not agree, because the request says how long
 /// ago that was. But then it must be served at once, or it would name a later moment.
 async fn revision_at(remote: &mut Remote, prefix: &Bytes, ms: u64) -> Result<i64, Failure> {
-    // The range of all keys has no end at which an empty page could begin.
-    let prefix = &prefix.clone().max(Bytes::from_static(b"\0"));
-    let no_keys = form([("prefix", prefix), ("from", &KeyRange::prefix(prefix.clone()).range_end())]);
+    let no_keys = no_keys(prefix);
     for _ in 0..TIME_ATTEMPTS {
         let (asked, ago) = (Instant::now(), now_ms().checked_sub(ms).ok_or("this time is in the future")?);
         let page =
@@ -206,19 +229,9 @@ async fn revision_at(remote: &mut Remote, prefix: &Bytes, ms: u64) -> Result<i64
     Err("the members respond too slowly to find the revision of this time; give --to a revision".into())
 }
 
-/// The keys that have changed since `point`, or else all present keys.
-async fn all_pages(
-    remote: &mut Remote,
-    prefix: &Bytes,
-    point: Option<Point>,
-    hidden: bool,
-) -> Result<Page, Failure> {
+/// The keys that have changed since the `past` of a query, or else all present keys.
+async fn all_pages(remote: &mut Remote, prefix: &Bytes, past: &str, hidden: bool) -> Result<Page, Failure> {
     let (mut all, mut progress) = (Page::default(), Progress::new("reading the keys"));
-    let past = match point {
-        Some(Point::Revision(revision)) => format!("&revision={revision}"),
-        Some(Point::Time(ms)) => format!("&revision={}", revision_at(remote, prefix, ms).await?),
-        None => String::new(),
-    };
     loop {
         let query = format!("{}&hidden={hidden}{past}", form([("prefix", prefix), ("from", &all.next)]));
         let bytes = remote.call(Method::GET, &query, Bytes::new()).await?;
@@ -255,12 +268,20 @@ async fn preview(
     let (mut report, mut progress, mut planned) =
         (Report::new(true, args.verbose), Progress::new("comparing the keys"), Vec::new());
     let mut may_harm_owners = false;
+    let mut never_seen = 0;
     for batch in plan::batches(&Steps { is_preview: true, ..template.clone() }, found.steps) {
         let Results { revision, results, .. } = send(remote, &batch, &mut progress).await?;
         for (step, mut result) in batch.steps.into_iter().zip(results) {
             let was_never_seen = step.wanted.is_none() && result.mod_revision == 0;
+            never_seen += usize::from(was_never_seen);
             if was_never_seen || (args.only_deleted && result.mod_revision != 0) {
                 continue;
+            }
+            if step.seen_revision > 0
+                && step.seen_mod_revision != result.mod_revision
+                && writes(result.outcome())
+            {
+                result.set_outcome(Outcome::Conflict);
             }
             // A key that gets an owner later has changed, so the plan leaves it alone too.
             if writes(result.outcome()) && result.mod_revision != 0 && !args.leases {
@@ -281,6 +302,11 @@ async fn preview(
         }
     }
     report.summarize()?;
+    if never_seen > 0 && args.revision.is_none() {
+        say(&format!(
+            "{never_seen} stay deleted, because they were created after this point (see --revision)"
+        ))?;
+    }
     if found.hidden > 0 {
         say(&format!("{} left out, because they are hidden (see --hidden)", found.hidden))?;
     }
@@ -294,7 +320,7 @@ async fn preview(
             "the history cannot tell whether a directory of these keys had a TTL. If so, they come back without it",
         );
     }
-    Ok((plan::batches(&template, planned), report.count(&[Outcome::Failed])))
+    Ok((plan::batches(&template, planned), report.count(&[Outcome::Failed, Outcome::Conflict])))
 }
 
 async fn apply(remote: &mut Remote, batches: Vec<Steps>, plan: &Path, args: &Args) -> Result<(), Failure> {

@@ -32,7 +32,12 @@ const TEXTS: [(Outcome, &str, &str, &str); 9] = [
         "left alone, because they have a living lease or TTL (see --leases)",
         "left alone",
     ),
-    (Outcome::Conflict, "changed", "changed", "not written, because they have changed since the preview"),
+    (
+        Outcome::Conflict,
+        "changed",
+        "left alone, because they have changed again",
+        "not written, because they have changed since the preview",
+    ),
     (Outcome::Failed, "failed", "cannot be written", "failed"),
 ];
 

@@ -2,11 +2,13 @@
 
 use crate::proto::state::record::Body;
 use crate::proto::state::{self, Head, Record};
-use crate::proto::undo::{Directory, Version};
+use crate::proto::undo::{Directory, Page, Version};
 use crate::replica::node_pages;
 use crate::store::v3::{Fields, KeyRange};
 use crate::store::{Node, Parts};
+use crate::tools::tool::Failure;
 use crate::transfer::backup::{BackupError, Records};
+use crate::transfer::undo::{Hidden, Past, page};
 use crate::transfer::{Point, archive, open_saved};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -29,6 +31,41 @@ pub(super) fn open(path: &Path, point: Option<Point>) -> Result<Records, BackupE
             Ok(Box::new(std::iter::once(head).chain(node_pages(state.store)).map(Ok)))
         }
     }
+}
+
+/// The steps that revert one revision of an archive, for the cluster with this ID.
+pub(super) fn without(
+    path: &Path,
+    revision: i64,
+    prefix: &Bytes,
+    hidden: bool,
+    cluster_id: u64,
+) -> Result<Page, Failure> {
+    if !archive::is_archive(path) {
+        return Err(format!("{} is no archive, so it has no single revisions", path.display()).into());
+    }
+    // Every store keeps the changes of its newest revision.
+    let state = archive::state_at(path, Point::Revision(revision))?;
+    let hidden = if hidden { Hidden::Included } else { Hidden::Counted };
+    let mut all = Page { cluster_id, ..Page::default() };
+    loop {
+        let page = page(&state.store, state.time, (prefix, &all.next), Past::Without(revision), hidden)?;
+        all.steps.extend(page.steps);
+        all.hidden += page.hidden;
+        all.may_lack_expiries |= page.may_lack_expiries;
+        all.next = page.next;
+        if all.next.is_empty() {
+            break;
+        }
+    }
+    // As in `versions`.
+    if state.cluster_id != cluster_id {
+        for wanted in all.steps.iter_mut().filter_map(|step| step.wanted.as_mut()) {
+            wanted.deadline_plus_one = wanted.deadline_plus_one.min(1);
+            wanted.expiring_above.iter_mut().for_each(|dir| dir.deadline_plus_one = 1);
+        }
+    }
+    Ok(all)
 }
 
 /// Deadlines of another cluster than `cluster_id` mean nothing there, so they count as passed.

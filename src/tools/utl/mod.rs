@@ -120,8 +120,11 @@ fn restore(args: RestoreArgs) -> Result<(), Failure> {
     if let Some(dir) = config.wal_dir.as_ref().filter(|dir| dir.exists()) {
         return Err(failed(format!("wal-dir \"{}\" exists", dir.display())));
     }
-    let options =
-        RestoreOptions { checks_hash: !args.skip_hash_check, skipped_revisions: args.bump_revision };
+    let options = RestoreOptions {
+        checks_hash: !args.skip_hash_check,
+        skipped_revisions: args.bump_revision,
+        renumbering: crate::proto::state::Renumbering::Index,
+    };
     let restored = restore_with(file, &config, options).map_err(failed)?;
     for InitialMember { name, peer_urls } in &config.initial_cluster {
         let urls: Vec<&str> = peer_urls.iter().map(HttpUrl::as_str).collect();

@@ -1,5 +1,6 @@
 //! `quorate check DIR`: verifies every file of an archive, and finds the points that it has.
 
+use super::lineage::last_break;
 use super::run::{Run, base_path};
 use crate::proto::archive::{Base, Confirmation};
 use crate::transfer::backup::{BackupError, BackupReader, summarize};
@@ -64,6 +65,7 @@ fn check_runs(runs: &[Run]) -> Report {
                 .push(format!("there is a gap: the points between {before} and {from} are missing"));
         }
     }
+    report.problems.extend(last_break(runs).map(|(_, problem)| problem));
     report
 }
 

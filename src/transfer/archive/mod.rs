@@ -14,7 +14,7 @@
 //! ```
 //!
 //! - A *run* has every entry of some time. If no member has the next entry any more, a new run begins. So
-//!   there is a gap between two runs.
+//!   there is a gap between two runs. All runs are of one history (`lineage`).
 //! - A base is an ordinary backup, whose head also has the log position, the sessions and the time.
 //! - A *segment* `log-*` has a line with the format, and then one frame (`transfer::frames`) for each
 //!   `Chunk` of `proto/archive.proto`. Frames are numbered through the whole run.
@@ -22,7 +22,9 @@
 //!   crash leaves only bytes that `end` does not count, and anything else that is missing is damage.
 
 mod check;
+mod lineage;
 mod replay;
+mod revisions;
 mod run;
 #[cfg(test)]
 mod tests;
@@ -30,5 +32,6 @@ mod writer;
 
 pub use check::{Report, check};
 pub use replay::state_at;
+pub(crate) use revisions::visit_revisions;
 pub use run::is_archive;
 pub(crate) use writer::Writer;

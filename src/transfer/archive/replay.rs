@@ -1,5 +1,6 @@
 //! Builds the state of a past moment: loads a base, and applies the entries after it.
 
+use super::lineage::last_break;
 use super::run::{Run, base_path};
 use crate::proto::archive::{Base, Chunk, Confirmation};
 use crate::replica::{COMMAND_VERSION, State, clocks_of};
@@ -9,7 +10,7 @@ use crate::transfer::point::{Point, show_time};
 use crate::transfer::progress::Progress;
 use crate::transfer::report::warn;
 use prost::Message as _;
-use raft::eraftpb::{Entry, EntryType};
+use raft::eraftpb::Entry;
 use std::path::Path;
 
 /// No command depends on the histories.
@@ -24,10 +25,14 @@ const COUNTER_MAX: u64 = 1 << 62;
 /// The archive does not have this point, or a file that it needs is damaged.
 pub fn state_at(archive: &Path, point: Point) -> Result<State, BackupError> {
     let runs = Run::all(archive)?;
-    let is_before = |base: &&Base| match point {
-        Point::Revision(revision) => base.revision <= revision,
-        Point::Time(ms) => base.wall_ms <= ms,
-    };
+    // Only a time names one history.
+    if let Some((_, reason)) = last_break(&runs).filter(|_| !matches!(point, Point::Time(_))) {
+        return Err(BackupError::State { path: archive.to_owned(), reason });
+    }
+    if let Some(last) = runs.last().filter(|last| point == Point::Latest && last.end.bases.is_empty()) {
+        warn(&format!("{} has no base, so the latest point is before it", last.dir.display()));
+    }
+    let is_before = |base: &&Base| point.includes(base.revision, base.wall_ms);
     let Some(run) = runs.iter().rfind(|run| run.end.bases.iter().any(|base| is_before(&base))) else {
         if let Some(damage) = runs.into_iter().find_map(|run| run.lost_end) {
             return Err(damage);
@@ -59,7 +64,7 @@ fn lacks_point(archive: &Path, why: &str) -> BackupError {
     BackupError::State { path: archive.to_owned(), reason }
 }
 
-fn load(run: &Run, base: &Base) -> Result<State, BackupError> {
+pub(super) fn load(run: &Run, base: &Base) -> Result<State, BackupError> {
     let path = base_path(&run.dir, base.wall_ms);
     let (mut unreadable, mut progress) = (None, Progress::new("loading the base"));
     let records = BackupReader::open(&path)?.map(|record| {
@@ -109,12 +114,19 @@ fn replay(
                 return Err(damage);
             }
             None if time.is_some() => break,
+            None if point == Point::Latest
+                && state.applied.index >= run.end.position.unwrap_or_default().index =>
+            {
+                eprintln!("the latest point is {reached}");
+                break;
+            }
             None => return Ok(Err(format!("it ends or has a gap after {reached}"))),
         };
         progress.add(chunk.encoded_len());
-        if apply(&mut state, &chunk, point, &mut time)
-            .map_err(|reason| BackupError::damaged(&run.dir, reason))?
-        {
+        let damaged = |reason: String| BackupError::damaged(&run.dir, reason);
+        let before = state.clone();
+        if apply(&mut state, &chunk, point, &mut time).map_err(damaged)? {
+            confirm(before, std::iter::once(chunk).chain(chunks.map_while(Result::ok))).map_err(damaged)?;
             break;
         }
         reached_ms = reached_ms.max(chunk.confirmation.map_or(0, |confirmation| confirmation.wall_ms));
@@ -122,6 +134,36 @@ fn replay(
     // TTLs count from the point, not from the last entry before it.
     state.time = state.time.max(time.unwrap_or_default());
     Ok(Ok(state))
+}
+
+/// Continues to the next confirmation, which shows that the entries up to the point fit the base.
+fn confirm(mut state: State, chunks: impl Iterator<Item = Chunk>) -> Result<(), String> {
+    for chunk in chunks {
+        apply(&mut state, &chunk, Point::Latest, &mut None)?;
+        if chunk.confirmation.is_some() {
+            break;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn entries_after(chunk: &Chunk, applied: u64) -> Result<impl Iterator<Item = Entry>, String> {
+    let after = chunk.after.unwrap_or_default().index;
+    if applied < after {
+        return Err(format!("the entries {} to {after} are missing", applied + 1));
+    }
+    let entries = (after + 1..).zip(&chunk.entries).map(|(index, saved)| saved.at(index));
+    Ok(entries.filter(move |entry| entry.index > applied))
+}
+
+/// Returns the confirmation of a chunk if it is for this position. Fails if it is of another state.
+pub(super) fn check_confirmation(state: &State, chunk: &Chunk) -> Result<Option<Confirmation>, String> {
+    let confirmation = chunk.confirmation.filter(|_| chunk.last().index == state.applied.index);
+    let own = (state.store.revision(), state.store.index(), state.store.byte_count());
+    if confirmation.is_some_and(|theirs| (theirs.revision, theirs.store_index, theirs.store_bytes) != own) {
+        return Err(format!("entry {} does not lead to the state that the cluster had", state.applied.index));
+    }
+    Ok(confirmation)
 }
 
 /// Applies the entries of a chunk that come before `point`. Returns whether it has found a later one, or
@@ -132,19 +174,12 @@ fn apply(
     point: Point,
     time: &mut Option<ClusterTime>,
 ) -> Result<bool, String> {
-    let after = chunk.after.unwrap_or_default().index;
-    let Some(known) = state.applied.index.checked_sub(after) else {
-        return Err(format!("the entries {} to {after} are missing", state.applied.index + 1));
-    };
     let mut note = |later_by_ms: u64, cluster_ms: u64| {
         time.get_or_insert(ClusterTime(cluster_ms.saturating_sub(later_by_ms).min(COUNTER_MAX)));
     };
-    for saved in chunk.entries.iter().skip(usize::try_from(known).unwrap_or(usize::MAX)) {
-        let entry_type =
-            if saved.changes_members { EntryType::EntryConfChangeV2 } else { EntryType::EntryNormal };
-        let (index, term, data) = (state.applied.index + 1, saved.term, saved.data.clone());
-        let entry = Entry { entry_type, index, term, data, ..Entry::default() };
+    for entry in entries_after(chunk, state.applied.index)? {
         match point {
+            Point::Latest => state.replay(&[entry])?,
             Point::Revision(revision) => state.replay_until(&entry, revision)?,
             Point::Time(ms) => match clocks_of(&entry) {
                 (wall_ms, cluster_ms) if wall_ms > ms => {
@@ -158,15 +193,8 @@ fn apply(
             return Ok(true);
         }
     }
-    let Some(confirmation) = chunk.confirmation.filter(|_| chunk.last().index == state.applied.index) else {
-        return Ok(false);
-    };
-    let (Confirmation { wall_ms, cluster_ms, revision, store_index, store_bytes }, store) =
-        (confirmation, &state.store);
-    if (revision, store_index, store_bytes) != (store.revision(), store.index(), store.byte_count()) {
-        return Err(format!("entry {} does not lead to the state that the cluster had", state.applied.index));
-    }
-    if let Point::Time(ms) = point
+    if let Some(Confirmation { wall_ms, cluster_ms, .. }) = check_confirmation(state, chunk)?
+        && let Point::Time(ms) = point
         && ms <= wall_ms
     {
         note(wall_ms - ms, cluster_ms);

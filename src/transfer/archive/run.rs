@@ -1,12 +1,13 @@
 //! Finds and reads the files of a run.
 
-use crate::proto::archive::{Base, Chunk, End, Position};
+use crate::proto::archive::{Base, Chunk, End, LogEntry, Position};
 use crate::proto::state::Head;
 use crate::proto::state::record::Body;
 use crate::storage::{StorageError, read_verified};
 use crate::transfer::backup::{BackupError, BackupReader};
 use crate::transfer::frames::{FrameReader, check_magic};
 use prost::Message as _;
+use raft::eraftpb::{Entry, EntryType};
 use std::path::{Path, PathBuf};
 
 /// The first line of a segment and of `end`. Another version of the format gets another number.
@@ -68,6 +69,14 @@ impl Base {
             index: head.applied_index,
             revision: head.v3.map_or(0, |v3| v3.revision),
         }
+    }
+}
+
+impl LogEntry {
+    pub(super) fn at(&self, index: u64) -> Entry {
+        let entry_type =
+            if self.changes_members { EntryType::EntryConfChangeV2 } else { EntryType::EntryNormal };
+        Entry { entry_type, index, term: self.term, data: self.data.clone(), ..Entry::default() }
     }
 }
 
@@ -147,13 +156,19 @@ fn read_end(path: &Path) -> Result<End, BackupError> {
     End::decode(&bytes[MAGIC.len()..]).map_err(|error| BackupError::damaged(path, error.to_string()))
 }
 
+/// Reads only the beginning of a base.
+pub(super) fn read_head(path: &Path) -> Option<Head> {
+    match BackupReader::open(path).ok()?.next()?.ok()?.body? {
+        Body::Head(head) => Some(head),
+        _ => None,
+    }
+}
+
 /// Takes all bases whose head can be read, and all frames.
 fn guess_end(dir: &Path) -> Result<End, BackupError> {
     let mut end = End { frames: u64::MAX, ..End::default() };
     for wall_ms in list(dir, |name| name.strip_prefix("base-")?.strip_suffix(".gz")?.parse().ok())? {
-        let first =
-            BackupReader::open(&base_path(dir, wall_ms)).ok().and_then(|mut records| records.next()?.ok());
-        if let Some(Body::Head(head)) = first.and_then(|record| record.body) {
+        if let Some(head) = read_head(&base_path(dir, wall_ms)) {
             end.cluster_id = head.cluster_id;
             end.bases.push(Base::of(&head));
         }

@@ -1,7 +1,7 @@
 use super::run::{Run, run_path};
 use super::writer::Writer;
 use super::{check, state_at};
-use crate::proto::archive::{Base, Chunk, Confirmation, LogEntry, Position};
+use crate::proto::archive::{Base, Chunk, Confirmation, Lineage, LogEntry, Position};
 use crate::proto::command::request::Body;
 use crate::proto::command::{self, Batch, Operation, Request, Write};
 use crate::replica::{MemberInfo, State};
@@ -69,6 +69,7 @@ impl Source {
         let (revision, store_index, store_bytes) = (store.revision(), store.index(), store.byte_count());
         Chunk {
             cluster_id: 7,
+            lineage: None,
             after: Some(Position { index: before.index, term: before.term }),
             entries: vec![LogEntry { term: 1, changes_members: false, data: entry.data }],
             confirmation: Some(Confirmation {
@@ -251,6 +252,68 @@ fn points_stay_for_the_time_to_keep() {
     assert_eq!(source.files().len(), before - 5, "two bases and three segments");
     assert_eq!([4999, 5000, 7600].map(|ms| source.second_at(Point::Time(ms)).ok()), [None, Some(4), Some(7)]);
     assert_eq!(source.problems(), [""; 0]);
+}
+
+#[test]
+fn runs_expire_also_if_each_is_shorter_than_the_time_to_keep() {
+    let mut source = Source::new();
+    for _ in 0..4 {
+        source.writer().end_run();
+        source.follow(2);
+        source.save_base();
+    }
+    source.writer().expire(KEEP_MS + 5000).unwrap();
+    let runs: Vec<_> = Run::all(source.path()).unwrap().into_iter().map(|run| run.dir).collect();
+    assert_eq!(runs, [3, 4, 5].map(|number| run_path(source.path(), number)));
+    assert_eq!(source.second_at(Point::Latest), Ok(8));
+}
+
+#[test]
+fn only_the_same_history_continues_an_archive() {
+    let mut source = Source::new();
+    source.state.members =
+        std::sync::Arc::new([(1, MemberInfo { incarnation: 5, ..Default::default() })].into());
+    source.follow(1);
+    source.save_base();
+    source.follow(1);
+    for (incarnation, revision, previous_wall_ms, expected) in [
+        (5, 4, 2500, Some(true)),
+        (5, 9, 0, Some(true)),
+        (5, 9, 2501, Some(false)),
+        (5, 3, 0, None),
+        (6, 9, 0, None),
+    ] {
+        source.restart();
+        let lineage = Lineage { incarnations: [(1, incarnation)].into(), revision, previous_wall_ms };
+        let mut chunk = Chunk { lineage: Some(lineage.clone()), ..Chunk::default() };
+        assert_eq!(source.writer().admit(&mut chunk).ok(), expected, "{lineage:?}");
+    }
+}
+
+#[test]
+fn an_archive_with_two_histories_says_so_and_keeps_the_first() {
+    let mut source = Source::new();
+    let young = source.state.clone();
+    source.follow(5);
+    source.save_base();
+    source.state = young;
+    source.writer().end_run();
+    source.follow(1);
+    source.save_base();
+    source.follow(9);
+    source.writer().expire(10 * KEEP_MS).unwrap();
+    assert!(source.problems().last().unwrap().contains("another cluster"));
+    assert!(source.second_at(Point::Revision(5)).unwrap_err().contains("another cluster"));
+    assert_eq!(source.second_at(Point::Time(3600)), Ok(3));
+}
+
+#[test]
+fn a_point_is_not_restored_from_entries_that_miss_their_confirmation() {
+    let mut source = Source::new();
+    let mut chunk = source.next_chunk();
+    chunk.confirmation.as_mut().unwrap().store_bytes += 1;
+    source.writer().append(&chunk).unwrap();
+    assert!(source.second_at(Point::Revision(3)).unwrap_err().contains("does not lead"));
 }
 
 #[test]

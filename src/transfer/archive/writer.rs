@@ -1,8 +1,10 @@
 //! Adds chunks and bases to an archive, and removes old ones. A crash at any point leaves a valid archive.
 
 use super::check::check_base;
+use super::lineage::last_break;
 use super::run::{END, MAGIC, Run, Segment, base_path, list, run_numbers, run_path};
-use crate::proto::archive::{Base, Chunk, End, Position};
+use crate::proto::archive::{Base, Chunk, End, Lineage, Position};
+use crate::replica::clocks_of;
 use crate::storage::{TMP_SUFFIX, sync_parent, with_suffix, write_atomically};
 use crate::transfer::backup::BackupError;
 use crate::transfer::frames;
@@ -12,6 +14,7 @@ use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 /// A segment is complete at this size, in bytes. Damage in it hides the frames up to its end.
 const SEGMENT_BYTES: u64 = 64 << 20;
@@ -41,6 +44,12 @@ pub(crate) struct Writer {
     log_bytes: u64,
     /// Whether the newest base or the log after it is damaged.
     is_damaged: bool,
+    /// When the newest base was written, as of its last verification.
+    base_modified: Option<SystemTime>,
+    /// What the next chunk must fit.
+    lineage: Lineage,
+    /// The time of the newest point, in milliseconds since 1970.
+    pub(crate) newest_ms: u64,
 }
 
 fn create_dir(path: &Path) -> Result<(), BackupError> {
@@ -68,11 +77,8 @@ fn save_end(dir: &Path, end: &End) -> Result<(), BackupError> {
     Ok(write_atomically(&dir.join(END), &[MAGIC, &end.encode_to_vec()].concat())?)
 }
 
-/// Verifies a base and the log after it. Returns the size of that log.
-fn verify_from(run: &Run, base: &Base) -> Result<u64, BackupError> {
-    check_base(run, base)?;
-    let chunks = run.chunks(run.segment_after(base).unwrap_or(0));
-    chunks.map(|chunk| Ok(chunk?.encoded_len() as u64)).sum()
+fn modified(run: &Run, base: &Base) -> Option<SystemTime> {
+    base_path(&run.dir, base.wall_ms).metadata().ok()?.modified().ok()
 }
 
 impl Writer {
@@ -98,7 +104,18 @@ impl Writer {
             segment: None,
             log_bytes: 0,
             is_damaged: false,
+            base_modified: None,
+            lineage: Lineage::default(),
+            newest_ms: 0,
         };
+        // An unfinished base may be what has filled the disk.
+        remove_file(&with_suffix(&writer.begin_base(), TMP_SUFFIX))?;
+        for run in Run::all(archive)? {
+            for base in &run.end.bases {
+                writer.note_cluster(Lineage::of_base(&run, base));
+                writer.newest_ms = base.wall_ms;
+            }
+        }
         if run_number > 0 {
             writer.resume(Run::open(run_path(archive, run_number))?)?;
         }
@@ -119,12 +136,65 @@ impl Writer {
                 remove_file(&base_path(&run.dir, wall_ms))?;
             }
         }
-        match run.end.bases.last().map_or(Ok(0), |newest| verify_from(&run, newest)) {
-            Ok(bytes) => self.log_bytes = bytes,
-            Err(damage) => self.on_damage(&damage),
+        if let Some(newest) = run.end.bases.last() {
+            self.verify_base(&run, newest);
+            for chunk in run.chunks(run.segment_after(newest).unwrap_or(0)) {
+                match chunk {
+                    Ok(chunk) => self.note_chunk(&chunk),
+                    Err(damage) => {
+                        self.lineage.previous_wall_ms = 0;
+                        self.on_damage(&damage);
+                    }
+                }
+            }
         }
         self.run = Some(run);
         Ok(())
+    }
+
+    fn verify_base(&mut self, run: &Run, base: &Base) {
+        self.base_modified = modified(run, base);
+        if let Err(damage) = check_base(run, base) {
+            self.on_damage(&damage);
+        }
+    }
+
+    fn note_cluster(&mut self, lineage: Lineage) {
+        self.lineage.incarnations.extend(lineage.incarnations.into_iter().filter(|(_, known)| *known != 0));
+        self.lineage.revision = lineage.revision;
+        self.lineage.previous_wall_ms = lineage.previous_wall_ms;
+    }
+
+    fn note_chunk(&mut self, chunk: &Chunk) {
+        self.log_bytes += chunk.encoded_len() as u64;
+        if let Some(last) = chunk.entries.last() {
+            self.lineage.previous_wall_ms = clocks_of(&last.at(0)).0;
+        }
+        if let Some(confirmation) = chunk.confirmation {
+            self.lineage.revision = self.lineage.revision.max(confirmation.revision);
+            self.newest_ms = confirmation.wall_ms;
+        }
+    }
+
+    /// Takes the lineage out of a chunk. Returns `false` if the cluster has another entry at the position
+    /// of the archive, so that the run must end.
+    ///
+    /// # Errors
+    /// The cluster has another history.
+    pub(crate) fn admit(&mut self, chunk: &mut Chunk) -> Result<bool, BackupError> {
+        let of_older_member =
+            chunk.confirmation.map(|known| Lineage { revision: known.revision, ..Lineage::default() });
+        let Some(theirs) = chunk.lineage.take().or(of_older_member) else { return Ok(true) };
+        if let Some(why) = self.lineage.break_before(&theirs) {
+            let reason = format!(
+                "the cluster has the same ID, but another history: {why}. The archive keeps the old data for `quorate \
+                 restore --until latest`; give the new cluster another directory"
+            );
+            return Err(BackupError::State { path: self.archive.clone(), reason });
+        }
+        let clocks = [self.lineage.previous_wall_ms, theirs.previous_wall_ms];
+        self.note_cluster(theirs);
+        Ok(self.run.is_none() || clocks.contains(&0) || clocks[0] == clocks[1])
     }
 
     fn on_damage(&mut self, damage: &BackupError) {
@@ -172,10 +242,14 @@ impl Writer {
             .map_err(|error| BackupError::io(&run.dir, error))?;
         (run.end.frames, run.end.position) = (run.end.frames + 1, Some(chunk.last()));
         save_end(&run.dir, &run.end)?;
-        self.log_bytes = self.log_bytes.saturating_add(bytes.len() as u64);
+        self.note_chunk(chunk);
         // A write to a removed file succeeds.
         if let Some(path) = run.removed_file() {
             self.on_damage(&BackupError::damaged(&path, "it is missing"));
+        } else if let Some(base) =
+            run.end.bases.last().filter(|base| modified(&run, base) != self.base_modified)
+        {
+            self.verify_base(&run, base);
         }
         (self.run, self.segment) = (Some(run), Some((file, size + bytes.len() as u64)));
         Ok(())
@@ -220,6 +294,7 @@ impl Writer {
         rename(file, &base_path(&run.dir, base.wall_ms))?;
         run.end.bases.push(base);
         self.is_damaged = false;
+        self.base_modified = modified(run, &base);
         let later = run.segment_after(&base).map_or(&[][..], |first| &run.segments[first..]);
         self.log_bytes = later
             .iter()
@@ -231,25 +306,50 @@ impl Writer {
 
     /// Removes all that comes before the newest base that is older than the time to keep.
     pub(crate) fn expire(&mut self, now_ms: u64) -> Result<(), BackupError> {
-        let is_old = |base: &Base| now_ms.saturating_sub(base.wall_ms) >= self.keep_ms;
         // The older bases may be the only good ones.
-        let Some(run) = self.run.as_mut().filter(|_| !self.is_damaged) else { return Ok(()) };
-        let Some(oldest_kept) = run.end.bases.iter().rposition(is_old) else { return Ok(()) };
-        let bases: Vec<Base> = run.end.bases.drain(..oldest_kept).collect();
-        let needed = run.segment_after(&run.end.bases[0]).unwrap_or(0);
-        if !bases.is_empty() || needed > 0 {
-            run.end.first_frame = run.segments.get(needed).map_or(0, |segment| segment.first_frame);
-            save_end(&run.dir, &run.end)?;
+        if !self.is_usable() {
+            return Ok(());
         }
-        bases.iter().try_for_each(|base| remove_file(&base_path(&run.dir, base.wall_ms)))?;
-        run.segments.drain(..needed).try_for_each(|segment| remove_file(&segment.path(&run.dir)))?;
-        for number in run_numbers(&self.archive)?.into_iter().filter(|number| *number < self.run_number) {
+        let keep_ms = self.keep_ms;
+        let newest_old =
+            |run: &Run| run.end.bases.iter().rposition(|base| now_ms.saturating_sub(base.wall_ms) >= keep_ms);
+        let mut runs = Run::all(&self.archive)?;
+        let Some((at, base)) =
+            runs.iter().enumerate().rev().find_map(|(at, run)| Some((at, newest_old(run)?)))
+        else {
+            return Ok(());
+        };
+        // The runs of an earlier history are the last data of a lost cluster.
+        let first = last_break(&runs).map_or(0, |(first, _)| first);
+        let Some(older) = runs.get(first..at) else { return Ok(()) };
+        for run in older {
             // Under another name, a half-removed run is no damage.
             let expired = self.archive.join("expired");
             let _ = fs::remove_dir_all(&expired);
-            rename(&run_path(&self.archive, number), &expired)?;
+            rename(&run.dir, &expired)?;
             fs::remove_dir_all(&expired).map_err(|error| BackupError::io(&expired, error))?;
         }
-        Ok(())
+        match (&mut self.run, &mut runs[at]) {
+            (_, ended) if ended.lost_end.is_some() => Ok(()),
+            (Some(own), same) if own.dir == same.dir => drop_before(own, base),
+            (_, ended) => drop_before(ended, base),
+        }
     }
+}
+
+/// Removes the bases before the one at this position, and the log that only they need.
+fn drop_before(run: &mut Run, oldest_kept: usize) -> Result<(), BackupError> {
+    let bases: Vec<Base> = run.end.bases.drain(..oldest_kept).collect();
+    let needed = run.segment_after(&run.end.bases[0]).unwrap_or(0);
+    if bases.is_empty() && needed == 0 {
+        return Ok(());
+    }
+    run.end.first_frame = run.segments.get(needed).map_or(0, |segment| segment.first_frame);
+    let is_disk_full = match save_end(&run.dir, &run.end) {
+        Err(BackupError::DataDir(error)) if error.is_out_of_space() => true,
+        saved => saved.map(|()| false)?,
+    };
+    bases.iter().try_for_each(|base| remove_file(&base_path(&run.dir, base.wall_ms)))?;
+    run.segments.drain(..needed).try_for_each(|segment| remove_file(&segment.path(&run.dir)))?;
+    if is_disk_full { save_end(&run.dir, &run.end) } else { Ok(()) }
 }

@@ -38,7 +38,7 @@ pub(crate) use file::BackupFile;
 pub(crate) use pace::Pace;
 pub(crate) use read::{BackupReader, Contents, Records, summarize};
 pub(crate) use source::Source;
-pub(crate) use stopped::save_stopped;
+pub(crate) use stopped::{Salvaged, salvage, stopped_state};
 pub(crate) use stream::{BackupStream, head_of};
 
 /// The header of `/v2/backup` that counts the users and roles that the backup lacks.

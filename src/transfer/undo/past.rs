@@ -3,6 +3,7 @@
 use crate::proto::undo::{Directory, Page, Step, Version};
 use crate::store::v3::KeyRange;
 use crate::store::{ClusterTime, Node, Store};
+use crate::transfer::point::now_ms;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -16,8 +17,14 @@ const PAGE_BYTES: usize = 4 << 20;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Past {
     Revision(i64),
-    /// In milliseconds of cluster time.
-    Ago(u64),
+    /// The one before this revision, but only for the keys that it has changed.
+    Without(i64),
+    Time {
+        /// In milliseconds since 1970.
+        wall_ms: u64,
+        /// For revisions without a wall clock. `None` if the cluster time may have stood still since.
+        cluster: Option<ClusterTime>,
+    },
     /// No keys. So the page lists all present ones.
     Empty,
 }
@@ -70,7 +77,12 @@ pub(crate) fn page(
             found.add(node.key(), None, all.shows(node));
         }
     } else {
-        let events = store.revisions().iter_from(revision + 1).flat_map(|later| later.all_events_in(&rest));
+        let count = if matches!(past, Past::Without(_)) { 1 } else { usize::MAX };
+        let events = store
+            .revisions()
+            .iter_from(revision + 1)
+            .take(count)
+            .flat_map(|later| later.all_events_in(&rest));
         // A key can stop being hidden. Its hidden version must not look like a missing one.
         let mut secret = std::collections::BTreeSet::new();
         for event in events {
@@ -98,7 +110,22 @@ pub(crate) fn page(
             page.hidden += 1;
         }
     }
+    page.wall_ms = store.revisions().wall_ms(revision).unwrap_or(0);
+    if let Past::Without(number) = past {
+        note_what_is_left(store, &rest, number, &mut page.steps);
+    }
     Ok(page)
+}
+
+/// Notes in the sorted steps what their keys must be like if nothing has changed them after a revision.
+fn note_what_is_left(store: &Store, keys: &KeyRange, number: i64, steps: &mut [Step]) {
+    for event in store.revisions().iter_from(number).flat_map(|revision| revision.all_events_in(keys)) {
+        if let Ok(at) = steps.binary_search_by(|step| step.key[..].cmp(event.node().key())) {
+            steps[at].seen_revision = number;
+            steps[at].seen_mod_revision =
+                if event.revision == number { event.after.map_or(0, Node::mod_revision) } else { -1 };
+        }
+    }
 }
 
 /// Returns 0 for [`Past::Empty`].
@@ -106,18 +133,34 @@ fn revision_of(store: &Store, now: ClusterTime, past: Past) -> Result<i64, Strin
     let (revisions, earliest) = (store.revisions(), store.revisions().earliest_undoable());
     let revision = match past {
         Past::Empty => return Ok(0),
-        Past::Revision(revision) if revision > store.revision() => {
+        Past::Revision(revision) | Past::Without(revision) if revision > store.revision() => {
             return Err(format!(
                 "revision {revision} is in the future; the present one is {}",
                 store.revision()
             ));
         }
         Past::Revision(revision) => Some(revision).filter(|revision| *revision >= earliest),
-        Past::Ago(ms) => now.0.checked_sub(ms).and_then(|time| revisions.at_time(ClusterTime(time))),
+        Past::Without(revision) => (revision > earliest).then(|| revision - 1),
+        Past::Time { wall_ms, cluster } => {
+            let last = revisions.last_not_after(wall_ms);
+            match (revisions.wall_ms(last), cluster) {
+                (Some(written), _) => (written <= wall_ms && last >= earliest).then_some(last),
+                (None, Some(time)) => revisions.at_time(time),
+                (None, None) if revisions.get(last).is_none() => None,
+                (None, None) => {
+                    return Err(format!(
+                        "the history has no times up to revision {last}. Name a revision; `quorate changes` lists them"
+                    ));
+                }
+            }
+        }
     };
     revision.ok_or_else(|| {
-        let until = revisions.get(earliest + 1).map(|next| now.0.saturating_sub(next.time.0) / 1000);
-        let age = until.map_or("the present one".to_owned(), |seconds| format!("{seconds} s ago"));
+        let seconds = revisions.get(earliest + 1).map(|next| match next.origin.wall_ms {
+            0 => now.0.saturating_sub(next.time.0) / 1000,
+            written => now_ms().saturating_sub(written) / 1000,
+        });
+        let age = seconds.map_or("the present one".to_owned(), |seconds| format!("{seconds} s ago"));
         format!(
             "the history reaches back only to revision {earliest} ({age}). Choose a later point, or take the keys \
              from a backup with --from"

@@ -234,12 +234,14 @@ fn a_short_history_says_how_far_it_reaches() {
     cluster.v3(v3::Command::Compact(3));
     let value =
         |past| cluster.steps(past, Hidden::Secret).map(|steps| steps[0].wanted.clone().unwrap().value);
-    for past in [Past::Revision(3), Past::Ago(3000), Past::Ago(2001)] {
+    let ago = |ms| Past::Time { wall_ms: 1, cluster: Some(ClusterTime(cluster.now.0.saturating_sub(ms))) };
+    for past in [Past::Revision(3), Past::Without(4), ago(3000), ago(2001)] {
         assert_eq!(value(past), Ok("3".into()), "{past:?}");
     }
-    for past in [Past::Revision(2), Past::Revision(0), Past::Ago(3001), Past::Ago(u64::MAX)] {
+    for past in [Past::Revision(2), Past::Revision(0), Past::Without(3), ago(3001), ago(u64::MAX)] {
         assert!(value(past).unwrap_err().contains("revision 3 (2 s ago)"), "{past:?}");
     }
+    assert!(value(Past::Time { wall_ms: 1, cluster: None }).unwrap_err().contains("no times"));
     assert!(value(Past::Revision(6)).unwrap_err().contains("future"));
 }
 

@@ -1,8 +1,9 @@
-//! `/debug/v3`: short pages of what a user may read, for the web page.
+//! `/debug/v3`: short pages of what a user may read, for the web page and `quorate changes`.
 //!
 //! The v3 API cannot do this cheaply. It does not know which keys are flat, returns all leases and
 //! all keys of a lease at once, and refuses a range if the user may read only a part of it.
 
+mod changes;
 mod history;
 mod keys;
 mod leases;
@@ -64,7 +65,9 @@ pub(crate) async fn handle(
     // A page may have to pass many hidden keys or leases of other users.
     // The thread comes before the read, so that a waiting request keeps no old state in memory.
     let thread = app.member.long_work().thread(client).await;
-    let (view, permit) = match gate::read(app, &caller, Consistency::Local, Permit::is_user).await {
+    // The web page asks again and again. A command asks once, and must not miss a change.
+    let consistency = if query.after.is_some() { Consistency::Linearizable } else { Consistency::Local };
+    let (view, permit) = match gate::read(app, &caller, consistency, Permit::is_user).await {
         Ok(allowed) => allowed,
         Err(refusal) => {
             let (status, reason) = refusal.describe();
@@ -86,6 +89,7 @@ pub(crate) async fn handle(
             V3List::Keys => keys::page(&view.store, &permit, &query),
             V3List::Leases => leases::page(&view.store, &permit, &query, now),
             V3List::History => history::page(&view.store, &permit, &query, now),
+            V3List::Changes => changes::page(&view.store, &permit, &query),
             V3List::Prefixes => prefixes::page(&view, &permit, &query),
         }
         .to_string()

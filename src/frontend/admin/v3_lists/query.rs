@@ -27,6 +27,9 @@ pub(super) struct Query {
     pub(super) key: Vec<u8>,
     /// Only changes before this revision.
     pub(super) before: Option<i64>,
+    /// Only changes after this revision, and after this time in milliseconds since 1970.
+    pub(super) after: Option<i64>,
+    pub(super) after_ms: Option<u64>,
 }
 
 impl Query {
@@ -50,11 +53,13 @@ impl Query {
             (V3List::Leases, b"from") => self.from_lease = Some(i64::from_str_radix(text?, 16).ok()?),
             (V3List::Keys, b"from") if value.len() <= KEY_BYTES => self.from_key = value.to_vec(),
             (V3List::Keys, b"skip") => self.skip = text?.parse().ok()?,
-            (V3List::Keys | V3List::Prefixes, b"prefix") => self.prefix = value.to_vec(),
+            (V3List::Keys | V3List::Prefixes | V3List::Changes, b"prefix") => self.prefix = value.to_vec(),
             (V3List::Keys, b"flat") => self.flat = text?.parse().ok()?,
             (V3List::Keys, b"detail") => self.detail = text?.parse().ok()?,
             (V3List::History, b"key") => self.key = value.to_vec(),
-            (V3List::History, b"before") => self.before = Some(text?.parse().ok()?),
+            (V3List::Changes, b"after") => self.after = Some(text?.parse().ok()?),
+            (V3List::Changes, b"afterMs") => self.after_ms = Some(text?.parse().ok()?),
+            (V3List::History | V3List::Changes, b"before") => self.before = Some(text?.parse().ok()?),
             _ => return None,
         }
         Some(())

@@ -49,6 +49,7 @@ pub(super) const FILES: &[File] = files![
     JAVASCRIPT "services/refreshes.js",
     JAVASCRIPT "services/view.js",
     JAVASCRIPT "v3/bytes.js",
+    JAVASCRIPT "v3/changes.js",
     JAVASCRIPT "v3/diff.js",
     JAVASCRIPT "v3/history.js",
     JAVASCRIPT "v3/keys.js",

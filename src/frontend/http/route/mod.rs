@@ -110,6 +110,7 @@ pub(crate) enum V3List {
     Keys,
     Leases,
     History,
+    Changes,
     Prefixes,
 }
 
@@ -235,6 +236,7 @@ pub(crate) fn route(method: &Method, path: &str, query: Option<&str>) -> Result<
         b"/debug/v3/keys" => get(Route::DebugV3(V3List::Keys)),
         b"/debug/v3/leases" => get(Route::DebugV3(V3List::Leases)),
         b"/debug/v3/history" => get(Route::DebugV3(V3List::History)),
+        b"/debug/v3/changes" => get(Route::DebugV3(V3List::Changes)),
         b"/debug/v3/prefixes" => get(Route::DebugV3(V3List::Prefixes)),
         b"/new" => Ok(Route::NewToken),
         _ => subtree(method, &path),

@@ -113,6 +113,11 @@ impl Caller {
         }
     }
 
+    /// The user, if its credentials are known to be right.
+    pub(crate) fn known_user(&self, app: &App) -> Option<Arc<str>> {
+        self.known_permit(app, &app.member.summary().auth)?.user
+    }
+
     /// Returns the rights of the client if no password has to be verified.
     pub(crate) fn known_permit(&self, app: &App, auth: &Arc<Auth>) -> Option<Permit> {
         let user = match &self.credentials {

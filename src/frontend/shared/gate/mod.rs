@@ -15,10 +15,11 @@ mod ranges;
 mod rates;
 
 pub(crate) use super::access::check_root as root;
+pub(crate) use super::rates::Cost;
 pub(crate) use paths::{
     Depth, Previous, Write, check_command, check_key, is_forwarded, read_path, watch_path, write,
 };
 pub(crate) use ranges::{admit, permit, read, write_txn};
 #[cfg(feature = "v3")]
-pub(crate) use rates::delay_flood;
-pub(crate) use rates::refuse_flood;
+pub(crate) use rates::refuse_login;
+pub(crate) use rates::{delay_flood, refuse_flood};

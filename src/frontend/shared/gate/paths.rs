@@ -255,15 +255,20 @@ pub(crate) async fn write(app: &App, caller: &Caller, mut command: Command) -> R
     }
     let mut auth = app.member.auth_if_changed(0).filter(|auth| auth.enabled);
     loop {
-        let (allowed, revision, previous) = match auth {
-            None => (command.clone(), 0, Previous::All),
+        let (allowed, revision, previous, user) = match auth {
+            None => (command.clone(), 0, Previous::All, None),
             Some(auth) => {
                 let permit = Box::pin(check_command(app, caller, auth, &command)).await?;
                 let allowed = without_directories(&permit, command.clone(), caller.slash);
-                (allowed, permit.auth.revision, Previous::of(&permit, command.key(), caller.slash))
+                (
+                    allowed,
+                    permit.auth.revision,
+                    Previous::of(&permit, command.key(), caller.slash),
+                    permit.user,
+                )
             }
         };
-        match app.member.write_for_client(allowed, revision).await {
+        match app.member.write_for_client(allowed, revision, user.as_deref()).await {
             Ok(written) => return Ok(Write { written, previous }),
             Err(BackendError::Store(error)) if error.code == ErrorCode::Unauthorized => {
                 let view = app.member.read(Consistency::Linearizable).await?;

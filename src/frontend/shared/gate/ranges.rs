@@ -35,7 +35,11 @@ pub(crate) async fn admit(
 
 /// Replicates a transaction that `permit` allows, also for its leases. It fails if the rights have changed.
 pub(crate) async fn write_txn(app: &App, permit: &Permit, txn: Txn) -> Result<Applied, V3Error> {
-    let write = Write { auth_revision: Some(permit.auth_revision()), ..Write::new(Command::Txn(txn)) };
+    let write = Write {
+        auth_revision: Some(permit.auth_revision()),
+        user: app.member.name_for_log(permit.user()),
+        ..Write::new(Command::Txn(txn))
+    };
     app.member.write_v3(write).await
 }
 

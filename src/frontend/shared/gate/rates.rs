@@ -1,11 +1,11 @@
-//! Limits the requests per second of a user, on this member.
+//! Limits the requests, logins and written bytes per second of a user, on this member.
 //!
 //! A user may send the requests of one second at once. A further request fails. A further message of a
 //! stream waits instead, because an error would end all watches or renewals of that stream.
 
 use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::app::App;
-use crate::frontend::shared::rates::OverRate;
+use crate::frontend::shared::rates::{Cost, OverRate};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use std::time::Duration;
@@ -13,21 +13,30 @@ use std::time::Duration;
 /// A refusal takes this long. Otherwise, a client that repeats at once would keep the member busy.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(100);
 
-/// Counts a request. Returns its refusal if the user has sent too many.
-pub(crate) fn refuse_flood(app: &App, caller: &Caller) -> Option<BoxFuture<'static, OverRate>> {
-    let (_, error) = spend(app, caller, false)?;
-    Some(tokio::time::sleep(REFUSAL_PAUSE).map(|()| error).boxed())
+/// Counts a cost. Returns its refusal if the user has sent too much.
+pub(crate) fn refuse_flood(app: &App, caller: &Caller, cost: Cost) -> Option<BoxFuture<'static, OverRate>> {
+    Some(refusal(spend(app, caller, cost, false)?.1))
 }
 
-/// Counts a message of a stream. Returns how long it must wait.
+/// The same for a login. Its password must be right, or anybody could use up the rate of the user.
 #[cfg(feature = "v3")]
-pub(crate) fn delay_flood(app: &App, caller: &Caller) -> Option<Duration> {
-    spend(app, caller, true).map(|(early, _)| early)
+pub(crate) fn refuse_login(app: &App, user: &str) -> Option<BoxFuture<'static, OverRate>> {
+    let users = &app.member.summary_with_rates()?.limits.users;
+    Some(refusal(app.rates.spend(user.into(), users, Cost::Login, false)?.1))
+}
+
+/// Counts a cost. Returns how long it must wait.
+pub(crate) fn delay_flood(app: &App, caller: &Caller, cost: Cost) -> Option<Duration> {
+    spend(app, caller, cost, true).map(|(early, _)| early)
+}
+
+fn refusal(error: OverRate) -> BoxFuture<'static, OverRate> {
+    tokio::time::sleep(REFUSAL_PAUSE).map(|()| error).boxed()
 }
 
 /// A request does not count if its password must be verified first. That has its own limits.
-fn spend(app: &App, caller: &Caller, waits: bool) -> Option<(Duration, OverRate)> {
+fn spend(app: &App, caller: &Caller, cost: Cost, waits: bool) -> Option<(Duration, OverRate)> {
     let summary = app.member.summary_with_rates().filter(|summary| summary.auth.enabled)?;
     let user = caller.known_permit(app, &summary.auth)?.user?;
-    app.rates.spend(user, &summary.limits.rates, waits)
+    app.rates.spend(user, &summary.limits.users, cost, waits)
 }

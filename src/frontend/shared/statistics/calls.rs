@@ -28,6 +28,7 @@ pub(crate) struct ObservedCall {
     /// The call is logged if it takes longer.
     slow: Option<Duration>,
     code: OnceLock<Code>,
+    user: OnceLock<Arc<str>>,
 }
 
 impl ObservedCall {
@@ -46,6 +47,7 @@ impl ObservedCall {
             started,
             slow,
             code: OnceLock::new(),
+            user: OnceLock::new(),
         }
     }
 
@@ -55,6 +57,11 @@ impl ObservedCall {
         if let Some(number) = self.number {
             self.activity.name_call(number, key);
         }
+    }
+
+    /// For the access log.
+    pub(crate) fn name_user(&self, user: Arc<str>) {
+        _ = self.user.set(user);
     }
 
     /// Counts a message of the client.
@@ -91,6 +98,7 @@ impl Drop for ObservedCall {
         tracing::debug!(
             target: "access",
             client = %self.client,
+            user = self.user.get().map(|user| &**user),
             method = self.counters.path,
             key = key(),
             status = CODES[code],

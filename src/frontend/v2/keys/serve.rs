@@ -65,7 +65,15 @@ pub(super) async fn serve(
     let key = parsed.key();
     connection.describe_request(RequestKind::NAMES[kind as usize], key.as_bytes(), started);
     app.activity.count(connection.client_address(), key.as_bytes(), started);
-    if let Some(refusal) = gate::refuse_flood(app, caller) {
+    let too_many_bytes = || match &parsed {
+        KeysRequest::Write { command, .. } => {
+            // A refresh has no value, and must not end an announcement because of other writes.
+            let value = command.value().filter(|value| !value.is_empty())?;
+            gate::refuse_flood(app, caller, gate::Cost::Bytes(key.as_bytes().len() + value.len()))
+        }
+        _ => None,
+    };
+    if let Some(refusal) = gate::refuse_flood(app, caller, gate::Cost::Request).or_else(too_many_bytes) {
         let response = reply::over_rate(&refusal.await);
         app.counters.count_response(kind, response.status(), None);
         return response;

@@ -128,6 +128,10 @@ pub(crate) async fn authenticate(
         if !is_correct {
             return Err(error::invalid("authentication failed, invalid user ID or password"));
         }
+        call.observed.name_user(login.user.into());
+        if let Some(refusal) = crate::frontend::shared::gate::refuse_login(app, login.user) {
+            return Err(tonic::Status::resource_exhausted(refusal.await.to_string()));
+        }
         if let Some(token) = app.logins.issue(&app.member, login.user, auth.revision).await? {
             return Ok(pb::AuthenticateResponse { header: call.current_header(), token });
         }

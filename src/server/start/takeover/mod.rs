@@ -21,7 +21,6 @@ mod peers;
 pub(crate) use peers::routes;
 
 use super::bootstrap::{history_limits, initial_hard_state, initialize, new_identity, own_peer_urls};
-use super::force_new_cluster::INDEX_MARGIN;
 use super::restore::{load, with_data};
 use super::saved_data;
 use crate::replica::{LogPosition, MemberInfo, State};
@@ -97,7 +96,8 @@ fn read(config: &Config, wal_dir: &Path) -> Result<(StoppedEtcd, State), StartEr
         ImportError::Conflict(choice) => saved_data::needs_choice(config, &choice),
         error => unusable(&error),
     })?;
-    let (saved, _) = load(&data_dir, records, config, (0, 0)).map_err(|error| unusable(&error))?;
+    let (mut saved, _) = load(&data_dir, records, config).map_err(|error| unusable(&error))?;
+    saved.store.skip_revisions(1);
     Ok((etcd, saved))
 }
 
@@ -110,8 +110,7 @@ fn drop_other_members(config: &Config, etcd: &mut StoppedEtcd, saved: &mut State
         tracing::warn!(
             "-force-new-cluster: dropping the other members of etcd. Writes that only they have are lost"
         );
-        saved.store.restart_history(saved.store.index() + INDEX_MARGIN + 1);
-        saved.store.skip_revisions(INDEX_MARGIN);
+        saved.renumber(crate::proto::state::Renumbering::IndexAndRevision, crate::transfer::point::now_ms());
     }
     etcd.membership.removed.extend(others.into_keys());
     etcd.membership.removed.remove(&etcd.member_id);

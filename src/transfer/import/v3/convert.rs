@@ -10,7 +10,7 @@ use crate::auth::Auth;
 use crate::proto::etcd::Lease;
 use crate::proto::state::record::Body;
 use crate::proto::state::{self, Head, Leases, Page, Record, V3};
-use crate::replica::{LIMITS_VERSION, auth_record};
+use crate::replica::{ORIGINS_VERSION, auth_record};
 use crate::store::v3::{is_reserved, tree_key};
 use crate::store::{Key, Node, Store};
 use crate::transfer::bolt::Reader;
@@ -114,7 +114,7 @@ pub(in crate::transfer::import) fn convert(
         store_index: v2.index()
             + tree.values().filter(|origin| !matches!(origin, Origin::V2(_))).count() as u64,
         auth: (auth.revision > 0).then(|| auth_record(auth)),
-        command_version: LIMITS_VERSION,
+        command_version: ORIGINS_VERSION,
         v3: Some(V3 { revision, compacted: revision, oldest: revision, used: true }),
         ..Head::default()
     };
@@ -196,7 +196,7 @@ impl Origin {
 /// A lease begins again with its whole TTL, because the file does not say when it was last renewed.
 fn lease_record(lease: Lease) -> state::Lease {
     let ttl = lease.ttl.clamp(1, LEASE_TTL_MAX);
-    state::Lease { id: lease.id, ttl, deadline_ms: ttl.unsigned_abs() * 1000 }
+    state::Lease { id: lease.id, ttl, deadline_ms: ttl.unsigned_abs() * 1000, user: String::new() }
 }
 
 /// Groups items into records.

@@ -6,7 +6,7 @@ import { Commands, quote } from "../help/commands.js";
 import { kindOf } from "../keys/value.js";
 import { decode, encode, percentEncode } from "./bytes.js";
 import { difference } from "./diff.js";
-import { Chooser, Notice, Pager, usePages, valueText } from "./parts.js";
+import { Chooser, Notice, Pager, linkTo, usePages, valueText } from "./parts.js";
 
 const SIGNS = { same: "  ", removed: "- ", added: "+ " };
 
@@ -23,6 +23,7 @@ function Changes({ client, name }) {
   const empty = `The history has no change of this key${client.user ? ", or this user may not read it" : ""}.`;
   return html`
     <${Notice} pages=${pages} empty=${empty} />
+    ${pages.items?.length === 0 && html`<p><a href=${linkTo("changes", name)}>Show the changes of all keys that begin with this name</a></p>`}
     ${pages.items?.length > 0 && !isArgument(name) && html`<p class="note">A command cannot name this key. To undo a change, pass a
       shorter prefix to <code>quorate undo</code>.</p>`}
     ${pages.items?.map((change) => html`<${Change} key=${change.revision} client=${client} name=${name} change=${change} />`)}
@@ -53,7 +54,7 @@ function Undo({ client, name, to }) {
 }
 
 /** The arguments of `quorate` must be UTF-8, and end at a NUL byte. */
-function isArgument(name) {
+export function isArgument(name) {
   return encode(decode(name)) === name && !name.includes("\0");
 }
 

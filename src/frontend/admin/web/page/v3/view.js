@@ -4,13 +4,14 @@ import { count, duration, plural } from "../lib/format.js";
 import { html, useStore } from "../lib/ui.js";
 import { Commands } from "../help/commands.js";
 import { unescapeBytes } from "./bytes.js";
+import { PrefixChanges } from "./changes.js";
 import { KeyHistory } from "./history.js";
 import { Keys } from "./keys.js";
 import { Lease, Leases } from "./leases.js";
 import { Numbers } from "./parts.js";
 import { Prefixes } from "./prefixes.js";
 
-/** `path` is `/flat`, `/keys`, `/leases`, `/leases/ID`, `/prefixes/PREFIX` or `/history/KEY`. */
+/** `path` is `/flat`, `/keys`, `/leases`, `/leases/ID`, `/prefixes/PREFIX`, `/changes/PREFIX` or `/history/KEY`. */
 export function V3View({ monitor, path }) {
   const { client, members } = useStore(monitor);
   // The lists come from the same member. Each member has its own history.
@@ -55,6 +56,7 @@ function Lists({ client, v3, hasV2, path }) {
     ["keys", "All keys", v3.keys],
     ["leases", "Leases", v3.leases],
     ["prefixes", "Prefixes and quotas"],
+    ["changes", "Changes"],
     ["history", "History of a key"],
   ];
   const [, wanted, ...rest] = path.split("/");
@@ -71,6 +73,7 @@ function Lists({ client, v3, hasV2, path }) {
       <${Keys} client=${client} filter="flat=true" empty="There are no such keys${readable}." />`}
     ${shown === "keys" && html`<${Keys} client=${client} filter="flat=false" empty="There are no keys${readable}." />`}
     ${shown === "prefixes" && html`<${Prefixes} client=${client} prefix=${bytes} />`}
+    ${shown === "changes" && html`<${PrefixChanges} client=${client} prefix=${bytes} />`}
     ${shown === "history" && html`<${KeyHistory} client=${client} name=${bytes} />`}
     ${shown === "leases" && (id ? html`<${Lease} key=${id} client=${client} id=${id} />` : html`<${Leases} client=${client} />`)}`;
 }

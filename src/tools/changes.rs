@@ -1,0 +1,174 @@
+//! `quorate changes`: lists who has changed the keys of a prefix, and when.
+
+use crate::store::v3::KeyRange;
+use crate::text::printable;
+use crate::tools::check::escaped;
+use crate::tools::connection::ConnectionArgs;
+use crate::tools::remote::Remote;
+use crate::tools::tool::{Failure, Tool};
+use crate::transfer::archive;
+use crate::transfer::changes::Change;
+use crate::transfer::point::{Point, parse_point, show_time};
+use crate::transfer::progress::Progress;
+use crate::v2_client::form;
+use bytes::Bytes;
+use reqwest::Method;
+use serde::Deserialize;
+use std::io::{self, BufWriter, Stdout, Write as _};
+use std::path::{Path, PathBuf};
+
+/// List the changes of the keys that begin with a prefix, oldest first. A user sees those of the keys that it may read
+#[derive(Debug, clap::Parser)]
+#[command(
+    name = "quorate changes",
+    after_help = "`quorate undo PREFIX --revision N` reverts one of them.\n\n\
+                  Exit status: 0 success, 1 the list is not complete, 2 wrong arguments."
+)]
+pub(crate) struct Args {
+    /// The beginning of the keys, such as /app/. Without it, all keys
+    #[arg(default_value = "", hide_default_value = true)]
+    prefix: String,
+
+    /// Only changes after a revision, a time such as 2030-05-01T14:30:00Z, or how long ago, such as 10m
+    #[arg(long, value_name = "POINT", value_parser = parse_since)]
+    since: Option<Point>,
+
+    /// Read an archive, and not the history of the cluster
+    #[arg(long, value_name = "DIR")]
+    from: Option<PathBuf>,
+
+    /// Print one line of JSON for each change
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+fn parse_since(text: &str) -> Result<Point, String> {
+    Some(parse_point(text)?)
+        .filter(|point| *point != Point::Latest)
+        .ok_or_else(|| "nothing is later".to_owned())
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Page {
+    items: Vec<Change>,
+    next: Option<Next>,
+    earliest_revision: i64,
+}
+
+#[derive(Deserialize)]
+struct Next {
+    after: i64,
+    before: i64,
+}
+
+impl Tool for Args {
+    async fn execute(self) -> Result<(), Failure> {
+        let mut list = List { out: BufWriter::new(io::stdout()), is_json: self.json, count: 0 };
+        let listed = match &self.from {
+            Some(archive) => self.list_archive(archive, &mut list),
+            None => self.list_history(&mut list).await,
+        };
+        match listed.and_then(|()| Ok(list.finish()?)) {
+            Err(error) if error.downcast_ref().map(io::Error::kind) == Some(io::ErrorKind::BrokenPipe) => {
+                Ok(())
+            }
+            listed => listed,
+        }
+    }
+}
+
+impl Args {
+    fn list_archive(&self, path: &Path, list: &mut List) -> Result<(), Failure> {
+        if !archive::is_archive(path) {
+            return Err(
+                format!("{} is no directory that `quorate archive` has written", path.display()).into()
+            );
+        }
+        let keys = KeyRange::prefix(self.prefix.clone().into());
+        archive::visit_revisions(path, self.since, |revision| {
+            Change::of(revision, &keys, |_| true).map_or(Ok(()), |change| Ok(list.add(&change)?))
+        })
+    }
+
+    async fn list_history(&self, list: &mut List) -> Result<(), Failure> {
+        let mut remote = Remote::new(&self.connection, "/debug/v3/changes", "a user")?;
+        let mut progress = Progress::new("reading the changes");
+        let mut next: Option<Next> = None;
+        loop {
+            let position = match (&next, self.since) {
+                (Some(Next { after, before }), _) => format!("after={after}&before={before}"),
+                (None, Some(Point::Revision(revision))) => format!("after={revision}"),
+                (None, Some(Point::Time(ms))) => format!("after=0&afterMs={ms}"),
+                (None, _) => "after=0".to_owned(),
+            };
+            let query = format!("{}&{position}", form([("prefix", &self.prefix)]));
+            let json = remote.call(Method::GET, &query, Bytes::new()).await?;
+            progress.add(json.len());
+            let page: Page = serde_json::from_slice(&json)?;
+            let earliest = page.earliest_revision;
+            match next {
+                None if earliest > 1 => eprintln!(
+                    "The history begins after revision {earliest}. For earlier changes, see --from."
+                ),
+                Some(Next { after, .. }) if after < earliest => {
+                    return Err(format!(
+                        "the history has meanwhile lost the changes after revision {after}; see --since"
+                    )
+                    .into());
+                }
+                _ => {}
+            }
+            page.items.iter().try_for_each(|change| list.add(change))?;
+            next = page.next;
+            if next.is_none() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// Prints each change at once, so that a long list needs no memory.
+struct List {
+    out: BufWriter<Stdout>,
+    is_json: bool,
+    count: u64,
+}
+
+impl List {
+    fn add(&mut self, change: &Change) -> io::Result<()> {
+        self.count += 1;
+        let time = change.time_ms.map(show_time);
+        if self.is_json {
+            let mut json = serde_json::to_value(change)?;
+            json["time"] = time.into();
+            return writeln!(self.out, "{}", escaped(&json));
+        }
+        if self.count == 1 {
+            self.row(["TIME", "REVISION", "USER", "KIND", "KEYS", "FIRST KEY"])?;
+        }
+        self.row([
+            time.as_deref().unwrap_or("-"),
+            &change.revision.to_string(),
+            change.user.as_deref().unwrap_or("-"),
+            &change.kind,
+            &change.keys.to_string(),
+            &change.first_key,
+        ])
+    }
+
+    fn row(&mut self, cells: [&str; 6]) -> io::Result<()> {
+        let [time, revision, user, kind, keys, key] = cells.map(printable);
+        writeln!(self.out, "{time:<24}  {revision:>14}  {user:<12}  {kind:<6}  {keys:>6}  {key}")
+    }
+
+    fn finish(&mut self) -> io::Result<()> {
+        if self.count == 0 {
+            eprintln!("There are no such changes.");
+        }
+        self.out.flush()
+    }
+}

@@ -1,0 +1,41 @@
+//! Tells whether a cluster continues the history of an archive.
+//!
+//! The ID of a cluster follows from its flags, so it survives a wipe, or a second restore of one backup.
+//! But each member then has a new data directory, which never happens within one history. Members that
+//! were started from old copies keep their directories, but their revision falls.
+
+use super::run::{Run, base_path, read_head};
+use crate::proto::archive::{Base, Lineage};
+
+impl Lineage {
+    /// Without the members if the base is damaged.
+    pub(super) fn of_base(run: &Run, base: &Base) -> Self {
+        let membership = read_head(&base_path(&run.dir, base.wall_ms)).and_then(|head| head.membership);
+        let members = membership.unwrap_or_default().members;
+        let incarnations = members.iter().map(|member| (member.id, member.incarnation)).collect();
+        Self { incarnations, revision: base.revision, previous_wall_ms: 0 }
+    }
+
+    /// Says why `later` belongs to another history.
+    pub(super) fn break_before(&self, later: &Self) -> Option<String> {
+        let is_new = |(id, old): (&u64, &u64)| {
+            later.incarnations.get(id).is_some_and(|new| *old != 0 && *new != 0 && new != old)
+        };
+        if self.incarnations.iter().any(is_new) {
+            return Some("its members were wiped or restored".to_owned());
+        }
+        (later.revision < self.revision)
+            .then(|| format!("its revision has fallen from {} to {}", self.revision, later.revision))
+    }
+}
+
+/// Finds the last run that begins another history, as release 0.2.0 could write it. Returns its position
+/// in `runs`, and the problem.
+pub(super) fn last_break(runs: &[Run]) -> Option<(usize, String)> {
+    runs.iter().enumerate().rev().find_map(|(at, run)| {
+        let earlier = runs[..at].iter().rev().find_map(|run| Some(Lineage::of_base(run, run.end.bases.last()?)))?;
+        let why = earlier.break_before(&Lineage::of_base(run, run.end.bases.first()?))?;
+        let dir = run.dir.display();
+        Some((at, format!("{dir} is of another cluster with the same ID: {why}. Move it and later runs to another directory")))
+    })
+}
