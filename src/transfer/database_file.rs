@@ -6,7 +6,7 @@ use crate::proto::etcd::KeyValue;
 use crate::storage::sync_parent;
 use bytes::Buf as _;
 use prost::Message as _;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::fs::{File, TryLockError};
 use std::io::{self, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, fchown};
@@ -56,6 +56,54 @@ pub(crate) fn status(path: &Path, timeout: Duration) -> io::Result<Status> {
         }
     }
     Ok(Status { keys: keys.len(), ..status })
+}
+
+/// What `etcdutl hashkv` prints.
+#[derive(Debug)]
+pub(crate) struct KeysHash {
+    pub hash: u32,
+    pub revision: i64,
+    /// -1 if there was no compaction.
+    pub compacted: i64,
+}
+
+/// Hashes the history of the keys up to a revision, or with 0 up to the last one, as etcd does.
+pub(crate) fn hash_keys(path: &Path, until: i64, timeout: Duration) -> io::Result<KeysHash> {
+    let file = Reader::new(open_locked(path, File::try_lock_shared, timeout)?)?;
+    let revision_of = |mut bytes: &[u8]| bytes.try_get_i64().map_err(|_| invalid("a revision is invalid"));
+    let noted = |name| file.get("meta", name)?.map_or(Ok(-1), |value| revision_of(&value));
+    let compacted = noted("finishedCompactRev")?.max(noted("scheduledCompactRev")?);
+    let is_deletion = |key: &[u8]| key.get(17..) == Some(b"t");
+    let mut last = compacted.max(1);
+    let mut places = HashMap::new();
+    for pair in file.bucket("key")? {
+        let pair = pair?;
+        let revision = revision_of(&pair.key)?;
+        last = last.max(revision);
+        if until == 0 || revision <= until {
+            let key = KeyValue::decode(pair.value).map_err(|_| invalid("a key is invalid"))?.key.to_vec();
+            places.insert(key, (!is_deletion(&pair.key)).then_some(pair.offset));
+        }
+    }
+    let revision = if until == 0 { last } else { until };
+    if revision > last || (1..compacted).contains(&revision) {
+        let why = if revision > last { "is a future revision" } else { "has been compacted" };
+        return Err(io::Error::other(format!("mvcc: required revision {why}")));
+    }
+    // Of the compacted revisions, only the versions count that still exist.
+    let living: HashSet<u64> = places.into_values().flatten().collect();
+    let mut hash = crc32c::crc32c(b"key");
+    for pair in file.bucket("key")? {
+        let pair = pair?;
+        let own = revision_of(&pair.key)?;
+        let is_kept = own > compacted
+            || living.contains(&pair.offset)
+            || (living.is_empty() && !is_deletion(&pair.key));
+        if own <= revision && is_kept {
+            hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, &pair.key), &pair.value);
+        }
+    }
+    Ok(KeysHash { hash, revision, compacted })
 }
 
 /// Replaces the file atomically by one without free pages. Returns the old and the new size, in bytes.

@@ -24,6 +24,6 @@ mod tests;
 pub mod undo;
 
 #[cfg(feature = "server")]
-pub(crate) use import::{ImportError, StoppedEtcd, read_stopped_etcd};
+pub(crate) use import::{ImportError, ReadOptions, StoppedEtcd, read_stopped_etcd};
 pub use point::Point;
 pub(crate) use source::{Saved, open_saved, recognize};

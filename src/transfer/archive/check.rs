@@ -9,6 +9,9 @@ use crate::transfer::progress::Progress;
 use prost::Message as _;
 use std::path::Path;
 
+/// The beginning of the problem that two runs cause.
+pub(crate) const GAP: &str = "there is a gap";
+
 /// What an archive has.
 #[derive(Debug, Default)]
 pub struct Report {
@@ -60,9 +63,7 @@ fn check_runs(runs: &[Run]) -> Report {
         let to = point((confirmed.wall_ms, confirmed.revision).max((newest.wall_ms, newest.revision)));
         report.lines.push(format!("{name}: cluster {:x} from {from} to {to}{state}", run.end.cluster_id));
         if let Some(before) = previous_end.replace(to) {
-            report
-                .problems
-                .push(format!("there is a gap: the points between {before} and {from} are missing"));
+            report.problems.push(format!("{GAP}: the points between {before} and {from} are missing"));
         }
     }
     report.problems.extend(last_break(runs).map(|(_, problem)| problem));

@@ -30,6 +30,7 @@ mod run;
 mod tests;
 mod writer;
 
+pub(crate) use check::GAP;
 pub use check::{Report, check};
 pub use replay::state_at;
 pub(crate) use revisions::visit_revisions;

@@ -23,6 +23,11 @@ pub(crate) enum ImportError {
         "{0} is a backup of Quorate, which needs no import: `quorate restore {0}` creates a cluster from it"
     )]
     IsBackup(PathBuf),
+    #[error(
+        "etcd has crashed just after a transaction that its user may have lacked the rights for, and its versions judge \
+         that differently. Start etcd again, wait until it is healthy, and stop it with SIGTERM"
+    )]
+    Doubtful,
     /// The two APIs of the etcd disagree, and the operator has to choose.
     #[error("{0}")]
     Conflict(String),

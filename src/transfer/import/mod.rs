@@ -7,6 +7,7 @@ mod stopped;
 mod v3;
 
 pub(crate) use error::ImportError;
+pub(crate) use etcd_dir::ReadOptions;
 pub(crate) use stopped::{StoppedEtcd, read_stopped_etcd};
 pub(crate) use v3::open_snapshot;
 
@@ -89,12 +90,17 @@ fn read(args: &DirArgs, warnings: &mut Vec<String>) -> Result<(Records, Option<S
                 .into(),
         );
     }
-    let Directory { store, auth, v3, log_end, .. } =
-        etcd_dir::read(path, args.wal_dir.as_deref(), args.allow_damaged_end, warnings)?;
+    let options = ReadOptions {
+        wal_dir: args.wal_dir.as_deref(),
+        allow_damaged_end: args.allow_damaged_end,
+        ..ReadOptions::default()
+    };
+    let Directory { store, auth, v3, log_end, .. } = etcd_dir::read(path, options, warnings)?;
     // Then a backup without the v3 data would restore an empty cluster.
     let lacks_v2_keys = store.node_count() == 0;
     match v3 {
         Ok(Some(database)) if args.v3 => {
+            warnings.extend(database.is_doubtful.then(|| ImportError::Doubtful.to_string()));
             let auth = v3::choose_users((auth, &store), &database, args.users, warnings);
             let records = auth.and_then(|auth| v3::convert(database, &store, &auth, args.prefer, warnings));
             return Ok((v3::with_path(records.map_err(ImportError::Conflict)?, path), Some(log_end)));

@@ -1,10 +1,13 @@
 //! Reads a stopped member of an etcd with its IDs, so that a member of ours can continue in its place.
 
 use super::error::ImportError;
-use super::etcd_dir::{self, Directory, Membership};
+use super::etcd_dir::{self, Directory, Membership, ReadOptions};
 use super::v3;
+use crate::auth::Auth;
 use crate::storage::ETCD_DATABASE;
+use crate::store::{HistoryLimits, Key, Node, Store};
 use crate::transfer::backup::Records;
+use crate::transfer::report;
 use std::fs::{File, TryLockError};
 use std::path::Path;
 
@@ -14,6 +17,13 @@ pub(crate) struct StoppedEtcd {
     pub member_id: u64,
     /// The term and the index of the last entry.
     pub last: (u64, u64),
+    /// The highest index that is known to be committed.
+    pub committed: u64,
+    /// The present revision, and the oldest one that etcd has.
+    pub revision: i64,
+    pub oldest_revision: i64,
+    /// The size of the v3 keys and values, in bytes.
+    pub bytes: u64,
     pub membership: Membership,
     /// No etcd can start while this file is open.
     pub lock: File,
@@ -22,28 +32,58 @@ pub(crate) struct StoppedEtcd {
 /// Also returns the keys, leases and users. Fails if they need a choice of the operator.
 pub(crate) fn read_stopped_etcd(
     data_dir: &Path,
-    wal_dir: &Path,
+    options: ReadOptions,
+    serves_v2: bool,
     warnings: &mut Vec<String>,
 ) -> Result<(StoppedEtcd, Records), ImportError> {
-    let path = data_dir.join(ETCD_DATABASE);
+    let path = options.snapshot.map_or_else(|| data_dir.join(ETCD_DATABASE), Path::to_owned);
     let lock = File::open(&path).map_err(|error| ImportError::io(&path, error))?;
     lock.try_lock_shared().map_err(|error| match error {
         TryLockError::WouldBlock => ImportError::Running(path.clone()),
         TryLockError::Error(error) => ImportError::io(&path, error),
     })?;
-    let Directory { store, auth, v3, ids, last, membership, .. } =
-        etcd_dir::read(data_dir, Some(wal_dir), false, warnings)?;
+    let Directory { mut store, mut auth, v3, ids, last, committed, membership, .. } =
+        etcd_dir::read(data_dir, options, warnings)?;
     let database = v3?.ok_or_else(|| ImportError::damaged(&path, "it is empty"))?;
     if database.is_corrupt() {
         let text = "etcd has raised the alarm CORRUPT, so choose a member whose data is right";
         return Err(ImportError::Conflict(text.to_owned()));
     }
+    if database.is_doubtful {
+        return Err(ImportError::Doubtful);
+    }
+    let root = Key::root();
+    let what = if serves_v2 {
+        "keys of the v2 API that clients of v3 will see too. If nothing uses them, set --enable-v2=false"
+    } else {
+        "keys of the v2 API that are left out, because of --enable-v2=false"
+    };
+    warnings
+        .extend(report::list(what, store.nodes_after(&root).filter(|node| node.is_pair()).map(Node::key)));
+    // Since etcd 3.6, the index of the v2 store means nothing, and differs between the members.
+    if !serves_v2 || (database.is_v3_only && store.node_count() == 0) {
+        store = Store::new(HistoryLimits { events: 0, bytes: 0, v3_bytes: 0 });
+    }
+    if !serves_v2 {
+        auth = Auth::default();
+    }
     if ids.member == 0 {
-        return Err(ImportError::damaged(wal_dir, "it does not name its member"));
+        return Err(ImportError::damaged(data_dir, "its log does not name its member"));
     }
     let membership = membership.map_err(|reason| ImportError::damaged(data_dir, reason))?;
+    let etcd = StoppedEtcd {
+        cluster_id: ids.cluster,
+        member_id: ids.member,
+        last,
+        committed,
+        revision: database.revision.cast_signed(),
+        oldest_revision: database.compacted.cast_signed().max(1),
+        bytes: database.live_bytes(),
+        membership,
+        lock,
+    };
     let auth = v3::choose_users((auth, &store), &database, None, warnings);
     let records = auth.and_then(|auth| v3::convert(database, &store, &auth, None, warnings));
     let records = v3::with_path(records.map_err(ImportError::Conflict)?, &path);
-    Ok((StoppedEtcd { cluster_id: ids.cluster, member_id: ids.member, last, membership, lock }, records))
+    Ok((etcd, records))
 }

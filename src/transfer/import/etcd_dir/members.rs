@@ -50,6 +50,8 @@ pub(crate) struct Membership {
     /// The peer URLs of each member, and whether it is a learner.
     pub members: BTreeMap<u64, (Vec<String>, bool)>,
     pub removed: BTreeSet<u64>,
+    /// The member whose vote the last change gives or takes, unless that is known to be committed.
+    pub changing: Option<u64>,
 }
 
 /// The members after all `entries`, which have been applied to the v2 `store`.
@@ -57,6 +59,7 @@ pub(super) fn at_end(
     store: &Store,
     database: Option<&Database>,
     entries: &[Entry],
+    committed: u64,
 ) -> Result<Membership, String> {
     let changes = || entries.iter().filter(|entry| entry.r#type == MEMBER_CHANGE);
     let mut store = store.clone();
@@ -90,7 +93,15 @@ pub(super) fn at_end(
             return Err(format!("its log promotes the unknown member {id:x}; restore a snapshot instead"));
         }
     }
-    Ok(Membership { members, removed })
+    let open = changes().next_back().filter(|entry| entry.index > committed);
+    let open = open.and_then(|entry| ConfChange::decode(entry.data.clone()).ok());
+    let has_effect = |change: &ConfChange| match change.r#type {
+        UPDATE => false,
+        REMOVE => removed.contains(&change.node_id),
+        _ => members.get(&change.node_id).is_some_and(|(_, is_learner)| !is_learner),
+    };
+    let changing = open.filter(has_effect).map(|change| change.node_id);
+    Ok(Membership { members, removed, changing })
 }
 
 /// Applies a change, if it is valid.
@@ -122,7 +133,11 @@ pub(super) fn apply(store: &mut Store, change: Bytes) -> Result<(), String> {
             && member.is_learner
             && members.values().filter(|other| other.is_learner).count() >= LEARNERS_MAX;
         let is_valid = known.is_some() == is_update && !members.values().any(has_urls_of) && !too_many;
-        is_valid.then_some(member)
+        // An update has only the URLs.
+        is_valid.then(|| Member {
+            is_learner: known.map_or(member.is_learner, |known| known.is_learner),
+            ..member
+        })
     };
     if let Some(member) = member {
         let json = serde_json::to_vec(&member).map_err(|error| error.to_string())?;

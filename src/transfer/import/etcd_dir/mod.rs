@@ -23,6 +23,7 @@ mod wal;
 use super::error::ImportError;
 use super::v3::Database;
 use crate::auth::Auth;
+use crate::storage::etcd_path;
 use crate::store::{ClusterTime, Key, Parts, Store, StoreBuilder};
 use crate::transfer::report;
 use replay::{InOrderNames, Replay};
@@ -51,9 +52,22 @@ pub(super) struct Directory {
     pub log_end: String,
     /// The term and the index of the last entry.
     pub last: (u64, u64),
+    /// The highest index that is known to be committed.
+    pub committed: u64,
     pub ids: Ids,
     /// An error does not concern the keys.
     pub membership: Result<Membership, String>,
+}
+
+/// How to read a data directory.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct ReadOptions<'a> {
+    pub wal_dir: Option<&'a Path>,
+    pub allow_damaged_end: bool,
+    /// How much memory the history of the v3 keys may need.
+    pub history_bytes: usize,
+    /// A snapshot that stands for the v3 data of an etcd that runs.
+    pub snapshot: Option<&'a Path>,
 }
 
 /// Reads `dir`, which is a data directory or a backup by `etcdctl backup`.
@@ -63,23 +77,26 @@ pub(super) struct Directory {
 /// time of the last change of the log counts.
 pub(super) fn read(
     dir: &Path,
-    wal_dir: Option<&Path>,
-    allow_damaged_end: bool,
+    ReadOptions { wal_dir, allow_damaged_end, history_bytes, snapshot }: ReadOptions,
     warnings: &mut Vec<String>,
 ) -> Result<Directory, ImportError> {
     // etcd 2.0.0 has no directory `member`.
     let member = Some(dir.join("member")).filter(|member| member.exists()).unwrap_or_else(|| dir.to_owned());
-    let (snap, wal) = (member.join("snap"), wal_dir.map_or_else(|| member.join("wal"), Path::to_owned));
+    let (snap, wal) =
+        (etcd_path(&member, "snap"), wal_dir.map_or_else(|| etcd_path(&member, "wal"), Path::to_owned));
     let log_files = files::list(&wal, ".wal")?;
     let newest = log_files.last().ok_or_else(|| ImportError::NotEtcd(dir.to_owned()))?;
-    let v3 = open_database(&snap.join("db"));
+    let v3 = open_database(snapshot.unwrap_or(&etcd_path(&snap, "db")), history_bytes);
     // If only v3 is used, the database is a snapshot, and the log is needed only after it.
     let base = match &v3 {
         Ok(Some(database)) if database.is_v3_only => database.applied,
         _ => 0,
     };
     let (saved, log) = recovery::recover(&files::list(&snap, ".snap")?, &log_files, base, warnings)?;
-    warnings.extend(recovery::check_end(&log, allow_damaged_end)?);
+    // The log of a running etcd ends anywhere.
+    if snapshot.is_none() {
+        warnings.extend(recovery::check_end(&log, allow_damaged_end)?);
+    }
 
     let damaged = |reason| ImportError::damaged(dir, reason);
     let mut replay = Replay::run(saved.store.clone(), &log.entries, InOrderNames::Padded).map_err(damaged)?;
@@ -105,12 +122,17 @@ pub(super) fn read(
         ));
     }
     let v3 = match v3 {
-        Ok(found) if found.is_some() || !replay.has_version("2.") => catch_up(found, &snap, &log).map(Some),
+        found if snapshot.is_some() => found,
+        Ok(found) if found.is_some() || !replay.has_version("2.") => {
+            catch_up(found, &snap, &log, history_bytes).map(Some)
+        }
         other => other,
     };
     let database = v3.as_ref().ok().and_then(Option::as_ref);
+    let committed = log.committed.max(database.map_or(0, |database| database.applied)).min(log.last().index);
     Ok(Directory {
-        membership: members::at_end(&replay.store, database, &log.entries),
+        committed,
+        membership: members::at_end(&replay.store, database, &log.entries, committed),
         last: (log.last().term, log.last().index),
         ids: log.ids,
         store,
@@ -121,7 +143,7 @@ pub(super) fn read(
 }
 
 /// Returns `None` if the file is missing or empty.
-fn open_database(path: &Path) -> Result<Option<Database>, ImportError> {
+fn open_database(path: &Path, history_bytes: usize) -> Result<Option<Database>, ImportError> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file.map_err(|error| ImportError::io(path, error))?,
@@ -132,11 +154,16 @@ fn open_database(path: &Path) -> Result<Option<Database>, ImportError> {
     if file.metadata().is_ok_and(|metadata| metadata.len() == 0) {
         return Ok(None);
     }
-    Database::read(file).map(Some).map_err(|error| ImportError::io(path, error))
+    Database::read(file, history_bytes).map(Some).map_err(|error| ImportError::io(path, error))
 }
 
 /// Applies the entries that the database lacks. Like etcd, this needs no file while the log is complete.
-fn catch_up(found: Option<Database>, snap: &Path, log: &Log) -> Result<Database, ImportError> {
+fn catch_up(
+    found: Option<Database>,
+    snap: &Path,
+    log: &Log,
+    history_bytes: usize,
+) -> Result<Database, ImportError> {
     let (path, since) = (snap.join("db"), log.since.index);
     let applied = found.as_ref().map_or(0, |database| database.applied);
     let mut database = if applied < since {
@@ -144,7 +171,7 @@ fn catch_up(found: Option<Database>, snap: &Path, log: &Log) -> Result<Database,
             if applied == 0 { "is missing or empty".into() } else { format!("ends with entry {applied}") };
         let reason = format!("it {problem}, but the log begins after entry {since}");
         // The member may have stopped before it renamed a database that the leader had sent.
-        let received = open_database(&snap.join(format!("{since:016x}.snap.db")))?;
+        let received = open_database(&snap.join(format!("{since:016x}.snap.db")), history_bytes)?;
         received.ok_or_else(|| ImportError::damaged(&path, reason))?
     } else {
         found.map_or_else(Database::empty, Ok).map_err(|error| ImportError::io(&path, error))?

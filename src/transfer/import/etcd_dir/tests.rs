@@ -88,8 +88,12 @@ impl Writer {
     /// Returns the keys, and the messages.
     fn read(&self, allow_damaged_end: bool) -> Result<(String, String), String> {
         let mut warnings = Vec::new();
-        let found = read(self.dir.path(), None, allow_damaged_end, &mut warnings)
-            .map_err(|error| error.to_string())?;
+        let found = read(
+            self.dir.path(),
+            super::ReadOptions { allow_damaged_end, ..Default::default() },
+            &mut warnings,
+        )
+        .map_err(|error| error.to_string())?;
         let shown = |node: crate::store::Node| {
             format!("{}={}", node.path(), String::from_utf8_lossy(node.value().unwrap()))
         };

@@ -5,11 +5,12 @@
 //! the layout shrinks meanwhile, so a restore needs little more memory than the store that it builds.
 
 use super::database::{Database, Place};
+use super::history::PastChange;
 use super::rights::Api;
 use crate::auth::Auth;
 use crate::proto::etcd::Lease;
 use crate::proto::state::record::Body;
-use crate::proto::state::{self, Head, Leases, Page, Record, V3};
+use crate::proto::state::{self, Changes, Head, KeyChange, Leases, Page, Record, V3};
 use crate::replica::{ORIGINS_VERSION, auth_record};
 use crate::store::v3::{is_reserved, tree_key};
 use crate::store::{Key, Node, Store};
@@ -110,16 +111,29 @@ pub(in crate::transfer::import) fn convert(
     }
     let has_v2_keys = tree.values().any(|origin| matches!(origin, Origin::V2(node) if node.is_pair()));
     let revision = database.revision.cast_signed() + i64::from(has_v2_keys);
+    let mut history = std::mem::take(&mut database.history);
+    let mut v3 = V3 { revision, compacted: revision, oldest: revision, used: true };
+    if history.bytes_max > 0 {
+        for (key, _) in tree.iter().filter(|(_, origin)| matches!(origin, Origin::V2(node) if node.is_pair()))
+        {
+            history.add(revision.unsigned_abs(), key.as_bytes(), None, false);
+        }
+        v3.oldest = history.finish(database.compacted, revision.unsigned_abs()).cast_signed();
+        v3.compacted = if database.compacted == 0 { -1 } else { database.compacted.cast_signed() };
+    }
     let head = Head {
         store_index: v2.index()
             + tree.values().filter(|origin| !matches!(origin, Origin::V2(_))).count() as u64,
         auth: (auth.revision > 0).then(|| auth_record(auth)),
         command_version: ORIGINS_VERSION,
-        v3: Some(V3 { revision, compacted: revision, oldest: revision, used: true }),
+        v3: Some(v3),
         ..Head::default()
     };
     let leases = database.leases.into_values().map(|lease| Ok(lease_record(lease)));
     let (file, mut index) = (Arc::new(database.file), v2.index());
+    let file_of_changes = Arc::clone(&file);
+    let changes =
+        history.changes.into_iter().rev().map(move |change| change_record(change, &file_of_changes));
     let same_file = Arc::clone(&file);
     let tree = tree.into_iter().map(move |(key, origin)| {
         index += u64::from(!matches!(origin, Origin::V2(_)));
@@ -130,7 +144,8 @@ pub(in crate::transfer::import) fn convert(
         iter::once(Ok(Record { body: Some(Body::Head(head)) }))
             .chain(records(leases, |leases| Body::Leases(Leases { leases })))
             .chain(records(tree, |nodes| Body::Page(Page { nodes })))
-            .chain(records(flat, |nodes| Body::Flat(Page { nodes }))),
+            .chain(records(flat, |nodes| Body::Flat(Page { nodes })))
+            .chain(records(changes, |changes| Body::Changes(Changes { changes }))),
     ))
 }
 
@@ -191,6 +206,28 @@ impl Origin {
             }
         })
     }
+}
+
+fn change_record(change: PastChange, file: &Reader) -> io::Result<KeyChange> {
+    let old = change.before.as_ref().map(|place| place.load(file)).transpose()?.unwrap_or_default();
+    let before = state::Node {
+        key: change.key.into(),
+        value: old.value,
+        // No client sees the version before a deletion at the compacted revision, which is not known.
+        create_revision: old.create_revision.cast_signed().max(1),
+        mod_revision: old.mod_revision.cast_signed().max(1),
+        version: old.version.cast_signed().max(1),
+        lease: old.lease,
+        by_v3: true,
+        ..state::Node::default()
+    };
+    let created = change.before.is_none() && !change.is_deletion;
+    Ok(KeyChange {
+        revision: change.revision.cast_signed(),
+        before: Some(before),
+        created,
+        ..KeyChange::default()
+    })
 }
 
 /// A lease begins again with its whole TTL, because the file does not say when it was last renewed.

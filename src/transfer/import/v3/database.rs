@@ -1,5 +1,6 @@
 //! The newest state in the buckets of an etcd.
 
+use super::history::History;
 use super::users::Users;
 use crate::proto::etcd::{Alarm, KeyValue, Lease, Role, User};
 use crate::transfer::bolt::{Reader, Writer, invalid};
@@ -26,6 +27,14 @@ pub(super) enum Place {
 }
 
 impl Place {
+    /// The size of the encoded key and value, in bytes.
+    pub(super) fn len(&self) -> usize {
+        match self {
+            Self::File { length, .. } => *length as usize,
+            Self::Log(found) => found.encoded_len(),
+        }
+    }
+
     pub(super) fn load(&self, file: &Reader) -> io::Result<KeyValue> {
         match self {
             Self::File { offset, length } => decode(file.read_at(*offset, *length as usize)?),
@@ -42,8 +51,11 @@ pub(in crate::transfer::import) struct Database {
     pub applied: u64,
     /// Whether etcd 3.6 or later has written it. These versions have no v2 keys.
     pub is_v3_only: bool,
-    pub(super) revision: u64,
-    pub(super) compacted: u64,
+    pub revision: u64,
+    pub compacted: u64,
+    pub(super) history: History,
+    /// The log has a request that some versions of etcd deny, and others apply.
+    pub is_doubtful: bool,
     /// The lease and the place of each key.
     pub(super) keys: BTreeMap<Box<[u8]>, (i64, Place)>,
     pub(super) leases: BTreeMap<i64, Lease>,
@@ -53,8 +65,8 @@ pub(in crate::transfer::import) struct Database {
 }
 
 impl Database {
-    /// Reads the whole file once.
-    pub(in crate::transfer::import) fn read(file: File) -> io::Result<Self> {
+    /// Reads the whole file once. Remembers the newest changes that fit into `history_bytes`.
+    pub(in crate::transfer::import) fn read(file: File, history_bytes: usize) -> io::Result<Self> {
         let file = Reader::new(file)?;
         let compacted =
             number(&file, "meta", "finishedCompactRev")?.max(number(&file, "meta", "scheduledCompactRev")?);
@@ -64,6 +76,8 @@ impl Database {
             is_v3_only: file.get("meta", "storageVersion")?.is_some(),
             revision: compacted.max(1),
             compacted,
+            history: History::new(history_bytes),
+            is_doubtful: false,
             keys: BTreeMap::new(),
             leases: values(&file, "lease", |lease: &Lease| lease.id)?,
             users: Users {
@@ -89,7 +103,7 @@ impl Database {
         let (meta, _) = Writer::new(&mut out).finish()?;
         let mut file = tempfile::tempfile()?;
         file.write_all(&[meta, pages].concat())?;
-        Self::read(file)
+        Self::read(file, 0)
     }
 
     fn find_keys(&mut self) -> io::Result<()> {
@@ -106,7 +120,7 @@ impl Database {
                 && (1..=revision).contains(&found.create_revision)
                 && (1..REVISION_MAX).contains(&found.version)
                 && !found.key.is_empty();
-            match mark {
+            let before = match mark {
                 _ if revision > REVISION_MAX => return Err(damaged()),
                 // `etcdutl snapshot restore --bump-revision` writes a revision without a key.
                 _ if pair.value.is_empty() => None,
@@ -114,9 +128,17 @@ impl Database {
                 b"" if is_valid => self.keys.insert(found.key[..].into(), (found.lease, place)),
                 _ => return Err(damaged()),
             };
+            if revision >= self.compacted && !pair.value.is_empty() {
+                self.history.add(revision, &found.key, before, !mark.is_empty());
+            }
             self.revision = self.revision.max(revision);
         }
         Ok(())
+    }
+
+    /// The size of the present keys and values, in bytes.
+    pub(in crate::transfer::import) fn live_bytes(&self) -> u64 {
+        self.keys.values().map(|(_, place)| place.len() as u64).sum()
     }
 
     /// The keys and values of a small bucket.

@@ -29,7 +29,7 @@ pub(crate) fn open_snapshot(path: &Path, checks_hash: bool) -> Result<(Records, 
         return Err(BackupError::WrongHash { path: path.to_owned(), expected, found });
     }
     let checksum = found.as_ref().get_u64();
-    let database = Database::read(file).map_err(failed)?;
+    let database = Database::read(file, 0).map_err(failed)?;
     let has_bucket = |name| database.file.has_bucket(name).map_err(failed);
     if !has_bucket("key")? {
         return Err(failed(invalid("it is a bbolt file without the keys of an etcd")));

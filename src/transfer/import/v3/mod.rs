@@ -7,6 +7,7 @@
 mod convert;
 mod database;
 mod file;
+mod history;
 mod replay;
 mod rights;
 mod users;

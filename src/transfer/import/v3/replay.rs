@@ -49,7 +49,13 @@ impl Database {
             _ if self.has_alarm(CORRUPT) => {}
             Change::Put(put) if self.may_put(&caller, &put) => self.transact(&caller, &Kind::Put(put))?,
             Change::DeleteRange(delete) => self.transact(&caller, &Kind::DeleteRange(delete))?,
-            Change::Txn(txn) => self.transact(&caller, &Kind::Txn(txn))?,
+            Change::Txn(txn) => {
+                let txn = Kind::Txn(txn);
+                let may_be_denied = !self.may_put_all(&caller, &txn);
+                let before = self.revision;
+                self.transact(&caller, &txn)?;
+                self.is_doubtful |= may_be_denied && self.revision > before;
+            }
             Change::Compaction(to) if to.revision <= self.revision => {
                 self.compacted = self.compacted.max(to.revision);
             }
@@ -74,13 +80,26 @@ impl Database {
 
     fn revoke(&mut self, id: i64) {
         if self.leases.remove(&id).is_some() {
-            let before = self.keys.len();
-            self.keys.retain(|_, (lease, _)| *lease != id);
-            self.revision += u64::from(self.keys.len() < before);
+            let revision = self.revision + 1;
+            let leased = self.keys.iter().filter(|(_, (lease, _))| *lease == id);
+            for key in leased.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+                self.history.add(revision, &key, self.keys.remove(&key), true);
+                self.revision = revision;
+            }
         }
     }
 
-    /// The rights that etcd only checks outside of transactions.
+    fn may_put_all(&self, caller: &Caller, operation: &Kind) -> bool {
+        match operation {
+            Kind::Put(put) => self.may_put(caller, put),
+            Kind::Txn(txn) => {
+                kinds(&txn.success).chain(kinds(&txn.failure)).all(|inner| self.may_put_all(caller, inner))
+            }
+            Kind::Range(_) | Kind::DeleteRange(_) => true,
+        }
+    }
+
+    /// The rights that older patch releases of etcd only check outside of transactions.
     fn may_put(&self, caller: &Caller, put: &Put) -> bool {
         self.may_use_lease(caller, put.lease)
             && (!put.prev_kv || self.users.allow(caller, Read, &put.key, &[]))
@@ -125,7 +144,7 @@ impl Database {
                     let keys: Vec<_> =
                         self.range(&delete.key, &delete.range_end).map(|(key, _)| key.to_vec()).collect();
                     for key in keys {
-                        self.keys.remove(&*key);
+                        self.history.add(revision, &key, self.keys.remove(&*key), true);
                         self.revision = revision;
                     }
                 }
@@ -180,7 +199,8 @@ impl Database {
             value: if put.ignore_value { old.value } else { put.value.clone() },
             lease: if put.ignore_lease { old.lease } else { put.lease },
         };
-        self.keys.insert(put.key[..].into(), (new.lease, Place::Log(Box::new(new))));
+        let before = self.keys.insert(put.key[..].into(), (new.lease, Place::Log(Box::new(new))));
+        self.history.add(revision, &put.key, before, false);
         self.revision = revision;
         Ok(())
     }
