@@ -137,6 +137,14 @@ class Archive:
         entry.size = len(content or b"")
         self.tar.addfile(entry, io.BytesIO(content or b""))
 
+    def add_hard_link(self, name: str, target: str) -> None:
+        entry = tarfile.TarInfo(name)
+        entry.mode = 0o755
+        entry.mtime = self.epoch
+        entry.type = tarfile.LNKTYPE
+        entry.linkname = target
+        self.tar.addfile(entry)
+
     def add_tree(self, tree, prefix=""):
         for path in sorted(tree.rglob("*")):
             name = f"{prefix}{path.relative_to(tree)}"
@@ -165,8 +173,10 @@ def add_etcd3(layer: "Archive") -> dict[str, object]:
     """The same for the edition for etcd 3. It has the paths, the user and the command of etcd's image."""
     for directory in ("usr/local", "usr/local/bin", "var/etcd", "var/lib/etcd"):
         layer.add(directory)
-    for name, launcher in LAUNCHERS.items():
-        layer.add(f"usr/local/bin/{name}", launcher)
+    layer.add("usr/local/bin/etcd", LAUNCHERS["etcd"])
+    # Scripts copy these to the host, where a launcher would lack its program.
+    for name in ("etcdctl", "etcdutl"):
+        layer.add_hard_link(f"usr/local/bin/{name}", "usr/bin/quorate")
     return {
         "User": "0:0", "Cmd": ["/usr/local/bin/etcd"], "WorkingDir": "/var/lib/etcd",
         "Env": ["PATH=/usr/local/bin:/usr/bin"], "ExposedPorts": {"2379/tcp": {}, "2380/tcp": {}},

@@ -68,6 +68,13 @@ pub enum StartError {
         /// Its peer URLs.
         urls: String,
     },
+    /// This member has no data, and the one with this peer URL belongs to an etcd.
+    #[error(
+        "this member has no data, but {0} belongs to an etcd, which Quorate cannot join. To swap a member, start it with \
+         the data directory of its etcd; check --data-dir and its mount. To add or replace one, start etcd here first, \
+         or swap the others first"
+    )]
+    AmongEtcds(String),
     /// No member of the running cluster answered.
     #[error("no member of the running cluster answers, so this member cannot join it: {0}")]
     NoAnswer(String),

@@ -42,6 +42,23 @@ const SLOW_CALL: Duration = Duration::from_millis(300);
 /// Replaces longer times, which would overflow an `Instant`.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
+/// Updates the small files of a member whose data is open.
+fn note_start(config: &Config, dir: &DataDir) -> Result<(), StartError> {
+    #[cfg(feature = "server")]
+    if let Err(error) = crate::storage::set_etcd_aside(&config.data_dir(), dir) {
+        tracing::error!(
+            "the outdated files of etcd stay in place, so do not take them for a backup: {error}"
+        );
+    }
+    let own_urls = texts(&[&config.advertise_client_urls[..], &config.listen_client_urls[..]].concat());
+    crate::storage::Owner::save_client_urls(dir, &own_urls);
+    Ok(super::start::force_new_cluster::note_start(dir, config.force_new_cluster)?)
+}
+
+async fn hold(_lock: impl Send) {
+    std::future::pending::<()>().await;
+}
+
 impl Server {
     /// Starts a member, and blocks this thread while it reads the disk.
     ///
@@ -58,9 +75,12 @@ impl Server {
             tracing::warn!("{warning}");
         }
         checked?;
+        let tls = TlsPorts::open(&config)?;
+        if !bootstrap::has_data(&config) {
+            Box::pin(super::start::strangers::check_listed(&config, &tls)).await?;
+        }
         // Listen first: a port in use is the most common mistake, and must be noticed before the
         // member registers at the discovery service.
-        let tls = TlsPorts::open(&config)?;
         let (urls, fallback) = (config.client_sockets(), config.client_listen_fallback);
         let mut client_listeners = listen(&urls, fallback, tls.clients.as_ref(), "clients").await?;
         let sockets =
@@ -86,6 +106,7 @@ impl Server {
         let serve_config = frontend::ServeConfig {
             metrics_addresses,
             optional_tls_addresses,
+            takes_over: locked.is_none(),
             core_runtime: Some(core.1.clone()),
             ..serve_config(&config, &tls)
         };
@@ -101,21 +122,22 @@ impl Server {
         http.spawn(until_stopped(tls.clone().follow_files(), stopped.clone()));
 
         #[cfg(feature = "server")]
-        if let Some(lock) = Box::pin(takeover::run(&config, &peer_listeners, &tls, &phase)).await? {
-            let hold = async move {
-                let _lock = lock;
-                std::future::pending::<()>().await;
+        let taken = Box::pin(takeover::run(&config, &peer_listeners, &tls, &phase)).await?;
+        #[cfg(not(feature = "server"))]
+        let taken = None::<(_, _, ())>;
+        let (data_dir, member) = if let Some((data_dir, member, lock)) = taken {
+            http.spawn(until_stopped(hold(lock), stopped.clone()));
+            (data_dir, member)
+        } else {
+            let data_dir = locked.map_or_else(open, Ok)?;
+            let member = match restore_in_place(&config, &data_dir)? {
+                Some(restored) => restored,
+                None => bootstrap::open(&config, &data_dir, &tls, &phase).await?,
             };
-            http.spawn(until_stopped(hold, stopped.clone()));
-        }
-        let data_dir = Arc::new(locked.map_or_else(open, Ok)?);
-        let member = match restore_in_place(&config, &data_dir)? {
-            Some(restored) => restored,
-            None => bootstrap::open(&config, &data_dir, &tls, &phase).await?,
+            (data_dir, member)
         };
-        super::start::force_new_cluster::note_start(&data_dir, config.force_new_cluster)?;
-        let own_urls = texts(&[&client_urls[..], &config.listen_client_urls[..]].concat());
-        crate::storage::Owner::save_client_urls(&data_dir, &own_urls);
+        let data_dir = Arc::new(data_dir);
+        note_start(&config, &data_dir)?;
         let routes = Router::new();
         #[cfg(feature = "server")]
         let routes = routes.merge(takeover::routes(&data_dir, handle.clone())?);
@@ -197,6 +219,7 @@ fn serve_config(config: &Config, tls: &TlsPorts) -> frontend::ServeConfig {
         strict_reads: config.strict_reads,
         auth_guest: config.auth_guest,
         enable_v2: config.enable_v2,
+        enable_gateway: config.enable_grpc_gateway,
         report_v3: config.report_v3,
         is_etcd3: config.is_etcd3,
         slow_call: config.is_etcd3.then(|| config.slow_request.unwrap_or(SLOW_CALL)),

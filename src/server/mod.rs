@@ -33,3 +33,5 @@ pub(crate) use start::restore::restore_point;
 pub use start::restore::{RestoreError, Restored, restore};
 #[cfg(feature = "server")]
 pub(crate) use start::restore::{RestoreOptions, restore_with};
+#[cfg(feature = "server")]
+pub(crate) use start::takeover::{Rehearsal, go_back, rehearse};

@@ -80,7 +80,7 @@ pub(super) fn check_writable(dir: &Path) -> Result<(), StorageError> {
 
 /// Fails if `dir` contains a link, or is a link of another user. The log and the checkpoints are
 /// written by libraries, which follow links.
-pub(super) fn check_no_links(dir: &Path) -> Result<(), StorageError> {
+pub(super) fn check_no_links(dir: &Path, ignored: &[&str]) -> Result<(), StorageError> {
     if foreign_link_owner(dir).is_some() {
         return Err(link_error(dir));
     }
@@ -91,11 +91,14 @@ pub(super) fn check_no_links(dir: &Path) -> Result<(), StorageError> {
     };
     for entry in entries {
         let path = entry.context("reading", dir)?.path();
+        if ignored.iter().any(|name| path.ends_with(name)) {
+            continue;
+        }
         if path.is_symlink() {
             return Err(link_error(&path));
         }
         if path.is_dir() && !path.ends_with(files::LOST_FOUND) {
-            check_no_links(&path)?;
+            check_no_links(&path, &[])?;
         }
     }
     Ok(())

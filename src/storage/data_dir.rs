@@ -85,6 +85,14 @@ impl DataDir {
         Ok(DataDir { member, log, _lock: lock })
     }
 
+    /// Locks a directory whatever else it contains, to undo a takeover.
+    #[cfg(feature = "server")]
+    pub(crate) fn open_beside_etcd(path: &Path) -> Result<DataDir, StorageError> {
+        let member = path.join("member");
+        let lock = take_lock(&member.join("lock"))?;
+        Ok(DataDir { log: LogDir::find(&member, None)?.path, member, _lock: lock })
+    }
+
     /// The identity of the member; `None` before [`DataDir::create_identity`].
     pub fn identity(&self) -> Result<Option<Identity>, StorageError> {
         Identity::read(&self.identity_path())

@@ -1,6 +1,6 @@
 //! Keeps an etcd from starting in a data directory that a member has taken over.
 //!
-//! The files of the etcd stay there, and become outdated. Every etcd refuses a data directory that
+//! The files of the etcd become outdated. Every etcd refuses a data directory that
 //! contains both `member` and `proxy`, before it opens a file. So the fence is a file named `proxy`.
 //!
 //! It ends with a hash of the beginning of etcd's database, which each transaction changes. If the fence
@@ -25,9 +25,9 @@ const HASHED_BYTES: u64 = 128 << 10;
 
 #[cfg(feature = "server")]
 const TEXT: &str = "\
-Quorate has taken over this data directory. member/snap and member/wal are outdated,
-so this file keeps etcd from starting here. Before you delete it, read the page
-\"Move from etcd\" of Quorate's manual, which describes the way back.
+Quorate has taken over this data directory. The files of etcd are outdated, so this
+file keeps etcd from starting here. Do not delete it: the way back is
+`quorate swap back`.
 ";
 
 /// Writes the fence durably. The caller must hold a lock on etcd's database.
@@ -38,11 +38,11 @@ pub(crate) fn fence_etcd(data_dir: &Path) -> Result<(), StorageError> {
 }
 
 /// Whether the files of an etcd are unchanged since the fence was written. The operator may have deleted some.
-pub(super) fn is_fenced(data_dir: &Path) -> bool {
+pub(crate) fn is_fenced(data_dir: &Path) -> bool {
     let Ok(Some(fence)) = files::read_verified(&data_dir.join(NAME), "") else { return false };
     match last_line(data_dir) {
         Ok(line) => fence.ends_with(line.as_bytes()),
-        Err(error) => error.kind() == io::ErrorKind::NotFound,
+        Err(error) => matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
     }
 }
 

@@ -17,12 +17,21 @@ pub(crate) const BACKUP_NAME: &str = "quorate-backup.gz";
 /// The names in a data directory. `fixtures` contains the certificates of `-auto-tls`.
 const DATA_DIR_NAMES: [&str; 4] = ["member", "fixtures", BACKUP_NAME, fence::NAME];
 
-/// The names in `member/`, except temporary files. The last two are those of an etcd that was taken over.
-const MEMBER_NAMES: [&str; 8] = ["lock", "identity", "clock", "notes", "log", "state", "snap", "wal"];
+/// The names in `member/`, except temporary files. The last ones are those of an etcd that was taken over.
+const MEMBER_NAMES: [&str; 10] =
+    ["lock", "identity", "clock", "notes", "log", "state", "snap", "wal", "snap.etcd", "wal.etcd"];
 
-/// How to drop the data of a member, so that it takes over that of the etcd beside it.
-pub(crate) const ADVICE_CONVERT_AGAIN: &str =
-    "move identity, clock, notes, log and state out of member/, and quorate-log-* out of a -wal-dir";
+/// What a takeover appends to the names of etcd's files.
+pub(super) const ASIDE_SUFFIX: &str = ".etcd";
+
+/// Finds a file or directory of an etcd, also if it was set aside.
+pub(crate) fn etcd_path(parent: &Path, name: &str) -> PathBuf {
+    let usual = parent.join(name);
+    let is_in_place = if name == "db" { usual.is_file() } else { usual.is_dir() };
+    Some(files::with_suffix(&usual, ASIDE_SUFFIX))
+        .filter(|aside| !is_in_place && aside.exists())
+        .unwrap_or(usual)
+}
 
 /// Returns whether a data directory belongs to a member that has created or joined a cluster.
 pub fn has_member(data_dir: &Path) -> bool {
@@ -47,12 +56,13 @@ pub(crate) fn inspect_beside_etcd(
 ) -> Result<Vec<String>, StorageError> {
     let member = data_dir.join("member");
     access::check_writable(&member)?;
-    access::check_no_links(&member)?;
+    // The files of etcd are only read, and are often on another disk.
+    access::check_no_links(&member, &MEMBER_NAMES[6..])?;
     Identity::read(&member.join("identity"))?;
     let log = LogDir::find(&member, wal_dir)?;
     log_dir::check_exists(&member, &log.path)?;
     access::check_writable(&log.path)?;
-    access::check_no_links(&log.path)?;
+    access::check_no_links(&log.path, &[])?;
     let warnings = [
         access::warning(data_dir).or_else(|| access::warning(&member)),
         wal_dir.filter(|dir| *dir != data_dir).and_then(access::warning),
@@ -63,6 +73,17 @@ pub(crate) fn inspect_beside_etcd(
     Ok(warnings.into_iter().flatten().collect())
 }
 
+/// Fails if a member that has taken over from an etcd has lost its own files.
+pub(crate) fn check_not_lost_after_takeover(data_dir: &Path) -> Result<(), StorageError> {
+    let database = etcd_path(&etcd_path(&data_dir.join("member"), "snap"), "db");
+    if database == data_dir.join(fence::ETCD_DATABASE) {
+        return Ok(());
+    }
+    let reason = "Quorate has taken over already, but its file member/identity is missing, and the data of etcd is \
+                  outdated. Replace this member, or restore a backup. `quorate swap back` returns to that data";
+    Err(StorageError::unusable(data_dir, reason))
+}
+
 /// Fails if the directories contain data that a member would not use.
 pub(super) fn check_no_hidden_data(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
     const IMPORT: &str =
@@ -71,11 +92,9 @@ pub(super) fn check_no_hidden_data(data_dir: &Path, wal_dir: Option<&Path>) -> R
         if fence::is_fenced(data_dir) {
             return Ok(());
         }
-        let choice = format!(
-            "it also has a member of Quorate, but the etcd may have run later. To keep the data of Quorate, move snap and \
-             wal out of member/. To keep that of etcd, {ADVICE_CONVERT_AGAIN}"
-        );
-        return Err(etcd_error(&dir, found, if has_member(data_dir) { &choice } else { IMPORT }));
+        let choice = "it also has a member of Quorate, but the etcd may have run later. To keep the data of Quorate, move snap and \
+             wal out of member/. To keep that of etcd, run `quorate swap back`";
+        return Err(etcd_error(&dir, found, if has_member(data_dir) { choice } else { IMPORT }));
     }
     if has_member(data_dir) {
         return Ok(());

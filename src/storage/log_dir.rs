@@ -89,6 +89,17 @@ impl LogDir {
     }
 }
 
+/// Renames a log in a `-wal-dir`, so that a new member accepts that directory. `member` is where the other
+/// files have gone.
+#[cfg(feature = "server")]
+pub(super) fn retire(log: &Path, member: &Path) -> Result<(), StorageError> {
+    let Some(name) = log.file_name().filter(|_| log.is_dir()) else { return Ok(()) };
+    let retired = log.with_file_name(format!("former-{}", name.display()));
+    fs::rename(log, &retired).context("renaming", log)?;
+    files::sync_parent(&retired)?;
+    LogDir::new(retired, true)?.record(member).map(drop)
+}
+
 /// Returns the paths in the file `member/log`: the log, and the directory for which it was written.
 fn read_reference(member: &Path) -> Result<Option<(PathBuf, PathBuf)>, StorageError> {
     let file = member.join("log");

@@ -12,7 +12,7 @@
 //!     log                   with `-wal-dir`: a file with the path of that directory
 //!     state/INDEX/          a checkpoint: an immutable sled database and its MANIFEST
 //!     incoming-ID.tmp       a snapshot that is being received
-//!     snap/, wal/           the files of an etcd that the member has taken over; not used any more
+//!     snap.etcd/, wal.etcd/ the files of an etcd that the member has taken over; not used any more
 //! DATA-DIR/proxy            keeps that etcd from starting
 //! ```
 //!
@@ -54,6 +54,8 @@ mod owner;
 mod read_ahead;
 mod recovery;
 mod salvage;
+#[cfg(feature = "server")]
+mod set_aside;
 mod spool;
 #[cfg(test)]
 mod tests;
@@ -66,14 +68,20 @@ pub use data_dir::DataDir;
 pub use database::Records;
 pub use error::StorageError;
 pub(crate) use fence::ETCD_DATABASE;
-#[cfg(feature = "server")]
-pub(crate) use fence::fence_etcd;
 pub use files::{DiskSpace, disk_space};
 pub(crate) use files::{TMP_SUFFIX, read_verified, sync_parent, with_suffix, write_atomically};
 pub use identity::{Identity, PrivateKey};
-pub(crate) use layout::{ADVICE_CONVERT_AGAIN, BACKUP_NAME, find_etcd, has_etcd_log, inspect_beside_etcd};
+pub(crate) use layout::{
+    BACKUP_NAME, check_not_lost_after_takeover, find_etcd, has_etcd_log, inspect_beside_etcd,
+};
 pub use layout::{has_member, inspect};
 pub use log::{Log, LogSummary};
 pub(crate) use owner::Owner;
 pub use recovery::{Recovered, Storage};
 pub use spool::{Spool, SpoolReader};
+#[cfg(feature = "server")]
+pub(crate) use {
+    fence::{fence_etcd, is_fenced},
+    layout::etcd_path,
+    set_aside::{bring_etcd_back, set_etcd_aside},
+};

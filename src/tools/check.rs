@@ -24,12 +24,19 @@ pub(super) struct Args {
     /// Print the keys of a backup as lines of JSON
     #[arg(long)]
     json: bool,
+
+    /// Do not count the gaps of an archive as damage
+    #[arg(long)]
+    allow_gaps: bool,
 }
 
 impl Tool for Args {
     async fn execute(self) -> Result<(), Failure> {
         if !self.json && archive::is_archive(&self.path) {
-            let found = archive::check(&self.path)?;
+            let mut found = archive::check(&self.path)?;
+            found.lines.extend(
+                found.problems.extract_if(.., |problem| self.allow_gaps && problem.starts_with(archive::GAP)),
+            );
             return report(&found.lines, &found.problems);
         }
         if self.json || is_backup(&self.path) {

@@ -6,7 +6,7 @@ use super::launchers::{self, Program};
 use super::tool::{self, Tool, usage, with_text};
 use super::{
     archive, backup, cert, changes, check, ctl, demo, gateway, import, limit, manual, member, restore,
-    status, undo, utl,
+    status, swap, undo, utl,
 };
 use crate::server::config::suggestion;
 use std::ffi::OsString;
@@ -64,6 +64,7 @@ const COMMANDS: &[Command] = &[
         run: |args| with_text(args, restore::run),
     },
     tool::<check::Args>("check DATA-DIR | FILE", "check a data directory or a backup for damage"),
+    tool::<swap::Args>("swap check | back", "rehearse the swap of an etcd, or go back to it"),
     tool::<import::Args>("import", "move the keys of an etcd to a new cluster"),
     Command {
         usage: "utl",
@@ -98,7 +99,7 @@ impl Command {
 
 /// Runs one command line, given without the program's name.
 pub fn run(mut args: Vec<OsString>) -> ExitCode {
-    let program = launchers::take_program(&mut args);
+    let program = launchers::take_program(&mut args).or_else(launchers::named_tool);
     let first = args.first().map(|word| word.to_string_lossy().into_owned());
     match (program, first.as_deref().filter(|word| !word.starts_with('-'))) {
         (Some(Program::Etcd), Some("gateway")) => tool::run::<gateway::Args>(args.split_off(1)),

@@ -40,6 +40,17 @@ pub(crate) fn take_program(args: &mut Vec<OsString>) -> Option<Program> {
     Some(program)
 }
 
+/// The tool whose name this program has. The image of the edition has whole programs with these names,
+/// because scripts copy them to the host.
+pub(crate) fn named_tool() -> Option<Program> {
+    let path = PathBuf::from(std::env::args_os().next()?);
+    let own = path.file_name()?.to_str()?;
+    PROGRAMS
+        .into_iter()
+        .find(|(name, program)| *program != Program::Etcd && own.starts_with(name))
+        .map(|(_, program)| program)
+}
+
 /// Write the files etcd, etcdctl and etcdutl. They run this program, at its present path, with the commands and
 /// the defaults of etcd 3. They need no shell. Other files with these names are not replaced
 #[derive(clap::Parser)]

@@ -24,6 +24,7 @@ mod member;
 mod remote;
 mod restore;
 mod status;
+mod swap;
 mod tool;
 mod undo;
 mod utl;

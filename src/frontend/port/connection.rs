@@ -29,7 +29,6 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use rustix::net::sockopt;
-use std::convert::Infallible;
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -198,12 +197,15 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
         state.set_is_handling(true);
         // Boxed, because hyper keeps the memory of this future as long as the connection exists.
         Box::pin(async move {
+            if dispatch::is_dropped(app, &request) {
+                return Err(crate::member::BackendError::NoLeader);
+            }
             let response = dispatch::respond(app, &mut request, state).await;
             state.set_is_handling(false);
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                 *upgrade() = Some(Box::new(request.into_parts().0));
             }
-            Ok::<_, Infallible>(response.map(|content| ResponseBody::new(content, in_flight, slot)))
+            Ok(response.map(|content| ResponseBody::new(content, in_flight, slot)))
         })
     });
     // Boxed, so that a detached watch does not keep the memory of hyper's connection.

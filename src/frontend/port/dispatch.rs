@@ -211,8 +211,16 @@ fn is_open(app: &App, route: &Route, connection: &ConnectionState) -> bool {
         Route::Metrics | Route::Health | Route::Live(_) | Route::Ready(_) | Route::OkToStop => true,
         _ if connection.is_monitor() => false,
         Route::Keys(_) | Route::NewToken => app.config.enable_v2,
+        Route::Gateway => app.config.enable_gateway,
         _ => true,
     }
+}
+
+/// Whether a request gets no response. Most clients of HTTP/1 only try another member after that.
+pub(super) fn is_dropped(app: &App, request: &Request<Incoming>) -> bool {
+    let needs_keys = |route: Route| matches!(route, Route::Gateway) || !is_for_monitoring(&route);
+    app.waits_for_swap()
+        && route(request.method(), request.uri().path(), request.uri().query()).is_ok_and(needs_keys)
 }
 
 /// Whether a request gets a response even before this member is announced.

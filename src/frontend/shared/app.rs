@@ -99,6 +99,11 @@ impl App {
         self.is_announced.load(Ordering::Relaxed)
     }
 
+    /// Whether clients must go elsewhere, as if this member was down. That can last for days.
+    pub(crate) fn waits_for_swap(&self) -> bool {
+        self.config.takes_over && !self.is_announced() && !self.member.knows_users()
+    }
+
     /// Waits until the cluster knows the client URLs of this member, as etcd does. Clients such as
     /// etcdctl first ask for the URLs of all members, and fail if there are none.
     ///
@@ -108,6 +113,9 @@ impl App {
         // A member that the others reject never announces anything. Its response says why.
         if self.member.refusal().is_some() {
             return Ok(());
+        }
+        if self.waits_for_swap() {
+            return Err(BackendError::NoLeader);
         }
         let announced = self.member.announced();
         let Ok(_permit) = self.held_requests.try_acquire() else { return Err(BackendError::Overloaded) };

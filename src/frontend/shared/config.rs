@@ -76,6 +76,10 @@ pub struct ServeConfig {
     pub auth_guest: bool,
     /// Whether clients can use the keys of the v2 API and the discovery service.
     pub enable_v2: bool,
+    /// Serve the v3 API as JSON too.
+    pub enable_gateway: bool,
+    /// The member starts with the data of an etcd, whose other members may still serve the clients.
+    pub takes_over: bool,
     /// Whether `/version` names an etcd 3 to all clients. Some choose their API by it.
     pub report_v3: bool,
     /// Whether this is the edition for etcd 3. It has etcd's version, and etcd's rules for who may read
@@ -145,6 +149,8 @@ impl Default for ServeConfig {
             strict_reads: false,
             auth_guest: false,
             enable_v2: true,
+            enable_gateway: true,
+            takes_over: false,
             report_v3: false,
             is_etcd3: false,
             slow_call: None,

@@ -35,6 +35,11 @@ pub(crate) struct FreeSpace {
     filling: AtomicBool,
 }
 
+/// Space is low on this disk if less is free, in bytes.
+pub(crate) fn reserve_of(disk: DiskSpace, configured: Option<u64>) -> u64 {
+    configured.unwrap_or_else(|| RESERVE_BYTES.min(disk.total / RESERVE_SHARE))
+}
+
 impl FreeSpace {
     /// Subtracts bytes that are written to the log. Returns `true` if space has become low.
     pub(crate) fn on_write(&self, bytes: u64) -> bool {
@@ -63,7 +68,7 @@ impl FreeSpace {
 
     /// Stores a measurement. Returns whether space is low, if that has changed.
     fn update(&self, measured: DiskSpace, configured_reserve: Option<u64>) -> Option<bool> {
-        let reserve = configured_reserve.unwrap_or_else(|| RESERVE_BYTES.min(measured.total / RESERVE_SHARE));
+        let reserve = reserve_of(measured, configured_reserve);
         self.reserve.store(reserve, Ordering::Relaxed);
         self.free.store(i64::try_from(measured.free).unwrap_or(i64::MAX), Ordering::Relaxed);
         let was_low = self.low.load(Ordering::Relaxed);

@@ -176,6 +176,8 @@ pub struct Config {
     pub auth_guest: bool,
     /// Whether clients can use the keys of the v2 API and the discovery service.
     pub enable_v2: bool,
+    /// Whether the client port serves the v3 API as JSON too.
+    pub enable_grpc_gateway: bool,
     /// Whether `/version` names an etcd 3 to all clients. Some choose their API by it.
     pub report_v3: bool,
     /// How long a token of the v3 API is valid after its last use.
@@ -296,6 +298,7 @@ impl Default for Config {
             web_editing: serve.web_editing,
             auth_guest: serve.auth_guest,
             enable_v2: serve.enable_v2,
+            enable_grpc_gateway: serve.enable_gateway,
             report_v3: serve.report_v3,
             auth_token_ttl: serve.auth_token_ttl,
             max_streams: serve.max_streams,

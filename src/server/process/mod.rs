@@ -83,7 +83,8 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
                 return fail(&format!("cannot listen for signals: {error}"));
             }
         };
-    let systemd = Systemd::from_env();
+    let mut systemd = Systemd::from_env();
+    systemd.takes_over = super::start::saved_data::etcd_log_to_take_over(&config).is_some();
     // Without certificates, there is nothing to reload, and the signal ends the process when its
     // terminal closes. Catch the signal before the start, which may take long.
     let uses_tls = config.ports().iter().any(|port| port.settings().is_some());

@@ -28,6 +28,8 @@ pub(super) struct Systemd {
     status: String,
     listens_since: Option<Instant>,
     is_ready: bool,
+    /// The member replaces an etcd. A playbook must not take it for a working one while it waits.
+    pub(super) takes_over: bool,
 }
 
 impl Systemd {
@@ -37,7 +39,14 @@ impl Systemd {
 
     fn new(socket: Option<OsString>, watchdog_usec: &str) -> Self {
         let watchdog = watchdog_usec.parse().ok().filter(|&usec| usec > 0).map(Duration::from_micros);
-        Self { socket, watchdog, status: String::new(), listens_since: None, is_ready: false }
+        Self {
+            socket,
+            watchdog,
+            status: String::new(),
+            listens_since: None,
+            is_ready: false,
+            takes_over: false,
+        }
     }
 
     /// Returns the time between two updates: `longest`, unless the watchdog needs them more often.
@@ -65,7 +74,9 @@ impl Systemd {
         }
         let listens_since = *self.listens_since.get_or_insert_with(Instant::now);
         let mut message = String::new();
-        if !self.is_ready && (accepts_writes || listens_since.elapsed() >= READY_DELAY_MAX) {
+        if !self.is_ready && !accepts_writes && self.takes_over {
+            let _ = writeln!(message, "EXTEND_TIMEOUT_USEC={}", READY_DELAY_MAX.as_micros());
+        } else if !self.is_ready && (accepts_writes || listens_since.elapsed() >= READY_DELAY_MAX) {
             self.is_ready = true;
             message.push_str("READY=1\n");
         }

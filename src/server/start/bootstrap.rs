@@ -94,12 +94,16 @@ pub(crate) fn joins(config: &Config) -> bool {
     )
 }
 
+/// Returns whether the start has data of a member, of a backup or of an etcd.
+pub(crate) fn has_data(config: &Config) -> bool {
+    storage::has_member(&config.data_dir())
+        || saved_data::backup_to_restore(config).is_some()
+        || saved_data::etcd_log_to_take_over(config).is_some()
+}
+
 /// Returns whether the start will create an empty cluster.
 pub(crate) fn is_founding(config: &Config) -> bool {
-    let has_data = storage::has_member(&config.data_dir())
-        || saved_data::backup_to_restore(config).is_some()
-        || saved_data::etcd_log_to_take_over(config).is_some();
-    !has_data && config.bootstrap().is_ok() && !joins(config)
+    !has_data(config) && config.bootstrap().is_ok() && !joins(config)
 }
 
 pub(crate) fn history_limits(config: &Config) -> HistoryLimits {
@@ -161,6 +165,15 @@ async fn create_member(
             }
         }
     };
+    if matches!(bootstrap, Bootstrap::Dns { .. } | Bootstrap::Discovery { .. }) {
+        // Members that are at this step too do not answer, so the wait is short.
+        let urls = members
+            .values()
+            .flat_map(|(_, urls)| urls.clone())
+            .filter(|url| !own_urls.contains(url))
+            .collect();
+        super::strangers::check_all(config, urls, tls, config.election_timeout / 2).await?;
+    }
     let founding = FoundingMember::new(config, own_urls, members, token);
     let state = State::founding(founding.identity.cluster_id, founding.members, limits);
     initialize(dir, founding.identity, state, initial_hard_state(), |_| ())

@@ -4,17 +4,15 @@
 //! port (`POST /v2/members`). Nothing is saved here, so an interrupted start can repeat both
 //! requests.
 
+use super::peer_client::{PeerClient, REQUEST_TIMEOUT, read_json};
 use crate::discovery::parse_members;
 use crate::replica::MemberInfo;
 use crate::server::StartError;
-use crate::server::config::{Config, HttpUrl};
+use crate::server::config::Config;
 use crate::server::tls::TlsPorts;
-use crate::tls::{self, TlsPort};
-use rustls::ClientConfig;
+use crate::tls;
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -25,11 +23,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// leader.
 const NOT_LISTED_TIMEOUT: Duration = Duration::from_secs(5);
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
-
-const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// Response header of the peer port with the id of the cluster.
 pub(crate) const CLUSTER_ID_HEADER: &str = "x-etcd-cluster-id";
@@ -84,6 +78,8 @@ pub(crate) async fn find_added(
         for url in &others {
             match fetch_members(&client, url).await {
                 Ok(list) => {
+                    // etcd sends the same list.
+                    super::strangers::check_peer(&client, url).await?;
                     first_answer.get_or_insert_with(Instant::now);
                     if let Some(joined) = find_own(list, own_urls)? {
                         return Ok(joined);
@@ -133,6 +129,7 @@ pub(crate) async fn join_as_standby(
     loop {
         let mut failure = "the discovery service lists no valid peer URL".to_owned();
         for url in &peers {
+            super::strangers::check_peer(&clients.0, url).await?;
             match request_standby(&clients, url, own_urls).await {
                 Ok(()) => {
                     crash_point!("stand-by.asked");
@@ -174,38 +171,6 @@ async fn request_standby(
     Err(failure)
 }
 
-/// An HTTP client for peer ports.
-pub(super) struct PeerClient {
-    tls: Option<Arc<ClientConfig>>,
-    tcp: reqwest::Client,
-}
-
-impl PeerClient {
-    pub(super) fn new(port: Option<&TlsPort>) -> Result<Self, StartError> {
-        let tls = port.map(TlsPort::client_config);
-        let tcp =
-            Self::builder(tls.as_deref()).build().map_err(|error| StartError::NoAnswer(error.to_string()))?;
-        Ok(Self { tls, tcp })
-    }
-
-    fn builder(tls: Option<&ClientConfig>) -> reqwest::ClientBuilder {
-        let builder = reqwest::Client::builder().timeout(REQUEST_TIMEOUT).no_proxy();
-        builder.tls_backend_preconfigured(tls.cloned().unwrap_or_else(tls::unused_config))
-    }
-
-    /// Requests a path from the member with this peer URL.
-    pub(super) async fn get(&self, peer: &str, path: &str) -> reqwest::Result<reqwest::Response> {
-        let request = match HttpUrl::socket_of(peer) {
-            // A client of reqwest is bound to one socket.
-            Some((socket, url)) => {
-                Self::builder(self.tls.as_deref()).unix_socket(socket).build()?.get(format!("{url}{path}"))
-            }
-            None => self.tcp.get(format!("{}{path}", peer.trim_end_matches('/'))),
-        };
-        request.send().await
-    }
-}
-
 async fn fetch_members(client: &PeerClient, peer: &str) -> Result<MemberList, String> {
     let failed = |error: reqwest::Error| format!("{peer}: {error}");
     let response =
@@ -216,17 +181,6 @@ async fn fetch_members(client: &PeerClient, peer: &str) -> Result<MemberList, St
         .ok_or_else(|| format!("{peer} does not send the id of its cluster: is it a Quorate member?"))?;
     let members = read_json(response).await.map_err(|error| format!("{peer}: {error}"))?;
     Ok(MemberList { cluster_id, members })
-}
-
-pub(super) async fn read_json<T: DeserializeOwned>(mut response: reqwest::Response) -> Result<T, String> {
-    let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(|error| error.to_string())? {
-        if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
-            return Err(format!("the response is longer than {RESPONSE_BYTES_MAX} bytes"));
-        }
-        body.extend_from_slice(&chunk);
-    }
-    serde_json::from_slice(&body).map_err(|error| error.to_string())
 }
 
 fn same_urls(theirs: &[String], own: &[String]) -> bool {

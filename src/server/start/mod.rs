@@ -7,9 +7,11 @@ pub(crate) mod join;
 pub(super) mod keyless;
 pub(crate) mod listen;
 pub(crate) mod member;
+mod peer_client;
 pub(super) mod quota;
 pub(crate) mod restore;
 mod resume;
 pub(crate) mod saved_data;
+pub(super) mod strangers;
 #[cfg(feature = "server")]
 pub(super) mod takeover;

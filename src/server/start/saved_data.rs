@@ -42,15 +42,13 @@ pub(super) fn needs_choice(config: &Config, choice: &str) -> StorageError {
 
 /// Fails if `-force-new-cluster` would make an empty cluster of a member that still waits for the data of an etcd.
 pub(super) fn check_no_etcd_is_hidden(config: &Config) -> Result<(), StorageError> {
-    let Some((dir, _)) = storage::find_etcd(&config.data_dir(), config.wal_dir.as_deref()) else {
+    let data_dir = config.data_dir();
+    if !data_dir.join("member/snap").exists() {
         return Ok(());
-    };
-    let reason = format!(
-        "-force-new-cluster would lose all keys, because this member has not received them from the others yet. To \
-         continue with its own data of etcd, {}",
-        storage::ADVICE_CONVERT_AGAIN
-    );
-    Err(StorageError::unusable(&dir, reason))
+    }
+    let reason = "-force-new-cluster would lose all keys, because this member has not received them from the others yet. \
+                  To continue with its own data of etcd, run `quorate swap back` first";
+    Err(StorageError::unusable(&data_dir, reason))
 }
 
 pub(super) fn backup_in_data_dir(config: &Config) -> Option<PathBuf> {
@@ -61,6 +59,7 @@ pub(super) fn backup_in_data_dir(config: &Config) -> Option<PathBuf> {
 /// keys from there, so it may ignore backups.
 pub(crate) fn check(config: &Config, joins: bool) -> Result<(), StorageError> {
     let data_dir = config.data_dir();
+    storage::check_not_lost_after_takeover(&data_dir)?;
     if let Some((dir, found)) = storage::find_etcd(&data_dir, config.wal_dir.as_deref()) {
         let problem = format!("it is a data directory of etcd (it contains {found})");
         return import_etcd(config, &dir).map_or(Ok(()), |commands| Err(refusal(&dir, &problem, &commands)));

@@ -34,6 +34,15 @@ pub(super) enum Command {
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
     },
+    /// Print the hash of the history of the keys in a snapshot, or in the database of a stopped etcd
+    Hashkv {
+        /// The file
+        file: PathBuf,
+
+        /// The last revision to hash; 0 means all
+        #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+        rev: i64,
+    },
     /// Print completions of the program etcdutl for a shell
     Completion {
         /// The shell

@@ -66,13 +66,18 @@ pub(crate) fn run(args: Vec<OsString>) -> ExitCode {
 /// Returns the text for stdout.
 fn execute(Cli { command, write_out, timeout }: Cli) -> Result<String, Failure> {
     let timeout = if timeout.is_zero() { Duration::MAX } else { timeout };
+    let bad_format = || Failure(EXIT_BAD_FORMAT, format!("unsupported output format {write_out:?}"));
     match command {
+        Command::Hashkv { file, rev } => {
+            let hash = database_file::hash_keys(&file, rev, timeout)
+                .map_err(|error| failed(format!("{}: {error}", file.display())))?;
+            output::render_hash(&hash, &write_out).ok_or_else(bad_format)
+        }
         Command::Snapshot(Snapshot::Status { file }) => {
             let file = only_file(&file, "status")?;
             let status = database_file::status(file, timeout)
                 .map_err(|error| failed(format!("{}: {error}", file.display())))?;
-            output::render(&status, &write_out)
-                .ok_or_else(|| Failure(EXIT_BAD_FORMAT, format!("unsupported output format {write_out:?}")))
+            output::render(&status, &write_out).ok_or_else(bad_format)
         }
         Command::Completion { shell } => super::manual::completion(Cli::command(), &shell).map_err(failed),
         Command::Snapshot(Snapshot::Restore(args)) => restore(args).map(|()| String::new()),
@@ -142,10 +147,11 @@ fn parse_urls(texts: impl IntoIterator<Item: AsRef<str>>) -> Result<Vec<HttpUrl>
     texts.into_iter().map(|text| HttpUrl::parse_peer(text.as_ref()).map_err(failed)).collect()
 }
 
-/// The root of a new file system counts as empty.
+/// The root of a new file system counts as empty, and so does a directory with only the fence of a takeover.
 fn is_empty(dir: &Path) -> bool {
+    let is_ignored = |name: OsString| name == "lost+found" || (name == "proxy" && storage::is_fenced(dir));
     dir.read_dir()
-        .is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(|e| e.file_name() == "lost+found")))
+        .is_ok_and(|mut entries| entries.all(|entry| entry.is_ok_and(|e| is_ignored(e.file_name()))))
 }
 
 fn defragment(data_dir: &Path, timeout: Duration) -> Result<(), String> {

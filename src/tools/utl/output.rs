@@ -1,7 +1,7 @@
-//! The formats of `snapshot status`. Scripts parse them, so they equal those of `etcdutl`.
+//! The formats of `snapshot status` and `hashkv`. Scripts parse them, so they equal those of `etcdutl`.
 
 use crate::text::printable;
-use crate::transfer::database_file::Status;
+use crate::transfer::database_file::{KeysHash, Status};
 
 const HEADINGS: [&str; 5] = ["HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION"];
 
@@ -12,7 +12,7 @@ pub(super) fn render(status: &Status, format: &str) -> Option<String> {
     let cells = [format!("{hash:x}"), revision.to_string(), keys.to_string(), size(*bytes), shown.clone()];
     let text = match format {
         "simple" => cells.join(", "),
-        "table" => table(&cells),
+        "table" => table(&HEADINGS, &cells),
         "json" => format!(
             r#"{{"hash":{hash},"revision":{revision},"totalKey":{keys},"totalSize":{bytes},"version":{}}}"#,
             serde_json::Value::from(version.as_str())
@@ -25,13 +25,28 @@ pub(super) fn render(status: &Status, format: &str) -> Option<String> {
     Some(text + "\n")
 }
 
-fn table(cells: &[String; 5]) -> String {
-    let width = |column: usize| HEADINGS[column].len().max(cells[column].len());
+/// Returns `None` for an unknown format.
+pub(super) fn render_hash(KeysHash { hash, revision, compacted }: &KeysHash, format: &str) -> Option<String> {
+    let cells = [hash.to_string(), revision.to_string(), compacted.to_string()];
+    let text = match format {
+        "simple" => cells.join(", "),
+        "table" => table(&["HASH", "HASH REVISION", "COMPACT REVISION"], &cells),
+        "json" => format!(r#"{{"hash":{hash},"hashRevision":{revision},"compactRevision":{compacted}}}"#),
+        "fields" => {
+            format!("\"Hash\" : {hash}\n\"Hash revision\" : {revision}\n\"Compact revision\" : {compacted}")
+        }
+        _ => return None,
+    };
+    Some(text + "\n")
+}
+
+fn table(titles: &[&str], cells: &[String]) -> String {
+    let width = |column: usize| titles[column].len().max(cells[column].len());
     let line = |[left, between, right]: [&str; 3], cell: &dyn Fn(usize) -> String| {
         format!("{left}{}{right}", (0..cells.len()).map(cell).collect::<Vec<_>>().join(between))
     };
     let rule = |corners| line(corners, &|column| "─".repeat(width(column) + 2));
-    let headings = line(["│"; 3], &|column| format!(" {:^1$} ", HEADINGS[column], width(column)));
+    let headings = line(["│"; 3], &|column| format!(" {:^1$} ", titles[column], width(column)));
     let values = line(["│"; 3], &|column| format!(" {:>1$} ", cells[column], width(column)));
     [rule(["┌", "┬", "┐"]), headings, rule(["├", "┼", "┤"]), values, rule(["└", "┴", "┘"])].join("\n")
 }

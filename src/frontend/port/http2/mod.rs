@@ -97,7 +97,8 @@ pub(super) async fn serve(
     server: &mut watch::Receiver<ServerState>,
 ) {
     state.set_phase(Phase::Multiplexed);
-    if app.member.refusal().is_some() && !shed::sends_request_at_once(socket).await {
+    let is_useless = || app.member.refusal().is_some() || app.waits_for_swap();
+    if is_useless() && !shed::sends_request_at_once(socket).await && is_useless() {
         return;
     }
     let placement = Placement::new(state.affinity());

@@ -24,6 +24,8 @@ pub(crate) async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::Statu
     // etcdctl divides by the size.
     let size = summary.memory_bytes.max(1).cast_signed();
     let version = call.app.config.v3_version();
+    // An entry of etcd has one write at most. So scripts take its index for an upper bound of the revision.
+    let index_min = if call.app.config.is_etcd3 { summary.revision.unsigned_abs() } else { 0 };
     Ok(pb::StatusResponse {
         header: call.header(summary.revision),
         version: version.server.to_owned(),
@@ -32,9 +34,9 @@ pub(crate) async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::Statu
         db_size: size,
         db_size_in_use: size,
         leader: status.leader,
-        raft_index: status.commit,
+        raft_index: status.commit.max(index_min),
         raft_term: status.term,
-        raft_applied_index: status.applied,
+        raft_applied_index: status.applied.max(index_min),
         errors: problems.map(|problem| problem.to_string()).chain(alarms).collect(),
         is_learner: summary.members.get(&status.id).is_some_and(|member| member.learner),
         downgrade_info: Some(pb::DowngradeInfo::default()),

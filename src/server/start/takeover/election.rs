@@ -1,32 +1,37 @@
-//! Decides whose state the members of a stopped etcd continue with. This module does no I/O.
+//! Decides with whose log the members of an etcd continue. This module does no I/O.
 //!
-//! It is a single Raft election on etcd's logs, which needs the votes of all voters:
+//! It is one instance of Paxos, in which the members read each other's [`Answer`] instead of sending messages.
+//! A member saves each step before it shows it, and shuts its etcd out before the first one. It takes no
+//! step until it sees that a quorum has stopped, so waiting changes nothing.
 //!
-//! - A *candidate* is a voter according to its own log. The best one has the highest last term, and
-//!   then the highest last index.
-//! - A voter votes for the best candidate when all voters in the log of that candidate have answered,
-//!   and none of them has a newer log. The vote is stored with the identity, so it never changes.
-//! - The candidate becomes the founder when all these voters have voted for it.
+//! 1. The member with the newest log begins a *ballot*, and the others *promise* it.
+//! 2. With the promises of a quorum, it *accepts* the log of the last ballot that any of them has accepted,
+//!    or else the newest of their logs. The others accept the same.
+//! 3. A member that sees a quorum accept one ballot, or a member that has seen that, stores its *vote*.
 //!
-//! **No acknowledged write is lost.** The log of the founder is at least as new as that of each voter.
-//! So etcd could have elected it, and a leader has all committed entries. The founder applies its whole
-//! log. As after any election, this commits the entries whose fate was open; their clients got no answer.
-//! No etcd can commit more afterwards: a voter holds the lock of etcd's database from before it reads
-//! the log until the fence stands.
+//! **No acknowledged write is lost.** No log of that quorum is newer than the chosen one. So etcd could have
+//! elected its member, and a leader has all committed entries. The whole log is applied: as after any
+//! election, this commits the entries whose fate was open. **etcd accepts no later write**, because it
+//! would need one of that quorum.
 //!
-//! **There is one founder.** The logs may disagree about the last change of the members. But the voters
-//! before and after a change overlap, and each votes once.
+//! **One log is chosen**, although the logs may list different voters. If the last change of the voters may
+//! be uncommitted, a quorum needs a majority both before and after it. So all quorums overlap.
 //!
 //! | what happens | result |
 //! | --- | --- |
-//! | A voter starts late, crashes, or still runs etcd. | The others wait. Those that have voted keep answering. |
-//! | Some members go back to etcd after others have voted. | The votes name an older log, so nobody founds. |
-//! | A voter loses its new files, and converts again. | It waits as soon as any member has the state. It may have acknowledged writes since, so it must be replaced. |
-//! | A learner starts late. | Nobody waits for it. It joins when any member has the state. |
-//! | Another host calls the peer port. | It reads IDs, URLs and the end of the log, and changes nothing. Only answers from the URLs in the logs count. |
+//! | A minority is dead, late, or still runs etcd. | The others decide. It joins later, and so do learners. |
+//! | The member that has begun a ballot dies. | Another one finishes it, or begins the next. |
+//! | All members with the chosen data die before they have passed it on. | The others wait for one of them. |
+//! | A member that was leaving has the newest log, and the others are no quorum. | All wait, and etcd can start again. |
+//! | Members go back to etcd, and one with a vote is forgotten. | A log that has grown since does not follow that vote. |
+//! | Two members have other keys at the same revision. | They do not count for each other's quorum. |
+//! | Another host calls the peer port. | It reads IDs, URLs, hashes and the end of the log, and changes nothing. |
 
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A round, and the member that has begun it.
+type Ballot = (u64, u64);
 
 /// A member, as a log lists it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,15 +41,23 @@ pub(super) struct Seat {
 }
 
 /// The end of the log of one member of the etcd.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Log {
     pub member: u64,
     pub term: u64,
     pub index: u64,
-    /// Decides between equal logs. It differs only if they were restored from different snapshots.
+    /// The highest index that is known to be committed.
+    pub committed: u64,
+    /// The revision of etcd after the last entry, and a hash of its keys.
     pub revision: i64,
+    pub keys_hash: u64,
+    /// A hash of all converted data that is replicated.
+    pub state_hash: u64,
     /// The members after the last entry.
     pub members: BTreeMap<u64, Seat>,
+    /// The member whose vote an uncommitted change gives or takes.
+    pub changing: Option<u64>,
 }
 
 impl Log {
@@ -52,149 +65,142 @@ impl Log {
         self.members.get(&id).is_some_and(|seat| !seat.is_learner)
     }
 
-    fn voters(&self) -> impl Iterator<Item = u64> {
-        self.members.keys().copied().filter(|id| self.has_voter(*id))
+    pub(super) fn voters(&self) -> BTreeSet<u64> {
+        self.members.keys().copied().filter(|id| self.has_voter(*id)).collect()
     }
 
     pub(super) fn end(&self) -> (u64, u64) {
         (self.term, self.index)
     }
+
+    fn has_quorum(&self, answers: &[&Answer], counts: impl Fn(&Answer) -> bool) -> bool {
+        let ids: BTreeSet<u64> =
+            answers.iter().filter(|answer| counts(answer)).map(|answer| answer.log.member).collect();
+        let after = self.voters();
+        let before = &after ^ &self.changing.into_iter().collect();
+        [before, after].iter().all(|voters| voters.intersection(&ids).count() * 2 > voters.len())
+    }
+
+    /// Whether nothing in this log suggests that etcd has run again since `chosen` was. That would have
+    /// needed an election.
+    fn supports(&self, chosen: &Self) -> bool {
+        self.term <= chosen.term && self.committed <= chosen.index
+    }
 }
 
 /// What a member tells the others.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct Answer {
+    /// [`Self::FORMAT`]. Release 0.2.0 has none, and its vote only counts with `has_state`.
+    pub format: u32,
     pub cluster: u64,
     pub log: Log,
-    /// The log of the founder that this member has chosen.
+    /// The members whose keys are not those that this one had at their revision.
+    pub differs: BTreeSet<u64>,
+    pub promised: Option<Ballot>,
+    pub accepted: Option<(Ballot, Log)>,
+    /// The chosen log.
     pub vote: Option<Log>,
-    /// Whether it has the state of that founder.
+    /// Whether it runs with the data of that log.
     pub has_state: bool,
 }
 
-/// Why a member cannot decide yet. The numbers are IDs of members.
+impl Answer {
+    pub(super) const FORMAT: u32 = 2;
+
+    /// The log that this member has chosen, or else accepted.
+    fn choice(&self) -> Option<&Log> {
+        self.vote.as_ref().or(self.accepted.as_ref().map(|(_, log)| log))
+    }
+
+    fn agrees_with(&self, other: &Self) -> bool {
+        !self.differs.contains(&other.log.member) && !other.differs.contains(&self.log.member)
+    }
+}
+
+/// Why a member can take no step. The numbers are IDs of members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wait {
-    /// These voters have not answered.
-    Answers(Vec<u64>),
-    /// This member is the best candidate, and these voters have not voted.
-    Votes(Vec<u64>),
-    /// This member is a learner, or was removed.
-    NoVoter,
-    /// This voter has the newest log, but is no candidate: it was about to remove itself.
-    Leaving(u64),
-    /// This voter has voted for another log.
-    OtherVote(u64),
-    /// This member has the state already, although it needed the vote of the one that asks.
-    Founded(u64),
+    /// Too few voters have stopped their etcd.
+    Quorum,
+    /// The next step is that of other members.
+    Others,
+    /// These two have different keys, and no quorum agrees.
+    Diverged(u64, u64),
+    /// etcd may have run after this member has chosen a log.
+    Outdated(u64),
+    /// The chosen log does not list this member.
+    Removed,
 }
 
-/// The log of the best candidate among those that have answered.
-pub(super) fn best<'a>(own: &'a Answer, others: &'a [Answer]) -> Option<&'a Log> {
-    let logs = others.iter().chain([own]).map(|answer| &answer.log);
-    logs.filter(|log| log.has_voter(log.member)).max_by_key(|log| (log.end(), log.revision, log.member))
+/// The newest log whose member these members could have elected.
+fn electable<'a>(answers: &[&'a Answer]) -> Option<&'a Log> {
+    let candidates = answers.iter().filter(|candidate| {
+        let log = &candidate.log;
+        log.has_voter(log.member)
+            && log.has_quorum(answers, |voter| voter.log.end() <= log.end() && voter.agrees_with(candidate))
+    });
+    candidates.map(|candidate| &candidate.log).max_by_key(|log| (log.end(), log.member))
 }
 
-/// Returns the log of the founder, when the member with the answer `own` may write its files. `others`
-/// are fresh answers of other members of its cluster.
-pub(super) fn decide<'a>(own: &'a Answer, others: &'a [Answer]) -> Result<&'a Log, Wait> {
-    let own_id = own.log.member;
-    if let Some(running) = others.iter().find(|answer| answer.has_state) {
-        let is_learner = |founder: &&Log| founder.members.get(&own_id).is_some_and(|seat| seat.is_learner);
-        return running.vote.as_ref().filter(is_learner).ok_or(Wait::Founded(running.log.member));
-    }
-    let best = best(own, others).filter(|best| best.has_voter(own_id)).ok_or(Wait::NoVoter)?;
-    let voters = || others.iter().chain([own]).filter(|answer| best.has_voter(answer.log.member));
-    let silent: Vec<u64> = best.voters().filter(|id| voters().all(|voter| voter.log.member != *id)).collect();
-    if !silent.is_empty() {
-        return Err(Wait::Answers(silent));
-    }
-    if let Some(voter) = voters().find(|voter| voter.log.end() > best.end()) {
-        return Err(Wait::Leaving(voter.log.member));
-    }
-    if let Some(voter) = voters().find(|voter| voter.vote.as_ref().is_some_and(|vote| vote != best)) {
-        return Err(Wait::OtherVote(voter.log.member));
-    }
-    let undecided = voters().filter(|voter| voter.vote.is_none()).map(|voter| voter.log.member);
-    let undecided: Vec<u64> = undecided.filter(|id| *id != own_id).collect();
-    if best.member == own_id && !undecided.is_empty() {
-        return Err(Wait::Votes(undecided));
-    }
-    Ok(best)
+/// The log that is chosen, if the member with the answer `own` can tell.
+fn chosen<'a>(own: &Answer, all: &[&'a Answer]) -> Option<&'a Log> {
+    all.iter().find_map(|known| {
+        let log = known.choice()?;
+        let confirms = |other: &Answer| {
+            other.choice() == Some(log)
+                && other.log.supports(log)
+                && (known.vote.is_some() || other.accepted == known.accepted)
+        };
+        let is_chosen = (known.vote.is_some() && own.log.supports(log)) || log.has_quorum(all, confirms);
+        (is_chosen && own.log.committed <= log.index).then_some(log)
+    })
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use rand::{RngExt as _, SeedableRng as _};
-
-    /// Member 9 is a learner.
-    fn answer(member: u64, (term, index): (u64, u64), members: &[u64]) -> Answer {
-        let members = members.iter().map(|id| (*id, Seat { peer_urls: Vec::new(), is_learner: *id == 9 }));
-        let log = Log { member, term, index, revision: 1, members: members.collect() };
-        Answer { cluster: 1, log, vote: None, has_state: false }
+/// Returns the next answer of a member without a vote. `others` are the last answers of the members of its
+/// cluster that it can reach.
+pub(super) fn step(own: &Answer, others: &BTreeMap<u64, Answer>) -> Result<Answer, Wait> {
+    let id = own.log.member;
+    let all: Vec<&Answer> = others.values().chain([own]).collect();
+    if let Some(log) = chosen(own, &all) {
+        let voted = Answer { vote: Some(log.clone()), ..own.clone() };
+        return if log.members.contains_key(&id) { Ok(voted) } else { Err(Wait::Removed) };
     }
-
-    #[test]
-    fn each_situation_has_its_decision() {
-        let at = |member, end| answer(member, end, &[1, 2, 3, 9]);
-        // The first has many entries that were never committed.
-        let [a, b, c, learner] = &[at(1, (2, 90)), at(2, (3, 11)), at(3, (3, 10)), at(9, (3, 12))];
-        let voted = |voter: &Answer| Answer { vote: Some(b.log.clone()), ..voter.clone() };
-        let running = &Answer { has_state: true, ..voted(c) };
-        let leaving = &answer(1, (3, 12), &[2, 3]);
-        let cases: [(&Answer, &[&Answer], Result<u64, Wait>); 14] = [
-            (&answer(1, (2, 5), &[1, 9]), &[], Ok(1)),
-            (a, &[], Err(Wait::Answers(vec![2, 3]))),
-            (c, &[b, learner], Err(Wait::Answers(vec![1]))),
-            (a, &[b, c, learner], Ok(2)),
-            (a, &[b, &voted(c)], Ok(2)),
-            (b, &[a, &voted(c)], Err(Wait::Votes(vec![1]))),
-            (b, &[&voted(a), &voted(c)], Ok(2)),
-            // The first two have run etcd again.
-            (&at(1, (4, 20)), &[&at(2, (4, 20)), &voted(c)], Err(Wait::OtherVote(3))),
-            (b, &[&voted(a), running], Err(Wait::Founded(3))),
-            (learner, &[a, b, c], Err(Wait::NoVoter)),
-            (learner, &[running], Ok(2)),
-            (b, &[leaving, c], Err(Wait::Leaving(1))),
-            (a, &[&answer(2, (3, 11), &[2, 3]), c], Err(Wait::NoVoter)),
-            (a, &[&answer(2, (3, 11), &[1, 2, 3, 4]), c], Err(Wait::Answers(vec![4]))),
-        ];
-        for (number, (own, others, expected)) in cases.into_iter().enumerate() {
-            let others: Vec<Answer> = others.iter().copied().cloned().collect();
-            assert_eq!(decide(own, &others).map(|log| log.member), expected, "case {number}");
+    let is_outdated = |other: &&Answer| {
+        other.vote.is_some() || other.choice().is_some_and(|log| own.log.committed > log.index)
+    };
+    if let Some(other) = others.values().find(is_outdated) {
+        return Err(Wait::Outdated(other.log.member));
+    }
+    let top = all.iter().filter_map(|answer| answer.promised).max();
+    if let Some(accepted) = last_accepted(&all).filter(|(ballot, _)| Some(*ballot) == top) {
+        let next = Answer { promised: top, accepted: Some(accepted.clone()), ..own.clone() };
+        return if next == *own { Err(Wait::Others) } else { Ok(next) };
+    }
+    let Some(best) = electable(&all) else {
+        let pair =
+            all.iter().find_map(|answer| Some(Wait::Diverged(answer.log.member, *answer.differs.first()?)));
+        return Err(pair.unwrap_or(Wait::Quorum));
+    };
+    match top {
+        Some(ballot) if ballot.1 == id && own.promised == top => propose(own, ballot, all),
+        _ if best.member == id => {
+            let round = top.map_or(1, |(round, _)| round.saturating_add(1));
+            Ok(Answer { promised: Some((round, id)), ..own.clone() })
         }
+        _ if own.promised < top => Ok(Answer { promised: top, ..own.clone() }),
+        _ => Err(Wait::Others),
     }
+}
 
-    /// Members ask in any order, and miss answers. With odd seeds, their logs disagree about a member,
-    /// and those that have not voted sometimes run etcd again.
-    #[test]
-    fn at_most_one_member_founds_and_no_voter_has_a_newer_log() {
-        for seed in 0..2000 {
-            let (mut random, is_wild) = (rand_chacha::ChaCha8Rng::seed_from_u64(seed), seed % 2 == 1);
-            let ids: Vec<u64> = (1..=random.random_range(2..=5)).collect();
-            let mut all = Vec::new();
-            for id in &ids {
-                let listed = &ids[..ids.len() - usize::from(is_wild && random.random_bool(0.3))];
-                all.push(answer(*id, (random.random_range(1..4), random.random_range(1..4)), listed));
-            }
-            for _ in 0..400 {
-                let at = random.random_range(0..all.len());
-                if all[at].vote.is_some() {
-                    continue;
-                }
-                all[at].log.term += u64::from(is_wild && random.random_bool(0.05));
-                let reached = all.iter().filter(|other| **other != all[at] && random.random_bool(0.8));
-                let others: Vec<Answer> = reached.cloned().collect();
-                all[at].vote = decide(&all[at], &others).ok().cloned();
-                all[at].has_state = all[at].vote.as_ref() == Some(&all[at].log);
-            }
-            let founders: Vec<&Log> = all.iter().filter(|one| one.has_state).map(|one| &one.log).collect();
-            assert!(founders.len() == 1 || (is_wild && founders.is_empty()), "seed {seed}: {all:?}");
-            for founder in founders {
-                let mut voters = all.iter().filter(|voter| founder.has_voter(voter.log.member));
-                assert!(voters.all(|voter| voter.log.end() <= founder.end()), "seed {seed}: {all:?}");
-            }
-        }
-    }
+fn last_accepted<'a>(answers: &[&'a Answer]) -> Option<&'a (Ballot, Log)> {
+    answers.iter().filter_map(|answer| answer.accepted.as_ref()).max_by_key(|(ballot, _)| *ballot)
+}
+
+fn propose(own: &Answer, ballot: Ballot, mut answers: Vec<&Answer>) -> Result<Answer, Wait> {
+    answers.retain(|answer| answer.promised == Some(ballot));
+    let newest = electable(&answers).ok_or(Wait::Others)?;
+    let log = last_accepted(&answers).map_or(newest, |(_, log)| log);
+    Ok(Answer { accepted: Some((ballot, log.clone())), ..own.clone() })
 }

@@ -1,9 +1,10 @@
 //! Exchanges the answers of the [election](super::election) on the peer port.
 
-use super::election::{Answer, Log, Wait, best, decide};
+use super::election::{Answer, Log, Wait};
 use crate::member::handle::Handle;
 use crate::server::StartError;
-use crate::server::start::join::{PeerClient, read_json};
+use crate::server::start::peer_client::{PeerClient, read_json};
+use crate::server::start::strangers::WAITS_FOR_SWAP;
 use crate::server::tls::TlsPorts;
 use crate::storage::{DataDir, StorageError};
 use crate::text::root_cause;
@@ -11,93 +12,179 @@ use crate::tls::Listener;
 use crate::transport::{TransportConfig, serve_routes};
 use axum::Router;
 use axum::routing::get;
-use futures_util::future::join_all;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
 const PATH: &str = "/etcd-takeover";
 
-/// Name of the note with the answer of a member that has voted.
+/// Name of the note with the last answer of this member.
 const NOTE: &str = "etcd-takeover";
 
-const ASK_INTERVAL: Duration = Duration::from_millis(200);
+/// The pause between two requests to a member, and that while a ballot runs.
+const ASK_INTERVAL: Duration = Duration::from_millis(100);
+const BALLOT_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How often a waiting member repeats its reason in the log.
-const REPEAT_INTERVAL: Duration = Duration::from_secs(30);
-
-/// How long a member that has voted waits for a leader before it warns.
+/// How long a member without the chosen data waits for a leader before it warns.
 const FOUNDER_WAIT: Duration = Duration::from_secs(5);
 
-/// Answers and asks the other members until this one can decide. Returns the log of the founder.
-pub(super) async fn elect(
-    own: &Answer,
-    listeners: &[Listener],
-    tls: &TlsPorts,
-    phase: &watch::Sender<String>,
-) -> Result<Log, StartError> {
-    if let Ok(founder) = decide(own, &[]) {
-        return Ok(founder.clone());
-    }
-    let listeners = listeners.iter().map(duplicate).collect::<Result<_, _>>().map_err(StartError::Thread)?;
-    let config = TransportConfig { tls: tls.members.clone(), ..TransportConfig::default() };
-    let _serving = serve_routes(listeners, answering(own.clone(), || false), config);
-    let client = PeerClient::new(tls.members.as_deref())?;
-    let (mut newest, mut logged) = (own.log.clone(), None::<(Wait, Instant)>);
-    loop {
-        let (others, failures) = ask_all(&client, own, &newest).await;
-        let wait = match decide(own, &others) {
-            Ok(founder) => {
-                if own.log.end() == founder.end() && own.log.revision != founder.revision {
-                    tracing::warn!(
-                        "the members have equal logs, but different data; the highest revision wins"
-                    );
-                }
-                return Ok(founder.clone());
-            }
-            Err(wait) => wait,
+/// The ID of a member, and one of its URLs.
+type Address = (u64, String);
+
+/// Asks each member again and again. One that hangs does not hold up the others.
+pub(super) struct Peers<'a> {
+    client: &'a PeerClient,
+    own: Answer,
+    known: BTreeSet<Address>,
+    requests: FuturesUnordered<BoxFuture<'a, (Address, Result<Answer, String>)>>,
+    results: BTreeMap<Address, Result<Answer, String>>,
+}
+
+impl<'a> Peers<'a> {
+    pub(super) fn new(client: &'a PeerClient, own: &Answer) -> Self {
+        let mut peers = Self {
+            client,
+            own: own.clone(),
+            known: BTreeSet::new(),
+            requests: FuturesUnordered::new(),
+            results: BTreeMap::new(),
         };
-        newest = best(own, &others).unwrap_or(&own.log).clone();
-        if logged.as_ref().is_none_or(|(last, at)| *last != wait || at.elapsed() >= REPEAT_INTERVAL) {
-            tracing::warn!("waiting to take over from etcd: {}", explain(&wait, &failures));
-            phase.send_replace("waiting for the other members, to take over from etcd".to_owned());
-            logged = Some((wait, Instant::now()));
+        peers.meet(&own.log);
+        peers
+    }
+
+    fn meet(&mut self, log: &Log) {
+        for (id, seat) in &log.members {
+            for address in seat.peer_urls.iter().map(|url| (*id, url.clone())) {
+                if *id != self.own.log.member && self.known.insert(address.clone()) {
+                    self.ask_after(Duration::ZERO, address);
+                }
+            }
         }
-        sleep(ASK_INTERVAL).await;
+    }
+
+    fn ask_after(&self, pause: Duration, address: Address) {
+        let client = self.client;
+        let cluster = self.own.cluster;
+        let request = async move {
+            sleep(pause).await;
+            let result = ask(client, cluster, &address).await;
+            (address, result)
+        };
+        self.requests.push(request.boxed());
+    }
+
+    /// Waits for the next answer or failure.
+    pub(super) async fn hear(&mut self) {
+        let Some((address, result)) = self.requests.next().await else { return sleep(ASK_INTERVAL).await };
+        if let Ok(answer) = &result {
+            answer.vote.iter().chain([&answer.log]).for_each(|log| self.meet(log));
+        }
+        let is_ballot =
+            result.as_ref().is_ok_and(|answer| answer.promised.is_some() && answer.vote.is_none());
+        self.ask_after(if is_ballot { BALLOT_INTERVAL } else { ASK_INTERVAL }, address.clone());
+        self.results.insert(address, result);
+    }
+
+    pub(super) fn has_heard_all(&self) -> bool {
+        self.results.len() == self.known.len()
+    }
+
+    pub(super) fn answers(&self) -> BTreeMap<u64, Answer> {
+        self.results.iter().filter_map(|((id, _), result)| Some((*id, result.clone().ok()?))).collect()
+    }
+
+    pub(super) fn explain(&self, wait: &Wait) -> String {
+        let failures = self
+            .results
+            .iter()
+            .filter_map(|((id, url), result)| Some(format!("{id:x} ({url}: {})", result.as_ref().err()?)));
+        let silent = failures.collect::<Vec<_>>().join(", ");
+        match wait {
+            Wait::Quorum => format!(
+                "a majority of the voters must run Quorate. Swap the next member. Not answering: {silent}. If etcd has \
+                 stopped during a change of its members, start it again, and let it finish that"
+            ),
+            Wait::Others => format!("the members are choosing their data. Not answering: {silent}"),
+            Wait::Diverged(one, other) => format!(
+                "the members {one:x} and {other:x} have diverged: the same entries have given them different keys. Swap \
+                 another member, so that a majority agrees, or start etcd again. Not answering: {silent}"
+            ),
+            Wait::Outdated(id) => format!(
+                "the member {id:x} has taken over already, but the log here is newer. If etcd has served since, or a \
+                 snapshot was restored here, stop that member and run `quorate swap back` there. Otherwise, start all \
+                 members that have taken over, or replace this one"
+            ),
+            Wait::Removed => "the others have taken over, and etcd had removed this member before".to_owned(),
+        }
     }
 }
 
-/// Saves the answer that [`routes`] serves.
+async fn ask(client: &PeerClient, cluster: u64, (id, url): &Address) -> Result<Answer, String> {
+    let response = client.get(url, PATH).await.map_err(|error| root_cause(&error))?;
+    if !response.status().is_success() {
+        return Err("it still runs etcd, or was started without the data of etcd".to_owned());
+    }
+    let answer: Answer = read_json(response).await?;
+    if (answer.cluster, answer.log.member) != (cluster, *id) {
+        return Err("a member with other IDs answers".to_owned());
+    }
+    if answer.format != Answer::FORMAT && !answer.has_state {
+        return Err("it has begun the swap with another release of Quorate".to_owned());
+    }
+    Ok(answer)
+}
+
+/// Shows the newest answer until the result is dropped.
+pub(super) fn serve(
+    answer: watch::Receiver<Answer>,
+    listeners: &[Listener],
+    tls: &TlsPorts,
+) -> Result<impl Send + use<>, StartError> {
+    let listeners = listeners.iter().map(duplicate).collect::<Result<_, _>>().map_err(StartError::Thread)?;
+    let version = serde_json::json!({"quorate": env!("CARGO_PKG_VERSION"), WAITS_FOR_SWAP: true}).to_string();
+    let routes = Router::new()
+        .route(PATH, get(async move || json(&answer.borrow())))
+        .route("/version", get(async move || version));
+    Ok(serve_routes(
+        listeners,
+        routes,
+        TransportConfig { tls: tls.members.clone(), ..TransportConfig::default() },
+    ))
+}
+
 pub(super) fn save(dir: &DataDir, answer: &Answer) -> Result<(), StorageError> {
     dir.save_note(NOTE, json(answer).as_bytes())
 }
 
+pub(super) fn load(dir: &DataDir) -> Result<Option<Answer>, StorageError> {
+    Ok(dir.note(NOTE)?.and_then(|note| serde_json::from_slice(&note).ok()))
+}
+
 /// The route on which a running member tells its vote to those that are late.
 pub(crate) fn routes(dir: &DataDir, handle: Handle) -> Result<Router, StorageError> {
-    let answer = dir.note(NOTE)?.and_then(|note| serde_json::from_slice::<Answer>(&note).ok());
-    let Some(answer) = answer else { return Ok(Router::new()) };
-    if let Some(founder) = answer.vote.as_ref().filter(|_| handle.summary().raft_index == 0) {
+    let Some(answer) = load(dir)? else { return Ok(Router::new()) };
+    if let Some(founder) = &answer.vote {
         tokio::spawn(warn_without_state(handle.clone(), founder.member));
     }
-    Ok(answering(answer, move || handle.summary().revision > 0))
+    Ok(Router::new()
+        .route(PATH, get(async move || json(&Answer { has_state: handle.summary().revision > 0, ..answer }))))
 }
 
 async fn warn_without_state(handle: Handle, founder: u64) {
     sleep(FOUNDER_WAIT).await;
     if handle.summary().raft_index == 0 && handle.status().leader == 0 {
         tracing::warn!(
-            "still waiting for the data of etcd from the member {founder:x}, which has the newest log. It may \
-             need minutes to write its files; see its log. Only if its data directory was emptied, go back to etcd on the \
-             other members as the manual describes, and replace it there"
+            "still waiting for the data of etcd from the member {founder:x}, which has the newest log; see its log. \
+             Only if its data directory is lost, run `quorate swap back` on the other members, and start them again"
         );
     }
-}
-
-fn answering(answer: Answer, has_state: impl Fn() -> bool + Clone + Send + Sync + 'static) -> Router {
-    Router::new().route(PATH, get(async move || json(&Answer { has_state: has_state(), ..answer })))
 }
 
 fn json(answer: &Answer) -> String {
@@ -108,63 +195,4 @@ fn json(answer: &Answer) -> String {
 fn duplicate(listener: &Listener) -> std::io::Result<Listener> {
     let socket = TcpListener::from_std(listener.socket.as_fd().try_clone_to_owned()?.into())?;
     Ok(Listener { socket, tls: listener.tls.clone() })
-}
-
-/// Asks the members that the own or the newest log lists. Also returns why some have not answered.
-async fn ask_all(client: &PeerClient, own: &Answer, newest: &Log) -> (Vec<Answer>, BTreeMap<u64, String>) {
-    let seats = own.log.members.iter().chain(&newest.members).filter(|(id, _)| **id != own.log.member);
-    let urls: BTreeSet<(u64, &String)> =
-        seats.flat_map(|(id, seat)| seat.peer_urls.iter().map(|url| (*id, url))).collect();
-    let asking: Vec<_> = urls.iter().map(|(id, url)| ask(client, own.cluster, *id, url)).collect();
-    let (mut answers, mut failures) = (BTreeMap::new(), BTreeMap::new());
-    for ((id, url), result) in urls.iter().zip(join_all(asking).await) {
-        match result {
-            Ok(answer) => _ = answers.insert(*id, answer),
-            Err(reason) => _ = failures.insert(*id, format!("{url}: {reason}")),
-        }
-    }
-    (answers.into_values().collect(), failures)
-}
-
-async fn ask(client: &PeerClient, cluster: u64, id: u64, url: &str) -> Result<Answer, String> {
-    let response = client.get(url, PATH).await.map_err(|error| root_cause(&error))?;
-    if !response.status().is_success() {
-        return Err("it still runs etcd, or was started without the data of etcd".to_owned());
-    }
-    let answer: Answer = read_json(response).await?;
-    let is_expected = (answer.cluster, answer.log.member) == (cluster, id);
-    is_expected.then_some(answer).ok_or_else(|| "a member with other IDs answers".to_owned())
-}
-
-fn explain(wait: &Wait, failures: &BTreeMap<u64, String>) -> String {
-    let names = |ids: &[u64]| {
-        let name = |id| failures.get(id).map_or_else(|| format!("{id:x}"), |why| format!("{id:x} ({why})"));
-        ids.iter().map(name).collect::<Vec<_>>().join(", ")
-    };
-    match wait {
-        Wait::Answers(ids) => format!(
-            "any voter may have the last writes, and these have not answered: {}. Stop their etcd, and start Quorate \
-             with the same flags. If one is lost, start etcd again and remove that member first; this directory is \
-             unchanged",
-            names(ids)
-        ),
-        Wait::Votes(ids) => format!("this member has the newest log, and needs the votes of {}", names(ids)),
-        Wait::NoVoter => {
-            "this member is a learner, which joins after the voters, or it was removed".to_owned()
-        }
-        Wait::Leaving(id) => {
-            format!(
-                "etcd has stopped while it removed the member {id:x}. Start etcd again, and let it finish that"
-            )
-        }
-        Wait::OtherVote(id) => format!(
-            "the member {id:x} has chosen data that is no longer the newest. Stop it, delete the files of Quorate in \
-             its data directory as the manual describes, and start it again"
-        ),
-        Wait::Founded(id) => format!(
-            "the member {id:x} has taken over already, so the data of etcd here is outdated. Remove this member from \
-             the cluster, and add it again with an empty directory. If you are restoring a snapshot, stop and restore \
-             all members"
-        ),
-    }
 }

@@ -94,6 +94,17 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
     ),
     switch(
         Clients,
+        "enable-grpc-gateway",
+        |c| c.enable_grpc_gateway,
+        "3.4",
+        "Serve the v3 API as JSON too",
+        |d, on| {
+            d.config.enable_grpc_gateway = on;
+            Ok(())
+        },
+    ),
+    switch(
+        Clients,
         "enable-v2",
         |c| c.enable_v2,
         "3.4",

@@ -156,7 +156,6 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
         "3.4",
         "quorate chooses the time of the first election itself",
     ),
-    ignored("enable-grpc-gateway", "", "3.4", "the client port always serves the gateway"),
     ignored("grpc-keepalive-min-time", "TIME", "3.4", "clients may send pings at any rate"),
     ignored("backend-batch-interval", "TIME", "3.4", NO_BOLT),
     ignored("backend-batch-limit", "N", "3.4", NO_BOLT),

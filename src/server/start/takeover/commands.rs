@@ -1,0 +1,92 @@
+//! What `quorate swap` does: the rehearsal of a takeover, and the way back.
+
+use super::data::{Data, refusal};
+use super::peers::{self, Peers};
+use crate::server::config::Config;
+use crate::server::start::peer_client::PeerClient;
+use crate::server::start::saved_data::etcd_log_to_take_over;
+use crate::server::tls::TlsPorts;
+use crate::server::{StartError, dry_run};
+use crate::storage::{self, DataDir, StorageError};
+use crate::transfer::backup::stopped_state;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// The pause lasts about this many times as long as the conversion: the founder also writes the state, and
+/// another member receives and writes it. See `benches/results/size.md`.
+const PAUSE_FACTOR: u32 = 3;
+
+/// What a takeover would find.
+pub(crate) struct Rehearsal {
+    pub(crate) facts: String,
+    pub(crate) obstacles: Vec<String>,
+    /// From the start of the member that completes the majority until the first write.
+    pub(crate) pause: Duration,
+}
+
+/// Converts the data in memory, and changes nothing. A `snapshot` stands for the database of a running etcd.
+pub(crate) fn rehearse(
+    config: &Config,
+    snapshot: Option<&Path>,
+    warnings: &mut Vec<String>,
+) -> Result<Rehearsal, StartError> {
+    let wal_dir = etcd_log_to_take_over(config)
+        .ok_or_else(|| refusal(config, "it has no database and log of an etcd that is still to be swapped; check --data-dir and --wal-dir"))?;
+    let mut obstacles =
+        Vec::from_iter(dry_run(config.clone(), warnings).err().map(|error| error.to_string()));
+    let started = Instant::now();
+    let data = Data::read(config, &wal_dir, snapshot, warnings)?;
+    let pause = started.elapsed() * PAUSE_FACTOR + config.election_timeout;
+    obstacles.extend(data.obstacles(config, warnings)?);
+    let store = &data.state.store;
+    let voters = data.log().voters().len();
+    let facts = format!(
+        "member {:x} of cluster {:x}: {} keys and {} leases, in {} MiB of memory\n\
+         history: revisions {} to {}\n\
+         Quorate takes over when {} of {voters} voters run it",
+        data.etcd.member_id,
+        data.etcd.cluster_id,
+        store.pair_count(),
+        store.lease_count(),
+        store.memory_bytes().div_ceil(1 << 20),
+        store.oldest_revision(),
+        store.revision(),
+        voters / 2 + 1,
+    );
+    Ok(Rehearsal { facts, obstacles, pause })
+}
+
+/// Gives the data directory back to etcd. Returns where the files of Quorate are now; `None` if it has none.
+pub(crate) async fn go_back(config: &Config, discards_writes: bool) -> Result<Option<PathBuf>, StartError> {
+    let data_dir = config.data_dir();
+    let refuse = |why: String| Err(StorageError::unusable(&data_dir, why).into());
+    if !data_dir.join("member/snap").exists() && !storage::is_fenced(&data_dir) {
+        return refuse("it was not taken over from an etcd; check --data-dir".to_owned());
+    }
+    if etcd_log_to_take_over(config).is_some() && !storage::is_fenced(&data_dir) {
+        return Ok(None);
+    }
+    let has_state = storage::has_member(&data_dir) || etcd_log_to_take_over(config).is_none();
+    // Each change of keys, leases or users changes the digest, which begins with 0.
+    let has_writes = has_state
+        && !discards_writes
+        && !stopped_state(&data_dir).is_ok_and(|state| state.store.digest() == 0);
+    let dir = DataDir::open_beside_etcd(&data_dir)?;
+    if let Some(own) = peers::load(&dir)? {
+        let client = PeerClient::new(TlsPorts::open(config)?.members.as_deref())?;
+        let mut peers = Peers::new(&client, &own);
+        while !peers.has_heard_all() {
+            peers.hear().await;
+        }
+        if let Some(id) = peers.answers().keys().next() {
+            return refuse(format!("the member {id:x} still runs Quorate. Stop all members first"));
+        }
+    }
+    if has_writes {
+        return refuse(
+            "etcd's files lack the writes since the swap. To keep those, restore a snapshot of Quorate with etcd's \
+             etcdutl. To do without them, add --discard-writes".to_owned(),
+        );
+    }
+    Ok(Some(storage::bring_etcd_back(&data_dir, config.wal_dir.as_deref(), &dir)?))
+}

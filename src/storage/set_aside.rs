@@ -1,0 +1,80 @@
+//! Moves the files of an etcd that was taken over, and moves them back. Their bytes never change.
+//!
+//! A job that copies `member/snap/db` would otherwise save the day of the swap for ever. A file takes the
+//! place of `member/snap`, so that etcd cannot start empty even without the fence. Each step can be
+//! repeated after a crash.
+
+use super::data_dir::DataDir;
+use super::error::{IoContext as _, StorageError};
+use super::layout::{ASIDE_SUFFIX, etcd_path, has_etcd_log};
+use super::{fence, files};
+use std::path::{Path, PathBuf};
+
+const PLACEHOLDER: &str = "\
+Quorate has taken over this data directory, so there is no database of etcd to copy.
+Use `etcdctl snapshot save` for backups.
+";
+
+fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
+    std::fs::rename(from, to).context("renaming", from)?;
+    files::sync_parent(to)
+}
+
+/// Does nothing unless a fence shows that the files are outdated. The member must have its identity.
+pub(crate) fn set_etcd_aside(data_dir: &Path, dir: &DataDir) -> Result<(), StorageError> {
+    if !fence::is_fenced(data_dir) {
+        return Ok(());
+    }
+    let set_aside = |path: &Path| rename(path, &files::with_suffix(path, ASIDE_SUFFIX));
+    let [wal, snap, database] =
+        ["member/wal", "member/snap", fence::ETCD_DATABASE].map(|name| data_dir.join(name));
+    let has_own_log = dir.log_path().file_name().is_some_and(|name| wal.join(name).exists());
+    // A mount point cannot move. Release 0.2.0 accepts the placeholder only if the log is gone, or is ours.
+    let is_wal_done = has_own_log || !wal.is_dir() || set_aside(&wal).is_ok();
+    let is_snap_done = is_wal_done && (!snap.is_dir() || set_aside(&snap).is_ok());
+    if !is_snap_done && database.exists() {
+        set_aside(&database)?;
+    }
+    if is_snap_done && !snap.exists() {
+        files::write_atomically(&snap, PLACEHOLDER.as_bytes())?;
+    }
+    Ok(())
+}
+
+/// Lets etcd start again with the data that it had at the swap. Returns where the files of the member are now.
+pub(crate) fn bring_etcd_back(
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+    dir: &DataDir,
+) -> Result<PathBuf, StorageError> {
+    let member = data_dir.join("member");
+    let snap = member.join("snap");
+    let has_log = wal_dir.is_some_and(has_etcd_log) || has_etcd_log(&etcd_path(&member, "wal"));
+    if !has_log || !etcd_path(&etcd_path(&member, "snap"), "db").is_file() {
+        return Err(StorageError::unusable(
+            &member,
+            "the files of etcd are missing; check --wal-dir, or restore a snapshot with etcdutl",
+        ));
+    }
+    let mut places = (1..u32::MAX).map(|number| data_dir.join(format!("quorate-{number}")));
+    let aside = places.find(|place| !place.exists()).expect("there are fewer files");
+    files::create_dir(&aside.join("member"))?;
+    if snap.is_file() {
+        files::remove(&snap)?;
+    }
+    for (parent, name) in [(&member, "snap"), (&member, "wal"), (&snap, "db")] {
+        let moved = etcd_path(parent, name);
+        if moved != parent.join(name) {
+            rename(&moved, &parent.join(name))?;
+        }
+    }
+    for name in ["identity", "state", "clock", "notes", "log", "lock"] {
+        if member.join(name).exists() {
+            rename(&member.join(name), &aside.join("member").join(name))?;
+        }
+    }
+    super::log_dir::retire(&dir.log_path(), &aside.join("member"))?;
+    files::remove(&data_dir.join(fence::NAME))?;
+    files::sync_dir(data_dir)?;
+    Ok(aside)
+}

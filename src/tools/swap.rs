@@ -1,0 +1,125 @@
+//! `quorate swap`: rehearses the takeover of an etcd, or gives its data directory back.
+
+use super::member::parse;
+use super::tool::{Failure, Tool, Usage, print};
+use crate::server::config::{Config, Invocation};
+use crate::server::{Rehearsal, go_back, rehearse};
+use crate::storage::ETCD_DATABASE;
+use crate::text::printable;
+use crate::transfer::report::warn;
+use std::ffi::OsString;
+use std::fs::{File, TryLockError};
+use std::path::Path;
+use std::process::Command;
+
+/// Rehearse the swap of an etcd, or go back to it. Run this on each member, with the flags and variables of its etcd
+#[derive(Debug, clap::Parser)]
+#[command(
+    name = "quorate swap",
+    after_help = "Exit status: 0 success, 1 an obstacle or a failure, 2 wrong arguments."
+)]
+pub(crate) enum Args {
+    /// Report obstacles and the expected pause, and change nothing. A running etcd is asked for a snapshot, which
+    /// goes to TMPDIR. If that needs a user or other certificates, set the variables of etcdctl
+    Check {
+        /// The flags of the etcd
+        #[arg(allow_hyphen_values = true, trailing_var_arg = true)]
+        flags: Vec<String>,
+    },
+    /// Let etcd start again, with the data that it had at the swap. Stop all members first
+    Back {
+        /// Go back although Quorate has accepted writes, which etcd will lack
+        #[arg(long)]
+        discard_writes: bool,
+
+        /// The flags of the etcd
+        #[arg(allow_hyphen_values = true, trailing_var_arg = true)]
+        flags: Vec<String>,
+    },
+}
+
+impl Tool for Args {
+    async fn execute(self) -> Result<(), Failure> {
+        match self {
+            Self::Check { flags } => check(&flags),
+            Self::Back { discard_writes, mut flags } => {
+                let is_among_flags = flags.extract_if(.., |flag| flag == "--discard-writes").count() > 0;
+                let text = match go_back(&configure(&flags)?.0, discard_writes || is_among_flags).await? {
+                    Some(aside) => {
+                        format!("etcd can start again. The files of Quorate are in {}.", aside.display())
+                    }
+                    None => "This member has not taken over, so etcd can start.".to_owned(),
+                };
+                Ok(print(&format!("{text} Do this on all members before you start one.\n"))?)
+            }
+        }
+    }
+}
+
+fn configure(flags: &[String]) -> Result<(Box<Config>, Vec<String>), Usage> {
+    match parse(flags, true).map_err(|error| Usage(error.to_string()))? {
+        Invocation::Serve(config, warnings) => Ok((config, warnings)),
+        _ => Err(Usage("only the flags with which etcd runs can follow".to_owned())),
+    }
+}
+
+fn check(flags: &[String]) -> Result<(), Failure> {
+    let (config, mut warnings) = configure(flags)?;
+    let database = File::open(config.data_dir().join(ETCD_DATABASE));
+    let is_running =
+        database.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)));
+    let scratch = is_running.then(tempfile::tempdir).transpose()?;
+    let snapshot = scratch.as_ref().map(|dir| dir.path().join("db"));
+    if let Some(path) = &snapshot {
+        save_snapshot(&config, path)?;
+    }
+    let found = rehearse(&config, snapshot.as_deref(), &mut warnings);
+    for warning in &warnings {
+        warn(warning);
+    }
+    let Rehearsal { facts, obstacles, pause } = found?;
+    print(&format!(
+        "{facts}\nexpected pause: about {} s, plus the time that etcd needs to stop\n",
+        pause.as_secs_f64().ceil()
+    ))?;
+    for obstacle in &obstacles {
+        print(&format!("obstacle: {}\n", printable(obstacle)))?;
+    }
+    if obstacles.is_empty() {
+        Ok(print("no obstacles\n")?)
+    } else {
+        Err("this member would refuse the swap".into())
+    }
+}
+
+/// A running etcd overwrites the pages of its file, so only it can read them.
+fn save_snapshot(config: &Config, path: &Path) -> Result<(), Failure> {
+    let tls = &config.client_tls;
+    let defaults = [
+        ("ETCDCTL_CACERT", &tls.trusted_ca),
+        ("ETCDCTL_CERT", &tls.client_cert.clone().or_else(|| tls.cert.clone())),
+        ("ETCDCTL_KEY", &tls.client_key.clone().or_else(|| tls.key.clone())),
+    ];
+    let defaults = defaults.into_iter().filter(|(name, _)| std::env::var_os(name).is_none());
+    // A list would name other members too.
+    let given =
+        std::env::var_os("ETCDCTL_ENDPOINTS").filter(|given| !given.as_encoded_bytes().contains(&b','));
+    let endpoint =
+        given.or_else(|| config.advertise_client_urls.first().map(|url| OsString::from(url.as_str())));
+    let saved = Command::new(std::env::current_exe()?)
+        .args(["ctl", "snapshot", "save"])
+        .arg(path)
+        .envs(defaults.filter_map(|(name, file)| Some((name, file.as_ref()?))))
+        .env("ETCDCTL_ENDPOINTS", endpoint.unwrap_or_default())
+        .env("ETCDCTL_API", "3")
+        .output()?;
+    if saved.status.success() {
+        return Ok(());
+    }
+    let why = String::from_utf8_lossy(&saved.stderr);
+    Err(format!(
+        "the running etcd has sent no snapshot. {}. See ETCDCTL_ENDPOINTS, ETCDCTL_CACERT, ETCDCTL_CERT, ETCDCTL_KEY and ETCDCTL_USER",
+        why.lines().last().unwrap_or_default()
+    )
+    .into())
+}
