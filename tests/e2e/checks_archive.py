@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from checking import check, eventually, expect, expect_equal
 from cluster import ROOT, free_port
 from gateway import b64
-from operating import JUMP, PATIENCE, Archiver, Client, decoded, endpoints, prefix_range, put_op, quorate, start_restored, timestamp
+from operating import PATIENCE, Archiver, Client, decoded, endpoints, prefix_range, put_op, quorate, start_restored, timestamp
 
 WRITERS = 6
 DIRECTORIES = ("/a", "/a/b", "/c", "/_hidden")
@@ -26,7 +26,7 @@ def restored_keys(ctx, archive, point):
     data, backup = ctx.dir / "point", ctx.dir / "point.gz"
     quorate(ctx, "restore", archive, "--until", point, "-name", "point", "-data-dir", data)
     quorate(ctx, "backup", "--data-dir", data, "--out", backup)
-    revision = int(re.search(r"Revision: (\d+)", quorate(ctx, "check", backup))[1]) - JUMP
+    revision = int(re.search(r"Revision: (\d+)", quorate(ctx, "check", backup))[1])
     nodes = map(json.loads, quorate(ctx, "check", "--json", backup).splitlines())
     shutil.rmtree(data)
     backup.unlink()
@@ -109,7 +109,7 @@ class Load:
     def revisions_at(self, moment):
         """The revisions that the cluster can have had. The clocks of entries have whole milliseconds."""
         least = max((revision for _, ended, revision in self.puts if ended < moment - 0.002), default=1)
-        return range(least, min((revision for began, _, revision in self.puts if began > moment + 0.002), default=JUMP))
+        return range(least, min((revision for began, _, revision in self.puts if began > moment + 0.002), default=2**53))
 
 
 def keys_at(client, revision):

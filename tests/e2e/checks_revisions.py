@@ -97,7 +97,8 @@ def upgrade(ctx):
 
 def expect_continued(member, revision, found):
     """The keys and their lease are unchanged, and no revision is used again."""
-    expect_equal(pairs(member), (revision + MARGIN, found), "the revision and the keys")
+    expect_equal(pairs(member)[1], found, "the keys")
+    expect(revision + MARGIN < pairs(member)[0] < 2**53, f"the revision after {revision} is {pairs(member)[0]}")
     refused = call(member, "kv/range", key="AA==", revision=revision + 1)
     expect("compacted" in refused.text, f"a revision that may be lost: {refused.text}")
     succeed(member, "lease/revoke", ID=7)

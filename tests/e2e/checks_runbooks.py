@@ -9,8 +9,8 @@ from checks_documented import MANUAL, blocks
 from machines import Machine, Network
 
 DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
-# What a recovery adds to indexes and revisions.
-JUMP = 1_000_000_000
+# What a recovery adds to indexes and revisions, at least.
+JUMP = 100_000
 
 
 def for_machine(commands, number):
@@ -83,6 +83,7 @@ class Data:
         self.site = site
         self.lease = site.v3(1, "lease grant 3600")["ID"]
         site.ask(1, f"quorate v2 set /v2 a; quorate v2 set /_hidden b; quorate ctl put /v3 c; quorate ctl put flat d --lease {self.lease:x}")
+        self.highest = 0
         self.kvs = site.v3(1, "get --prefix ''")["kvs"]
         expect_equal([kv.get("lease") for kv in self.kvs], [None, None, self.lease], "the leases of the keys that v3 sees")
 
@@ -98,11 +99,13 @@ class Data:
             expect(self.site.v3(number, f"lease timetolive {self.lease:x}")["ttl"] > 3000, f"the lease has ended on n{number}")
             self.site.ask(number, "quorate ctl put /new 1; quorate v2 --no-sync rm /new")
 
-    def expect_jumps(self, count):
-        """Checks that indexes and revisions have grown by `count` recoveries, and that watchers must read again."""
+    def expect_jump(self):
+        """Checks that indexes and revisions are above all earlier ones, and that watchers must read again."""
         revision = self.site.v3(1, "get /v2")["header"]["revision"]
         written = json.loads(self.site.ask(1, "curl --fail --silent -X PUT $ETCDCTL_ENDPOINTS/v2/keys/_index"))
-        expect_equal((revision // JUMP, written["node"]["modifiedIndex"] // JUMP), (count, count), "the jumps of revision and index")
+        numbers = (revision, written["node"]["modifiedIndex"])
+        expect(min(numbers) > self.highest + JUMP, f"the revision and the index after {self.highest}: {numbers}")
+        self.highest = max(numbers)
         expect_error(self.site.try_ask(1, "quorate ctl watch /v2 --rev 2"), "required revision has been compacted")
         watched = json.loads(self.site.ask(1, 'curl --silent "$ETCDCTL_ENDPOINTS/v2/keys/v2?wait=true&waitIndex=2"'))
         expect_equal(watched.get("errorCode"), 401, "the error of an old watch of v2")
@@ -150,10 +153,10 @@ def lose_quorum(site, data):
     site.machines[1].run("systemctl restart quorate")
     site.wait_healthy(1, 2, 4)
     data.expect_on(1, 2, 4)
-    data.expect_jumps(1)
+    data.expect_jump()
 
 
-def restore(site, data, file, jumps):
+def restore(site, data, file):
     """Restores the machines n1, n2 and n4. n4 has lost its disk."""
     [_, commands] = blocks("Restore")
     numbers = (1, 2, 4)
@@ -166,7 +169,7 @@ def restore(site, data, file, jumps):
         site.machines[number].run(for_machine(commands, number).replace("n3=http://10.0.0.3", "n4=http://10.0.0.4"))
     site.wait_healthy(*numbers)
     data.expect_on(*numbers)
-    data.expect_jumps(jumps)
+    data.expect_jump()
 
 
 @check("documented-recovery", timeout=400, needs=[MOUNTS])
@@ -178,9 +181,9 @@ def recovery(ctx):
     lose_quorum(site, data)
     [backup, snapshot, _] = blocks("Back up")
     site.network.run(backup)
-    restore(site, data, "keys.gz", jumps=2)
+    restore(site, data, "keys.gz")
     site.network.run(snapshot)
-    restore(site, data, "keys.db", jumps=3)
+    restore(site, data, "keys.db")
 
 
 @check("documented-ports-of-etcd-3", needs=[MOUNTS])

@@ -70,8 +70,13 @@ def roster(member):
 
 
 def files_of_etcd(member):
-    paths = [path for name in ("snap", "wal") for path in (member.data / "member" / name).iterdir()]
-    return {path: (path.stat().st_size, path.stat().st_ctime_ns) for path in paths}
+    """Also if they were set aside."""
+    paths = [path for name in ("snap", "wal") for path in member.data.glob(f"member/{name}*/*")]
+    return {path.name: (path.stat().st_size, path.stat().st_ctime_ns) for path in paths}
+
+
+def go_back(ctx, member, *options):
+    return ctx.run(ctx.programs["quorate"], "swap", "back", *options, *member.argv[1:], env=member.env)
 
 
 def delete_own_files(member):
@@ -139,13 +144,11 @@ def after_kill(ctx, old):
     write_until_killed(others, acknowledged)
     files = [files_of_etcd(member) for member in members]
 
-    for member in (stale, others[0]):
-        swap(ctx, member)
-    wait_for_log(stale, peer_url(others[1]))
+    wait_for_log(swap(ctx, stale), peer_url(others[1]))
     expect(not stale.healthy() and [path.name for path in stale.data.iterdir() if path.name != "fixtures"] == ["member"], "it waits")
     stale.kill()
-    swap(ctx, others[1])
-    swap(ctx, stale)
+    for member in members:
+        swap(ctx, member)
     crash_while_converting(members)
     ctx.wait_healthy(members)
 
@@ -168,10 +171,9 @@ def after_kill(ctx, old):
     # Each member that converts a second time would vote with outdated data.
     for member in members:
         member.kill()
-        aside = shutil.copytree(member.data / "member", ctx.dir / f"{member.name}.aside", ignore=shutil.ignore_patterns("snap", "wal"))
+        aside = shutil.copytree(member.data / "member", ctx.dir / f"{member.name}.aside", ignore=shutil.ignore_patterns("snap*", "wal*"))
         delete_own_files(member)
-        wait_for_log(member.start(), "has taken over already")
-        member.kill()
+        ctx.expect_refusal(member.start(), "has taken over already")
         shutil.copytree(aside, member.data / "member", dirs_exist_ok=True)
         member.start()
 
@@ -210,11 +212,12 @@ def changed_members(ctx):
     expect_equal((roster(first), gateway.pairs(learner, "/a", serializable=True)), (ids, {"/a": "b"}), "members and keys")
 
 
-@check("takeover-with-a-wiped-founder")
-def wiped_founder(ctx):
-    """The member with the newest log loses its directory after the others have voted for it."""
+def lose_founder(ctx, **unique):
+    """The member with the newest log dies after the others have accepted it. `unique` changes what it says about its log."""
     members = start_etcd(ctx, etcd_cluster(ctx, 3))
     gateway.put(members[0], "/a", "b")
+    for member in members:
+        expect_equal(gateway.pairs(member, "/a"), {"/a": "b"}, "the keys of etcd")
     for member in members:
         member.kill()
     answers = {}
@@ -223,13 +226,17 @@ def wiped_founder(ctx):
         answers[member.name] = ctx.http("GET", f"{peer_url(member)}/etcd-takeover").json
         member.kill()
     *others, founder = sorted(members, key=lambda one: [answers[one.name]["log"][part] for part in ("term", "index", "revision", "member")])
+    answer = answers[founder.name]
+    answer["log"] |= unique
+    answer["promised"] = [1, answer["log"]["member"]]
+    answer["accepted"] = [answer["promised"], answer["log"]]
 
     # The real founder would send its data at once, so the check answers in its place.
     class Founder(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
             self.send_response(200)
             self.end_headers()
-            self.wfile.write(json.dumps(answers[founder.name]).encode())
+            self.wfile.write(json.dumps(answer).encode())
 
         def log_message(self, *_):
             pass
@@ -240,6 +247,20 @@ def wiped_founder(ctx):
             member.start()
         eventually(lambda: all((member.data / "member/identity").exists() for member in others), START_TIMEOUT, "the votes")
         server.shutdown()
+    return founder, others
+
+
+@check("takeover-with-a-dead-founder")
+def dead_founder(ctx):
+    _, others = lose_founder(ctx)
+    ctx.wait_healthy(others)
+    expect_equal(gateway.pairs(others[0], "/a"), {"/a": "b"}, "the keys of the members with the same log")
+
+
+@check("takeover-with-a-wiped-founder")
+def wiped_founder(ctx):
+    founder, others = lose_founder(ctx, state_hash=1)
+    members = [founder, *others]
     shutil.rmtree(founder.data)
     founder.start()
     for member in others:
@@ -249,8 +270,7 @@ def wiped_founder(ctx):
     for member in members:
         member.kill()
     for member in others:
-        delete_own_files(member)
-        (member.data / "proxy").unlink()
+        expect_equal(go_back(ctx, member).returncode, 0, "the way back without writes")
     expect_equal(gateway.pairs(start_etcd(ctx, others)[0], "/a"), {"/a": "b"}, "the keys after the way back")
 
 
@@ -270,7 +290,7 @@ def way_back(ctx, old):
     member.kill()
     swap(ctx, member)
     expect_value("etcd")
-    with open(member.data / "member/snap/db") as database, contextlib.suppress(BlockingIOError):
+    with open(member.data / "member/snap.etcd/db") as database, contextlib.suppress(BlockingIOError):
         fcntl.flock(database, fcntl.LOCK_EX | fcntl.LOCK_NB)
         expect(False, "an etcd that waits for its database would get it")
     expect(gateway.attempt(member, "kv/range", {"key": b64("/a")}).status != 200, "a client needs a user")
@@ -282,22 +302,31 @@ def way_back(ctx, old):
     member.argv[0] = member.etcd
     expect(member.start().wait_for_exit(START_TIMEOUT) != 0 and "and proxy" in member.output(), "etcd refuses the directory")
 
+    expect(ctx.run("cp", "-a", member.data / "member/snap/db", ctx.dir / "nightly").returncode != 0, "an old backup job succeeds")
     fence = (member.data / "proxy").rename(ctx.dir / "fence")
+    expect(member.start().wait_for_exit(START_TIMEOUT) != 0, "etcd starts without the fence")
+    fence.rename(member.data / "proxy")
+    expect("--discard-writes" in go_back(ctx, member).stderr, "the way back loses writes in silence")
+    for _ in range(2):
+        expect_equal(go_back(ctx, member, "--discard-writes").returncode, 0, "the way back")
+    run(ctx, ctx.programs["quorate"], "backup", "--data-dir", member.data / "quorate-1", "--out", ctx.dir / "discarded.gz")
     member.start()
     expect_value("etcd")
     etcdctl(ctx, [member], *root, "put", "/a", "etcd again")
     member.stop()
-    ctx.expect_refusal(swap(ctx, member), "the etcd may have run later")
-    fence.rename(member.data / "proxy")
-    ctx.expect_refusal(member.start(), "the etcd may have run later")
-    delete_own_files(member)
-    shutil.rmtree(next(log.glob("quorate-log-*")))
+    member.argv[0] = ctx.programs["quorate"]
     member.start()
     expect_value("etcd again")
-    # A conversion must not replace a log with writes.
+    # Somebody puts another database of etcd in place.
     member.kill()
+    (member.data / "member/snap").unlink()
+    (member.data / "member/snap").mkdir()
+    (member.data / "member/snap/db").write_text("other")
+    ctx.expect_refusal(member.start(), "the etcd may have run later")
+    shutil.rmtree(member.data / "member/snap")
+    # A conversion must not replace a log with writes.
     (member.data / "member/identity").unlink()
-    ctx.expect_refusal(member.start(), "no file `identity`")
+    ctx.expect_refusal(member.start(), "member/identity is missing")
 
 
 @check("takeover-and-the-way-back")
@@ -358,10 +387,11 @@ def restored(ctx):
         for member in members:
             now, found = everything(member)
             expect_equal((found, len(roster(member))), (pairs, size), f"the keys and members after {tool}")
-            expect(int(now["revision"]) - revision in ((1000, 1001) if size > 1 else (1,)), f"{now} after revision {revision}")
-        # The deletion of the last revision is not in the history, and a watch must not skip it silently.
-        watch = ctx.run(v3_directory() / "etcdctl", "--endpoints", members[0].url, "watch", "/k/7", "--rev", revision)
-        expect("compacted" in watch.stderr, f"a watch from the last revision: {watch}")
+            expect(int(now["revision"]) - revision in ((1000, 1001) if size > 1 else (0, 1)), f"{now} after revision {revision}")
+        # A watch must not skip the deletion of the last revision silently.
+        watch = ctx.run("timeout", 3, v3_directory() / "etcdctl", "--endpoints", members[0].url, "watch", "/k/7", "--rev", revision)
+        has_history = size == 1 and len(tool) == 1
+        expect("DELETE" in watch.stdout if has_history else "compacted" in watch.stderr, f"a watch from the last revision: {watch}")
         for member in members:
             member.kill()
 
@@ -375,6 +405,7 @@ def like_etcdutl(ctx):
     file, database, damaged = saved[0][0], recent.data / "member/snap/db", ctx.dir / "damaged.db"
     damaged.write_bytes(file.read_bytes()[:-1] + bytes([file.read_bytes()[-1] ^ 1]))
     expect_equal(utl(ctx, "defrag", "--data-dir", recent.data, "--timeout", "1ms").returncode, 1, "defrag beside an etcd")
+    call(recent, "kv/compaction", {"revision": 170, "physical": True})
     recent.stop()
 
     formats = ("simple", "table", "json", "fields", "protobuf")
@@ -385,6 +416,10 @@ def like_etcdutl(ctx):
     restores += [f"{file} --wal-dir {own.data}", f"{file} --initial-cluster x", f"{file} --wal-dir NEW.wal"]
     restores += [f"{path} {flag}" for path in (saved[2][0], damaged, database) for flag in ("", "--skip-hash-check=true")]
     lines += [f"snapshot restore --data-dir NEW {flags}" for flags in restores]
+    # etcd's tool writes to the file that it hashes.
+    copies = [shutil.copy(path, ctx.dir / f"hashed{at}") for at, path in enumerate((file, saved[2][0], database))]
+    lines += [f"hashkv {path} --rev {revision}" for path in copies for revision in (0, 50, 180, 999)]
+    lines += [f"hashkv {copies[0]} -w {form}" for form in formats]
     for number, line in enumerate(lines):
         theirs = ctx.run(v3_directory() / "etcdutl", *line.replace("NEW", f"{ctx.dir}/theirs{number}").split())
         ours = utl(ctx, *line.replace("NEW", f"{ctx.dir}/ours{number}").split())

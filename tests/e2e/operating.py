@@ -19,8 +19,6 @@ from gateway import b64
 
 # In seconds. Only a failed check waits this long.
 PATIENCE = 90
-# What a restore adds to the revision.
-JUMP = 1_000_000_000
 
 
 def endpoints(members):

@@ -58,6 +58,10 @@ import checks_undo  # noqa: F401
 import checks_archive  # noqa: F401
 import checks_tenants  # noqa: F401
 import checks_takeover  # noqa: F401
+import checks_swap  # noqa: F401
+import checks_changes  # noqa: F401
+import checks_copies  # noqa: F401
+import checks_sequences  # noqa: F401
 import checks_rights  # noqa: F401
 import checks_refusals  # noqa: F401
 import checks_setups  # noqa: F401

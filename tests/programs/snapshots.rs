@@ -245,7 +245,9 @@ fn snapshots_and_data_directories_of_etcd_move_in() {
         for (name, file) in [("saved", "snapshot.db"), ("imported", "import.gz")] {
             let mut new = Member::restored(dir, name, file);
             new.check_rights();
-            assert_eq!(new.keys("\0"), (revision + 1_000_000_000, keys.clone()), "{server} {file}");
+            let (continued, found) = new.keys("\0");
+            assert_eq!(found, keys, "{server} {file}");
+            assert!(continued > revision + 1_000_000_000, "{server} {file}");
             assert_eq!(new.leases(), leases);
         }
 

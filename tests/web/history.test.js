@@ -106,6 +106,23 @@ test("the command of the page brings a deleted key back", async () => {
   assert.equal(await page.locator(".commands").count(), 0);
 });
 
+test("the changes of a deleted prefix are listed, and its command reverts one", async () => {
+  for (let number = 0; number < 60; number++) await put(`/gone/<b>${number}`, "v");
+  const range = { key: btoa("/gone/"), range_end: btoa("/gone0") };
+  const { revision } = (await call("kv/deleterange", range)).header;
+  await follow("History of a key");
+  await choose("Key", "/gone/");
+  await follow("Show the changes of all keys that begin with this name");
+  const newest = page.locator("table.changes tbody tr:first-child > :not([data-label=Time])");
+  await expectTexts(newest, [revision, "–", "delete", "60", "/gone/<b>0"]);
+  await expectUsable();
+  await press("Older");
+  await expectTexts(newest, [`${revision - 50}`, "–", "create", "1", "/gone/<b>10"]);
+  const command = await page.getByText(/^quorate undo --endpoints/).textContent();
+  execFileSync("/bin/sh", ["-c", command.replace("REVISION", `${revision} --yes`)], { env: { PATH: dirname(resolve(PROGRAM)) } });
+  assert.equal((await call("kv/deleterange", range)).deleted, "60");
+});
+
 test("the list of prefixes does not reveal hidden names or discovery tokens", async () => {
   for (const key of ["/h/_secret/dir/k", "/_etcd/registry/token/k"]) await cluster.keys("PUT", key, { value: "v" });
   const list = async (prefix) => (await (await fetch(`${url}/debug/v3/prefixes?prefix=${prefix}`)).json()).items.map((item) => atob(item.prefix));
@@ -149,4 +166,8 @@ test("prefixes are shown level by level with their quotas, and a user sees only 
   await page.getByText("or this user may not read it").waitFor();
   await choose("Key", "t/a/x/k");
   await expectTexts(page.locator(".diff span"), [`+ ${"v".repeat(93)}`]);
+  await follow("Changes");
+  await page.locator("table.changes").waitFor();
+  const keys = await page.locator("table.changes td.bytes").allTextContents();
+  assert(keys.every((key) => key.startsWith("t/a/")), `${keys}`);
 });

@@ -24,7 +24,7 @@ user log: 7 requests per second on each member
 ";
 
 /// Runs the program in `dir`, and returns its output if it succeeds.
-fn quorate(dir: &Path, url: &str, line: &str) -> Result<String, String> {
+pub(super) fn quorate(dir: &Path, url: &str, line: &str) -> Result<String, String> {
     let mut command = Command::new(QUORATE);
     let output =
         command.args(line.split(' ')).current_dir(dir).env("ETCDCTL_ENDPOINTS", url).output().unwrap();

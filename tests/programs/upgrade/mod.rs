@@ -5,6 +5,7 @@
 mod cluster;
 mod cluster_v3;
 mod limits;
+mod origins;
 mod takeover;
 mod v3;
 

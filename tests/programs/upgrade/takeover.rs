@@ -54,6 +54,7 @@ fn the_writes_before_and_after_a_takeover_remain() {
         assert_eq!((&keys[0]["value"], &keys[1]["lease"]), (&json!(encoded("new")), &json!("2")));
         assert_eq!(expected["v2"]["node"]["value"], "old");
         assert_eq!(state(&member), expected, "{}", sample.display());
+        assert!(!member.data_dir.join("member/snap/db").exists(), "an old backup job would succeed");
         member.restart();
         assert_eq!(state(&member), expected, "{} after a restart", sample.display());
     }
@@ -61,7 +62,7 @@ fn the_writes_before_and_after_a_takeover_remain() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn etcd_still_refuses_the_directory() {
+fn etcd_refuses_the_directory_until_the_way_back() {
     for sample in samples("takeover") {
         let mut member = Single::start_with(Product::Quorate, &[], |dir| extract(&sample, dir));
         member.process.kill();
@@ -71,5 +72,11 @@ fn etcd_still_refuses_the_directory() {
         etcd.start().unwrap();
         wait_until("the end of etcd", || !etcd.is_running());
         assert!(etcd.log_text().contains("invalid datadir"), "{}", etcd.log_tail());
+        super::limits::quorate(&member.data_dir, "", "swap back --discard-writes --data-dir .").unwrap();
+        etcd.start().unwrap();
+        wait_until("the old value", || {
+            let value = super::limits::quorate(&member.data_dir, &member.client_url, "ctl get /etcd/changed");
+            value.is_ok_and(|value| value == "/etcd/changed\nold\n")
+        });
     }
 }

@@ -104,6 +104,7 @@ func lead(session *concurrency.Session) error {
 func main() {
 	puts := flag.Bool("put", false, "only put one key, again and again")
 	announced := flag.String("announce", "", "only keep this key alive")
+	resolved := flag.String("resolve", "", "only print the addresses that the gRPC resolver finds for this service")
 	rejectOld := flag.Bool("reject-old", false, "only connect with RejectOldCluster, and read one key")
 	flag.Parse()
 	client := connect(*rejectOld)
@@ -114,6 +115,8 @@ func main() {
 		putSteadily(client)
 	case *announced != "":
 		announce(client, *announced)
+	case *resolved != "":
+		resolve(client, *resolved)
 	default:
 		useRecipes(client)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/client/v3/naming/endpoints"
 )
 
 // putSteadily prints "put 1" after each put that succeeds, and "put 0" after each other one.
@@ -35,4 +36,14 @@ func announce(client *clientv3.Client, key string) {
 		}
 		return fmt.Errorf("the renewals of %s have stopped", key)
 	})
+}
+
+// resolve reads the channel that feeds etcd's gRPC resolver. It closes for good if its watch is compacted.
+func resolve(client *clientv3.Client, service string) {
+	for updates := range must(must(endpoints.NewManager(client, service)).NewWatchChannel(ctx)) {
+		for _, update := range updates {
+			fmt.Println("address", update.Endpoint.Addr)
+		}
+	}
+	log.Fatal("the resolver has stopped")
 }

@@ -1,0 +1,288 @@
+"""The members of a real etcd are swapped one after the other, while clients use them."""
+
+import contextlib
+import itertools
+import json
+import random
+import shlex
+import shutil
+import socket
+import threading
+import time
+
+import gateway
+import programs
+from checking import MOUNTS, PROCESSOR, check, eventually, expect, expect_equal
+from checks_disk import give_own_disk
+from checks_documented import blocks
+from checks_takeover import etcd_cluster, everything, go_back, leader, roster, start_etcd, swap, wait_for_log
+from cluster import ROOT, free_port
+from control_plane import CONFIG_MAPS, ControlPlane
+from gateway import b64, call
+from operating import PATIENCE, Client, prefix_range, put_op, shell_settings
+from programs import etcdctl, v3_directory
+
+
+def rehearse(ctx, member, *flags):
+    return ctx.run(ctx.programs["quorate"], "swap", "check", *member.argv[1:], *flags, env=member.env, timeout=PATIENCE)
+
+
+def expect_untouched(member):
+    names = {path.name for path in [*member.data.iterdir(), *(member.data / "member").iterdir()]}
+    expect_equal(names, {"member", "snap", "wal"}, f"the files of {member.name}")
+
+
+class Writer(threading.Thread):
+    """Puts new keys through any member, and notes the revision of each that is acknowledged."""
+
+    def __init__(self, ctx, members):
+        super().__init__(daemon=True)
+        self.members = members
+        self.written = {}
+        self.stop = threading.Event()
+        ctx.cleanups.append(self.stop.set)
+        self.start()
+
+    def run(self):
+        for number, member in enumerate(itertools.cycle(self.members)):
+            if self.stop.wait(0.01):
+                return
+            with contextlib.suppress(OSError):
+                answer = gateway.attempt(member, "kv/put", {"key": b64(f"/load/{number}"), "value": ""}, timeout=0.5)
+                if answer.status == 200:
+                    self.written[b64(f"/load/{number}")] = answer.json["header"]["revision"]
+
+    def expect_progress(self):
+        count = len(self.written)
+        eventually(lambda: len(self.written) > count + 10, PATIENCE, "writes succeed")
+
+
+@check("swap-one-by-one-under-kubernetes", modes=("tls",), timeout=400, needs=[PROCESSOR])
+def one_by_one(ctx):
+    members = start_etcd(ctx, etcd_cluster(ctx, 3))
+    # The leader stays an etcd to the end, and collects entries that it cannot commit.
+    last = leader(members)
+    first, second = (member for member in members if member is not last)
+    plane = ControlPlane(ctx, members)
+    events = plane.watch(CONFIG_MAPS)
+
+    def client(name, *flags):
+        return programs.start(ctx, name, v3_directory() / "go-client", *flags, *(m.url for m in members), env=ctx.client_settings)
+
+    def register(address):
+        gateway.put(second, f"web/{address}", json.dumps({"Addr": address}))
+        plane.create(CONFIG_MAPS, {"metadata": {"name": address}})
+        eventually(lambda: f"address {address}" in resolver.output() and ("ADDED", address) in events, PATIENCE, f"both see {address}")
+
+    resolver = client("resolver", "-resolve", "web")
+    announcer = client("announcer", "-announce", "/alive")
+    wait_for_log(announcer, "renewed")
+    register("before")
+    writer = Writer(ctx, members)
+    rehearsal = rehearse(ctx, first)
+    expect(rehearsal.returncode == 0 and "expected pause" in rehearsal.stdout, f"the rehearsal: {rehearsal}")
+
+    first.stop(60)
+    wait_for_log(swap(ctx, first), "Swap the next member")
+    for number in range(12):
+        etcdctl(ctx, members, "put", "/meanwhile", number)
+    expect_untouched(first)
+    expect(not first.healthy(), "a waiting member is healthy")
+
+    second.stop(60)
+    ctx.wait_healthy([swap(ctx, second), first])
+    writer.expect_progress()
+    term = everything(first)[0]["raft_term"]
+    # Its clients renew nothing, so the manual says to stop it at once.
+    last.kill()
+    ctx.wait_healthy([swap(ctx, last)])
+    writer.expect_progress()
+    register("after")
+    time.sleep(6)
+    writer.stop.set()
+    writer.join()
+    for member in members:
+        found = {pair["key"]: pair["mod_revision"] for pair in everything(member)[1]}
+        expect_equal({key: found.get(key) for key in writer.written}, writer.written, "the acknowledged writes")
+        expect(b64("/alive") in found, "a renewed lease has ended")
+        expect("has other keys" not in member.output(), f"{member.name} takes a member for diverged")
+    expect_equal(everything(first)[0]["raft_term"], term, "the term after the third member has joined")
+    for text in ("has been compacted", "too old resource version"):
+        expect(text not in plane.server.output(), f"the API server logs {text!r}")
+
+
+@check("swap-with-a-dead-member-and-a-forgotten-one")
+def dead_and_forgotten(ctx):
+    first, second, dead = members = start_etcd(ctx, etcd_cluster(ctx, 3))
+    gateway.put(first, "/a", "old")
+    for member in members:
+        member.kill()
+    with socket.create_server(("127.0.0.1", dead.peer_port)):
+        ctx.wait_healthy([swap(ctx, first), swap(ctx, second)])
+    expect_equal(gateway.pairs(second, "/a"), {"/a": "old"}, "the keys of a majority")
+    expect("in use" in go_back(ctx, first).stderr, "a running member goes back")
+    first.kill()
+    expect("still runs Quorate" in go_back(ctx, first).stderr, "one member goes back alone")
+    second.kill()
+    expect_equal(go_back(ctx, first).returncode, 0, "the way back")
+    gateway.put(start_etcd(ctx, [first, dead])[0], "/a", "new")
+    for member in (first, dead):
+        member.kill()
+    second.start()
+    wait_for_log(swap(ctx, dead), "the log here is newer")
+    expect_untouched(dead)
+
+
+@check("swap-keeps-the-history")
+def history(ctx):
+    for old, compacts in itertools.product((False, True), repeat=2):
+        (member,) = start_etcd(ctx, etcd_cluster(ctx, 1, "--backend-batch-interval", "1h", old=old))
+        client = Client(member)
+        choose = random.Random(f"{old} {compacts}")
+        oldest = 1
+        for step in range(150):
+            key, other = choose.sample(["/a", "/a/1", "/a/2", "/b", "flat"], 2)
+            if step == 40 and compacts:
+                client.put(key, "x")
+                # etcd 3.4 drops a deletion at the compacted revision.
+                if not old:
+                    client.delete("")
+                oldest = client.revision()
+                client.v3("kv/compaction", revision=oldest, physical=True)
+            elif step % 10 == 0:
+                lease = client.grant(600)
+                client.v3("kv/txn", success=[put_op(key, "1", lease=lease), put_op(other, "2", lease=lease)])
+            elif step % 20 == 15:
+                client.v3("lease/revoke", ID=lease)
+            elif choose.random() < 0.2:
+                client.delete(key)
+            else:
+                client.put(key, str(step))
+        newest = client.put("/end", "")
+
+        def past(member=member, client=client, oldest=oldest, newest=newest):
+            watch = ctx.run("timeout", 3, *programs.etcdctl_command(ctx, [member]), "watch", "--prefix", "", "--prev-kv", "--rev", oldest)
+            expect("/end" in watch.stdout, f"the watch is incomplete: {watch}")
+            return watch.stdout, client.revision(), [client.pairs("", revision=revision) for revision in range(oldest, newest + 1)]
+
+        expected = past()
+        for _ in ("the swap", "a restart"):
+            member.kill()
+            ctx.wait_healthy([swap(ctx, member)])
+            expect_equal(past(), expected, "the history")
+        member.kill()
+
+
+@check("swap-refuses-members-without-data")
+def without_data(ctx):
+    first, second, third = start_etcd(ctx, etcd_cluster(ctx, 3))
+    first.kill()
+    shutil.rmtree(first.data)
+    ctx.expect_refusal(swap(ctx, first), "belongs to an etcd")
+    for member in (second, third):
+        member.kill()
+    wait_for_log(swap(ctx, second), "waiting to take over")
+    for state in ("new", "existing"):
+        first.argv += ["--initial-cluster-state", state]
+        ctx.expect_refusal(first.start(), "belongs to an etcd", one_line=False)
+    expect(not first.data.exists(), "a refused member has written files")
+
+
+@check("swap-checks-that-the-data-fits", needs=[MOUNTS])
+def fits(ctx):
+    (member,) = etcd_cluster(ctx, 1, "--wal-dir", ctx.dir / "wal")
+    give_own_disk(ctx, member, 64)
+    start_etcd(ctx, [member])
+    for number in range(12):
+        gateway.put(member, f"/{number % 8}", "v" * 1_000_000)
+    done = rehearse(ctx, member, "--v3-history-bytes=2000000")
+    expect(done.returncode == 0 and "ends as compacted" in done.stderr, f"a history that does not fit: {done}")
+    flags = list(member.argv)
+    for flag, text in (("--quota-backend-bytes=5000000", "writes stop at"), ("--name=m1", "the disk has")):
+        if text == "the disk has":
+            (member.data / "filler").write_bytes(bytes(shutil.disk_usage(member.data).free - (8 << 20)))
+        done = rehearse(ctx, member, flag)
+        expect(done.returncode == 1 and text in done.stdout, f"the rehearsal with {flag}: {done}")
+        member.stop()
+        member.argv = [*flags, flag]
+        ctx.expect_refusal(swap(ctx, member), text, one_line=False)
+        member.argv = list(flags)
+        gateway.put(start_etcd(ctx, [member])[0], "/still", "etcd")
+
+
+@check("swap-after-a-denied-transaction")
+def denied(ctx):
+    (member,) = start_etcd(ctx, etcd_cluster(ctx, 1, "--backend-batch-interval", "1h"))
+    Client(member).add_user("w:password", {"/": "WRITE"})
+    Client(member).enable_users().put("/a", "right")
+    answer = Client(member, "w:password").try_v3("kv/txn", success=[put_op("/a", "denied", prev_kv=True)])
+    expect("permission denied" in answer.text, f"etcd answers {answer.text}")
+    member.kill()
+    ctx.expect_refusal(swap(ctx, member), "stop it with SIGTERM", one_line=False)
+    start_etcd(ctx, [member])[0].stop()
+    ctx.wait_healthy([swap(ctx, member)])
+    expect_equal(Client(member, ROOT).values("/"), {"/a": "right"}, "the keys")
+
+
+@check("swap-of-diverged-members")
+def diverged(ctx):
+    first, wrong, third = members = start_etcd(ctx, etcd_cluster(ctx, 3))
+    gateway.put(first, "/a", "the right value")
+    time.sleep(1)
+    first.kill()
+    eventually(lambda: gateway.attempt(wrong, "kv/put", {"key": b64("/b"), "value": b64("later")}).status == 200, PATIENCE, "a put")
+    for member in (wrong, third):
+        member.kill()
+    database = wrong.data / "member/snap/db"
+    database.write_bytes(database.read_bytes().replace(b"the right value", b"the wrong value"))
+    for member in [swap(ctx, first), swap(ctx, wrong)]:
+        wait_for_log(member, "have diverged")
+        expect_untouched(member)
+    swap(ctx, third)
+    ctx.wait_healthy(members)
+    expect_equal(gateway.pairs(wrong, "/"), {"/a": "the right value", "/b": "later"}, "the keys of the majority")
+
+
+@check("documented-swap")
+def documented(ctx):
+    """An etcd 3.4 with a forgotten v2 key, a learner whose URL has changed, and its log behind a link."""
+    (member,) = start_etcd(ctx, etcd_cluster(ctx, 1, "--enable-v2=true", old=True))
+    ctx.put(member, "/forgotten", "v2")
+    gateway.put(member, "/a", "v3")
+    learner = call(member, "cluster/member/add", {"peerURLs": [f"http://127.0.0.1:{free_port()}"], "isLearner": True})["member"]
+    call(member, "cluster/member/update", {"ID": learner["ID"], "peerURLs": [f"http://127.0.0.1:{free_port()}"]})
+
+    def run(command):
+        done = ctx.run("bash", "-ec", command.replace("FLAGS", shlex.join(map(str, member.argv[1:]))), env=shell_settings(ctx))
+        expect_equal(done.returncode, 0, f"{command}: {done.stderr}")
+        return done.stderr
+
+    expect("/forgotten" in run(blocks("Swap the program")[0]), "the rehearsal does not name the key")
+    member.stop()
+    (member.data / "member/wal").symlink_to((member.data / "member/wal").rename(ctx.dir / "other-disk"))
+    member.argv.append("--enable-v2=false")
+    ctx.wait_healthy([swap(ctx, member)])
+    expect_equal(gateway.pairs(member, "/"), {"/a": "v3"}, "the keys")
+    expect_equal(sorted(is_learner for _, _, is_learner in roster(member)), [False, True], "the learners")
+    member.stop()
+    run(blocks("Undo the swap")[0])
+    expect_equal(gateway.pairs(start_etcd(ctx, [member])[0], "/"), {"/a": "v3"}, "the keys of etcd")
+
+
+@check("swap-keeps-what-scripts-rely-on")
+def scripts(ctx):
+    (member,) = start_etcd(ctx, etcd_cluster(ctx, 1))
+    revision = [Client(member).put("/a", "b") for _ in range(50)][-1]
+    member.stop()
+    ctx.run(ctx.programs["quorate"], "launchers", ctx.dir / "bin")
+    member.argv = [ctx.dir / "bin/etcd", *member.argv[1:], "--enable-grpc-gateway=false"]
+    ctx.wait_healthy([member.start()])
+    expect_equal(gateway.attempt(member, "kv/range", prefix_range("/")).status, 404, "the closed gateway")
+    ctl, utl = (shutil.copy(ctx.programs["quorate"], ctx.dir / name) for name in ("etcdctl", "etcdutl"))
+    status = json.loads(ctx.run(ctl, "--endpoints", member.url, "endpoint", "status", "-w", "json").stdout)[0]["Status"]
+    expect(min(status["raftIndex"], status["raftAppliedIndex"]) >= revision, f"{status} at revision {revision}")
+    expect_equal(ctx.run(ctl, "--endpoints", member.url, "lock", "job", "echo", "held").stdout, "held\n", "a command with a lock")
+    ctx.run(ctl, "--endpoints", member.url, "snapshot", "save", ctx.dir / "db")
+    member.stop()
+    (member.data / "member").rename(ctx.dir / "old")
+    expect_equal(ctx.run(utl, "snapshot", "restore", ctx.dir / "db", "--data-dir", member.data).returncode, 0, "a restore in place")
