@@ -35,6 +35,11 @@ pub struct Lineage {
     /// The wall clock in the entry before the chunk; 0 if it is not known.
     #[prost(uint64, tag = "3")]
     pub previous_wall_ms: u64,
+    /// As in `state.Head`.
+    #[prost(int64, tag = "4")]
+    pub skipped_after: i64,
+    #[prost(int64, tag = "5")]
+    pub skipped_until: i64,
 }
 /// The log up to the end of a chunk contains every write that was acknowledged before `wall_ms`.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

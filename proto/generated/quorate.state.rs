@@ -85,6 +85,11 @@ pub struct Head {
     /// Needs command version 4.
     #[prost(enumeration = "Renumbering", tag = "19")]
     pub renumbering: i32,
+    /// The last renumbering has skipped the revisions between these two. Only with command version 4.
+    #[prost(int64, tag = "20")]
+    pub skipped_after: i64,
+    #[prost(int64, tag = "21")]
+    pub skipped_until: i64,
 }
 /// A migration from an etcd; see `replica::state::migration`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -87,6 +87,8 @@ pub struct Summary {
     pub supported_version: u32,
     /// The newest command version that any member supports.
     pub newest_version: u32,
+    /// The revision before and after the last recovery.
+    pub skipped: (i64, i64),
     /// The members as the state has them, with their incarnations.
     pub member_infos: Arc<BTreeMap<u64, crate::replica::MemberInfo>>,
 }
@@ -123,6 +125,7 @@ impl Summary {
             supported_version: 1,
             newest_version: 1,
             member_infos: Arc::default(),
+            skipped: (0, 0),
         }
     }
 }

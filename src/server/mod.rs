@@ -30,8 +30,8 @@ pub(crate) use running::Releases;
 pub use running::Server;
 #[cfg(feature = "server")]
 pub(crate) use start::restore::restore_point;
-pub use start::restore::{RestoreError, Restored, restore};
 #[cfg(feature = "server")]
-pub(crate) use start::restore::{RestoreOptions, restore_with};
+pub(crate) use start::restore::{Numbers, RestoreOptions, restore_with};
+pub use start::restore::{RestoreError, Restored, restore};
 #[cfg(feature = "server")]
 pub(crate) use start::takeover::{Rehearsal, go_back, rehearse};

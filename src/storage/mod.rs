@@ -83,5 +83,5 @@ pub use spool::{Spool, SpoolReader};
 pub(crate) use {
     fence::{fence_etcd, is_fenced},
     layout::etcd_path,
-    set_aside::{bring_etcd_back, set_etcd_aside},
+    set_aside::{TAKEOVER_NOTE, bring_etcd_back, set_etcd_aside},
 };

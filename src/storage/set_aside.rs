@@ -10,6 +10,9 @@ use super::layout::{ASIDE_SUFFIX, etcd_path, has_etcd_log};
 use super::{fence, files};
 use std::path::{Path, PathBuf};
 
+/// Name of the note with the last answer of a member in the election of a takeover.
+pub(crate) const TAKEOVER_NOTE: &str = "etcd-takeover";
+
 const PLACEHOLDER: &str = "\
 Quorate has taken over this data directory, so there is no database of etcd to copy.
 Use `etcdctl snapshot save` for backups.
@@ -22,7 +25,9 @@ fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
 
 /// Does nothing unless a fence shows that the files are outdated. The member must have its identity.
 pub(crate) fn set_etcd_aside(data_dir: &Path, dir: &DataDir) -> Result<(), StorageError> {
-    if !fence::is_fenced(data_dir) {
+    // The operator may have removed the fence together with the files.
+    let is_cleared = dir.note(TAKEOVER_NOTE)?.is_some() && !data_dir.join("member/snap").exists();
+    if !is_cleared && !fence::is_fenced(data_dir) {
         return Ok(());
     }
     let set_aside = |path: &Path| rename(path, &files::with_suffix(path, ASIDE_SUFFIX));

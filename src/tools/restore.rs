@@ -3,7 +3,7 @@
 use super::member::{is_help, parse};
 use super::tool::{show, usage};
 use crate::server::config::Invocation;
-use crate::server::{RestoreOptions, Restored, print_problem, restore_point, restore_with};
+use crate::server::{Numbers, RestoreOptions, Restored, print_problem, restore_point, restore_with};
 use crate::transfer::Point;
 use clap::Arg;
 use std::process::ExitCode;
@@ -16,7 +16,7 @@ pub(super) fn command() -> clap::Command {
         .about("Create the data directory of a member of a new cluster from a backup.")
         .arg(Arg::new("BACKUP").required(true).help("A backup, a snapshot, or the directory of an archive"))
         .arg(Arg::new("until").long("until").value_name("POINT").help(until))
-        .arg(Arg::new("bump").long("bump-revision").value_name("N").help("Raise the revision and the index by N first"))
+        .arg(Arg::new("above").long("above-revision").value_name("N").help("Continue above this revision and index, which clients have seen"))
         .after_help(
             "FLAGS are those of the new member: -name, -data-dir, its addresses, and -initial-cluster. Restore all \
              members from the same backup with the same -initial-cluster, and then start them.\n\n\
@@ -45,10 +45,11 @@ pub(super) fn run(args: &[String]) -> ExitCode {
         Some(point) => restore_point(file, point, &config, options),
         None => restore_with(file, &config, options),
     };
-    if restored.as_ref().is_ok_and(|restored| restored.has_fixed_step) && options.skipped_revisions == 0 {
+    if restored.as_ref().is_ok_and(|restored| restored.has_fixed_step) && options.numbers == Numbers::Above(0)
+    {
         crate::transfer::report::warn(
             "this data is from before `upgrade finish`, so its revision rises by a fixed step. If clients have used \
-             another restored cluster, restore with --bump-revision and the last revision of that one",
+             another restored cluster, restore with --above-revision and the last revision of that one",
         );
     }
     match restored {
@@ -79,8 +80,9 @@ fn take_own_flags(args: &[String]) -> Result<(Option<Point>, RestoreOptions, Vec
         };
         match name {
             "--until" | "-until" => until = Some(parse_until(value()?)?),
-            "--bump-revision" | "-bump-revision" => {
-                options.skipped_revisions = value()?.parse().map_err(|error| format!("{name}: {error}"))?;
+            "--above-revision" | "-above-revision" => {
+                options.numbers =
+                    Numbers::Above(value()?.parse().map_err(|error| format!("{name}: {error}"))?);
             }
             _ => others.push(arg.clone()),
         }

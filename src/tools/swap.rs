@@ -77,7 +77,10 @@ fn check(flags: &[String]) -> Result<(), Failure> {
     for warning in &warnings {
         warn(warning);
     }
-    let Rehearsal { facts, obstacles, pause } = found?;
+    let Rehearsal { facts, revision, mut obstacles, pause } = found?;
+    if is_running {
+        obstacles.extend(compare_members(&config, revision)?);
+    }
     print(&format!(
         "{facts}\nexpected pause: about {} s, plus the time that etcd needs to stop\n",
         pause.as_secs_f64().ceil()
@@ -88,12 +91,12 @@ fn check(flags: &[String]) -> Result<(), Failure> {
     if obstacles.is_empty() {
         Ok(print("no obstacles\n")?)
     } else {
-        Err("this member would refuse the swap".into())
+        Err("remove the obstacles before the swap".into())
     }
 }
 
-/// A running etcd overwrites the pages of its file, so only it can read them.
-fn save_snapshot(config: &Config, path: &Path) -> Result<(), Failure> {
+/// The command `quorate ctl` for the running etcd.
+fn ctl(config: &Config) -> std::io::Result<Command> {
     let tls = &config.client_tls;
     let defaults = [
         ("ETCDCTL_CACERT", &tls.trusted_ca),
@@ -106,13 +109,42 @@ fn save_snapshot(config: &Config, path: &Path) -> Result<(), Failure> {
         std::env::var_os("ETCDCTL_ENDPOINTS").filter(|given| !given.as_encoded_bytes().contains(&b','));
     let endpoint =
         given.or_else(|| config.advertise_client_urls.first().map(|url| OsString::from(url.as_str())));
-    let saved = Command::new(std::env::current_exe()?)
-        .args(["ctl", "snapshot", "save"])
-        .arg(path)
+    let mut command = Command::new(std::env::current_exe()?);
+    command
+        .arg("ctl")
         .envs(defaults.filter_map(|(name, file)| Some((name, file.as_ref()?))))
         .env("ETCDCTL_ENDPOINTS", endpoint.unwrap_or_default())
-        .env("ETCDCTL_API", "3")
-        .output()?;
+        .env("ETCDCTL_API", "3");
+    Ok(command)
+}
+
+/// Finds members that have diverged. The swap itself notices that only when etcd has lost its quorum.
+fn compare_members(config: &Config, revision: i64) -> Result<Option<String>, Failure> {
+    let asked = ["endpoint", "hashkv", "--cluster", "--command-timeout=60s", "-w", "json", "--rev"];
+    let output = ctl(config)?.args(asked).arg(revision.to_string()).output()?;
+    if !output.status.success() {
+        let why = String::from_utf8_lossy(&output.stderr);
+        warn(&format!(
+            "not all members could be compared: {}. If one is down, the pause can begin with the first swap",
+            why.lines().next().unwrap_or_default()
+        ));
+    }
+    let members: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout).unwrap_or_default();
+    let mut pairs = members.iter().flat_map(|one| members.iter().map(move |other| (one, other)));
+    Ok(pairs.find_map(|(one, other)| {
+        let same = |field: &str| one["HashKV"][field] == other["HashKV"][field];
+        (same("compact_revision") && !same("hash")).then(|| {
+            format!(
+                "{} and {} have diverged; replace the wrong member first",
+                one["Endpoint"], other["Endpoint"]
+            )
+        })
+    }))
+}
+
+/// A running etcd overwrites the pages of its file, so only it can read them.
+fn save_snapshot(config: &Config, path: &Path) -> Result<(), Failure> {
+    let saved = ctl(config)?.args(["snapshot", "save"]).arg(path).output()?;
     if saved.status.success() {
         return Ok(());
     }

@@ -44,7 +44,7 @@ def users(ctx):
     quorate(ctx, "changes", *endpoints(members), code=1, says="needs a user")
     expect("\x1b" not in quorate(ctx, "changes", *endpoints(members), "-u", ROOT, says="team-a"), "a key controls the terminal")
     for kind in ("KV/Put", "/v2/keys/team-a/1"):
-        expect(any(kind in line and 'user="team-a"' in line for line in member.output().splitlines()), f"no user for {kind} in the log")
+        expect(any(kind in line and "user=team-a" in line for line in member.output().splitlines()), f"no user for {kind} in the log")
     archiver.catch_up()
     checkpoints = member.output().count("wrote a checkpoint")
     eventually(lambda: root.grant(600) and member.output().count("wrote a checkpoint") > checkpoints + 1, PATIENCE, "a checkpoint")
@@ -62,15 +62,17 @@ def one_revision(ctx):
     archiver = Archiver(ctx, undo.members).catch_up()
     for source in ([], ["--from", archiver.dir]):
         client.delete("/app/")
-        for name in "abc":
+        for name in "abce":
             client.put(f"/app/{name}", "old")
         client.delete("/app/")
         mistake = client.revision()
         client.put("/app/b", "newer")
         client.put("/app/d", "newer")
+        client.put("/app/e", "newer")
+        client.delete("/app/e")
         archiver.catch_up()
         output = undo("/app/", "--revision", mistake, "--yes", *source, code=1)
-        expect_equal(listed(output, "changed"), ["/app/b"], "the keys that stay")
+        expect_equal(listed(output, "changed"), ["/app/b", "/app/e"], "the keys that stay")
         expect_equal(list(client.values("/app/").values()), ["old", "newer", "old", "newer"], "the values")
         undo("/other/", "--revision", mistake, *source, code=1, says="none of these keys")
     commands = blocks("Find the mistake")[0].replace("1234", f"{client.put('/app/a', 'wrong')} --yes")

@@ -170,7 +170,7 @@ def object_storage(ctx):
         before = counter.advance(500)
         archiver.catch_up()
         shell(ctx, sync, env | {"RCLONE_BWLIMIT": "700k"})
-        shell(ctx, f"rclone copy s3:bucket/archive fetched{number}; quorate check fetched{number}", env)
+        shell(ctx, f"rclone copy s3:bucket/$(cat archive/name) fetched{number}; quorate check fetched{number}", env)
         expect(counted(start_restored(ctx, ctx.dir / f"fetched{number}", "--until", "latest")) >= before, "the archive lacks writes")
     failed = ctx.run("sh", "-c", "quorate backup --out - > /dev/full", env=shell_settings(ctx) | env)
     expect_equal(failed.returncode, 1, "the exit code if the output fails")

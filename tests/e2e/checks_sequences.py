@@ -78,19 +78,19 @@ class Day:
             member.kill()
             shutil.rmtree(member.data)
 
-    def start_another_cluster(self):
+    def start_another_cluster(self, members):
         """The archiver must end, and keep the last state of the old one."""
         self.saved.append(([self.archiver.dir, "--until", "latest"], self.model))
-        self.members = self.founders
+        self.members = members
         self.ctx.wait_healthy([member.start() for member in self.members])
         expect_equal(self.archiver.process.wait_for_exit(PATIENCE), 1, "the exit code of the archiver")
         expect("another directory" in self.archiver.process.output(), "the archiver names no remedy")
-        self.archiver = Archiver(self.ctx, self.founders, name=next(self.names)).catch_up()
+        self.archiver = Archiver(self.ctx, members, name=next(self.names)).catch_up()
 
     def wipe(self):
         self.lose_all()
         self.watcher.kill()
-        self.start_another_cluster()
+        self.start_another_cluster(self.founders)
         latest = self.saved[-1]
         self.model = {}
         self.watch()
@@ -102,7 +102,7 @@ class Day:
         self.lose_all()
         for member in self.founders:
             quorate(self.ctx, "restore", *source, *member.argv[1:])
-        self.start_another_cluster()
+        self.start_another_cluster(self.founders)
         self.continue_with(keys)
 
     def restore_twice(self):
@@ -123,11 +123,11 @@ class Day:
         copy.rename(member.data)
         self.ctx.expect_refusal(member.start(), "-force-new-cluster", one_line=False)
         member.argv.append("--force-new-cluster")
-        self.members = [member.start()]
-        member.argv.pop()
-        self.ctx.wait_healthy(self.members)
+        # The archiver would wait for the members that are gone.
         self.archiver.process.kill()
-        self.archiver = Archiver(self.ctx, self.members, name=self.archiver.dir.name).catch_up()
+        self.archiver = Archiver(self.ctx, [member], name=self.archiver.dir.name)
+        self.start_another_cluster([member])
+        member.argv.pop()
         self.continue_with(keys)
 
     def continue_with(self, keys):

@@ -161,7 +161,7 @@ def history(ctx):
         newest = client.put("/end", "")
 
         def past(member=member, client=client, oldest=oldest, newest=newest):
-            watch = ctx.run("timeout", 3, *programs.etcdctl_command(ctx, [member]), "watch", "--prefix", "", "--prev-kv", "--rev", oldest)
+            watch = ctx.run("timeout", 2, *programs.etcdctl_command(ctx, [member]), "watch", "--prefix", "", "--prev-kv", "--rev", oldest)
             expect("/end" in watch.stdout, f"the watch is incomplete: {watch}")
             return watch.stdout, client.revision(), [client.pairs("", revision=revision) for revision in range(oldest, newest + 1)]
 
@@ -229,12 +229,17 @@ def diverged(ctx):
     first, wrong, third = members = start_etcd(ctx, etcd_cluster(ctx, 3))
     gateway.put(first, "/a", "the right value")
     time.sleep(1)
-    first.kill()
+    first.stop()
     eventually(lambda: gateway.attempt(wrong, "kv/put", {"key": b64("/b"), "value": b64("later")}).status == 200, PATIENCE, "a put")
     for member in (wrong, third):
         member.kill()
     database = wrong.data / "member/snap/db"
     database.write_bytes(database.read_bytes().replace(b"the right value", b"the wrong value"))
+    done = rehearse(ctx, start_etcd(ctx, [wrong, third])[1])
+    expect(done.returncode == 1 and "have diverged" in done.stdout and "not all members" in done.stderr, f"the rehearsal: {done}")
+    time.sleep(0.5)
+    for member in (wrong, third):
+        member.kill()
     for member in [swap(ctx, first), swap(ctx, wrong)]:
         wait_for_log(member, "have diverged")
         expect_untouched(member)

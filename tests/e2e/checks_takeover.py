@@ -270,7 +270,7 @@ def wiped_founder(ctx):
     for member in members:
         member.kill()
     for member in others:
-        expect_equal(go_back(ctx, member).returncode, 0, "the way back without writes")
+        expect_equal(go_back(ctx, member, "--discard-writes").returncode, 0, "the way back")
     expect_equal(gateway.pairs(start_etcd(ctx, others)[0], "/a"), {"/a": "b"}, "the keys after the way back")
 
 

@@ -63,10 +63,15 @@ async fn read(app: &App, caller: &Caller, prefix: &[u8]) -> Result<(Arc<View>, P
 }
 
 /// Cluster time stands still while all members are down. So it only counts since this one has started.
-fn time_before(app: &App, ms: u64) -> Past {
+fn time_before(app: &App, store: &Store, ms: u64) -> Past {
+    let now = app.member.clock().cluster.0;
+    // If the clock of this member is behind that of the leader, too much would be undone.
+    let newest = store.revisions().get(store.revision());
+    let at_leader =
+        newest.map_or(0, |newest| newest.origin.wall_ms.saturating_add(now.saturating_sub(newest.time.0)));
     let was_running = app.started.elapsed().is_ok_and(|uptime| uptime.as_millis() >= ms.into());
-    let cluster = app.member.clock().cluster.0.checked_sub(ms).filter(|_| was_running).map(ClusterTime);
-    Past::Time { wall_ms: now_ms().saturating_sub(ms), cluster }
+    let cluster = now.checked_sub(ms).filter(|_| was_running).map(ClusterTime);
+    Past::Time { wall_ms: now_ms().max(at_leader).saturating_sub(ms), cluster }
 }
 
 async fn old_versions(
@@ -76,16 +81,16 @@ async fn old_versions(
     query: Option<&str>,
 ) -> Result<Page, Failure> {
     let given = Parameters::parse(query, &["prefix", "from", "revision", "ago", "without", "hidden"])?;
+    let [prefix, from] = ["prefix", "from"].map(|name| Bytes::copy_from_slice(given.bytes(name)));
+    let thread = app.member.long_work().thread(client).await;
+    let (view, permit) = read(app, caller, &prefix).await?;
     let past = match (given.get("revision")?, given.get("ago")?, given.get("without")?) {
         (Some(revision), None, None) => Past::Revision(revision),
-        (None, Some(ms), None) => time_before(app, ms),
+        (None, Some(ms), None) => time_before(app, &view.store, ms),
         (None, None, Some(revision)) => Past::Without(revision),
         (None, None, None) => Past::Empty,
         _ => return Err(Failure::invalid("give only one of revision, ago and without")),
     };
-    let [prefix, from] = ["prefix", "from"].map(|name| Bytes::copy_from_slice(given.bytes(name)));
-    let thread = app.member.long_work().thread(client).await;
-    let (view, permit) = read(app, caller, &prefix).await?;
     let hidden = match (given.get("hidden")? == Some(true), permit.is_root()) {
         (true, true) => Hidden::Included,
         (true, false) => return Err(Failure::new(StatusCode::FORBIDDEN, "only root may list hidden keys")),

@@ -94,6 +94,8 @@ fn read(
     let lineage = Lineage {
         incarnations: applied.member_infos.iter().map(|(id, info)| (*id, info.incarnation)).collect(),
         revision: applied.revision,
+        skipped_after: applied.skipped.0,
+        skipped_until: applied.skipped.1,
         previous_wall_ms: log.entry(index)?.map_or(0, |entry| clocks_of(&entry).0),
     };
     // The log may have been cut since the summary.

@@ -77,6 +77,8 @@ pub struct State {
     pub migration: Option<Arc<Migration>>,
     /// What the next entry must do, after a restore.
     pub(crate) renumbering: Renumbering,
+    /// The revision before and after the last renumbering.
+    pub(crate) skipped: (i64, i64),
     pub(crate) sessions: Sessions,
 }
 
@@ -130,6 +132,7 @@ impl State {
             limits: Arc::default(),
             migration: None,
             renumbering: Renumbering::Nothing,
+            skipped: (0, 0),
             sessions: Sessions::default(),
         }
     }

@@ -154,6 +154,7 @@ impl State {
             limits: Arc::new(TenantLimits::from_records(&head.limits)),
             migration: head.migration.clone().map(Arc::new),
             renumbering: head.renumbering(),
+            skipped: (head.skipped_after, head.skipped_until),
             sessions: Sessions::from_records(&head.sessions)?,
         })
     }
@@ -184,6 +185,8 @@ pub(super) fn head(state: &State) -> Head {
         limits: state.limits.to_records(),
         wall_ms: 0,
         renumbering: state.renumbering.into(),
+        skipped_after: state.skipped.0,
+        skipped_until: state.skipped.1,
     }
 }
 

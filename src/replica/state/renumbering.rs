@@ -8,6 +8,7 @@
 //! from their first entry. They serve no client before that entry.
 
 use super::State;
+use super::version::ORIGINS_VERSION;
 use crate::proto::state::Renumbering;
 
 /// 2026-01-01, in milliseconds since 1970. All members must use the same values for these constants.
@@ -39,7 +40,11 @@ impl State {
         let index = self.store.index();
         self.store.restart_history(index.saturating_add(step(index, wall_ms) + 1));
         if which == Renumbering::IndexAndRevision {
-            self.store.skip_revisions(step(self.store.revision().unsigned_abs(), wall_ms));
+            let revision = self.store.revision();
+            self.store.skip_revisions(step(revision.unsigned_abs(), wall_ms));
+            if self.enabled_version >= ORIGINS_VERSION {
+                self.skipped = (revision, self.store.revision());
+            }
         }
     }
 }

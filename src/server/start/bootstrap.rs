@@ -5,7 +5,7 @@
 //! id, because that is derived from its URLs and the token, and finds its registration at the
 //! discovery service.
 
-use super::force_new_cluster::{force_damaged, force_new_cluster};
+use super::force_new_cluster::{force_damaged, force_new_cluster, is_repeated};
 use super::member::RecoveredMember;
 use super::resume::{check_not_diverged, resume};
 use super::{dns, join, saved_data};
@@ -45,7 +45,9 @@ pub(crate) async fn open(
             let identity = Identity { name: config.name.clone(), ..identity };
             let member = match resume(dir, identity.clone(), limits) {
                 Err(StartError::Storage(StorageError::Corrupt { .. }))
-                    if config.force_new_cluster && identity.format == Identity::FORMAT =>
+                    if config.force_new_cluster
+                        && identity.format == Identity::FORMAT
+                        && !is_repeated(dir)? =>
                 {
                     return force_damaged(dir, identity, limits);
                 }

@@ -23,7 +23,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
 /// Name of the note which says that the last start had the flag. Without it, a flag that was left in a
-/// unit would end all watches at each restart.
+/// unit would end all watches at each restart, and accept the loss of writes after later damage.
 const NOTE: &str = "forced";
 
 /// The content of the note. It differs in a copy of the directory, which may lack writes again.
@@ -31,6 +31,11 @@ fn mark_of(dir: &DataDir) -> Option<Vec<u8>> {
     let file = dir.identity_path().metadata().ok()?;
     let created = file.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
     Some(format!("{} {}", file.ino(), created.unwrap_or_default().as_nanos()).into_bytes())
+}
+
+/// Whether the flag was probably left in a unit.
+pub(super) fn is_repeated(dir: &DataDir) -> Result<bool, StorageError> {
+    Ok(dir.note(NOTE)? == mark_of(dir))
 }
 
 /// Records whether the start that has just succeeded had the flag.
@@ -54,7 +59,7 @@ pub(crate) fn force_new_cluster(
         tracing::warn!(
             "-force-new-cluster: this member is already the only member of its cluster; remove the flag"
         );
-        if dir.note(NOTE)? == mark_of(dir) {
+        if is_repeated(dir)? {
             return Ok(member);
         }
     }

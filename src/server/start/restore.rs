@@ -63,14 +63,22 @@ pub enum RestoreError {
 pub(crate) struct RestoreOptions {
     /// Whether a snapshot must end with its hash.
     pub checks_hash: bool,
-    /// How far the revision continues after that of the backup, at least.
-    pub skipped_revisions: u64,
-    pub renumbering: Renumbering,
+    pub numbers: Numbers,
+}
+
+/// Where the numbers of a restored cluster continue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Numbers {
+    /// Above all that clients may have seen, and above this one.
+    Above(u64),
+    /// The revision rises by this much, as with `etcdutl`.
+    #[cfg_attr(not(feature = "server"), expect(dead_code))]
+    Bumped(u64),
 }
 
 impl Default for RestoreOptions {
     fn default() -> Self {
-        Self { checks_hash: true, skipped_revisions: 0, renumbering: Renumbering::IndexAndRevision }
+        Self { checks_hash: true, numbers: Numbers::Above(0) }
     }
 }
 
@@ -128,7 +136,8 @@ fn restore_from(
     options: RestoreOptions,
     load: impl FnOnce() -> Result<(State, usize, u64), BackupError>,
 ) -> Result<Restored, RestoreError> {
-    if options.skipped_revisions > COUNTER_MAX / 2 {
+    let (Numbers::Above(number) | Numbers::Bumped(number)) = options.numbers;
+    if number > COUNTER_MAX / 2 {
         return Err(ConfigError(format!("the revision can be bumped by at most {}", COUNTER_MAX / 2)).into());
     }
     let members = founders(config)?;
@@ -204,24 +213,32 @@ fn found_cluster(
 ) -> Result<RecoveredMember, StartError> {
     let wall_ms = if has_fixed_step(&saved, &members) { 0 } else { now_ms() };
     // Members with different numbers must not form one cluster.
-    let checksum = checksum.wrapping_add(options.skipped_revisions);
+    let checksum = checksum.wrapping_add(match options.numbers {
+        Numbers::Above(number) => number,
+        Numbers::Bumped(bump) => !bump,
+    });
     let token = format!("{} restored from {checksum:016x}", config.initial_cluster_token);
     let FoundingMember { identity, members } =
         FoundingMember::new(config, own_peer_urls(config), with_ids(members, &token), &token);
     let founding = State::founding(identity.cluster_id, members, history_limits(config));
     let mut progress = Progress::new("writing the data directory");
     let mut state = with_data(founding, saved);
-    if options.renumbering == Renumbering::IndexAndRevision {
-        state.store.restart_history(state.store.index() + options.skipped_revisions + 1);
-        state.store.skip_revisions(options.skipped_revisions);
-    } else {
-        // A watch may begin at the present revision, and would miss its events, which a backup lacks.
-        state.store.skip_revisions(options.skipped_revisions.max(1));
-    }
+    let renumbering = match options.numbers {
+        Numbers::Above(number) => {
+            state.store.restart_history(number + 1);
+            state.store.skip_revisions(number.saturating_sub(state.store.revision().unsigned_abs()));
+            Renumbering::IndexAndRevision
+        }
+        Numbers::Bumped(bump) => {
+            // A watch may begin at the present revision, and would miss its events, which a backup lacks.
+            state.store.skip_revisions(bump.max(1));
+            Renumbering::Index
+        }
+    };
     if state.enabled_version >= ORIGINS_VERSION {
-        state.renumbering = options.renumbering;
+        state.renumbering = renumbering;
     } else {
-        state.renumber(options.renumbering, wall_ms);
+        state.renumber(renumbering, wall_ms);
     }
     initialize(dir, identity, state, initial_hard_state(), |record| progress.add_record(record))
 }

@@ -8,7 +8,7 @@ use crate::store::v3::{Fields, KeyRange};
 use crate::store::{Node, Parts};
 use crate::tools::tool::Failure;
 use crate::transfer::backup::{BackupError, Records};
-use crate::transfer::undo::{Hidden, Past, page};
+use crate::transfer::undo::{Hidden, Past, note_what_is_left, page};
 use crate::transfer::{Point, archive, open_saved};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -58,8 +58,15 @@ pub(super) fn without(
             break;
         }
     }
+    let is_foreign = state.cluster_id != cluster_id;
+    drop(state);
+    let keys = KeyRange::prefix(prefix.clone());
+    archive::visit_revisions(path, Some(Point::Revision(revision)), |later| {
+        note_what_is_left(later, &keys, revision, &mut all.steps);
+        Ok::<(), BackupError>(())
+    })?;
     // As in `versions`.
-    if state.cluster_id != cluster_id {
+    if is_foreign {
         for wanted in all.steps.iter_mut().filter_map(|step| step.wanted.as_mut()) {
             wanted.deadline_plus_one = wanted.deadline_plus_one.min(1);
             wanted.expiring_above.iter_mut().for_each(|dir| dir.deadline_plus_one = 1);

@@ -4,7 +4,7 @@ mod args;
 mod output;
 
 use crate::server::config::{Config, HttpUrl, InitialMember};
-use crate::server::{RestoreOptions, restore_with, use_listed_urls};
+use crate::server::{Numbers, RestoreOptions, restore_with, use_listed_urls};
 use crate::storage::{self, DataDir, StorageError};
 use crate::text::printable;
 use crate::transfer::database_file;
@@ -125,11 +125,8 @@ fn restore(args: RestoreArgs) -> Result<(), Failure> {
     if let Some(dir) = config.wal_dir.as_ref().filter(|dir| dir.exists()) {
         return Err(failed(format!("wal-dir \"{}\" exists", dir.display())));
     }
-    let options = RestoreOptions {
-        checks_hash: !args.skip_hash_check,
-        skipped_revisions: args.bump_revision,
-        renumbering: crate::proto::state::Renumbering::Index,
-    };
+    let options =
+        RestoreOptions { checks_hash: !args.skip_hash_check, numbers: Numbers::Bumped(args.bump_revision) };
     let restored = restore_with(file, &config, options).map_err(failed)?;
     for InitialMember { name, peer_urls } in &config.initial_cluster {
         let urls: Vec<&str> = peer_urls.iter().map(HttpUrl::as_str).collect();

@@ -2,7 +2,7 @@
 //!
 //! The ID of a cluster follows from its flags, so it survives a wipe, or a second restore of one backup.
 //! But each member then has a new data directory, which never happens within one history. Members that
-//! were started from old copies keep their directories, but their revision falls.
+//! were started from old copies keep their directories, but their revision falls, or skips that of the archive.
 
 use super::run::{Run, base_path, read_head};
 use crate::proto::archive::{Base, Lineage};
@@ -13,7 +13,7 @@ impl Lineage {
         let membership = read_head(&base_path(&run.dir, base.wall_ms)).and_then(|head| head.membership);
         let members = membership.unwrap_or_default().members;
         let incarnations = members.iter().map(|member| (member.id, member.incarnation)).collect();
-        Self { incarnations, revision: base.revision, previous_wall_ms: 0 }
+        Self { incarnations, revision: base.revision, ..Self::default() }
     }
 
     /// Says why `later` belongs to another history.
@@ -23,6 +23,13 @@ impl Lineage {
         };
         if self.incarnations.iter().any(is_new) {
             return Some("its members were wiped or restored".to_owned());
+        }
+        if later.skipped_after < self.revision && self.revision < later.skipped_until {
+            return Some(format!(
+                "it has lost the revisions {} to {}",
+                later.skipped_after + 1,
+                self.revision
+            ));
         }
         (later.revision < self.revision)
             .then(|| format!("its revision has fallen from {} to {}", self.revision, later.revision))

@@ -284,7 +284,12 @@ fn only_the_same_history_continues_an_archive() {
         (6, 9, 0, None),
     ] {
         source.restart();
-        let lineage = Lineage { incarnations: [(1, incarnation)].into(), revision, previous_wall_ms };
+        let lineage = Lineage {
+            incarnations: [(1, incarnation)].into(),
+            revision,
+            previous_wall_ms,
+            ..Default::default()
+        };
         let mut chunk = Chunk { lineage: Some(lineage.clone()), ..Chunk::default() };
         assert_eq!(source.writer().admit(&mut chunk).ok(), expected, "{lineage:?}");
     }

@@ -307,7 +307,7 @@ impl Writer {
     /// Removes all that comes before the newest base that is older than the time to keep.
     pub(crate) fn expire(&mut self, now_ms: u64) -> Result<(), BackupError> {
         // The older bases may be the only good ones.
-        if !self.is_usable() {
+        if self.is_damaged {
             return Ok(());
         }
         let keep_ms = self.keep_ms;

@@ -24,6 +24,8 @@ pub(crate) struct StoppedEtcd {
     pub oldest_revision: i64,
     /// The size of the v3 keys and values, in bytes.
     pub bytes: u64,
+    /// See [`ImportError::Doubtful`].
+    pub is_doubtful: bool,
     pub membership: Membership,
     /// No etcd can start while this file is open.
     pub lock: File,
@@ -48,9 +50,6 @@ pub(crate) fn read_stopped_etcd(
     if database.is_corrupt() {
         let text = "etcd has raised the alarm CORRUPT, so choose a member whose data is right";
         return Err(ImportError::Conflict(text.to_owned()));
-    }
-    if database.is_doubtful {
-        return Err(ImportError::Doubtful);
     }
     let root = Key::root();
     let what = if serves_v2 {
@@ -79,6 +78,7 @@ pub(crate) fn read_stopped_etcd(
         revision: database.revision.cast_signed(),
         oldest_revision: database.compacted.cast_signed().max(1),
         bytes: database.live_bytes(),
+        is_doubtful: database.is_doubtful,
         membership,
         lock,
     };

@@ -16,4 +16,6 @@ mod past;
 mod tests;
 
 pub(crate) use judge::{BATCH_BYTES, BATCH_STEPS, Verdict, Write, judge};
+#[cfg(feature = "server")]
+pub(crate) use past::note_what_is_left;
 pub(crate) use past::{Hidden, Past, page};

@@ -1,7 +1,7 @@
 //! Finds in the history of a store which keys have changed, and what they were before.
 
 use crate::proto::undo::{Directory, Page, Step, Version};
-use crate::store::v3::KeyRange;
+use crate::store::v3::{KeyRange, Revision};
 use crate::store::{ClusterTime, Node, Store};
 use crate::transfer::point::now_ms;
 use bytes::Bytes;
@@ -112,14 +112,17 @@ pub(crate) fn page(
     }
     page.wall_ms = store.revisions().wall_ms(revision).unwrap_or(0);
     if let Past::Without(number) = past {
-        note_what_is_left(store, &rest, number, &mut page.steps);
+        for revision in store.revisions().iter_from(number) {
+            note_what_is_left(revision, &rest, number, &mut page.steps);
+        }
     }
     Ok(page)
 }
 
-/// Notes in the sorted steps what their keys must be like if nothing has changed them after a revision.
-fn note_what_is_left(store: &Store, keys: &KeyRange, number: i64, steps: &mut [Step]) {
-    for event in store.revisions().iter_from(number).flat_map(|revision| revision.all_events_in(keys)) {
+/// Notes in the sorted steps what their keys must be like if nothing has changed them after the revision
+/// `number`. Call this for that one and for all later ones.
+pub(crate) fn note_what_is_left(revision: &Revision, keys: &KeyRange, number: i64, steps: &mut [Step]) {
+    for event in revision.all_events_in(keys) {
         if let Ok(at) = steps.binary_search_by(|step| step.key[..].cmp(event.node().key())) {
             steps[at].seen_revision = number;
             steps[at].seen_mod_revision =

@@ -22,7 +22,12 @@ pub(super) fn page(store: &Store, permit: &Permit, query: &Query) -> Value {
     let earliest = history.earliest_undoable();
     let before = query.before.unwrap_or(i64::MAX).min(store.revision() + 1);
     let (items, next) = if let Some(after) = query.after {
-        let after = after.max(earliest).max(query.after_ms.map_or(0, |ms| history.last_not_after(ms)));
+        // Changes without a time may be later, so they are listed.
+        let by_time = query
+            .after_ms
+            .map(|ms| history.last_not_after(ms))
+            .filter(|last| history.wall_ms(*last).is_some());
+        let after = after.max(earliest).max(by_time.unwrap_or(0));
         let revisions =
             history.iter_from(after.saturating_add(1)).take_while(|revision| revision.number < before);
         let (items, last) = take(revisions.filter_map(describe), FORWARD_PAGE_LEN);

@@ -66,10 +66,16 @@ pub(super) async fn serve(
     connection.describe_request(RequestKind::NAMES[kind as usize], key.as_bytes(), started);
     app.activity.count(connection.client_address(), key.as_bytes(), started);
     let too_many_bytes = || match &parsed {
+        // An announcement must not end because of other writes.
+        KeysRequest::Write {
+            command:
+                Command::Set { refresh: true, .. }
+                | Command::Update { refresh: true, .. }
+                | Command::CompareAndSwap { refresh: true, .. },
+            ..
+        } => None,
         KeysRequest::Write { command, .. } => {
-            // A refresh has no value, and must not end an announcement because of other writes.
-            let value = command.value().filter(|value| !value.is_empty())?;
-            gate::refuse_flood(app, caller, gate::Cost::Bytes(key.as_bytes().len() + value.len()))
+            gate::refuse_flood(app, caller, gate::Cost::Bytes(key.as_bytes().len() + command.value()?.len()))
         }
         _ => None,
     };

@@ -8,6 +8,7 @@ use crate::server::start::saved_data::etcd_log_to_take_over;
 use crate::server::tls::TlsPorts;
 use crate::server::{StartError, dry_run};
 use crate::storage::{self, DataDir, StorageError};
+use crate::transfer::ImportError;
 use crate::transfer::backup::stopped_state;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -19,6 +20,7 @@ const PAUSE_FACTOR: u32 = 3;
 /// What a takeover would find.
 pub(crate) struct Rehearsal {
     pub(crate) facts: String,
+    pub(crate) revision: i64,
     pub(crate) obstacles: Vec<String>,
     /// From the start of the member that completes the majority until the first write.
     pub(crate) pause: Duration,
@@ -38,6 +40,7 @@ pub(crate) fn rehearse(
     let data = Data::read(config, &wal_dir, snapshot, warnings)?;
     let pause = started.elapsed() * PAUSE_FACTOR + config.election_timeout;
     obstacles.extend(data.obstacles(config, warnings)?);
+    obstacles.extend(data.etcd.is_doubtful.then(|| ImportError::Doubtful.to_string()));
     let store = &data.state.store;
     let voters = data.log().voters().len();
     let facts = format!(
@@ -53,7 +56,7 @@ pub(crate) fn rehearse(
         store.revision(),
         voters / 2 + 1,
     );
-    Ok(Rehearsal { facts, obstacles, pause })
+    Ok(Rehearsal { facts, revision: data.etcd.revision, obstacles, pause })
 }
 
 /// Gives the data directory back to etcd. Returns where the files of Quorate are now; `None` if it has none.
@@ -63,17 +66,25 @@ pub(crate) async fn go_back(config: &Config, discards_writes: bool) -> Result<Op
     if !data_dir.join("member/snap").exists() && !storage::is_fenced(&data_dir) {
         return refuse("it was not taken over from an etcd; check --data-dir".to_owned());
     }
-    if etcd_log_to_take_over(config).is_some() && !storage::is_fenced(&data_dir) {
+    if etcd_log_to_take_over(config).is_some() && !data_dir.join("proxy").exists() {
         return Ok(None);
     }
     let has_state = storage::has_member(&data_dir) || etcd_log_to_take_over(config).is_none();
     // Each change of keys, leases or users changes the digest, which begins with 0.
     let has_writes = has_state
         && !discards_writes
-        && !stopped_state(&data_dir).is_ok_and(|state| state.store.digest() == 0);
+        && !stopped_state(&data_dir).is_ok_and(|state| state.applied.index > 0 && state.store.digest() == 0);
     let dir = DataDir::open_beside_etcd(&data_dir)?;
     if let Some(own) = peers::load(&dir)? {
-        let client = PeerClient::new(TlsPorts::open(config)?.members.as_deref())?;
+        let tls = TlsPorts::open(config)?.members;
+        let others = own.log.members.iter().filter(|(id, _)| **id != own.log.member);
+        if tls.is_none() && others.flat_map(|(_, seat)| &seat.peer_urls).any(|url| url.starts_with("https:"))
+        {
+            return refuse(
+                "cannot ask whether the other members have stopped; give all flags of the etcd".to_owned(),
+            );
+        }
+        let client = PeerClient::new(tls.as_deref())?;
         let mut peers = Peers::new(&client, &own);
         while !peers.has_heard_all() {
             peers.hear().await;
@@ -84,7 +95,7 @@ pub(crate) async fn go_back(config: &Config, discards_writes: bool) -> Result<Op
     }
     if has_writes {
         return refuse(
-            "etcd's files lack the writes since the swap. To keep those, restore a snapshot of Quorate with etcd's \
+            "etcd's files lack any writes since the swap. To keep those, restore a snapshot of Quorate with etcd's \
              etcdutl. To do without them, add --discard-writes".to_owned(),
         );
     }

@@ -129,12 +129,16 @@ impl Data {
             members: members
                 .map(|(id, (peer_urls, is_learner))| (id, Seat { peer_urls, is_learner }))
                 .collect(),
+            is_doubtful: self.etcd.is_doubtful,
             changing: self.etcd.membership.changing,
         }
     }
 
     /// Whether the same entries have led another member to other keys, as far as the history shows.
     pub(super) fn differs_from(&self, other: &Log) -> bool {
+        if self.etcd.is_doubtful || other.is_doubtful {
+            return false;
+        }
         let (term, index) = self.etcd.last;
         if other.end() == (term, index) {
             return (other.revision, other.keys_hash) != (self.etcd.revision, self.keys_hash);

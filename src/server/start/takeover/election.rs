@@ -23,6 +23,7 @@
 //! | The member that has begun a ballot dies. | Another one finishes it, or begins the next. |
 //! | All members with the chosen data die before they have passed it on. | The others wait for one of them. |
 //! | A member that was leaving has the newest log, and the others are no quorum. | All wait, and etcd can start again. |
+//! | A member dies during a ballot, and the late one that could replace it has a later term. | That looks like the next case, so it waits. |
 //! | Members go back to etcd, and one with a vote is forgotten. | A log that has grown since does not follow that vote. |
 //! | Two members have other keys at the same revision. | They do not count for each other's quorum. |
 //! | Another host calls the peer port. | It reads IDs, URLs, hashes and the end of the log, and changes nothing. |
@@ -58,6 +59,8 @@ pub(super) struct Log {
     pub members: BTreeMap<u64, Seat>,
     /// The member whose vote an uncommitted change gives or takes.
     pub changing: Option<u64>,
+    /// The conversion may differ from what etcd has done, so it must not be chosen.
+    pub is_doubtful: bool,
 }
 
 impl Log {
@@ -130,6 +133,8 @@ pub(super) enum Wait {
     Diverged(u64, u64),
     /// etcd may have run after this member has chosen a log.
     Outdated(u64),
+    /// See [`Log::is_doubtful`].
+    Doubtful,
     /// The chosen log does not list this member.
     Removed,
 }
@@ -138,7 +143,8 @@ pub(super) enum Wait {
 fn electable<'a>(answers: &[&'a Answer]) -> Option<&'a Log> {
     let candidates = answers.iter().filter(|candidate| {
         let log = &candidate.log;
-        log.has_voter(log.member)
+        !log.is_doubtful
+            && log.has_voter(log.member)
             && log.has_quorum(answers, |voter| voter.log.end() <= log.end() && voter.agrees_with(candidate))
     });
     candidates.map(|candidate| &candidate.log).max_by_key(|log| (log.end(), log.member))
@@ -176,12 +182,19 @@ pub(super) fn step(own: &Answer, others: &BTreeMap<u64, Answer>) -> Result<Answe
     let top = all.iter().filter_map(|answer| answer.promised).max();
     if let Some(accepted) = last_accepted(&all).filter(|(ballot, _)| Some(*ballot) == top) {
         let next = Answer { promised: top, accepted: Some(accepted.clone()), ..own.clone() };
-        return if next == *own { Err(Wait::Others) } else { Ok(next) };
+        if next != *own {
+            return Ok(next);
+        }
+        return Err(if own.log.supports(&accepted.1) {
+            Wait::Others
+        } else {
+            Wait::Outdated(accepted.1.member)
+        });
     }
     let Some(best) = electable(&all) else {
         let pair =
             all.iter().find_map(|answer| Some(Wait::Diverged(answer.log.member, *answer.differs.first()?)));
-        return Err(pair.unwrap_or(Wait::Quorum));
+        return Err(pair.unwrap_or(if own.log.is_doubtful { Wait::Doubtful } else { Wait::Quorum }));
     };
     match top {
         Some(ballot) if ballot.1 == id && own.promised == top => propose(own, ballot, all),

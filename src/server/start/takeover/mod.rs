@@ -36,8 +36,8 @@ use crate::server::config::Config;
 use crate::server::tls::TlsPorts;
 use crate::storage::{self, DataDir, StorageError};
 use crate::tls::Listener;
-use crate::transfer::StoppedEtcd;
 use crate::transfer::point::now_ms;
+use crate::transfer::{ImportError, StoppedEtcd};
 use data::Data;
 use election::{Answer, Log, Seat, Wait};
 use peers::Peers;
@@ -63,6 +63,9 @@ pub(crate) async fn run(
 ) -> Result<Option<(DataDir, RecoveredMember, File)>, StartError> {
     let Some(wal_dir) = saved_data::etcd_log_to_take_over(config) else { return Ok(None) };
     phase.send_replace("reading the data of etcd".to_owned());
+    // Members without data must hear of this one at once.
+    let own = watch::Sender::new(Answer::default());
+    let _serving = peers::serve(own.subscribe(), listeners, tls)?;
     let (data, dir) = blocking(config, move |config| prepare(config, &wal_dir)).await?;
     let log = data.log();
     tracing::info!(
@@ -75,10 +78,12 @@ pub(crate) async fn run(
     let saved = saved.filter(|saved| {
         saved.format == Answer::FORMAT && saved.log.end() == log.end() && !config.force_new_cluster
     });
-    let own =
-        Answer { format: Answer::FORMAT, cluster: data.etcd.cluster_id, log, ..saved.unwrap_or_default() };
-    let own = watch::Sender::new(own);
-    let _serving = peers::serve(own.subscribe(), listeners, tls)?;
+    own.send_replace(Answer {
+        format: Answer::FORMAT,
+        cluster: data.etcd.cluster_id,
+        log,
+        ..saved.unwrap_or_default()
+    });
     phase.send_replace("waiting for the other members, to take over from etcd".to_owned());
     let (dir, founder) = elect(config, &data, dir, &own, &PeerClient::new(tls.members.as_deref())?).await?;
     tracing::warn!(
@@ -91,8 +96,7 @@ pub(crate) async fn run(
     phase.send_replace("writing the data directory".to_owned());
     blocking(config, move |config| {
         let log = data.log();
-        let has_data = log.member == founder.member
-            || (log.end(), log.state_hash) == (founder.end(), founder.state_hash);
+        let has_data = (log.end(), log.state_hash) == (founder.end(), founder.state_hash);
         let Data { etcd, state, .. } = data;
         let (state, hard_state) = first_state(config, &etcd, has_data.then_some(state), &founder);
         let identity = new_identity(config, etcd.cluster_id, etcd.member_id, own_peer_urls(config));
@@ -132,6 +136,10 @@ fn prepare(config: &Config, wal_dir: &Path) -> Result<(Data, Option<DataDir>), S
     }
     if config.force_new_cluster {
         drop_other_members(config, &mut data);
+    }
+    // Among others, this member can still take their data.
+    if data.etcd.is_doubtful && data.log().voters().len() == 1 {
+        return Err(data::refusal(config, ImportError::Doubtful).into());
     }
     Ok((data, dir))
 }

@@ -6,7 +6,7 @@ use crate::server::StartError;
 use crate::server::start::peer_client::{PeerClient, read_json};
 use crate::server::start::strangers::WAITS_FOR_SWAP;
 use crate::server::tls::TlsPorts;
-use crate::storage::{DataDir, StorageError};
+use crate::storage::{DataDir, StorageError, TAKEOVER_NOTE};
 use crate::text::root_cause;
 use crate::tls::Listener;
 use crate::transport::{TransportConfig, serve_routes};
@@ -23,9 +23,6 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 const PATH: &str = "/etcd-takeover";
-
-/// Name of the note with the last answer of this member.
-const NOTE: &str = "etcd-takeover";
 
 /// The pause between two requests to a member, and that while a ballot runs.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
@@ -118,8 +115,12 @@ impl<'a> Peers<'a> {
             ),
             Wait::Outdated(id) => format!(
                 "the member {id:x} has taken over already, but the log here is newer. If etcd has served since, or a \
-                 snapshot was restored here, stop that member and run `quorate swap back` there. Otherwise, start all \
-                 members that have taken over, or replace this one"
+                 snapshot was restored here, stop all members, run `quorate swap back` on each, and start them again. \
+                 Otherwise, start all members that have taken over, or replace this one"
+            ),
+            Wait::Doubtful => format!(
+                "this member can only take the data of another one: {}",
+                crate::transfer::ImportError::Doubtful
             ),
             Wait::Removed => "the others have taken over, and etcd had removed this member before".to_owned(),
         }
@@ -132,6 +133,9 @@ async fn ask(client: &PeerClient, cluster: u64, (id, url): &Address) -> Result<A
         return Err("it still runs etcd, or was started without the data of etcd".to_owned());
     }
     let answer: Answer = read_json(response).await?;
+    if answer == Answer::default() {
+        return Err("it is still reading its data".to_owned());
+    }
     if (answer.cluster, answer.log.member) != (cluster, *id) {
         return Err("a member with other IDs answers".to_owned());
     }
@@ -160,11 +164,11 @@ pub(super) fn serve(
 }
 
 pub(super) fn save(dir: &DataDir, answer: &Answer) -> Result<(), StorageError> {
-    dir.save_note(NOTE, json(answer).as_bytes())
+    dir.save_note(TAKEOVER_NOTE, json(answer).as_bytes())
 }
 
 pub(super) fn load(dir: &DataDir) -> Result<Option<Answer>, StorageError> {
-    Ok(dir.note(NOTE)?.and_then(|note| serde_json::from_slice(&note).ok()))
+    Ok(dir.note(TAKEOVER_NOTE)?.and_then(|note| serde_json::from_slice(&note).ok()))
 }
 
 /// The route on which a running member tells its vote to those that are late.
@@ -182,7 +186,7 @@ async fn warn_without_state(handle: Handle, founder: u64) {
     if handle.summary().raft_index == 0 && handle.status().leader == 0 {
         tracing::warn!(
             "still waiting for the data of etcd from the member {founder:x}, which has the newest log; see its log. \
-             Only if its data directory is lost, run `quorate swap back` on the other members, and start them again"
+             Only if its data directory is lost, run `quorate swap back` on all others, and start them again"
         );
     }
 }
