@@ -77,6 +77,8 @@ pub(crate) use layout::{
 pub use layout::{has_member, inspect};
 pub use log::{Log, LogSummary};
 pub(crate) use owner::Owner;
+#[cfg(feature = "server")]
+pub(crate) use read_ahead::read_ahead;
 pub use recovery::{Recovered, Storage};
 pub use spool::{Spool, SpoolReader};
 #[cfg(feature = "server")]

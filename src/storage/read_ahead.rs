@@ -12,7 +12,7 @@ const BATCHES_MAX: usize = 4;
 ///
 /// # Errors
 /// No thread can be started.
-pub(super) fn read_ahead<Item: Send, T>(
+pub(crate) fn read_ahead<Item: Send, T>(
     items: impl Iterator<Item = (Item, usize)> + Send,
     consume: impl FnOnce(&mut dyn Iterator<Item = Item>) -> T,
 ) -> io::Result<T> {

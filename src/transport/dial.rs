@@ -30,8 +30,8 @@ use crate::url::HttpUrl;
 /// of removed members.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-const PROXY_HINT: &str =
-    "; if this repeats, a proxy without HTTP/2 is the likely cause: let it forward TCP instead";
+const PROXY_HINT: &str = "; if this repeats, a proxy without HTTP/2 is the likely cause: let it forward TCP instead. \
+     Or that member still runs etcd";
 
 /// A connection to a member that has proved its identity.
 pub(super) struct MemberConnection {

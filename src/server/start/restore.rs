@@ -10,13 +10,13 @@ use super::bootstrap::{
 use super::member::RecoveredMember;
 use super::saved_data::backup_to_restore;
 use crate::discovery::FoundMember;
-use crate::proto::state::Renumbering;
 use crate::proto::state::record::Body;
+use crate::proto::state::{Record, Renumbering};
 use crate::replica::{ORIGINS_VERSION, State};
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, ConfigError};
 use crate::storage::{DataDir, Owner};
-use crate::transfer::backup::{BackupError, Records};
+use crate::transfer::backup::BackupError;
 use crate::transfer::open_saved;
 use crate::transfer::point::now_ms;
 use crate::transfer::progress::Progress;
@@ -258,7 +258,11 @@ pub(super) fn with_data(founding: State, saved: State) -> State {
 }
 
 /// Builds the state. Also returns the number of nodes.
-pub(super) fn load(file: &Path, records: Records, config: &Config) -> Result<(State, usize), BackupError> {
+pub(super) fn load(
+    file: &Path,
+    records: impl Iterator<Item = Result<Record, BackupError>>,
+    config: &Config,
+) -> Result<(State, usize), BackupError> {
     let (mut nodes, mut unreadable, mut progress) = (0, None, Progress::new("loading the keys"));
     let records = records.map(|record| {
         let record = record.map_err(|error| unreadable.insert(error).to_string())?;
@@ -284,7 +288,7 @@ pub(super) fn load(file: &Path, records: Records, config: &Config) -> Result<(St
 #[cfg(test)]
 #[test]
 fn an_index_that_would_overflow_is_damage() {
-    use crate::proto::state::{Head, Record};
+    use crate::proto::state::Head;
     let head = Record { body: Some(Body::Head(Head { store_index: u64::MAX - 1, ..Head::default() })) };
     let loaded = load(Path::new("file"), Box::new(std::iter::once(Ok(head))), &Config::default());
     assert!(matches!(loaded, Err(BackupError::Damaged { .. })));

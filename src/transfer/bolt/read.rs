@@ -11,6 +11,9 @@ use std::path::Path;
 /// bbolt uses the page size of the machine that created the file.
 const PAGE_SIZES: [u64; 7] = [1 << 10, 2 << 10, 4 << 10, 8 << 10, 16 << 10, 32 << 10, 64 << 10];
 
+/// Number of consecutive pages that are read at once.
+const AHEAD_PAGES: u64 = 16;
+
 /// The error for a damaged file.
 pub(crate) fn invalid(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.into())
@@ -111,17 +114,29 @@ impl Reader {
     }
 
     /// Reads a page together with those in which it continues.
-    fn page(&self, id: u64) -> io::Result<Bytes> {
+    ///
+    /// `ahead` has the bytes from some page on. Leaves often follow each other, and are then read together.
+    fn page(&self, id: u64, ahead: &mut (u64, Bytes)) -> io::Result<Bytes> {
         let Meta { page_bytes, pages, .. } = self.meta;
         if !(2..pages).contains(&id) {
             return Err(invalid(format!("page {id} does not exist")));
         }
-        let first = self.read_at(id * page_bytes, page_bytes as usize)?;
+        let offset = id.wrapping_sub(ahead.0).saturating_mul(page_bytes);
+        if offset >= ahead.1.len() as u64 {
+            let count = if offset == ahead.1.len() as u64 { AHEAD_PAGES.min(pages - id) } else { 1 };
+            *ahead = (id, self.read_at(id * page_bytes, (count * page_bytes) as usize)?);
+        }
+        let first = ahead.1.slice(((id - ahead.0) * page_bytes) as usize..);
         let count = u64::from((&first[12..]).get_u32_le()) + 1;
         if (&first[..]).get_u64_le() != id || count > pages - id {
             return Err(invalid(format!("page {id} has a wrong header")));
         }
-        if count == 1 { Ok(first) } else { self.read_at(id * page_bytes, (count * page_bytes) as usize) }
+        let length = (count * page_bytes) as usize;
+        if length <= first.len() {
+            return Ok(first.slice(..length));
+        }
+        *ahead = (id, self.read_at(id * page_bytes, length)?);
+        Ok(ahead.1.clone())
     }
 }
 
@@ -155,12 +170,20 @@ pub(crate) struct Pairs<'a> {
     last_key: Option<Bytes>,
     /// How many more bytes the tree can have. This ends cycles.
     budget: u64,
+    ahead: (u64, Bytes),
 }
 
 impl<'a> Pairs<'a> {
     fn new(reader: &'a Reader, root: Option<u64>) -> Self {
         let budget = reader.size();
-        Self { reader, pages: root.into_iter().collect(), leaf: Vec::new(), last_key: None, budget }
+        Self {
+            reader,
+            pages: root.into_iter().collect(),
+            leaf: Vec::new(),
+            last_key: None,
+            budget,
+            ahead: (0, Bytes::new()),
+        }
     }
 
     fn get(mut self, key: &str) -> io::Result<Option<Pair>> {
@@ -176,7 +199,7 @@ impl<'a> Pairs<'a> {
                 return Ok(Some(pair));
             }
             let Some(id) = self.pages.pop() else { return Ok(None) };
-            let page = self.reader.page(id)?;
+            let page = self.reader.page(id, &mut self.ahead)?;
             let budget = self.budget.checked_sub(page.len() as u64);
             self.budget = budget.ok_or_else(|| invalid("its pages form a cycle"))?;
             self.add_page(&page, id * self.reader.meta.page_bytes)?;

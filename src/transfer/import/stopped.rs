@@ -4,9 +4,10 @@ use super::error::ImportError;
 use super::etcd_dir::{self, Directory, Membership, ReadOptions};
 use super::v3;
 use crate::auth::Auth;
+use crate::proto::state::Record;
 use crate::storage::ETCD_DATABASE;
 use crate::store::{HistoryLimits, Key, Node, Store};
-use crate::transfer::backup::Records;
+use crate::transfer::backup::BackupError;
 use crate::transfer::report;
 use std::fs::{File, TryLockError};
 use std::path::Path;
@@ -37,7 +38,7 @@ pub(crate) fn read_stopped_etcd(
     options: ReadOptions,
     serves_v2: bool,
     warnings: &mut Vec<String>,
-) -> Result<(StoppedEtcd, Records), ImportError> {
+) -> Result<(StoppedEtcd, impl Iterator<Item = Result<Record, BackupError>> + Send + use<>), ImportError> {
     let path = options.snapshot.map_or_else(|| data_dir.join(ETCD_DATABASE), Path::to_owned);
     let lock = File::open(&path).map_err(|error| ImportError::io(&path, error))?;
     lock.try_lock_shared().map_err(|error| match error {
@@ -84,6 +85,8 @@ pub(crate) fn read_stopped_etcd(
     };
     let auth = v3::choose_users((auth, &store), &database, None, warnings);
     let records = auth.and_then(|auth| v3::convert(database, &store, &auth, None, warnings));
-    let records = v3::with_path(records.map_err(ImportError::Conflict)?, &path);
+    let records = records
+        .map_err(ImportError::Conflict)?
+        .map(move |record| record.map_err(|error| BackupError::reading(&path, error)));
     Ok((etcd, records))
 }

@@ -9,15 +9,13 @@ use crate::server::config::Config;
 use crate::server::memory;
 use crate::server::start::restore::load;
 use crate::server::start::saved_data;
-use crate::storage::{StorageError, disk_space};
+use crate::storage::{StorageError, disk_space, read_ahead};
 use crate::store::Node;
 use crate::store::v3::KeyRange;
 use crate::transfer::{ImportError, ReadOptions, StoppedEtcd, read_stopped_etcd};
 use prost::Message as _;
-use std::cell::Cell;
 use std::fmt::Display;
 use std::path::Path;
-use std::rc::Rc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The data of one member of an etcd.
@@ -52,15 +50,15 @@ impl Data {
         if let Some(obstacle) = lack_of_memory(etcd.bytes, memory::available(config)) {
             return Err(refusal(config, obstacle).into());
         }
-        let hash = Rc::new(Cell::new(0));
-        let so_far = Rc::clone(&hash);
-        let records = records.inspect(move |record| {
-            if let Ok(record) = record {
-                so_far.update(|hash| hash_after(hash, record));
-            }
+        let mut hash = 0;
+        let records = records.map(|record| {
+            hash = record.iter().fold(hash, hash_after);
+            let bytes = record.as_ref().map_or(0, Record::encoded_len);
+            (record, bytes)
         });
-        let (state, _) =
-            load(&config.data_dir(), Box::new(records), config).map_err(|error| refusal(config, error))?;
+        let loaded = read_ahead(records, |records| load(&config.data_dir(), records, config))
+            .map_err(StartError::Thread)?;
+        let (state, _) = loaded.map_err(|error| refusal(config, error))?;
         if state.store.oldest_revision() > etcd.oldest_revision {
             warnings.push(format!(
                 "etcd's history begins at revision {}, but only that from {} on fits into -v3-history-bytes ({} MiB). A watch \
@@ -73,7 +71,7 @@ impl Data {
         let keys_hash =
             state.store.all_pairs(&KeyRange::all()).fold(0, |all, node| all ^ hash_of(Some(node)));
         let removed = etcd.membership.removed.iter();
-        let state_hash = removed.fold(hash.get(), |hash, id| xxh3_64_with_seed(&id.to_le_bytes(), hash));
+        let state_hash = removed.fold(hash, |hash, id| xxh3_64_with_seed(&id.to_le_bytes(), hash));
         Ok(Self { etcd, state, keys_hash, state_hash })
     }
 

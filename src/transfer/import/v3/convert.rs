@@ -27,7 +27,7 @@ use std::{io, iter};
 const RECORD_BYTES: usize = 32 << 10;
 
 /// The records of a backup, without the `Tail`.
-pub(in crate::transfer::import) type Converted = Box<dyn Iterator<Item = io::Result<Record>>>;
+pub(in crate::transfer::import) type Converted = Box<dyn Iterator<Item = io::Result<Record>> + Send>;
 
 /// Where a node comes from.
 enum Origin {
