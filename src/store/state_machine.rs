@@ -6,6 +6,7 @@ use super::key::Key;
 use super::keyspace::{Keyspace, Missing};
 use super::leases::Leases;
 use super::node::{Node, Parts};
+use super::origin::Origin;
 use super::removed::Removed;
 use super::revisions::{Revision, Revisions};
 use super::time::ClusterTime;
@@ -84,6 +85,34 @@ impl Store {
     pub fn advance_to(&mut self, index: u64) {
         self.index = self.index.max(index);
         self.history.advance_to(index);
+    }
+
+    /// The next changes are the expiries of an entry with this wall clock.
+    pub fn begin_entry(&mut self, wall_ms: u64) {
+        self.revisions.origin = Origin { wall_ms, user: None, is_expiry: true };
+    }
+
+    /// The next changes are those of a client. `user` is empty if it has none.
+    pub fn begin_request(&mut self, user: &[u8]) {
+        let origin = &mut self.revisions.origin;
+        origin.is_expiry = false;
+        if user.is_empty() {
+            origin.user = None;
+        } else if origin.user.as_deref().map(str::as_bytes) != Some(user) {
+            origin.user = Some(String::from_utf8_lossy(user).into());
+        }
+    }
+
+    /// The user who has got a lease.
+    #[must_use]
+    pub fn lease_owner(&self, id: i64) -> Option<&str> {
+        self.leases.owner(id)
+    }
+
+    /// The number of leases that a user has got.
+    #[must_use]
+    pub fn leases_of(&self, user: &str) -> u64 {
+        self.leases.count_of(user)
     }
 
     /// The earliest deadline of any node or lease.

@@ -73,6 +73,7 @@ fn etcd_refuses_the_directory_until_the_way_back() {
         wait_until("the end of etcd", || !etcd.is_running());
         assert!(etcd.log_text().contains("invalid datadir"), "{}", etcd.log_tail());
         super::limits::quorate(&member.data_dir, "", "swap back --discard-writes --data-dir .").unwrap();
+        etcd.kill();
         etcd.start().unwrap();
         wait_until("the old value", || {
             let value = super::limits::quorate(&member.data_dir, &member.client_url, "ctl get /etcd/changed");

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 /// The pause lasts about this many times as long as the conversion: the founder also writes the state, and
 /// another member receives and writes it. See `benches/results/size.md`.
-const PAUSE_FACTOR: u32 = 3;
+const PAUSE_FACTOR: u32 = 5;
 
 /// What a takeover would find.
 pub(crate) struct Rehearsal {

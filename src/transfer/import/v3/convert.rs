@@ -4,8 +4,9 @@
 //! indexes, and get the revision after that of the etcd. Values are read when their record is due, and
 //! the layout shrinks meanwhile, so a restore needs little more memory than the store that it builds.
 
-use super::database::{Database, Place};
+use super::database::Database;
 use super::history::PastChange;
+use super::place::Place;
 use super::rights::Api;
 use crate::auth::Auth;
 use crate::proto::etcd::Lease;

@@ -1,6 +1,7 @@
 //! The newest state in the buckets of an etcd.
 
 use super::history::History;
+use super::place::{Place, decode};
 use super::users::Users;
 use crate::proto::etcd::{Alarm, KeyValue, Lease, Role, User};
 use crate::transfer::bolt::{Reader, Writer, invalid};
@@ -18,30 +19,6 @@ const REVISION_BYTES: usize = 17;
 
 /// Revisions must remain an `int64`, also after the margin of a restore.
 const REVISION_MAX: u64 = 1 << 62;
-
-/// Where the newest `KeyValue` of a key is.
-#[derive(Debug)]
-pub(super) enum Place {
-    File { offset: u64, length: u32 },
-    Log(Box<KeyValue>),
-}
-
-impl Place {
-    /// The size of the encoded key and value, in bytes.
-    pub(super) fn len(&self) -> usize {
-        match self {
-            Self::File { length, .. } => *length as usize,
-            Self::Log(found) => found.encoded_len(),
-        }
-    }
-
-    pub(super) fn load(&self, file: &Reader) -> io::Result<KeyValue> {
-        match self {
-            Self::File { offset, length } => decode(file.read_at(*offset, *length as usize)?),
-            Self::Log(found) => Ok(KeyValue::clone(found)),
-        }
-    }
-}
 
 /// Keys, leases, users and roles of the v3 API.
 #[derive(Debug)]
@@ -159,10 +136,6 @@ impl Database {
         ];
         parts.into_iter().flatten().reduce(|text, part| format!("{text}; {part}"))
     }
-}
-
-pub(super) fn decode<T: Message + Default>(bytes: Bytes) -> io::Result<T> {
-    T::decode(bytes).map_err(|error| invalid(format!("a record is invalid ({error})")))
 }
 
 /// Reads the number with which a value begins; 0 if the key is missing.

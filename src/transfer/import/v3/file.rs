@@ -1,7 +1,8 @@
 //! Reads a file of `etcdctl snapshot save`, from an etcd or from a Quorate cluster.
 
 use super::convert::{Converted, convert};
-use super::database::{Database, decode};
+use super::database::Database;
+use super::place::decode;
 use super::rights;
 use crate::proto::state::Record;
 use crate::proto::state::record::Body;

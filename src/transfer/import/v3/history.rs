@@ -1,6 +1,6 @@
 //! The newest changes in the database of an etcd, so that its watches can resume.
 
-use super::database::Place;
+use super::place::Place;
 use std::collections::VecDeque;
 
 /// A lower bound of the memory that the store needs for a change, besides the old key and value.

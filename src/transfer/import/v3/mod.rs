@@ -8,6 +8,7 @@ mod convert;
 mod database;
 mod file;
 mod history;
+mod place;
 mod replay;
 mod rights;
 mod users;

@@ -3,7 +3,8 @@
 //! A request that failed in etcd fails here too, and changes nothing. Our own store is not used,
 //! because it would need all values in memory, and has other rules for rights and hidden keys.
 
-use super::database::{Database, Place, decode};
+use super::database::Database;
+use super::place::{Place, decode};
 use super::users::end_of;
 use crate::auth::Access::{Read, Write};
 use crate::proto::etcd::operation::Kind;
