@@ -119,9 +119,10 @@ def restore(node):
     wait(lambda: not any(processes(manifest.stem) for manifest in stopped), "the control plane stops")
     run("etcdutl", "--data-dir", "/var/lib/etcd-restored", "snapshot", "restore", snapshot)
     replace_in_manifest("path: /var/lib/etcd\n", "path: /var/lib/etcd-restored\n")
-    node.restart_kubelet()
     key = "/registry/configmaps/default/deleted"
     wait(lambda: key in attempt(*ETCDCTL, "get", "--keys-only", key).stdout, "the store serves the snapshot")
+    # Without an API server, a new kubelet stops no Pod that it does not know. So the old store must be gone by now.
+    node.restart_kubelet()
     for manifest in stopped:
         (MANIFESTS.parent / manifest.name).rename(manifest)
     expect_objects(saved, "after the restore")
