@@ -346,3 +346,28 @@ def users(ctx):
         expect_equal(Client(restored, user).values("/app/"), {"/app/key": "protected"}, f"the keys of {user}")
     quorate(ctx, "limit", *endpoints([restored]), "-u", ROOT, says=["1 of 1 key", "user app: 1000 requests"])
     expect_equal(Client(restored, app).try_v2("PUT", "/app/more", value="v").status, 403, "a write beyond the restored quota")
+
+
+@check("archive-refuses-a-rollback")
+def rollback(ctx):
+    """The copy has the same members, and soon a higher revision. Later, its log no longer shows the difference."""
+    [member] = members = ctx.static_cluster(1, extra=["--snapshot-count=50"])
+    client, copy = Client(member), ctx.dir / "copy"
+    client.put("/key", "old")
+    member.kill()
+    shutil.copytree(member.data, copy)
+    ctx.wait_healthy([member.start()])
+    archiver = Archiver(ctx, members).catch_up()
+    client.put("/key", "precious")
+    archiver.catch_up().process.kill()
+    member.kill()
+    shutil.rmtree(member.data)
+    copy.rename(member.data)
+    ctx.wait_healthy([member.start()])
+    for writes in (5, 500):
+        for _ in range(writes):
+            client.put("/key", "other")
+        archiver.process.start()
+        expect_equal(archiver.process.wait_for_exit(PATIENCE), 1, "the exit code of the archiver")
+        expect("lost archived entries" in archiver.process.output().splitlines()[-1], archiver.process.output())
+    expect_equal(restored_keys(ctx, archiver.dir, "latest")[1]["/key"]["value"], "precious", "the latest point")

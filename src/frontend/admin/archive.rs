@@ -55,6 +55,7 @@ async fn serve(app: &App, query: Option<&str>, caller: &Caller) -> Result<Respon
     match app.member.log_after(after, permit.auth.enabled).await {
         Ok(chunk) => Ok(response::octets(Content::Full(chunk.encode_to_vec().into()))),
         Err(error @ LogError::Gone) => Err(Failure::new(StatusCode::GONE, error)),
+        Err(error @ LogError::Diverged) => Err(Failure::new(StatusCode::PRECONDITION_FAILED, error)),
         Err(error) => Err(Failure::new(StatusCode::SERVICE_UNAVAILABLE, error)),
     }
 }

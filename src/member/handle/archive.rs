@@ -32,6 +32,8 @@ impl SharedLog {
 pub(crate) enum LogError {
     #[error("the log of this member does not continue at this position")]
     Gone,
+    #[error("the cluster has lost the entry at this position; use another directory")]
+    Diverged,
     #[error("the disk of this member is behind")]
     Behind,
     #[error(transparent)]
@@ -81,7 +83,10 @@ fn read(
     let last = on_disk.last.index.min(applied.raft_index);
     let index = after.map_or(last, |after| after.index);
     // The answer of a linearizable read includes all that any member has sent before.
-    if after.is_some() && !(on_disk.base.index..=applied.raft_index).contains(&index) {
+    if index > applied.raft_index {
+        return Err(LogError::Diverged);
+    }
+    if after.is_some() && index < on_disk.base.index {
         return Err(LogError::Gone);
     }
     // A member can apply an entry before its own disk has it. Until the disk has an entry of the
@@ -99,8 +104,11 @@ fn read(
         previous_wall_ms: log.entry(index)?.map_or(0, |entry| clocks_of(&entry).0),
     };
     // The log may have been cut since the summary.
-    if index < log.summary().base.index || after.is_some_and(|after| after.term != term) {
+    if index < log.summary().base.index {
         return Err(LogError::Gone);
+    }
+    if after.is_some_and(|after| after.term != term) {
+        return Err(LogError::Diverged);
     }
     let is_complete = index + entries.len() as u64 == applied.raft_index;
     let entries = entries.iter().map(|entry| LogEntry {

@@ -152,7 +152,12 @@ impl Follower {
 
     /// Fails if a member refuses for good, and no other one serves.
     fn on_failure(&mut self, error: Unserved) -> Result<(), Failure> {
-        let (is_gone, members) = (error.status == Some(StatusCode::GONE), self.remote.members());
+        let has_diverged = error.status == Some(StatusCode::PRECONDITION_FAILED);
+        if has_diverged {
+            self.writer.on_divergence()?;
+        }
+        let is_gone = has_diverged || error.status == Some(StatusCode::GONE);
+        let members = self.remote.members();
         self.remote.next_member();
         self.failures += 1;
         self.gone_in_a_row = if is_gone { self.gone_in_a_row + 1 } else { 0 };
@@ -179,7 +184,7 @@ impl Follower {
     }
 
     fn end_run(&mut self) {
-        log("GAP: no member sends the next entries. A new run begins; the points between the runs are lost");
+        log("GAP: no member sends the next entries. This run ends; the points until the next one are lost");
         self.writer.end_run();
         self.lag.on_gap();
         (self.failures, self.gone_in_a_row, self.gone_since) = (0, 0, None);

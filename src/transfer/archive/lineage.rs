@@ -2,7 +2,8 @@
 //!
 //! The ID of a cluster follows from its flags, so it survives a wipe, or a second restore of one backup.
 //! But each member then has a new data directory, which never happens within one history. Members that
-//! were started from old copies keep their directories, but their revision falls, or skips that of the archive.
+//! were started from old copies keep their directories, but their revision falls or skips that of the archive,
+//! or their log has another entry at its position.
 
 use super::run::{Run, base_path, read_head};
 use crate::proto::archive::{Base, Lineage};

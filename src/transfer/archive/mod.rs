@@ -8,6 +8,7 @@
 //!
 //! ```text
 //! DIR/lock
+//! DIR/diverged (a note of `writer` to itself, which readers ignore)
 //! DIR/run-000001/end
 //! DIR/run-000001/base-WALL_MS.gz
 //! DIR/run-000001/log-FIRST_FRAME-INDEX_BEFORE

@@ -31,7 +31,9 @@ pub(crate) fn visit_revisions<E: From<BackupError>>(
         let mut state = load(run, &base)?;
         let first = run.segment_after(&base).ok_or_else(|| damaged("its log is missing".to_owned()))?;
         for chunk in run.chunks(first) {
-            let chunk = chunk?;
+            let chunk = chunk.inspect_err(|_| {
+                eprintln!("--since can begin after this damage, if there is a later base.");
+            })?;
             progress.add(chunk.encoded_len());
             for entry in entries_after(&chunk, state.applied.index).map_err(damaged)? {
                 for revision in state.replay_revisions(&entry).map_err(damaged)? {

@@ -121,13 +121,6 @@ impl Run {
             .rposition(|segment| segment.after <= base.index && segment.first_frame < self.end.frames)
     }
 
-    /// Finds a file that the newest point needs, and that was removed after the run was opened.
-    pub(super) fn removed_file(&self) -> Option<PathBuf> {
-        let base = self.end.bases.last()?;
-        let log = self.segments[self.segment_after(base)?..].iter().map(|segment| segment.path(&self.dir));
-        log.chain([base_path(&self.dir, base.wall_ms)]).find(|path| !path.exists())
-    }
-
     /// The chunks from a segment on. After an error, they continue with the next segment.
     pub(super) fn chunks(&self, first: usize) -> impl Iterator<Item = Result<Chunk, BackupError>> {
         self.segments.iter().enumerate().skip(first).flat_map(|(at, segment)| {

@@ -190,22 +190,26 @@ fn an_unfinished_write_is_no_damage() {
 
 #[test]
 fn a_damaged_or_removed_file_gets_a_new_base() {
-    for (kind, restarts) in [("log-", true), ("base-", true), ("log-", false), ("base-", false)] {
+    for (kind, harm) in
+        ["flip", "remove", "cut"].into_iter().flat_map(|harm| [("log-", harm), ("base-", harm)])
+    {
         let mut source = Source::new();
         source.follow(2);
         assert!(source.writer().is_usable() && !source.writer().needs_base(4000));
         let is_of_kind = |path: &PathBuf| path.file_name().unwrap().to_str().unwrap().starts_with(kind);
         let newest = source.files().into_iter().filter(is_of_kind).max().unwrap();
-        if restarts {
+        if harm == "flip" {
             let mut bytes = fs::read(&newest).unwrap();
             *bytes.last_mut().unwrap() ^= 1;
             fs::write(newest, bytes).unwrap();
             source.restart();
+        } else if harm == "cut" {
+            fs::write(newest, "").unwrap();
         } else {
             fs::remove_file(newest).unwrap();
         }
         source.follow(1);
-        assert!(!source.writer().is_usable() && source.writer().needs_base(4000), "{kind} {restarts}");
+        assert!(!source.writer().is_usable() && source.writer().needs_base(4000), "{kind} {harm}");
         source.save_base();
         source.follow(1);
         assert!(source.writer().is_usable());
@@ -292,6 +296,31 @@ fn only_the_same_history_continues_an_archive() {
         };
         let mut chunk = Chunk { lineage: Some(lineage.clone()), ..Chunk::default() };
         assert_eq!(source.writer().admit(&mut chunk).ok(), expected, "{lineage:?}");
+    }
+}
+
+#[test]
+fn after_lost_entries_only_a_recovery_of_all_revisions_begins_a_run() {
+    for (skipped_after, is_admitted) in [(0, false), (1, false), (2, true), (3, false)] {
+        let mut source = Source::new();
+        source.writer().on_divergence().unwrap();
+        source.restart();
+        source.writer().end_run();
+        let skipped_until = if skipped_after > 0 { 90 } else { 0 };
+        let lineage = Some(Lineage { revision: 99, skipped_after, skipped_until, ..Default::default() });
+        let admitted = source.writer().admit(&mut Chunk { lineage, ..Chunk::default() });
+        assert_eq!(admitted.is_ok(), is_admitted, "{skipped_after}");
+    }
+}
+
+#[test]
+fn a_member_with_the_right_history_ends_a_divergence() {
+    let mut source = Source::new();
+    source.writer().on_divergence().unwrap();
+    for _ in ["the old run", "after a gap"] {
+        let mut chunk = source.next_chunk();
+        assert!(source.writer().admit(&mut chunk).unwrap());
+        source.writer().end_run();
     }
 }
 

@@ -10,6 +10,7 @@ use crate::transfer::backup::BackupError;
 use crate::transfer::frames;
 use crate::transfer::report::warn;
 use prost::Message as _;
+use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::Write as _;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
@@ -24,6 +25,13 @@ const LOG_BYTES_MIN: u64 = 64 << 20;
 
 /// Number of bases, at least, within the time that an archive keeps.
 const BASES_KEPT: u64 = 4;
+
+/// This empty file says that the cluster was last seen with another history. The evidence does not last: its
+/// revision grows, and its log is compacted.
+const DIVERGED: &str = "diverged";
+
+/// The size of a file, and when it was written. `None` if it is missing.
+type Stamp = Option<(u64, SystemTime)>;
 
 /// The only writer of an archive.
 #[derive(Debug)]
@@ -44,8 +52,10 @@ pub(crate) struct Writer {
     log_bytes: u64,
     /// Whether the newest base or the log after it is damaged.
     is_damaged: bool,
-    /// When the newest base was written, as of its last verification.
-    base_modified: Option<SystemTime>,
+    /// That of the newest base, as of its last verification.
+    base_stamp: Stamp,
+    /// Those of the segments after it, as this writer has left them.
+    log_stamps: BTreeMap<PathBuf, Stamp>,
     /// What the next chunk must fit.
     lineage: Lineage,
     /// The time of the newest point, in milliseconds since 1970.
@@ -77,8 +87,9 @@ fn save_end(dir: &Path, end: &End) -> Result<(), BackupError> {
     Ok(write_atomically(&dir.join(END), &[MAGIC, &end.encode_to_vec()].concat())?)
 }
 
-fn modified(run: &Run, base: &Base) -> Option<SystemTime> {
-    base_path(&run.dir, base.wall_ms).metadata().ok()?.modified().ok()
+fn stamp(path: &Path) -> Stamp {
+    let file = path.metadata().ok()?;
+    Some((file.len(), file.modified().ok()?))
 }
 
 impl Writer {
@@ -104,7 +115,8 @@ impl Writer {
             segment: None,
             log_bytes: 0,
             is_damaged: false,
-            base_modified: None,
+            base_stamp: None,
+            log_stamps: BTreeMap::new(),
             lineage: Lineage::default(),
             newest_ms: 0,
         };
@@ -153,9 +165,32 @@ impl Writer {
     }
 
     fn verify_base(&mut self, run: &Run, base: &Base) {
-        self.base_modified = modified(run, base);
+        self.base_stamp = stamp(&base_path(&run.dir, base.wall_ms));
         if let Err(damage) = check_base(run, base) {
             self.on_damage(&damage);
+        }
+    }
+
+    /// Notices what others have done to the files that the newest point needs. A write to a removed or
+    /// truncated file would succeed.
+    fn verify_stamps(&mut self, run: &Run) {
+        let newest = run.end.bases.last();
+        let mut known = std::mem::take(&mut self.log_stamps);
+        for segment in &run.segments[newest.and_then(|base| run.segment_after(base)).unwrap_or(0)..] {
+            let path = segment.path(&run.dir);
+            let found = stamp(&path);
+            let expected = known.remove(&path).unwrap_or(found);
+            if found.is_none() || found != expected {
+                self.on_damage(&BackupError::damaged(&path, "it is missing or was changed"));
+                if run.segments.last() == Some(segment) {
+                    self.segment = None;
+                }
+            }
+            self.log_stamps.insert(path, expected);
+        }
+        if let Some(base) = newest.filter(|base| stamp(&base_path(&run.dir, base.wall_ms)) != self.base_stamp)
+        {
+            self.verify_base(run, base);
         }
     }
 
@@ -185,7 +220,13 @@ impl Writer {
         let of_older_member =
             chunk.confirmation.map(|known| Lineage { revision: known.revision, ..Lineage::default() });
         let Some(theirs) = chunk.lineage.take().or(of_older_member) else { return Ok(true) };
-        if let Some(why) = self.lineage.break_before(&theirs) {
+        let marker = self.archive.join(DIVERGED);
+        // A recovery may lose entries that have changed no key.
+        let was_recovered_here = theirs.skipped_after == self.lineage.revision;
+        let has_lost_entries = self.run.is_none() && marker.exists() && !was_recovered_here;
+        let lost_entries = has_lost_entries.then(|| "it has lost archived entries".to_owned());
+        if let Some(why) = self.lineage.break_before(&theirs).or(lost_entries) {
+            self.on_divergence()?;
             let reason = format!(
                 "the cluster has the same ID, but another history: {why}. The archive keeps the old data for `quorate \
                  restore --until latest`; give the new cluster another directory"
@@ -193,8 +234,18 @@ impl Writer {
             return Err(BackupError::State { path: self.archive.clone(), reason });
         }
         let clocks = [self.lineage.previous_wall_ms, theirs.previous_wall_ms];
+        if self.run.is_some() && !clocks.contains(&0) && clocks[0] != clocks[1] {
+            return self.on_divergence().map(|()| false);
+        }
         self.note_cluster(theirs);
-        Ok(self.run.is_none() || clocks.contains(&0) || clocks[0] == clocks[1])
+        remove_file(&marker).map(|()| true)
+    }
+
+    /// A member has another history. No new run begins, also after a restart, unless one continues this history.
+    pub(crate) fn on_divergence(&self) -> Result<(), BackupError> {
+        let marker = self.archive.join(DIVERGED);
+        create_file(&marker)?;
+        Ok(sync_parent(&marker)?)
     }
 
     fn on_damage(&mut self, damage: &BackupError) {
@@ -224,6 +275,7 @@ impl Writer {
             Some(run) => run,
             None => self.begin_run(chunk)?,
         };
+        self.verify_stamps(&run);
         let mut bytes = frames::encode(run.end.frames, chunk);
         let (mut file, size) =
             if let Some(open) = self.segment.take().filter(|(_, size)| *size < SEGMENT_BYTES) {
@@ -240,17 +292,12 @@ impl Writer {
         file.write_all(&bytes)
             .and_then(|()| file.sync_data())
             .map_err(|error| BackupError::io(&run.dir, error))?;
+        if let Some(path) = run.segments.last().map(|segment| segment.path(&run.dir)) {
+            self.log_stamps.insert(path.clone(), stamp(&path));
+        }
         (run.end.frames, run.end.position) = (run.end.frames + 1, Some(chunk.last()));
         save_end(&run.dir, &run.end)?;
         self.note_chunk(chunk);
-        // A write to a removed file succeeds.
-        if let Some(path) = run.removed_file() {
-            self.on_damage(&BackupError::damaged(&path, "it is missing"));
-        } else if let Some(base) =
-            run.end.bases.last().filter(|base| modified(&run, base) != self.base_modified)
-        {
-            self.verify_base(&run, base);
-        }
         (self.run, self.segment) = (Some(run), Some((file, size + bytes.len() as u64)));
         Ok(())
     }
@@ -294,7 +341,7 @@ impl Writer {
         rename(file, &base_path(&run.dir, base.wall_ms))?;
         run.end.bases.push(base);
         self.is_damaged = false;
-        self.base_modified = modified(run, &base);
+        self.base_stamp = stamp(&base_path(&run.dir, base.wall_ms));
         let later = run.segment_after(&base).map_or(&[][..], |first| &run.segments[first..]);
         self.log_bytes = later
             .iter()
