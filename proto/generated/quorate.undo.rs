@@ -13,6 +13,9 @@ pub struct Step {
     pub seen_revision: i64,
     #[prost(int64, tag = "4")]
     pub seen_mod_revision: i64,
+    /// Only on a page, and for a wanted version with a lease: when that was created.
+    #[prost(int64, tag = "5")]
+    pub create_revision: i64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Version {

@@ -80,6 +80,17 @@ impl Remote {
         self.endpoints.rotate_left(1);
     }
 
+    /// Continues with the first member that serves another route, or else with the last one.
+    pub(super) async fn prefer_members_with(&mut self, path: &'static str, query: &str) {
+        for _ in 1..self.members() {
+            let probe = Self { path, ..self.clone() };
+            if probe.send(Method::GET, query, Bytes::new(), IDLE_TIMEOUT).await.is_ok() {
+                return;
+            }
+            self.next_member();
+        }
+    }
+
     fn unserved(&self, status: Option<StatusCode>, reason: String) -> Unserved {
         Unserved { endpoint: self.endpoints[0].clone(), status, reason }
     }

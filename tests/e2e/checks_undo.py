@@ -416,3 +416,18 @@ def documented(ctx):
     [restore] = blocks("Restore a point")
     run(re.sub(r"2030\S+", timestamp(moment), restore))
     run("quorate backup --data-dir n1 --out n1.gz; quorate check --json n1.gz | grep /app/key")
+
+
+@check("undo-keeps-the-order-of-a-lock")
+def lock_order(ctx):
+    undo = Undo(ctx, 3)
+    queue = [f"/lock/{number * 7 % 200}" for number in range(200)]
+    for key in queue:
+        revision = undo.client.put(key, "v", lease=undo.client.grant(3600))
+    quorate(ctx, "backup", "--out", ctx.dir / "keys.gz", *endpoints(undo.members))
+    for source in (["--revision", revision + 1], ["--to", revision], ["--from", ctx.dir / "keys.gz"]):
+        undo.client.delete("/lock/")
+        undo.members = [*undo.members[1:], undo.members[0]]
+        undo("/lock/", *source, "--yes")
+        created = sorted((int(pair["create_revision"]), key) for key, pair in undo.client.pairs("/lock/").items())
+        expect_equal([key for _, key in created], queue, f"the queue after {source}")

@@ -112,6 +112,8 @@ async fn undo(args: &Args) -> Result<(), Failure> {
     if prefix.is_empty() && !args.all {
         return Err("the prefix is empty; for all keys, use --all".into());
     }
+    // Members of 0.2.0 lack this route, and do not say which keys have an owner.
+    remote.prefer_members_with("/debug/v3/changes", "after=0&before=1").await;
     let (batches, failed) =
         preview(remote, args, find_steps(remote.clone(), args, &prefix).await?, prefix).await?;
     let incomplete =
@@ -122,6 +124,9 @@ async fn undo(args: &Args) -> Result<(), Failure> {
         } else {
             "Nothing to change. Keys of the v2 API begin with a slash."
         })?;
+        if let Some(Point::Revision(revision)) = args.to {
+            say(&format!("--to keeps what revision {revision} itself has done; --revision reverts that."))?;
+        }
         return incomplete();
     }
     // The history may be compacted at any time, so only the plan keeps the old values safe.
@@ -191,11 +196,11 @@ async fn find_steps(mut remote: Remote, args: &Args, prefix: &Bytes) -> Result<P
     };
     let records = saved::open(path, args.to)?;
     let present = all_pages(&mut remote, prefix, "", args.hidden).await?;
-    let mut steps: BTreeMap<_, _> = present.steps.into_iter().map(|step| (step.key, None)).collect();
+    let mut steps: BTreeMap<_, _> = present.steps.into_iter().map(|step| (step.key.clone(), step)).collect();
     let mut hidden = 0;
-    for (key, (version, is_shown)) in saved::versions(records, prefix, present.cluster_id)? {
+    for (key, (step, is_shown)) in saved::versions(records, prefix, present.cluster_id)? {
         if is_shown || args.hidden {
-            steps.insert(key, Some(version));
+            steps.insert(key, step);
         } else {
             hidden += 1;
             // It may no longer be hidden, and must not look like a new key then.
@@ -203,7 +208,7 @@ async fn find_steps(mut remote: Remote, args: &Args, prefix: &Bytes) -> Result<P
         }
     }
     say(&format!("Back to {}:", path.display()))?;
-    let steps = steps.into_iter().map(|(key, wanted)| Step { key, wanted, ..Step::default() }).collect();
+    let steps = steps.into_values().collect();
     Ok(Page { cluster_id: present.cluster_id, steps, hidden: hidden.max(present.hidden), ..Page::default() })
 }
 
@@ -319,6 +324,11 @@ async fn preview(
         warn(
             "the history cannot tell whether a directory of these keys had a TTL. If so, they come back without it",
         );
+    }
+    // The oldest key of a lock or an election owns it. A plan keeps only the order.
+    planned.sort_by_key(|step| step.create_revision);
+    for step in &mut planned {
+        step.create_revision = 0;
     }
     Ok((plan::batches(&template, planned), report.count(&[Outcome::Failed, Outcome::Conflict])))
 }

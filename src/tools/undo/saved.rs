@@ -2,7 +2,7 @@
 
 use crate::proto::state::record::Body;
 use crate::proto::state::{self, Head, Record};
-use crate::proto::undo::{Directory, Page, Version};
+use crate::proto::undo::{Directory, Page, Step, Version};
 use crate::replica::node_pages;
 use crate::store::v3::{Fields, KeyRange};
 use crate::store::{Node, Parts};
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 /// The keys of a prefix, and whether the prefix shows each of them.
-pub(super) type Versions = BTreeMap<Bytes, (Version, bool)>;
+pub(super) type Versions = BTreeMap<Bytes, (Step, bool)>;
 
 /// Opens an archive at `point`, or a file if there is no point.
 pub(super) fn open(path: &Path, point: Option<Point>) -> Result<Records, BackupError> {
@@ -89,7 +89,17 @@ pub(super) fn versions(records: Records, prefix: &Bytes, cluster_id: u64) -> Res
             Some(Body::Page(page) | Body::Flat(page)) => page.nodes,
             _ => continue,
         };
-        for state::Node { key, value, directory, deadline_plus_one, created_index, lease, by_v3, .. } in nodes
+        for state::Node {
+            key,
+            value,
+            directory,
+            deadline_plus_one,
+            created_index,
+            create_revision,
+            lease,
+            by_v3,
+            ..
+        } in nodes
         {
             expiring.retain(|(dir, _)| key.starts_with(dir) && created_index > 0);
             let deadline_plus_one = if is_foreign { deadline_plus_one.min(1) } else { deadline_plus_one };
@@ -101,7 +111,10 @@ pub(super) fn versions(records: Records, prefix: &Bytes, cluster_id: u64) -> Res
                 let node = Node::new(Parts { key: &key, created: created_index, v3, ..Parts::default() });
                 let expiring_above = expiring.iter().map(|(_, dir)| *dir).collect();
                 let version = Version { value, lease, deadline_plus_one, by_v2: !by_v3, expiring_above };
-                versions.extend(node.is_pair().then(|| (key, (version, keys.shows(&node)))));
+                let create_revision = if lease == 0 { 0 } else { create_revision };
+                let step =
+                    Step { key: key.clone(), wanted: Some(version), create_revision, ..Step::default() };
+                versions.extend(node.is_pair().then(|| (key, (step, keys.shows(&node)))));
             }
         }
     }

@@ -105,7 +105,13 @@ pub(crate) fn page(
             bytes += key.len() + old.map_or(0, Node::value_len);
             let wanted = old.map(|node| version(node, &directories));
             page.may_lack_expiries |= !is_complete && wanted.as_ref().is_some_and(|version| version.by_v2);
-            page.steps.push(Step { key: Bytes::copy_from_slice(key), wanted, ..Step::default() });
+            let create_revision = old.filter(|node| node.is_leased()).map_or(0, Node::create_revision);
+            page.steps.push(Step {
+                key: Bytes::copy_from_slice(key),
+                wanted,
+                create_revision,
+                ..Step::default()
+            });
         } else {
             page.hidden += 1;
         }
