@@ -129,6 +129,16 @@ def more_limits(ctx):
     limit(ctx, members, "--user", "team-a", "--byte-rate", 100, says="100 bytes per second on each member, 2 of 2 leases")
     tenant.put("/team-a/1", "v" * 100_000)
     expect(all("100 bytes per second" in text for _, _, text in put_twice()), "writes beyond the rate")
+    key, large = b64("/team-a/1"), "w" * 100_000
+    txn = {"compare": [{"key": key, "target": "VALUE", "value": b64(large)}], "success": [{"request_delete_range": {"key": key}}]}
+    indirect = [
+        lambda: tenant.try_v3("kv/put", key=key, ignore_value=True),
+        lambda: tenant.try_v3("kv/txn", **txn),
+        lambda: tenant.try_v2("PUT", "/team-a/1", value="v", prevValue=large),
+    ]
+    for rate, write in enumerate(indirect, 200):
+        limit(ctx, members, "--user", "team-a", "--byte-rate", rate)
+        expect_equal(["bytes per second" in write().text for _ in range(2)], [False, True], f"the refusals at {rate}")
     tenant.delete("/team-a/")
     limit(ctx, members, "--user", "team-a", "--rate", 1)
     name, password = NOISY.split(":")

@@ -8,6 +8,9 @@ use std::time::{Duration, Instant};
 
 const BURST: Duration = Duration::from_secs(1);
 
+/// So many bytes of a write are free unless they are stored, so that deletions and renewals always pass.
+const FREE_BYTES: usize = 4 << 10;
+
 /// What a user sends.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Cost {
@@ -16,6 +19,13 @@ pub(crate) enum Cost {
     Login,
     /// The keys and values of a write.
     Bytes(usize),
+}
+
+impl Cost {
+    /// A write that stores `stored` bytes, and has `sent` with its conditions and deletions.
+    pub(crate) fn of_write(stored: usize, sent: usize) -> Self {
+        Self::Bytes(stored.max(sent.saturating_sub(FREE_BYTES)))
+    }
 }
 
 /// A request was refused. The text begins with that of etcd for an overloaded member.

@@ -12,7 +12,8 @@ use crate::frontend::shared::statistics::calls::ObservedCall;
 use crate::member::long_work::Work;
 use crate::member::{Consistency, V3Error, View};
 use crate::proto::v3::etcdserverpb::ResponseHeader;
-use crate::store::v3::{Applied, Cancellation, Command, Error, Write};
+use crate::store::Node;
+use crate::store::v3::{Applied, Cancellation, Command, Error, Op, Txn, Write};
 use std::sync::Arc;
 
 /// How often a write is proposed if the users and roles change each time.
@@ -95,12 +96,28 @@ impl Call {
         }
     }
 
+    /// Fails if the user has written more than its rate of bytes.
+    async fn pay_for(&self, txn: &Txn, is_allowed: IsAllowed<'_>) -> Result<()> {
+        let mut stored = txn.sum_of_puts(&|put| put.key.len() + put.value.len());
+        // The history gets a copy of a value that is kept.
+        if txn.any(&|op| matches!(op, Op::Put(put) if put.ignore_value)) {
+            // Otherwise, the price would reveal the size of any value.
+            gate::admit(&self.app, &self.caller, is_allowed).await?;
+            let view = self.app.member.read(Consistency::Local).await?;
+            stored += txn.sum_of_puts(&|put| {
+                view.store.pair(&put.key).filter(|_| put.ignore_value).map_or(0, Node::value_len)
+            });
+        }
+        match gate::refuse_flood(&self.app, &self.caller, gate::Cost::of_write(stored, txn.bytes())) {
+            Some(refusal) => Err(tonic::Status::resource_exhausted(refusal.await.to_string())),
+            None => Ok(()),
+        }
+    }
+
     /// Replicates a command, if the rights at its place in the log allow it.
     pub(super) async fn write(&self, command: Command, is_allowed: IsAllowed<'_>) -> Result<Applied> {
-        if let Some(refusal) =
-            gate::refuse_flood(&self.app, &self.caller, gate::Cost::Bytes(command.put_bytes()))
-        {
-            return Err(tonic::Status::resource_exhausted(refusal.await.to_string()));
+        if let (Command::Txn(txn), Some(_)) = (&command, self.app.member.summary_with_rates()) {
+            Box::pin(self.pay_for(txn, is_allowed)).await?;
         }
         let leases = lease_rights::leases(&command);
         for _ in 0..WRITE_ATTEMPTS {

@@ -228,7 +228,18 @@ impl Txn {
         depth == 0 || self.ops().any(|op| matches!(op, Op::Txn(txn) if txn.is_deeper_than(depth - 1)))
     }
 
-    fn bytes(&self) -> usize {
+    /// Adds up the puts of all branches, at any depth.
+    pub(crate) fn sum_of_puts(&self, size: &impl Fn(&Put) -> usize) -> usize {
+        let sizes = self.ops().map(|op| match op {
+            Op::Put(put) => size(put),
+            Op::Txn(nested) => nested.sum_of_puts(size),
+            Op::Range(_) | Op::Delete(_) => 0,
+        });
+        sizes.sum()
+    }
+
+    /// About the size in the log, in bytes, or more.
+    pub(crate) fn bytes(&self) -> usize {
         let compared = self.compare.iter().map(|compare| match &compare.target {
             Target::Value(value) => range_bytes(&compare.keys) + value.len(),
             _ => range_bytes(&compare.keys),
@@ -263,15 +274,8 @@ impl Command {
     /// The size of the keys and values that all branches put, in bytes.
     #[must_use]
     pub fn put_bytes(&self) -> usize {
-        fn of(txn: &Txn) -> usize {
-            let sizes = txn.ops().map(|op| match op {
-                Op::Put(put) => put.key.len() + put.value.len(),
-                Op::Txn(nested) => of(nested),
-                Op::Range(_) | Op::Delete(_) => 0,
-            });
-            sizes.sum()
-        }
-        if let Self::Txn(txn) = self { of(txn) } else { 0 }
+        let size = |put: &Put| put.key.len() + put.value.len();
+        if let Self::Txn(txn) = self { txn.sum_of_puts(&size) } else { 0 }
     }
 
     /// Upper bound of the memory for the command and for the directories that it changes, in bytes.

@@ -66,17 +66,7 @@ pub(super) async fn serve(
     connection.describe_request(RequestKind::NAMES[kind as usize], key.as_bytes(), started);
     app.activity.count(connection.client_address(), key.as_bytes(), started);
     let too_many_bytes = || match &parsed {
-        // An announcement must not end because of other writes.
-        KeysRequest::Write {
-            command:
-                Command::Set { refresh: true, .. }
-                | Command::Update { refresh: true, .. }
-                | Command::CompareAndSwap { refresh: true, .. },
-            ..
-        } => None,
-        KeysRequest::Write { command, .. } => {
-            gate::refuse_flood(app, caller, gate::Cost::Bytes(key.as_bytes().len() + command.value()?.len()))
-        }
+        KeysRequest::Write { command, .. } => gate::refuse_flood(app, caller, cost(command)),
         _ => None,
     };
     if let Some(refusal) = gate::refuse_flood(app, caller, gate::Cost::Request).or_else(too_many_bytes) {
@@ -108,6 +98,25 @@ pub(super) async fn serve(
     };
     app.counters.count_response(kind, response.status(), (!is_watch).then(|| started.elapsed()));
     response
+}
+
+fn cost(command: &Command) -> gate::Cost {
+    let pair = command.key().as_bytes().len() + command.value().map_or(0, Bytes::len);
+    let stored = match command {
+        Command::Set { refresh: true, .. }
+        | Command::Update { refresh: true, .. }
+        | Command::CompareAndSwap { refresh: true, .. }
+        | Command::Delete { .. }
+        | Command::CompareAndDelete { .. } => 0,
+        _ => pair,
+    };
+    let compared = match command {
+        Command::CompareAndSwap { compare, .. } | Command::CompareAndDelete { compare, .. } => {
+            compare.prev_value.len()
+        }
+        _ => 0,
+    };
+    gate::Cost::of_write(stored, pair + compared)
 }
 
 fn kind(request: &KeysRequest) -> RequestKind {
