@@ -44,15 +44,18 @@ const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 /// Updates the small files of a member whose data is open.
 fn note_start(config: &Config, dir: &DataDir) -> Result<(), StartError> {
-    #[cfg(feature = "server")]
-    if let Err(error) = crate::storage::set_etcd_aside(&config.data_dir(), dir) {
-        tracing::error!(
-            "the outdated files of etcd stay in place, so do not take them for a backup: {error}"
-        );
-    }
     let own_urls = texts(&[&config.advertise_client_urls[..], &config.listen_client_urls[..]].concat());
     crate::storage::Owner::save_client_urls(dir, &own_urls);
     Ok(super::start::force_new_cluster::note_start(dir, config.force_new_cluster)?)
+}
+
+#[cfg(feature = "server")]
+fn keep_etcd_out(config: &Config, dir: &DataDir, may_be_older: bool) {
+    if let Err(error) = crate::storage::set_etcd_aside(&config.data_dir(), dir, may_be_older) {
+        tracing::error!(
+            "cannot put a file at member/snap, so start no etcd here, and take no files of one for a backup: {error}"
+        );
+    }
 }
 
 async fn hold(_lock: impl Send) {
@@ -122,6 +125,8 @@ impl Server {
         http.spawn(until_stopped(tls.clone().follow_files(), stopped.clone()));
 
         #[cfg(feature = "server")]
+        let is_restart = crate::storage::has_member(&config.data_dir());
+        #[cfg(feature = "server")]
         let taken = Box::pin(takeover::run(&config, &peer_listeners, &tls, &phase)).await?;
         #[cfg(not(feature = "server"))]
         let taken = None::<(_, _, ())>;
@@ -137,6 +142,12 @@ impl Server {
             (data_dir, member)
         };
         let data_dir = Arc::new(data_dir);
+        #[cfg(feature = "server")]
+        keep_etcd_out(
+            &config,
+            &data_dir,
+            is_restart && member.recovered.state.enabled_version < crate::replica::LIMITS_VERSION,
+        );
         note_start(&config, &data_dir)?;
         let routes = Router::new();
         #[cfg(feature = "server")]

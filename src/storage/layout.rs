@@ -24,6 +24,9 @@ const MEMBER_NAMES: [&str; 10] =
 /// What a takeover appends to the names of etcd's files.
 pub(super) const ASIDE_SUFFIX: &str = ".etcd";
 
+/// `quorate swap back` moves the files of a member to a directory with this name and a number.
+pub(super) const RETIRED_PREFIX: &str = "quorate-";
+
 /// Finds a file or directory of an etcd, also if it was set aside.
 pub(crate) fn etcd_path(parent: &Path, name: &str) -> PathBuf {
     let usual = parent.join(name);
@@ -154,6 +157,7 @@ fn unrelated_files(dir: &Path, known: &[&str], log: &Path) -> Option<String> {
     let absolute = std::path::absolute(dir).ok()?;
     let is_own = |name: &str| {
         known.contains(&name)
+            || name.strip_prefix(RETIRED_PREFIX).is_some_and(|number| number.parse::<u32>().is_ok())
             || name == files::LOST_FOUND
             || name.ends_with(files::TMP_SUFFIX)
             || log.starts_with(absolute.join(name))

@@ -12,6 +12,7 @@
 //!     log                   with `-wal-dir`: a file with the path of that directory
 //!     state/INDEX/          a checkpoint: an immutable sled database and its MANIFEST
 //!     incoming-ID.tmp       a snapshot that is being received
+//!     snap                  a file that keeps an etcd from starting empty
 //!     snap.etcd/, wal.etcd/ the files of an etcd that the member has taken over; not used any more
 //! DATA-DIR/proxy            keeps that etcd from starting
 //! ```
@@ -85,5 +86,5 @@ pub use spool::{Spool, SpoolReader};
 pub(crate) use {
     fence::{fence_etcd, is_fenced},
     layout::etcd_path,
-    set_aside::{TAKEOVER_NOTE, bring_etcd_back, set_etcd_aside},
+    set_aside::{TAKEOVER_NOTE, bring_etcd_back, keep_etcd_out, set_etcd_aside},
 };

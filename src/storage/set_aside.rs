@@ -6,7 +6,7 @@
 
 use super::data_dir::DataDir;
 use super::error::{IoContext as _, StorageError};
-use super::layout::{ASIDE_SUFFIX, etcd_path, has_etcd_log};
+use super::layout::{ASIDE_SUFFIX, RETIRED_PREFIX, etcd_path, has_etcd_log};
 use super::{fence, files};
 use std::path::{Path, PathBuf};
 
@@ -14,7 +14,8 @@ use std::path::{Path, PathBuf};
 pub(crate) const TAKEOVER_NOTE: &str = "etcd-takeover";
 
 const PLACEHOLDER: &str = "\
-Quorate has taken over this data directory, so there is no database of etcd to copy.
+This is a data directory of Quorate. This file keeps etcd from starting empty in it.
+There is no database of etcd to copy.
 Use `etcdctl snapshot save` for backups.
 ";
 
@@ -23,12 +24,23 @@ fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
     files::sync_parent(to)
 }
 
-/// Does nothing unless a fence shows that the files are outdated. The member must have its identity.
-pub(crate) fn set_etcd_aside(data_dir: &Path, dir: &DataDir) -> Result<(), StorageError> {
-    // The operator may have removed the fence together with the files.
-    let is_cleared = dir.note(TAKEOVER_NOTE)?.is_some() && !data_dir.join("member/snap").exists();
-    if !is_cleared && !fence::is_fenced(data_dir) {
-        return Ok(());
+/// Writes the file `member/snap`. Every member needs it: one that has joined later, or was restored, gets
+/// etcd's program back with the others.
+pub(crate) fn keep_etcd_out(data_dir: &Path) -> Result<(), StorageError> {
+    let snap = data_dir.join("member/snap");
+    if snap.exists() { Ok(()) } else { files::write_atomically(&snap, PLACEHOLDER.as_bytes()) }
+}
+
+/// Moves nothing unless a fence shows that the files are outdated. The member must have its identity.
+///
+/// Releases before 0.2.0 refuse the file `member/snap`. `may_be_older` says that one of them may return.
+pub(crate) fn set_etcd_aside(data_dir: &Path, dir: &DataDir, may_be_older: bool) -> Result<(), StorageError> {
+    if !fence::is_fenced(data_dir) {
+        return if may_be_older && dir.note(TAKEOVER_NOTE)?.is_none() {
+            Ok(())
+        } else {
+            keep_etcd_out(data_dir)
+        };
     }
     let set_aside = |path: &Path| rename(path, &files::with_suffix(path, ASIDE_SUFFIX));
     let [wal, snap, database] =
@@ -40,8 +52,8 @@ pub(crate) fn set_etcd_aside(data_dir: &Path, dir: &DataDir) -> Result<(), Stora
     if !is_snap_done && database.exists() {
         set_aside(&database)?;
     }
-    if is_snap_done && !snap.exists() {
-        files::write_atomically(&snap, PLACEHOLDER.as_bytes())?;
+    if is_snap_done {
+        keep_etcd_out(data_dir)?;
     }
     Ok(())
 }
@@ -61,7 +73,7 @@ pub(crate) fn bring_etcd_back(
             "the files of etcd are missing; check --wal-dir, or restore a snapshot with etcdutl",
         ));
     }
-    let mut places = (1..u32::MAX).map(|number| data_dir.join(format!("quorate-{number}")));
+    let mut places = (1..u32::MAX).map(|number| data_dir.join(format!("{RETIRED_PREFIX}{number}")));
     let aside = places.find(|place| !place.exists()).expect("there are fewer files");
     files::create_dir(&aside.join("member"))?;
     if snap.is_file() {

@@ -11,6 +11,10 @@ use std::ffi::OsString;
 use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
+
+/// What a member gets for its hash, beyond a time that follows the size of the data.
+const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 /// Rehearse the swap of an etcd, or go back to it. Run this on each member, with the flags and variables of its etcd
 #[derive(Debug, clap::Parser)]
@@ -79,7 +83,7 @@ fn check(flags: &[String]) -> Result<(), Failure> {
     }
     let Rehearsal { facts, revision, mut obstacles, pause } = found?;
     if is_running {
-        obstacles.extend(compare_members(&config, revision)?);
+        obstacles.extend(compare_members(&config, revision, pause + ANSWER_TIME)?);
     }
     print(&format!(
         "{facts}\nexpected pause: about {} s, plus the time that etcd needs to stop\n",
@@ -119,13 +123,14 @@ fn ctl(config: &Config) -> std::io::Result<Command> {
 }
 
 /// Finds members that have diverged. The swap itself notices that only when etcd has lost its quorum.
-fn compare_members(config: &Config, revision: i64) -> Result<Option<String>, Failure> {
-    let asked = ["endpoint", "hashkv", "--cluster", "--command-timeout=60s", "-w", "json", "--rev"];
+fn compare_members(config: &Config, revision: i64, patience: Duration) -> Result<Option<String>, Failure> {
+    let timeout = format!("--command-timeout={}s", patience.as_secs());
+    let asked = ["endpoint", "hashkv", "--cluster", &timeout, "-w", "json", "--rev"];
     let output = ctl(config)?.args(asked).arg(revision.to_string()).output()?;
     if !output.status.success() {
         let why = String::from_utf8_lossy(&output.stderr);
         warn(&format!(
-            "not all members could be compared: {}. If one is down, the pause can begin with the first swap",
+            "not all members could be compared: {}. If a voter is down or swapped, the pause can begin with this one",
             why.lines().next().unwrap_or_default()
         ));
     }

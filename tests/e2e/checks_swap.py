@@ -19,7 +19,7 @@ from checks_takeover import etcd_cluster, everything, go_back, leader, roster, s
 from cluster import ROOT, free_port
 from control_plane import CONFIG_MAPS, ControlPlane
 from gateway import b64, call
-from operating import PATIENCE, Client, prefix_range, put_op, shell_settings
+from operating import PATIENCE, Client, prefix_range, put_op, quorate, shell_settings
 from programs import etcdctl, v3_directory
 
 
@@ -185,7 +185,31 @@ def without_data(ctx):
     for state in ("new", "existing"):
         first.argv += ["--initial-cluster-state", state]
         ctx.expect_refusal(first.start(), "belongs to an etcd", one_line=False)
+    expect("still waits" in go_back(ctx, second).stderr, "a waiting member goes back while it runs")
+    ctx.wait_healthy([swap(ctx, third), second])
+    first.argv[-1] = "new"
+    ctx.expect_refusal(first.start(), "continues the cluster of an etcd", one_line=False)
     expect(not first.data.exists(), "a refused member has written files")
+
+
+@check("swap-back-without-files-of-etcd")
+def never_an_etcd(ctx):
+    """A new member and a restored one get etcd's program, which would serve an empty cluster."""
+    for old in (False, True):
+        (member,) = etcd_cluster(ctx, 1, old=old)
+        ctx.wait_healthy([swap(ctx, member)])
+        gateway.put(member, "/a", "kept")
+        quorate(ctx, "backup", "--out", ctx.dir / "backup", "--endpoints", member.url)
+        for is_restored in (False, True):
+            member.kill()
+            if is_restored:
+                shutil.rmtree(member.data)
+                quorate(ctx, "restore", ctx.dir / "backup", *member.argv[1:])
+            expect("no files of an etcd" in go_back(ctx, member).stderr, "the way back is open")
+            expect(ctx.run(member.etcd, *member.argv[1:]).returncode != 0, "etcd starts")
+            ctx.wait_healthy([swap(ctx, member)])
+            expect_equal(gateway.pairs(member, "/"), {"/a": "kept"}, "the keys")
+        member.kill()
 
 
 @check("swap-checks-that-the-data-fits", needs=[MOUNTS])

@@ -61,9 +61,10 @@ pub(crate) fn on_change(
         Participation::Suspended(problem) if !change.objectors.is_empty() => tracing::error!(
             objectors = change.objectors.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(","),
             "this member is suspended, because members with older data report that {}. It does not vote or \
-             serve clients, also after a restart. Put its old data directory back, or add it to their cluster \
-             as a new member (deploy/repair.md). If their data is obsolete, stop them, and start this member \
-             once with -accept-state-at {}",
+             serve clients, also after a restart. If their data is obsolete, as when `quorate swap back` has left \
+             them out, stop them, and start this member once with -accept-state-at {}. Otherwise, save its keys with \
+             `quorate backup --data-dir`. Put its old data directory back, or add it to their cluster as a new \
+             member (deploy/repair.md)",
             describe(problem),
             applied.index
         ),

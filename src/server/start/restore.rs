@@ -155,6 +155,8 @@ fn restore_from(
     }
     let has_fixed_step = has_fixed_step(&saved, &members);
     let member = found_cluster(config, &dir, members, (saved, checksum), options)?;
+    #[cfg(feature = "server")]
+    crate::storage::keep_etcd_out(&path).map_err(StartError::from)?;
     Ok(Restored { cluster_id: member.identity.cluster_id, nodes, has_fixed_step })
 }
 

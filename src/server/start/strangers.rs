@@ -4,14 +4,18 @@
 
 use super::peer_client::{PeerClient, read_json};
 use crate::server::StartError;
-use crate::server::config::Config;
+use crate::server::config::{ClusterState, Config};
 use crate::server::tls::TlsPorts;
+use crate::storage::StorageError;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use std::time::Duration;
 
 /// The field of `/version` by which a member says that it has the data of an etcd, and waits for the others.
 pub(super) const WAITS_FOR_SWAP: &str = "waitsForSwap";
+
+/// The route on which a member tells its part in a takeover.
+pub(super) const TAKEOVER_PATH: &str = "/etcd-takeover";
 
 /// Fails if the member with this peer URL says that it belongs to an etcd.
 pub(super) async fn check_peer(client: &PeerClient, url: &str) -> Result<(), StartError> {
@@ -21,6 +25,24 @@ pub(super) async fn check_peer(client: &PeerClient, url: &str) -> Result<(), Sta
         Some(_) => Err(StartError::AmongEtcds(url.to_owned())),
         None => Ok(()),
     }
+}
+
+/// Members that have taken over know no data directory of this one, so they could not refuse it as wiped.
+async fn has_taken_over(client: &PeerClient, url: &str) -> bool {
+    let Ok(response) = client.get(url, TAKEOVER_PATH).await else { return false };
+    read_json::<serde_json::Value>(response).await.is_ok_and(|answer| answer["has_state"] == true)
+}
+
+async fn check_one(config: &Config, client: &PeerClient, url: &str) -> Result<(), StartError> {
+    check_peer(client, url).await?;
+    if config.initial_cluster_state == ClusterState::New && has_taken_over(client, url).await {
+        let reason = format!(
+            "it has no data, but the member at {url} continues the cluster of an etcd. Check --data-dir. If the data \
+             is lost, run `quorate ctl member remove` and `member add`, and start with --initial-cluster-state existing"
+        );
+        return Err(StorageError::unusable(&config.data_dir(), reason).into());
+    }
+    Ok(())
 }
 
 /// Asks the other members for at most `patience`. Those of a new cluster may not run yet.
@@ -33,7 +55,7 @@ pub(super) async fn check_all(
     let client = PeerClient::new(tls.members.as_deref())?;
     let others =
         urls.iter().filter(|url| config.initial_advertise_peer_urls.iter().all(|own| own.as_str() != *url));
-    let mut checks: FuturesUnordered<_> = others.map(|url| check_peer(&client, url)).collect();
+    let mut checks: FuturesUnordered<_> = others.map(|url| check_one(config, &client, url)).collect();
     let deadline = tokio::time::Instant::now() + patience;
     while let Ok(Some(checked)) = tokio::time::timeout_at(deadline, checks.next()).await {
         checked?;

@@ -10,6 +10,7 @@ use crate::server::{StartError, dry_run};
 use crate::storage::{self, DataDir, StorageError};
 use crate::transfer::ImportError;
 use crate::transfer::backup::stopped_state;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -63,11 +64,21 @@ pub(crate) fn rehearse(
 pub(crate) async fn go_back(config: &Config, discards_writes: bool) -> Result<Option<PathBuf>, StartError> {
     let data_dir = config.data_dir();
     let refuse = |why: String| Err(StorageError::unusable(&data_dir, why).into());
-    if !data_dir.join("member/snap").exists() && !storage::is_fenced(&data_dir) {
-        return refuse("it was not taken over from an etcd; check --data-dir".to_owned());
+    if !storage::etcd_path(&data_dir.join("member"), "snap").is_dir() && !storage::is_fenced(&data_dir) {
+        return refuse(
+            "it has no files of an etcd; check --data-dir. If this member has joined after the swap, add it to etcd as \
+             a new member, or go back with a snapshot".to_owned(),
+        );
     }
     if etcd_log_to_take_over(config).is_some() && !data_dir.join("proxy").exists() {
-        return Ok(None);
+        // A waiting member has a shared lock, and an etcd an exclusive one.
+        let is_waiting = File::open(data_dir.join(storage::ETCD_DATABASE))
+            .is_ok_and(|database| database.try_lock().is_err() && database.try_lock_shared().is_ok());
+        return if is_waiting {
+            refuse("Quorate still waits to take over here. Stop it".to_owned())
+        } else {
+            Ok(None)
+        };
     }
     let has_state = storage::has_member(&data_dir) || etcd_log_to_take_over(config).is_none();
     // Each change of keys, leases or users changes the digest, which begins with 0.

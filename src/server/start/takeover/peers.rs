@@ -4,7 +4,7 @@ use super::election::{Answer, Log, Wait};
 use crate::member::handle::Handle;
 use crate::server::StartError;
 use crate::server::start::peer_client::{PeerClient, read_json};
-use crate::server::start::strangers::WAITS_FOR_SWAP;
+use crate::server::start::strangers::{TAKEOVER_PATH, WAITS_FOR_SWAP};
 use crate::server::tls::TlsPorts;
 use crate::storage::{DataDir, StorageError, TAKEOVER_NOTE};
 use crate::text::root_cause;
@@ -21,8 +21,6 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::sleep;
-
-const PATH: &str = "/etcd-takeover";
 
 /// The pause between two requests to a member, and that while a ballot runs.
 const ASK_INTERVAL: Duration = Duration::from_millis(100);
@@ -128,7 +126,7 @@ impl<'a> Peers<'a> {
 }
 
 async fn ask(client: &PeerClient, cluster: u64, (id, url): &Address) -> Result<Answer, String> {
-    let response = client.get(url, PATH).await.map_err(|error| root_cause(&error))?;
+    let response = client.get(url, TAKEOVER_PATH).await.map_err(|error| root_cause(&error))?;
     if !response.status().is_success() {
         return Err("it still runs etcd, or was started without the data of etcd".to_owned());
     }
@@ -154,7 +152,7 @@ pub(super) fn serve(
     let listeners = listeners.iter().map(duplicate).collect::<Result<_, _>>().map_err(StartError::Thread)?;
     let version = serde_json::json!({"quorate": env!("CARGO_PKG_VERSION"), WAITS_FOR_SWAP: true}).to_string();
     let routes = Router::new()
-        .route(PATH, get(async move || json(&answer.borrow())))
+        .route(TAKEOVER_PATH, get(async move || json(&answer.borrow())))
         .route("/version", get(async move || version));
     Ok(serve_routes(
         listeners,
@@ -177,8 +175,10 @@ pub(crate) fn routes(dir: &DataDir, handle: Handle) -> Result<Router, StorageErr
     if let Some(founder) = &answer.vote {
         tokio::spawn(warn_without_state(handle.clone(), founder.member));
     }
-    Ok(Router::new()
-        .route(PATH, get(async move || json(&Answer { has_state: handle.summary().revision > 0, ..answer }))))
+    Ok(Router::new().route(
+        TAKEOVER_PATH,
+        get(async move || json(&Answer { has_state: handle.summary().revision > 0, ..answer })),
+    ))
 }
 
 async fn warn_without_state(handle: Handle, founder: u64) {
