@@ -15,6 +15,13 @@ pub(crate) fn duration(text: &str) -> Result<Duration, &'static str> {
     }
 }
 
+/// A TTL with a unit. It must be whole seconds, because one that was rounded to 0 would never end.
+#[cfg(feature = "server")]
+pub(crate) fn ttl_seconds(text: &str) -> Option<i64> {
+    let ttl = duration(text).ok().filter(|ttl| ttl.subsec_nanos() == 0 && !ttl.is_zero())?;
+    ttl.as_secs().try_into().ok()
+}
+
 /// The syntax of etcd's flags, of which `humantime` lacks signs and `.5s`. Only `0` needs no unit.
 fn go_duration(text: &str) -> Option<Duration> {
     let (negative, mut rest) = match text.strip_prefix(['-', '+']) {

@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 #[command(
     name = "quorate changes",
     after_help = "`quorate undo PREFIX --revision N` reverts one of them.\n\n\
-                  Exit status: 0 success, 1 the list is not complete, 2 wrong arguments."
+                  Exit status: 0 success, 1 the list has broken off or begins after the revision in --since, 2 wrong arguments."
 )]
 pub(crate) struct Args {
     /// The beginning of the keys, such as /app/. Without it, all keys
@@ -98,6 +98,7 @@ impl Args {
         let mut remote = Remote::new(&self.connection, "/debug/v3/changes", "a user")?;
         let mut progress = Progress::new("reading the changes");
         let mut next: Option<Next> = None;
+        let mut begins_late = false;
         loop {
             let position = match (&next, self.since) {
                 (Some(Next { after, before }), _) => format!("after={after}&before={before}"),
@@ -110,6 +111,16 @@ impl Args {
             progress.add(json.len());
             let page: Page = serde_json::from_slice(&json)?;
             let earliest = page.earliest_revision;
+            if let (None, Some(Point::Revision(since))) = (&next, self.since) {
+                begins_late = since.max(1) < earliest;
+            }
+            if matches!((&next, self.since), (None, Some(Point::Time(_))))
+                && page.items.first().is_some_and(|first| first.time_ms.is_none())
+            {
+                eprintln!(
+                    "Changes from before a swap or an upgrade have no time, and may be older than --since."
+                );
+            }
             match next {
                 None if earliest > 1 => eprintln!(
                     "The history begins after revision {earliest}. For earlier changes, see --from."
@@ -125,7 +136,7 @@ impl Args {
             page.items.iter().try_for_each(|change| list.add(change))?;
             next = page.next;
             if next.is_none() {
-                return Ok(());
+                return if begins_late { Err("the list is not complete".into()) } else { Ok(()) };
             }
         }
     }

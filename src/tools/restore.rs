@@ -52,6 +52,11 @@ pub(super) fn run(args: &[String]) -> ExitCode {
              another restored cluster, restore with --above-revision and the last revision of that one",
         );
     }
+    if matches!(options.numbers, Numbers::Above(number) if number >= 1 << 52) {
+        crate::transfer::report::warn(
+            "clients in JavaScript round revisions beyond 2^53, and --above-revision is near or above that",
+        );
+    }
     match restored {
         Ok(Restored { cluster_id, nodes, .. }) => show(&format!(
             "{}: a member of the new cluster {cluster_id:x} with {nodes} keys and directories. Restore the other \

@@ -39,6 +39,13 @@ def same_meaning(ctx):
     succeed(ctx, *v2, "set", "greeting", "hi")
     both = succeed(ctx, *v2, "get", "greeting")
     expect(both.stdout == "hi\n" and "exists too" in both.stderr, f"two keys: {both}")
+    expect("exists too" in succeed(ctx, *v3, "get", "greeting").stderr, "v3 does not warn of two keys")
+    for write, read, name in [("put", v2, "/z/"), ("put", v2, "/x//y"), ("set", v3, "/w/")]:
+        succeed(ctx, *v2, write, name, "found")
+        expect(succeed(ctx, *read, "get", name).stdout.endswith("found\n"), f"the key of {write} {name}")
+    expect("TTL: 600" in succeed(ctx, *v2, "-o", "extended", "set", "t", "v", "--ttl", "10min").stdout, "a TTL with a unit")
+    expect("TTL(600s)" in succeed(ctx, *other, "lease", "grant", "10min").stdout, "a lease with a unit")
+    expect_equal(ctx.run(*v2, "set", "t", "v", "--ttl", "500ms").returncode, 1, "the exit code for half a second")
 
     succeed(ctx, ctx.programs["quorate"], "launchers", ctx.dir / "edition")
     edition, env = [ctx.dir / "edition/etcdctl", "--endpoints", member.url], {"ETCDCTL_API": "2"}
@@ -75,7 +82,7 @@ def connect_alike(ctx):
             for as_flags in (True, False):
                 done = run(command, settings, as_flags)
                 expect_equal(done.returncode, 0, f"{command} with {settings}: {done.stdout} {done.stderr}")
-    for command in [*commands, "ctl user list", f"archive {ctx.dir}/a"] if files else ():
+    for command in [*commands, "ctl user list", "v2 lock l", "v2 announce k v", f"archive {ctx.dir}/a"] if files else ():
         done = run(command, {"endpoints": member.url}, as_flags=True)
         expect(done.returncode != 0 and "unknown authority" in done.stdout + done.stderr, f"{command} without the authority: {done}")
         done = run(command, {"endpoints": member.url, "cacert": files.ca}, as_flags=True)

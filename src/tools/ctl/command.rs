@@ -9,7 +9,7 @@ use futures_util::future::LocalBoxFuture;
 use std::io::Read as _;
 
 /// `--ttl`, which all writing commands accept.
-pub(super) const TTL: Flag = Flag::int(&["ttl"], "key time-to-live in seconds");
+pub(super) const TTL: Flag = Flag::ttl("key time-to-live in seconds");
 /// `--quorum`, which all reading commands accept.
 pub(super) const QUORUM: Flag = Flag::bool(&["quorum", "q"], "require quorum for get request");
 
@@ -127,6 +127,7 @@ impl Context<'_> {
     /// A client for a command that runs for a long time. It learns of new members, unless `--no-sync` is given.
     pub(super) async fn lasting_client(&self) -> Result<Client, Failure> {
         let client = self.unsynced_client().await?;
+        connect::check_certificates(&client).await?;
         if !self.globals.bool("no-sync") {
             connect::follow_members(&client);
         }

@@ -184,6 +184,17 @@ pub(super) async fn synced_client(globals: &Parsed, env: Environment<'_>) -> Res
     Ok(client)
 }
 
+/// Fails if no member serves, and a certificate is wrong. A command that repeats its requests would wait in vain.
+pub(super) async fn check_certificates(client: &Client) -> Result<(), Failure> {
+    if client.endpoints().iter().all(|url| url.starts_with("https://"))
+        && let Err(error) = &client.members().await
+        && tls::is_explained(&error.to_string())
+    {
+        return Err(Failure::client(BAD_CONNECTION, error));
+    }
+    Ok(())
+}
+
 /// Lets a client learn of new members until the process ends.
 ///
 /// The client keeps the endpoints of the user, because this host may not be able to reach the URLs that the

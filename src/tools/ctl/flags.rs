@@ -21,6 +21,8 @@ use std::time::Duration;
 pub(crate) enum Kind {
     Bool,
     Int,
+    /// A number of seconds, or a duration.
+    Seconds,
     Text,
     /// A text that can be given several times.
     List,
@@ -45,6 +47,10 @@ impl Flag {
 
     pub(crate) const fn int(names: &'static [&'static str], help: &'static str) -> Self {
         Self { names, kind: Kind::Int, help, default: "0" }
+    }
+
+    pub(crate) const fn ttl(help: &'static str) -> Self {
+        Self { names: &["ttl"], kind: Kind::Seconds, help, default: "0" }
     }
 
     pub(crate) const fn list(names: &'static [&'static str], help: &'static str) -> Self {
@@ -212,7 +218,8 @@ fn convert(kind: Kind, name: &str, text: &str) -> Result<Value, String> {
             "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Value::Bool(false)),
             _ => Err(format!("invalid boolean value {text:?} for -{name}: parse error")),
         },
-        Kind::Int => parse_int(text)
+        Kind::Int | Kind::Seconds => parse_int(text)
+            .or_else(|why| typed::ttl_seconds(text).filter(|_| kind == Kind::Seconds).ok_or(why))
             .map(Value::Int)
             .map_err(|why| format!("invalid value {text:?} for flag -{name}: {why}")),
         Kind::Duration => typed::duration(text).map(Value::Duration).map_err(|cause| {

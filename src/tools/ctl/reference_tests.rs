@@ -17,7 +17,7 @@ fn flag_table(flags: &[Flag]) -> String {
         let names: Vec<_> = flag.names.iter().map(|name| format!("`{}{name}`", dashes(name))).collect();
         let value = match flag.kind {
             Kind::Bool => "",
-            Kind::Int => "number",
+            Kind::Int | Kind::Seconds => "number",
             Kind::Text => "text",
             Kind::List => "text, repeatable",
             Kind::Duration => "duration",

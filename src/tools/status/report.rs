@@ -111,7 +111,7 @@ impl Report {
         if answers.is_empty() {
             report.add(
                 format!("no member answers: {}", failures.join("; ")),
-                "Check --endpoints and the certificates, and whether the members run.",
+                "Check --endpoints, the certificates and the password, and whether the members run.",
             );
         } else if answers.iter().any(|answer| {
             answer.cluster_id != answers[0].cluster_id
@@ -156,14 +156,18 @@ impl Report {
             .find(|failure| client_urls.iter().any(|url| failure.starts_with(&format!("{url}: "))));
         let reason = failure.map(|failure| format!(": {failure}")).unwrap_or_default();
         match (answer, is_connected) {
+            (None, false) if name.is_empty() => self.add(
+                format!("the member {id} has never joined"),
+                "Start it, or swap it if it still runs etcd. If it is lost, replace it (members.md).",
+            ),
             (None, false) => self.add(
                 format!("{name} ({id}) is down or cut off{reason}"),
                 "Start it, or check its network. If it is lost, replace it (members.md).",
             ),
             // An embedded member may have no client port.
             (None, true) if !client_urls.is_empty() => self.add(
-                format!("{name} runs, but does not answer this command{reason}"),
-                "Check its -advertise-client-urls and firewall, or name it in --endpoints.",
+                format!("{name} is connected to the others, but does not answer this command{reason}"),
+                "Unless it has just frozen, check its -advertise-client-urls and firewall, or name it in --endpoints.",
             ),
             _ => {}
         }

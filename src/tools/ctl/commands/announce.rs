@@ -8,7 +8,7 @@ use crate::embed::{Client, Registration};
 use crate::text::printable;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::{BAD_ARGS, Failure, SERVER_ERROR, print_stderr};
-use crate::tools::ctl::flags::{Flag, Kind};
+use crate::tools::ctl::flags::Flag;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::io;
 use std::process::Stdio;
@@ -33,7 +33,7 @@ pub(super) const COMMAND: Command = Command::new(
          SIGTERM or CTRL+C. Needs Quorate or etcd 2.3 and later.",
 )
 .flags(&[
-    Flag { names: &["ttl"], kind: Kind::Int, help: "key time-to-live in seconds", default: "60" },
+    Flag::ttl("key time-to-live in seconds").or("60"),
     Flag::text(&["check"], "shell command that tests the service; while it fails, the key does not exist"),
 ]);
 

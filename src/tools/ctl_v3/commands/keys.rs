@@ -3,6 +3,8 @@
 use crate::embed::v3::Keys;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::range_request::{SortOrder, SortTarget};
+use crate::store::Key;
+use crate::text::printable;
 use crate::tools::ctl::failure::print_stderr;
 use crate::tools::ctl::flags::Flag;
 use crate::tools::ctl_v3::cluster::Cluster;
@@ -155,20 +157,35 @@ async fn get(context: &Context<'_>) -> Result {
     } else {
         cluster.call(methods::RANGE, &request).await?
     };
-    let is_relative = context.line.args[0].first().is_some_and(|first| *first != b'/');
-    if context.defaults.is_v2_tool && is_relative && reply.decode::<pb::RangeResponse>()?.count == 0 {
-        // `set` of the same tool puts a slash before each key.
-        let absolute: Vec<Bytes> =
-            context.line.args.iter().map(|key| [b"/", &key[..]].concat().into()).collect();
-        let (key, range_end) = range(&context.line, &absolute)?;
-        if !context.line.flags.bool("from-key")
-            && let Ok(reply) =
-                cluster.call(methods::RANGE, &pb::RangeRequest { key, range_end, ..request }).await
+    if context.defaults.is_v2_tool
+        && let Some((key, range_end)) = range_of_v2(&context.line)?
+    {
+        let is_found = reply.decode::<pb::RangeResponse>()?.count > 0;
+        let path = printable(&String::from_utf8_lossy(&key)).into_owned();
+        let count_only = request.count_only || is_found;
+        match cluster.call(methods::RANGE, &pb::RangeRequest { key, range_end, count_only, ..request }).await
         {
-            return print_found(&mut printer, &reply);
+            Ok(other) if !is_found => return print_found(&mut printer, &other),
+            Ok(other) if other.decode::<pb::RangeResponse>()?.count > 0 => {
+                print_stderr(format_args!("Warning: {path} exists too, and 'set' writes there"));
+            }
+            _ => {}
         }
     }
     print_found(&mut printer, &reply)
+}
+
+/// The keys that `set` of the same tool writes under these names, if they are other ones.
+fn range_of_v2(line: &Line) -> Result<Option<(Bytes, Bytes)>> {
+    let paths: Vec<Bytes> = match &line.args[..] {
+        _ if line.flags.bool("from-key") => return Ok(None),
+        [name] if !line.flags.bool("prefix") => vec![Bytes::copy_from_slice(Key::parse(name).as_bytes())],
+        names @ [first, ..] if !first.is_empty() && !first.starts_with(b"/") => {
+            names.iter().map(|name| [b"/", &name[..]].concat().into()).collect()
+        }
+        _ => return Ok(None),
+    };
+    (paths != line.args).then(|| range(line, &paths)).transpose()
 }
 
 async fn get_in_parts(cluster: &Cluster, request: &pb::RangeRequest) -> Result<Reply> {

@@ -31,7 +31,7 @@ pub(super) const LOCK: Command =
     Command::new("lock NAME [-- PROGRAM...]", 1..=MANY, "Wait for a lock, and hold it", |context| {
         Box::pin(lock(context))
     })
-    .flags(&[Flag::int(&["ttl"], "Seconds after which the lock of a dead process ends").or("10")])
+    .flags(&[Flag::ttl("Seconds after which the lock of a dead process ends").or("10")])
     .notes(NOTES);
 
 pub(super) const ELECT: Command =

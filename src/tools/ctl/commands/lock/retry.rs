@@ -3,7 +3,7 @@
 use crate::text::printable;
 use crate::tools::ctl::command::Context;
 use crate::tools::ctl::failure::{BAD_ARGS, BAD_CONNECTION, Failure, print_stderr};
-use crate::tools::ctl::flags::{Flag, Kind};
+use crate::tools::ctl::flags::Flag;
 use crate::v2_client::{Client, Error};
 use std::time::Duration;
 
@@ -11,12 +11,7 @@ use std::time::Duration;
 const TTL_SECONDS: u64 = 10;
 const TTL_MIN: u64 = 3;
 
-pub(super) const TTL: Flag = Flag {
-    names: &["ttl"],
-    kind: Kind::Int,
-    help: "seconds until others take over if this process dies",
-    default: "10",
-};
+pub(super) const TTL: Flag = Flag::ttl("seconds until others take over if this process dies").or("10");
 
 /// Time until the next attempt after an error.
 pub(super) const RETRY: Duration = Duration::from_secs(1);
