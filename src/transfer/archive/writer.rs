@@ -54,8 +54,8 @@ pub(crate) struct Writer {
     is_damaged: bool,
     /// That of the newest base, as of its last verification.
     base_stamp: Stamp,
-    /// Those of the segments after it, as this writer has left them.
-    log_stamps: BTreeMap<PathBuf, Stamp>,
+    /// The sizes of the segments after it, as this writer has left them. A network file system may change their times.
+    log_sizes: BTreeMap<PathBuf, Option<u64>>,
     /// What the next chunk must fit.
     lineage: Lineage,
     /// The time of the newest point, in milliseconds since 1970.
@@ -116,7 +116,7 @@ impl Writer {
             log_bytes: 0,
             is_damaged: false,
             base_stamp: None,
-            log_stamps: BTreeMap::new(),
+            log_sizes: BTreeMap::new(),
             lineage: Lineage::default(),
             newest_ms: 0,
         };
@@ -173,20 +173,20 @@ impl Writer {
 
     /// Notices what others have done to the files that the newest point needs. A write to a removed or
     /// truncated file would succeed.
-    fn verify_stamps(&mut self, run: &Run) {
+    fn verify_files(&mut self, run: &Run) {
         let newest = run.end.bases.last();
-        let mut known = std::mem::take(&mut self.log_stamps);
+        let mut known = std::mem::take(&mut self.log_sizes);
         for segment in &run.segments[newest.and_then(|base| run.segment_after(base)).unwrap_or(0)..] {
             let path = segment.path(&run.dir);
-            let found = stamp(&path);
+            let found = stamp(&path).map(|(size, _)| size);
             let expected = known.remove(&path).unwrap_or(found);
             if found.is_none() || found != expected {
-                self.on_damage(&BackupError::damaged(&path, "it is missing or was changed"));
+                self.on_damage(&BackupError::damaged(&path, "it is missing or was cut"));
                 if run.segments.last() == Some(segment) {
                     self.segment = None;
                 }
             }
-            self.log_stamps.insert(path, expected);
+            self.log_sizes.insert(path, expected);
         }
         if let Some(base) = newest.filter(|base| stamp(&base_path(&run.dir, base.wall_ms)) != self.base_stamp)
         {
@@ -224,7 +224,9 @@ impl Writer {
         // A recovery may lose entries that have changed no key.
         let was_recovered_here = theirs.skipped_after == self.lineage.revision;
         let has_lost_entries = self.run.is_none() && marker.exists() && !was_recovered_here;
-        let lost_entries = has_lost_entries.then(|| "it has lost archived entries".to_owned());
+        let lost_entries = has_lost_entries.then(|| {
+            format!("it has lost archived entries (if that was another cluster, delete {})", marker.display())
+        });
         if let Some(why) = self.lineage.break_before(&theirs).or(lost_entries) {
             self.on_divergence()?;
             let reason = format!(
@@ -275,7 +277,7 @@ impl Writer {
             Some(run) => run,
             None => self.begin_run(chunk)?,
         };
-        self.verify_stamps(&run);
+        self.verify_files(&run);
         let mut bytes = frames::encode(run.end.frames, chunk);
         let (mut file, size) =
             if let Some(open) = self.segment.take().filter(|(_, size)| *size < SEGMENT_BYTES) {
@@ -292,13 +294,12 @@ impl Writer {
         file.write_all(&bytes)
             .and_then(|()| file.sync_data())
             .map_err(|error| BackupError::io(&run.dir, error))?;
-        if let Some(path) = run.segments.last().map(|segment| segment.path(&run.dir)) {
-            self.log_stamps.insert(path.clone(), stamp(&path));
-        }
+        let size = size + bytes.len() as u64;
+        self.log_sizes.extend(run.segments.last().map(|segment| (segment.path(&run.dir), Some(size))));
         (run.end.frames, run.end.position) = (run.end.frames + 1, Some(chunk.last()));
         save_end(&run.dir, &run.end)?;
         self.note_chunk(chunk);
-        (self.run, self.segment) = (Some(run), Some((file, size + bytes.len() as u64)));
+        (self.run, self.segment) = (Some(run), Some((file, size)));
         Ok(())
     }
 
