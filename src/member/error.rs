@@ -50,7 +50,7 @@ pub enum BackendError {
     UnsupportedByMembers,
     /// The request needs a feature of the new version. The write was not applied.
     // Released clients compare the whole text.
-    #[error("etcdserver: this feature is disabled until the upgrade is finished: quorate ctl upgrade finish")]
+    #[error("etcdserver: this feature is disabled until the upgrade is finished: etcdctl upgrade finish")]
     UpgradeNotFinished,
 }
 

@@ -39,10 +39,12 @@ def same_meaning(ctx):
     succeed(ctx, *v2, "set", "greeting", "hi")
     both = succeed(ctx, *v2, "get", "greeting")
     expect(both.stdout == "hi\n" and "exists too" in both.stderr, f"two keys: {both}")
-    expect("exists too" in succeed(ctx, *v3, "get", "greeting").stderr, "v3 does not warn of two keys")
-    for write, read, name in [("put", v2, "/z/"), ("put", v2, "/x//y"), ("set", v3, "/w/")]:
+    expect("existing key /greeting" in succeed(ctx, *v3, "get", "greeting").stderr, "v3 does not warn of two keys")
+    for write, read, name in [("put", v2, "/z/"), ("put", v2, "/x//y"), ("set", v3, "w/")]:
         succeed(ctx, *v2, write, name, "found")
         expect(succeed(ctx, *read, "get", name).stdout.endswith("found\n"), f"the key of {write} {name}")
+    missing = succeed(ctx, *v3, "get", "/w/")
+    expect(not missing.stdout and "existing key /w" in missing.stderr, f"another absolute name: {missing}")
     expect("TTL: 600" in succeed(ctx, *v2, "-o", "extended", "set", "t", "v", "--ttl", "10min").stdout, "a TTL with a unit")
     expect("TTL(600s)" in succeed(ctx, *other, "lease", "grant", "10min").stdout, "a lease with a unit")
     expect_equal(ctx.run(*v2, "set", "t", "v", "--ttl", "500ms").returncode, 1, "the exit code for half a second")

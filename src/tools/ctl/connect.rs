@@ -5,7 +5,7 @@ use super::flags::{Flag, Kind, Parsed};
 use super::password;
 use crate::discovery::dns;
 use crate::tls::{self, TlsError};
-use crate::tools::connection::{CA, CERT, Given, KEY, SETTINGS};
+use crate::tools::connection::{CA, CERT, Given, KEY, LOCAL_TLS_ENDPOINTS, SETTINGS};
 use crate::v2_client::{Client, Error, TracedRequest, go_text};
 use std::time::Duration;
 
@@ -184,13 +184,18 @@ pub(super) async fn synced_client(globals: &Parsed, env: Environment<'_>) -> Res
     Ok(client)
 }
 
-/// Fails if no member serves, and a certificate is wrong. A command that repeats its requests would wait in vain.
+/// Fails if a certificate is wrong at every member. A command that repeats its requests would wait in vain.
 pub(super) async fn check_certificates(client: &Client) -> Result<(), Failure> {
-    if client.endpoints().iter().all(|url| url.starts_with("https://"))
-        && let Err(error) = &client.members().await
-        && tls::is_explained(&error.to_string())
-    {
-        return Err(Failure::client(BAD_CONNECTION, error));
+    let endpoints = client.endpoints();
+    if !endpoints.iter().all(|url| url.starts_with("https://")) {
+        return Ok(());
+    }
+    let Err(error) = client.members().await else { return Ok(()) };
+    // A machine that boots may not have set its clock yet.
+    let is_lasting = |failure: &&str| tls::is_explained(failure) && !failure.contains("not yet valid");
+    let members = if endpoints.join(",") == LOCAL_TLS_ENDPOINTS { 1 } else { endpoints.len() };
+    if error.to_string().lines().filter(is_lasting).count() >= members {
+        return Err(Failure::client(BAD_CONNECTION, &error));
     }
     Ok(())
 }

@@ -160,14 +160,16 @@ async fn get(context: &Context<'_>) -> Result {
     if context.defaults.is_v2_tool
         && let Some((key, range_end)) = range_of_v2(&context.line)?
     {
-        let is_found = reply.decode::<pb::RangeResponse>()?.count > 0;
+        // For v3, `/app/` is not `/app`, and scripts rely on that.
+        let falls_back =
+            reply.decode::<pb::RangeResponse>()?.count == 0 && !context.line.args[0].starts_with(b"/");
         let path = printable(&String::from_utf8_lossy(&key)).into_owned();
-        let count_only = request.count_only || is_found;
+        let count_only = request.count_only || !falls_back;
         match cluster.call(methods::RANGE, &pb::RangeRequest { key, range_end, count_only, ..request }).await
         {
-            Ok(other) if !is_found => return print_found(&mut printer, &other),
+            Ok(other) if falls_back => return print_found(&mut printer, &other),
             Ok(other) if other.decode::<pb::RangeResponse>()?.count > 0 => {
-                print_stderr(format_args!("Warning: {path} exists too, and 'set' writes there"));
+                print_stderr(format_args!("Warning: for 'set', this name means the existing key {path}"));
             }
             _ => {}
         }
