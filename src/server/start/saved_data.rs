@@ -43,7 +43,7 @@ pub(super) fn needs_choice(config: &Config, choice: &str) -> StorageError {
 /// Fails if `-force-new-cluster` would make an empty cluster of a member that still waits for the data of an etcd.
 pub(super) fn check_no_etcd_is_hidden(config: &Config) -> Result<(), StorageError> {
     let data_dir = config.data_dir();
-    if !data_dir.join("member/snap").exists() {
+    if !storage::etcd_path(&data_dir.join("member"), "snap").is_dir() && !data_dir.join("proxy").exists() {
         return Ok(());
     }
     let reason = "-force-new-cluster would lose all keys, because this member has not received them from the others yet. \
