@@ -120,7 +120,7 @@ impl Log {
         }
         log.lock().synced.save(batch);
         log.check_health()?;
-        log.remove_up_to_base()?;
+        log.remove_stale_entries()?;
         Ok(log)
     }
 
@@ -332,15 +332,17 @@ impl Log {
 
     /// Removes compacted entries that the engine has recovered from old files. If there were a gap
     /// between them and the log, the engine would panic at the next append.
-    fn remove_up_to_base(&self) -> Result<(), StorageError> {
+    fn remove_stale_entries(&self) -> Result<(), StorageError> {
         let mut state = self.lock();
-        let stale = self.engine.first_index(REGION).is_some_and(|first| first <= state.meta.base.index);
-        if !stale {
+        let meta = state.meta.clone();
+        // If the log is empty, all entries of the engine are stale, also those after the base.
+        let last_stale =
+            self.engine.last_index(REGION).filter(|_| meta.last == meta.base).unwrap_or(meta.base.index);
+        if self.engine.first_index(REGION).is_none_or(|first| first > last_stale) {
             return Ok(());
         }
-        let meta = state.meta.clone();
         let mut batch = LogBatch::default();
-        batch.add_command(REGION, Command::Compact { index: meta.base.index.plus(1) });
+        batch.add_command(REGION, Command::Compact { index: last_stale.plus(1) });
         self.write(&mut state, batch, meta, true)
     }
 

@@ -71,6 +71,28 @@ fn apply(log: &Log, model: &mut RecoveredLog, step: &Step) {
     }
 }
 
+/// The engine has copied entry 32 to another file, and recovers it from there.
+#[test]
+fn a_replaced_entry_does_not_return_after_a_snapshot() {
+    let append = |count, replaced, len| Step::Append { count, replaced, len, sync: false };
+    let first = [
+        append(4, 0, 0),
+        append(28, 0, 565),
+        Step::Compact { keep: 5 },
+        append(1, 2, 715),
+        Step::Reset { ahead: 3 },
+    ];
+    let dir = tempfile::tempdir().unwrap();
+    let mut model = with_content(Log::open_sized(dir.path(), FILE_SIZE).unwrap()).1;
+    for steps in [&first[..], &[append(9, 0, 1773)], &[]] {
+        let (log, found) = Log::open_sized(dir.path(), FILE_SIZE).map(with_content).unwrap();
+        assert_eq!(found, model);
+        for step in steps {
+            apply(&log, &mut model, step);
+        }
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 16, ..ProptestConfig::default() })]
 
