@@ -73,7 +73,7 @@ pub use files::{DiskSpace, disk_space};
 pub(crate) use files::{TMP_SUFFIX, read_verified, sync_parent, with_suffix, write_atomically};
 pub use identity::{Identity, PrivateKey};
 pub(crate) use layout::{
-    BACKUP_NAME, check_not_lost_after_takeover, find_etcd, has_etcd_log, inspect_beside_etcd,
+    BACKUP_NAME, check_not_lost_after_takeover, etcd_path, find_etcd, has_etcd_log, inspect_beside_etcd,
 };
 pub use layout::{has_member, inspect};
 pub use log::{Log, LogSummary};
@@ -85,6 +85,5 @@ pub use spool::{Spool, SpoolReader};
 #[cfg(feature = "server")]
 pub(crate) use {
     fence::{fence_etcd, is_fenced},
-    layout::etcd_path,
     set_aside::{TAKEOVER_NOTE, bring_etcd_back, keep_etcd_out, set_etcd_aside},
 };
