@@ -13,7 +13,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// What a member gets for its hash, beyond a time that follows the size of the data.
+/// A member must send its hash within the expected pause plus this time, unless `ETCDCTL_COMMAND_TIMEOUT` is set.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 /// Rehearse the swap of an etcd, or go back to it. Run this on each member, with the flags and variables of its etcd
@@ -82,9 +82,8 @@ fn check(flags: &[String]) -> Result<(), Failure> {
         warn(warning);
     }
     let Rehearsal { facts, revision, mut obstacles, pause } = found?;
-    if is_running {
-        obstacles.extend(compare_members(&config, revision, pause + ANSWER_TIME)?);
-    }
+    let has_compared_all =
+        is_running && compare_members(&config, revision, pause + ANSWER_TIME, &mut obstacles)?;
     print(&format!(
         "{facts}\nexpected pause: about {} s, plus the time that etcd needs to stop\n",
         pause.as_secs_f64().ceil()
@@ -93,7 +92,11 @@ fn check(flags: &[String]) -> Result<(), Failure> {
         print(&format!("obstacle: {}\n", printable(obstacle)))?;
     }
     if obstacles.is_empty() {
-        Ok(print("no obstacles\n")?)
+        Ok(print(if has_compared_all {
+            "no obstacles\n"
+        } else {
+            "no obstacles here, but not all members were compared\n"
+        })?)
     } else {
         Err("remove the obstacles before the swap".into())
     }
@@ -123,20 +126,28 @@ fn ctl(config: &Config) -> std::io::Result<Command> {
 }
 
 /// Finds members that have diverged. The swap itself notices that only when etcd has lost its quorum.
-fn compare_members(config: &Config, revision: i64, patience: Duration) -> Result<Option<String>, Failure> {
-    let timeout = format!("--command-timeout={}s", patience.as_secs());
-    let asked = ["endpoint", "hashkv", "--cluster", &timeout, "-w", "json", "--rev"];
-    let output = ctl(config)?.args(asked).arg(revision.to_string()).output()?;
+/// Returns whether all have answered.
+fn compare_members(
+    config: &Config,
+    revision: i64,
+    patience: Duration,
+    obstacles: &mut Vec<String>,
+) -> Result<bool, Failure> {
+    const VARIABLE: &str = "ETCDCTL_COMMAND_TIMEOUT";
+    let timeout = std::env::var(VARIABLE).unwrap_or_else(|_| format!("{}s", patience.as_secs()));
+    let asked = ["endpoint", "hashkv", "--cluster", "-w", "json", "--rev"];
+    let output = ctl(config)?.env(VARIABLE, &timeout).args(asked).arg(revision.to_string()).output()?;
     if !output.status.success() {
         let why = String::from_utf8_lossy(&output.stderr);
         warn(&format!(
-            "not all members could be compared: {}. If a voter is down or swapped, the pause can begin with this one",
+            "not all members could be compared: {}. If one needs more than {timeout}, set {VARIABLE}. \
+             If a voter is down or swapped, the pause can begin with this one",
             why.lines().next().unwrap_or_default()
         ));
     }
     let members: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout).unwrap_or_default();
     let mut pairs = members.iter().flat_map(|one| members.iter().map(move |other| (one, other)));
-    Ok(pairs.find_map(|(one, other)| {
+    obstacles.extend(pairs.find_map(|(one, other)| {
         let same = |field: &str| one["HashKV"][field] == other["HashKV"][field];
         (same("compact_revision") && !same("hash")).then(|| {
             format!(
@@ -144,7 +155,8 @@ fn compare_members(config: &Config, revision: i64, patience: Duration) -> Result
                 one["Endpoint"], other["Endpoint"]
             )
         })
-    }))
+    }));
+    Ok(output.status.success())
 }
 
 /// A running etcd overwrites the pages of its file, so only it can read them.

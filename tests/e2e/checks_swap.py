@@ -133,6 +133,20 @@ def dead_and_forgotten(ctx):
     expect_untouched(dead)
 
 
+@check("swap-rehearsal-with-a-slow-member")
+def slow_member(ctx):
+    members = start_etcd(ctx, etcd_cluster(ctx, 3))
+    own = leader(members)
+    slow = next(member for member in members if member is not own)
+    gateway.put(slow, "/a", "v")
+    slow.pause()
+    expect("not all members were compared" in rehearse(ctx, own).stdout, "the verdict hides a silent member")
+    threading.Timer(9, slow.resume).start()
+    own.env = own.env | {"ETCDCTL_COMMAND_TIMEOUT": "50s"}
+    done = rehearse(ctx, own)
+    expect(done.stdout.endswith("no obstacles\n"), f"the rehearsal with more time: {done}")
+
+
 @check("swap-keeps-the-history")
 def history(ctx):
     for old, compacts in itertools.product((False, True), repeat=2):
