@@ -53,7 +53,7 @@ fn note_start(config: &Config, dir: &DataDir) -> Result<(), StartError> {
 fn keep_etcd_out(config: &Config, dir: &DataDir, may_be_older: bool) {
     if let Err(error) = crate::storage::set_etcd_aside(&config.data_dir(), dir, may_be_older) {
         tracing::error!(
-            "cannot put a file at member/snap, so start no etcd here, and take no files of one for a backup: {error}"
+            "cannot create the file member/snap: {error}. Do not start etcd here; any files of etcd are outdated"
         );
     }
 }

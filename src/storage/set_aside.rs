@@ -24,8 +24,8 @@ fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
     files::sync_parent(to)
 }
 
-/// Writes the file `member/snap`. Every member needs it: one that has joined later, or was restored, gets
-/// etcd's program back with the others.
+/// Writes the file `member/snap`. Members that never ran etcd need it too, because a rollback
+/// starts etcd on all machines.
 pub(crate) fn keep_etcd_out(data_dir: &Path) -> Result<(), StorageError> {
     let snap = data_dir.join("member/snap");
     if snap.exists() { Ok(()) } else { files::write_atomically(&snap, PLACEHOLDER.as_bytes()) }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 const BURST: Duration = Duration::from_secs(1);
 
-/// So many bytes of a write are free unless they are stored, so that deletions and renewals always pass.
+/// Deletions, renewals and conditions up to this size do not count, so a user over its rate can still send them.
 const FREE_BYTES: usize = 4 << 10;
 
 /// What a user sends.

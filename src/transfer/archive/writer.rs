@@ -52,7 +52,7 @@ pub(crate) struct Writer {
     log_bytes: u64,
     /// Whether the newest base or the log after it is damaged.
     is_damaged: bool,
-    /// That of the newest base, as of its last verification.
+    /// The stamp of the newest base, as of its last verification.
     base_stamp: Stamp,
     /// The sizes of the segments after it, as this writer has left them. A network file system may change their times.
     log_sizes: BTreeMap<PathBuf, Option<u64>>,
@@ -243,7 +243,7 @@ impl Writer {
         remove_file(&marker).map(|()| true)
     }
 
-    /// A member has another history. No new run begins, also after a restart, unless one continues this history.
+    /// A member has another history. No new run begins, also after a restart, until a member continues the old run.
     pub(crate) fn on_divergence(&self) -> Result<(), BackupError> {
         let marker = self.archive.join(DIVERGED);
         create_file(&marker)?;
