@@ -47,6 +47,7 @@ pub mod v3;
 pub use builder::StoreBuilder;
 pub use event::{Action, Event, REGISTRY};
 pub use key::{Key, KeyRef};
+pub(crate) use node::NODE_BYTES;
 pub use node::{Node, Parts};
 pub use origin::Origin;
 pub use state_machine::{Outcome, Store};

@@ -13,7 +13,7 @@ use crate::member::progress::{Progress, key_count};
 use crate::proto::state::Record;
 use crate::replica::{DroppedKeys, Input, State};
 use crate::storage::{DataDir, Spool};
-use crate::store::{HistoryLimits, Store};
+use crate::store::{HistoryLimits, NODE_BYTES, Store};
 use crate::transport::SnapshotSink;
 use bytes::Bytes;
 use prost::Message as _;
@@ -24,9 +24,6 @@ use tokio::sync::{mpsc, oneshot};
 
 /// How often a member that is busy with a checkpoint is asked again to drop its keys.
 const DROP_RETRY: Duration = Duration::from_millis(100);
-
-/// The memory of a key beyond its record, in bytes. The quota counts the same beyond name and value.
-const KEY_BYTES: u64 = 200;
 
 const STOPPING: &str = "the member is stopping";
 
@@ -68,7 +65,7 @@ impl SnapshotSink for IncomingSnapshot {
     fn add(&mut self, records: &[Bytes]) -> Result<(), String> {
         for encoded in records {
             let keys = Record::decode(encoded.clone()).map_or(0, |record| key_count(&record));
-            self.memory_bytes += encoded.len() as u64 + keys * KEY_BYTES;
+            self.memory_bytes += encoded.len() as u64 + keys * NODE_BYTES;
             self.progress.add(keys);
         }
         self.spool.append(records).map_err(|error| error.to_string())

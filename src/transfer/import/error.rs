@@ -28,6 +28,10 @@ pub(crate) enum ImportError {
          that differently. Start etcd again, wait until it is healthy, and stop it with SIGTERM"
     )]
     Doubtful,
+    #[error(
+        "the keys need about {needed_mib} MiB in memory, and this member has {available_mib} MiB for everything; add memory"
+    )]
+    Memory { needed_mib: u64, available_mib: u64 },
     /// The two APIs of the etcd disagree, and the operator has to choose.
     #[error("{0}")]
     Conflict(String),
@@ -36,6 +40,17 @@ pub(crate) enum ImportError {
 }
 
 impl ImportError {
+    /// Fails unless the keys leave a quarter of the memory for the rest of a member.
+    pub(crate) fn check_memory(needed_bytes: u64, available_bytes: u64) -> Result<(), Self> {
+        if needed_bytes > available_bytes / 4 * 3 {
+            return Err(Self::Memory {
+                needed_mib: needed_bytes >> 20,
+                available_mib: available_bytes >> 20,
+            });
+        }
+        Ok(())
+    }
+
     pub(super) fn io(path: &Path, source: io::Error) -> Self {
         if source.kind() == io::ErrorKind::InvalidData {
             return Self::damaged(path, source.to_string());

@@ -23,8 +23,6 @@ pub(crate) struct StoppedEtcd {
     /// The present revision, and the oldest one that etcd has.
     pub revision: i64,
     pub oldest_revision: i64,
-    /// The size of the v3 keys and values, in bytes.
-    pub bytes: u64,
     /// See [`ImportError::Doubtful`].
     pub is_doubtful: bool,
     pub membership: Membership,
@@ -78,7 +76,6 @@ pub(crate) fn read_stopped_etcd(
         committed,
         revision: database.revision.cast_signed(),
         oldest_revision: database.compacted.cast_signed().max(1),
-        bytes: database.live_bytes(),
         is_doubtful: database.is_doubtful,
         membership,
         lock,

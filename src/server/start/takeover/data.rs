@@ -39,17 +39,18 @@ impl Data {
         warnings: &mut Vec<String>,
     ) -> Result<Self, StartError> {
         let history_bytes = memory::v3_history_bytes(config);
-        let options =
-            ReadOptions { wal_dir: Some(wal_dir), history_bytes, snapshot, ..ReadOptions::default() };
+        let options = ReadOptions {
+            wal_dir: Some(wal_dir),
+            history_bytes,
+            memory_bytes: Some(memory::available(config)),
+            snapshot,
+            ..ReadOptions::default()
+        };
         let found = read_stopped_etcd(&config.data_dir(), options, config.enable_v2, warnings);
         let (etcd, records) = found.map_err(|error| match error {
             ImportError::Conflict(choice) => saved_data::needs_choice(config, &choice),
             error => refusal(config, error),
         })?;
-        // Otherwise the kernel would end this process without a word.
-        if let Some(obstacle) = lack_of_memory(etcd.bytes, memory::available(config)) {
-            return Err(refusal(config, obstacle).into());
-        }
         let mut hash = 0;
         let records = records.map(|record| {
             hash = record.iter().fold(hash, hash_after);
@@ -90,7 +91,8 @@ impl Data {
                 (u64::try_from(bytes).unwrap_or(u64::MAX), "--quota-backend-bytes; raise or remove that flag")
             }
         };
-        let mut obstacles = Vec::from_iter(lack_of_memory(used, memory));
+        let mut obstacles =
+            Vec::from_iter(ImportError::check_memory(used, memory).err().map(|error| error.to_string()));
         let over_quota =
             format!("the keys count {used} bytes here, and writes stop at {quota}, which is {remedy}");
         if used >= quota {
@@ -153,16 +155,6 @@ impl Data {
             later.fold(self.keys_hash, |all, event| all ^ hash_of(event.before) ^ hash_of(event.after));
         other.revision > self.etcd.revision || other.keys_hash != hash
     }
-}
-
-fn lack_of_memory(bytes: u64, memory: u64) -> Option<String> {
-    (bytes > memory / 4 * 3).then(|| {
-        format!(
-            "the keys need {} MiB or more in memory, and this member has {} MiB for everything; add memory",
-            bytes >> 20,
-            memory >> 20
-        )
-    })
 }
 
 /// 0 for what etcd's v3 API does not have.

@@ -66,6 +66,8 @@ pub(crate) struct ReadOptions<'a> {
     pub allow_damaged_end: bool,
     /// How much memory the history of the v3 keys may need.
     pub history_bytes: usize,
+    /// The memory of the member, if this process is going to load the keys.
+    pub memory_bytes: Option<u64>,
     /// A snapshot that stands for the v3 data of an etcd that runs.
     pub snapshot: Option<&'a Path>,
 }
@@ -77,7 +79,7 @@ pub(crate) struct ReadOptions<'a> {
 /// time of the last change of the log counts.
 pub(super) fn read(
     dir: &Path,
-    ReadOptions { wal_dir, allow_damaged_end, history_bytes, snapshot }: ReadOptions,
+    ReadOptions { wal_dir, allow_damaged_end, history_bytes, memory_bytes, snapshot }: ReadOptions,
     warnings: &mut Vec<String>,
 ) -> Result<Directory, ImportError> {
     // etcd 2.0.0 has no directory `member`.
@@ -87,6 +89,8 @@ pub(super) fn read(
     let log_files = files::list(&wal, ".wal")?;
     let newest = log_files.last().ok_or_else(|| ImportError::NotEtcd(dir.to_owned()))?;
     let v3 = open_database(snapshot.unwrap_or(&etcd_path(&snap, "db")), history_bytes);
+    // The log needs memory too, so check before it is read, and again with its keys.
+    check_memory(v3.as_ref().ok().and_then(Option::as_ref), memory_bytes)?;
     // If only v3 is used, the database is a snapshot, and the log is needed only after it.
     let base = match &v3 {
         Ok(Some(database)) if database.is_v3_only => database.applied,
@@ -129,6 +133,7 @@ pub(super) fn read(
         other => other,
     };
     let database = v3.as_ref().ok().and_then(Option::as_ref);
+    check_memory(database, memory_bytes)?;
     let committed = log.committed.max(database.map_or(0, |database| database.applied)).min(log.last().index);
     Ok(Directory {
         committed,
@@ -140,6 +145,14 @@ pub(super) fn read(
         v3,
         log_end: describe_end(&log),
     })
+}
+
+/// Refuses keys for which the kernel would end this process without a message.
+fn check_memory(database: Option<&Database>, memory_bytes: Option<u64>) -> Result<(), ImportError> {
+    match (database, memory_bytes) {
+        (Some(database), Some(available)) => ImportError::check_memory(database.memory_bytes(), available),
+        _ => Ok(()),
+    }
 }
 
 /// Returns `None` if the file is missing or empty.

@@ -4,6 +4,8 @@ use super::history::History;
 use super::place::{Place, decode};
 use super::users::Users;
 use crate::proto::etcd::{Alarm, KeyValue, Lease, Role, User};
+use crate::store::NODE_BYTES;
+use crate::store::v3::tree_key;
 use crate::transfer::bolt::{Reader, Writer, invalid};
 use crate::transfer::progress::Progress;
 use crate::transfer::report;
@@ -113,9 +115,18 @@ impl Database {
         Ok(())
     }
 
-    /// The size of the present keys and values, in bytes.
-    pub(in crate::transfer::import) fn live_bytes(&self) -> u64 {
-        self.keys.values().map(|(_, place)| place.len() as u64).sum()
+    /// An estimate of the memory that a member needs for the present keys, in bytes.
+    pub(in crate::transfer::import) fn memory_bytes(&self) -> u64 {
+        let mut bytes = 0;
+        let mut previous: &[u8] = b"/";
+        for (key, (_, place)) in &self.keys {
+            bytes += place.len() as u64 + NODE_BYTES;
+            if tree_key(Bytes::copy_from_slice(key)).is_some() {
+                bytes += new_directories(previous, key) * NODE_BYTES;
+                previous = key;
+            }
+        }
+        bytes
     }
 
     /// The keys and values of a small bucket.
@@ -138,6 +149,12 @@ impl Database {
     }
 }
 
+/// Counts the directories above a path that are not above the previous one.
+fn new_directories(previous: &[u8], path: &[u8]) -> u64 {
+    let shared = previous.iter().zip(path).take_while(|(one, other)| one == other).count();
+    path[shared..].split(|byte| *byte == b'/').skip(1).count() as u64
+}
+
 /// Reads the number with which a value begins; 0 if the key is missing.
 fn number(file: &Reader, bucket: &str, key: &str) -> io::Result<u64> {
     let Some(mut value) = file.get(bucket, key)? else { return Ok(0) };
@@ -151,4 +168,22 @@ fn values<K: Ord, T: Message + Default>(
     key: fn(&T) -> K,
 ) -> io::Result<BTreeMap<K, T>> {
     file.bucket(bucket)?.map(|pair| decode(pair?.value).map(|value| (key(&value), value))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_memory_includes_each_directory_once() {
+        for (keys, nodes) in
+            [("/a /b", 2), ("/a/b/c /a/b/d", 4), ("/a/b /ab/c", 4), ("a/b/c", 1), ("/a//b /a/c", 3)]
+        {
+            let mut database = Database::empty().unwrap();
+            for key in keys.split(' ') {
+                database.keys.insert(key.as_bytes().into(), (0, Place::File { offset: 0, length: 0 }));
+            }
+            assert_eq!(database.memory_bytes(), nodes * NODE_BYTES, "{keys}");
+        }
+    }
 }
