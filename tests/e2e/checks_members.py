@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import math
 import shutil
 import socket
 import statistics
@@ -207,9 +208,13 @@ def follow_a_new_leader(ctx):
 
 
 class Relay:
-    """A TCP proxy for a peer port. It closes the first connection on which the member has received `cut_after` bytes."""
+    """A TCP proxy for a peer port. It closes the first connection on which the member has received `cut_after` bytes.
 
-    def __init__(self, ctx, cut_after):
+    Each read is passed on after `delay` seconds.
+    """
+
+    def __init__(self, ctx, cut_after=math.inf, delay=0):
+        self.delay = delay
         self.cut_after, self.cut = cut_after, False
         self.passed = []  # number of bytes to the member, for each connection
         self.lock = threading.Lock()
@@ -242,6 +247,7 @@ class Relay:
     def pump(self, source, sink, number):
         with contextlib.suppress(OSError), source, sink:
             while data := source.recv(1 << 16):
+                time.sleep(self.delay)
                 sink.sendall(data)
                 if number is None:
                     continue

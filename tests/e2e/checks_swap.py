@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import json
 import random
+import re
 import shlex
 import shutil
 import socket
@@ -13,8 +14,10 @@ import time
 import gateway
 import programs
 from checking import MOUNTS, PROCESSOR, check, eventually, expect, expect_equal
-from checks_disk import give_own_disk
+from checks_disk import FaultyDisk, give_own_disk
 from checks_documented import blocks
+from checks_members import Relay
+from checks_shares import limited
 from checks_takeover import etcd_cluster, everything, go_back, leader, roster, start_etcd, swap, wait_for_log
 from cluster import ROOT, free_port
 from control_plane import CONFIG_MAPS, ControlPlane
@@ -133,6 +136,70 @@ def dead_and_forgotten(ctx):
     expect_untouched(dead)
 
 
+@check("swap-with-slow-links-and-disks", modes=("tls",), timeout=240)
+def slow_surroundings(ctx):
+    """Round trips take 150 ms, a connection carries at most 7 Mbit/s, and each fsync of Quorate takes 100 ms."""
+    members = etcd_cluster(ctx, 3)
+    for member in members:
+        relay = Relay(ctx, delay=0.075)
+        direct = f"127.0.0.1:{member.peer_port}"
+        relay.serve(direct)
+        member.argv[member.argv.index("--initial-advertise-peer-urls") + 1] = f"https://{relay.address}"
+        for other in members:
+            other.argv[-1] = other.argv[-1].replace(direct, relay.address)
+    last = leader(start_etcd(ctx, members))
+    first, second = (member for member in members if member is not last)
+    for member in members:
+        FaultyDisk(ctx, member).delay("sync", 100, member.data.name)
+    for number in range(40):
+        gateway.put(last, f"/{number}", random.randbytes(100_000).hex())
+    first.kill()
+    wait_for_log(swap(ctx, first), "Swap the next member")
+    lease = call(last, "lease/grant", {"TTL": 8})["ID"]
+    call(last, "kv/put", {"key": b64("/meanwhile"), "lease": lease})
+    before = everything(last)[1]
+    second.kill()
+    started = time.monotonic()
+    ctx.wait_healthy([swap(ctx, second), first], timeout=90)
+    ctx.note(f"healthy after {time.monotonic() - started:.0f} s")
+    expect(everything(first)[1] == before, "the keys differ after a pause that is longer than the lease")
+    gateway.put(first, "/meanwhile", "without a lease")
+    last.kill()
+    ctx.wait_healthy([swap(ctx, last)], timeout=90)
+    expect(everything(last)[1] == everything(first)[1], "the keys of the last member differ")
+
+
+@check("swap-again-with-a-member-that-was-left-out", timeout=120)
+def left_out(ctx):
+    """It alone has the writes of the first swap, so the others wait for the choice of the operator."""
+    *others, left = members = start_etcd(ctx, etcd_cluster(ctx, 3))
+    for member in members:
+        member.kill()
+    ctx.wait_healthy([swap(ctx, member) for member in members])
+    gateway.put(left, "/a", "discarded")
+    for member in members:
+        member.stop()
+    for member in others:
+        expect_equal(go_back(ctx, member, "--discard-writes").returncode, 0, "the way back")
+    gateway.put(start_etcd(ctx, others)[0], "/a", "etcd")
+    for member in others:
+        member.kill()
+    ctx.wait_healthy([swap(ctx, member) for member in others])
+    gateway.put(others[0], "/b", "second swap")
+    left.start()
+    for member in others:
+        eventually(lambda member=member: "-accept-state-at" in member.output(), PATIENCE, "the advice in the log")
+    left.kill()
+    for member in others:
+        advice = re.findall(r"-accept-state-at \d+", member.output())[-1]
+        member.stop()
+        member.argv += advice.split()
+        member.start()
+    ctx.wait_healthy(others)
+    for member in others:
+        expect_equal(gateway.pairs(member, "/"), {"/a": "etcd", "/b": "second swap"}, "the keys")
+
+
 @check("swap-rehearsal-with-a-slow-member")
 def slow_member(ctx):
     members = start_etcd(ctx, etcd_cluster(ctx, 3))
@@ -246,6 +313,22 @@ def fits(ctx):
         ctx.expect_refusal(swap(ctx, member), text, one_line=False)
         member.argv = list(flags)
         gateway.put(start_etcd(ctx, [member])[0], "/still", "etcd")
+
+
+@check("swap-checks-the-memory", timeout=240, needs=[PROCESSOR])
+def fits_in_memory(ctx):
+    """The refusal comes before the kernel ends the process: with large values, many keys, and many directories."""
+    for batches, count, tail, size in ((200, 1, "", 1_000_000), (4000, 128, "", 200), (3000, 128, "/a/b/c", 8)):
+        (member,) = start_etcd(ctx, etcd_cluster(ctx, 1, "--unsafe-no-fsync"))
+        for batch in range(batches):
+            call(member, "kv/txn", {"success": [put_op(f"/{batch}/{number}{tail}", "v" * size) for number in range(count)]})
+        member.stop()
+        member.argv.remove("--unsafe-no-fsync")
+        prefix = limited(ctx, size, 160 << 20)
+        for command in (["swap", "check"], []):
+            done = ctx.run(*prefix, ctx.programs["quorate"], *command, *member.argv[1:], timeout=PATIENCE)
+            expect(done.returncode == 1 and "add memory" in done.stdout + done.stderr, f"values of {size} bytes: {done}")
+        expect_untouched(member)
 
 
 @check("swap-after-a-denied-transaction")

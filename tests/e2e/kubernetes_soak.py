@@ -8,6 +8,7 @@ every second round, that member is the leader. The first member is never killed,
 
 The run fails unless a watcher gets exactly the acknowledged changes, each list has exactly the objects of its resource version,
 and the peaks of memory and disk space in the last third of the time are those of the second third, within `TOLERANCE`.
+A checkpoint briefly adds the size of the state to the disk space. So a run can fail if it is too short for one in each third.
 Needs root, kubeadm, kube-apiserver and ETCD_V3_DIR: see tests/README.md.
 """
 
