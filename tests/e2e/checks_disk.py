@@ -99,6 +99,8 @@ def full_follower(ctx):
     for number in range(100):
         ctx.put(rest[number % 2], f"/during/{number % 10}", f"{number} {value}")
     eventually(lambda: "DISKFULL" in health(ctx, full), 5, f"{full.name} reports that its disk is full")
+    # After an election timeout, the write that waits for space must not count as a stalled disk.
+    time.sleep(2)
     expect('"health":"false"' in health(ctx, full), "it does not count towards a quorum")
     # It may still be applying the writes.
     eventually(lambda: ctx.http("GET", f"{full.url}/health?exclude=NOSPACE").status == 200, 10, "the health for load balancers of reads")
@@ -159,6 +161,10 @@ def all_full(ctx):
         fill(member, RESERVE_MIB / 2)
     for member in members:
         eventually(lambda member=member: "NOSPACE" in health(ctx, member), 5, f"{member.name} reports the low disk space")
+    # The leader may have handed over to the last member that noticed. During that election, no member knows of refusals.
+    time.sleep(1)
+    ctx.leader(members)
+    for member in members:
         eventually(lambda member=member: not can_write(member, "/refused"), 5, f"{member.name} rejects writes")
         expect_no_space(ctx, member, "/refused")
         expect_no_space(ctx, member, "/announce/web")

@@ -133,7 +133,9 @@ impl Replica {
     /// Updates the status, and handles a change of leader or term.
     pub(crate) fn update_status(&mut self, now: Duration) {
         self.catch_up.on_applied(self.state.applied.index);
-        let (raft, disk) = (&self.raw.raft, self.pace.health(now));
+        let raft = &self.raw.raft;
+        // The wait for space says nothing about the speed of the disk, and has its own alarm.
+        let disk = if self.writes.disk_full { DiskHealth::Normal } else { self.pace.health(now) };
         let status = RaftStatus {
             term: raft.term,
             leader: raft.leader_id,
