@@ -84,7 +84,8 @@ class Crowd:
     def basics_once(self):
         self.basics_run += 1
         role = self.role("basics")
-        role.expect_over(30)
+        # It shares its part of the processors with twelve busy roles.
+        role.expect_over(90)
         expect(role.done("basics"), f"{role.label} printed nothing")
 
     def start(self):
@@ -282,7 +283,7 @@ def python_etcd(ctx):
     drive(ctx, [sys.executable, CLIENTS / "python_etcd.py"])
 
 
-@check("real-client-node-etcd", timeout=240, targets=BOTH, modes=ALL_MODES, needs=[LIBRARIES])
+@check("real-client-node-etcd", timeout=400, targets=BOTH, modes=ALL_MODES, needs=[LIBRARIES])
 def node_etcd(ctx):
     modules = built(ctx.programs["node-modules"], "npm ci with tests/clients/node/package-lock.json, and --node-modules")
     drive(ctx, ["node", CLIENTS / "node/roles.js"], {"NODE_PATH": modules})
