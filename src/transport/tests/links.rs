@@ -78,7 +78,8 @@ async fn frames_arrive_in_order_and_unchanged() {
     assert_eq!((stats.queued_bytes, &stats.last_error), (0, &None));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+// With one thread, all messages wait before the first is written. A writer that keeps up merges none.
+#[tokio::test]
 async fn many_messages_are_merged_into_few_frames() {
     let (a, mut b) = pair().await;
     let big = Bytes::from(vec![1; 3 << 20]);
