@@ -381,7 +381,8 @@ pub struct RaftStatus {
     pub leads: bool,
     /// The highest log index that is known to be committed.
     pub commit: u64,
-    /// Why writes that need space are refused at present. A follower knows it from its leader.
+    /// Why writes that need space are refused. A follower knows it from its leader, and keeps it during an
+    /// election.
     pub low_space: Option<LowSpace>,
     /// Whether the cluster can rely on this member: it takes part, has its vote or is a standby, has
     /// contact with a working leader, its reads do not starve, and its disk has not stalled.

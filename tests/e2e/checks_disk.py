@@ -4,6 +4,7 @@ Full disks are small file systems in memory. For the other faults, the preloaded
 calls fail or wait.
 """
 
+import contextlib
 import errno
 import os
 import statistics
@@ -62,8 +63,8 @@ def metric(ctx, member, name):
     return next((float(line.split()[-1]) for line in lines if line.startswith(name + " ")), None)
 
 
-def disk_cluster(ctx, extra=()):
-    members = ctx.static_cluster(start=False, extra=extra)
+def disk_cluster(ctx, extra=(), size=3):
+    members = ctx.static_cluster(size, start=False, extra=extra)
     for member in members:
         give_own_disk(ctx, member)
         member.start()
@@ -161,9 +162,6 @@ def all_full(ctx):
         fill(member, RESERVE_MIB / 2)
     for member in members:
         eventually(lambda member=member: "NOSPACE" in health(ctx, member), 5, f"{member.name} reports the low disk space")
-    # The leader may have handed over to the last member that noticed. During that election, no member knows of refusals.
-    time.sleep(1)
-    ctx.leader(members)
     for member in members:
         eventually(lambda member=member: not can_write(member, "/refused"), 5, f"{member.name} rejects writes")
         expect_no_space(ctx, member, "/refused")
@@ -173,7 +171,9 @@ def all_full(ctx):
         eventually(lambda member=member: "WRITESREFUSED" in health(ctx, member), 1, f"{member.name} reports the rejected writes")
         expect_equal(metric(ctx, member, 'quorate_alarm{type="WRITESREFUSED"}'), 1, "the metric of this alarm")
         expect_equal(ctx.http("GET", f"{member.url}/health").status, 503, "the health of a member that refuses writes")
-        expect_equal(ctx.http("GET", f"{member.url}/health?exclude=NOSPACE").status, 200, "the health for load balancers of reads")
+        # The leader may be handing over to the last member that noticed, and no member is healthy without a leader.
+        for_reads = f"{member.url}/health?exclude=NOSPACE"
+        eventually(lambda url=for_reads: ctx.http("GET", url).status == 200, 5, "the health for load balancers of reads")
     waiter = Waiter(members[1], "/announce/old")
     answer = ctx.http("DELETE", members[2].key("/announce/old"))
     expect_equal(answer.status, 200, "a delete with all disks nearly full")
@@ -191,6 +191,51 @@ def all_full(ctx):
     for member in members:
         eventually(lambda member=member: health(ctx, member) == '{"health":"true"}', 10, f"{member.name} is healthy")
         ctx.put(member, f"/back/{member.name}", "v")
+
+
+@check("disk-full-during-an-election", timeout=120)
+def full_during_election(ctx):
+    """The loss of the leader does not end the alarm."""
+    members = disk_cluster(ctx)
+    for member in members:
+        fill(member, RESERVE_MIB / 2)
+    for alarm in ("NOSPACE", "WRITESREFUSED"):
+        eventually(lambda alarm=alarm: all(alarm in health(ctx, member) for member in members), 10, f"all members report {alarm}")
+    leader = ctx.leader(members)
+    rest = [member for member in members if member is not leader]
+    leader.kill()
+
+    def has_successor():
+        for member in rest:
+            expect("WRITESREFUSED" in health(ctx, member), f"{member.name} has ended the alarm")
+        return any(member.leads() for member in rest)
+
+    deadline = time.monotonic() + 30
+    while not has_successor():
+        expect(time.monotonic() < deadline, "there is no new leader")
+    for member in rest:
+        expect_no_space(ctx, member, "/refused")
+        free_disk(member)
+    eventually(lambda: all(health(ctx, member) == '{"health":"true"}' for member in rest), 10, "the alarm ends")
+
+
+@check("disk-full-of-the-only-member", timeout=120)
+def full_single(ctx):
+    """Nobody can take over. The member is ready only because it serves reads."""
+    (member,) = disk_cluster(ctx, size=1)
+    ctx.put(member, "/announce/web", "10.0.0.7:80")
+    fill(member, 0)
+    # Deletes are accepted until they have used what the log has preallocated.
+    with contextlib.suppress(OSError):
+        for _ in range(5000):
+            request("DELETE", member.key("/" + "k" * 4000), timeout=2)
+    eventually(lambda: "DISKFULL" in health(ctx, member), 5, "the member reports that its disk is full")
+    for path, status in (("/health", 503), ("/health?exclude=NOSPACE", 200), ("/readyz", 200)):
+        expect_equal(ctx.http("GET", member.url + path).status, status, path)
+    expect_equal(ctx.get(member, "/announce/web", quorum="true").node["value"], "10.0.0.7:80", "a key")
+    expect_no_space(ctx, member, "/refused")
+    free_disk(member)
+    eventually(lambda: can_write(member, "/after"), 10, "writes succeed again")
 
 
 @check("quota-of-the-keyspace", timeout=60)

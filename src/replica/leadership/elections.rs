@@ -141,7 +141,7 @@ impl Replica {
             leader: raft.leader_id,
             leads: raft.state == StateRole::Leader,
             commit: raft.raft_log.committed,
-            low_space: self.low_space(),
+            low_space: self.status.low_space,
             healthy: self.is_healthy() && disk != DiskHealth::Stalled && !self.contact.reads_starve,
             disk,
             // A leader that has just failed cannot correct what it has told this member.
@@ -182,5 +182,7 @@ impl Replica {
             self.on_leader_contact(now, false);
             self.reads.restart();
         }
+        // Last, because it depends on the new role.
+        self.status.low_space = self.last_known_low_space();
     }
 }

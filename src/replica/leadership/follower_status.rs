@@ -1,4 +1,4 @@
-//! What a follower reports to its leader when its disk is nearly full or slow.
+//! What a follower reports when its disk is nearly full or slow.
 //!
 //! `raft` sends more entries when earlier ones are acknowledged, and an acknowledgement waits for the disk.
 //! So a follower with a hanging disk would soon receive nothing, and could not answer its clients. It
@@ -6,6 +6,7 @@
 
 use crate::proto::peer::LeaderStatus;
 use crate::replica::core::Replica;
+use crate::replica::effects::RaftStatus;
 use crate::replica::log::position::LogPosition;
 use raft::ProgressState;
 use std::time::Duration;
@@ -74,5 +75,20 @@ impl Replica {
             *ticks > 0
         });
         self.send_follower_status(now);
+        self.report_low_space_to_followers();
+    }
+
+    /// The next leader must know from its start whether a quorum has space.
+    fn report_low_space_to_followers(&mut self) {
+        let RaftStatus { term, leader, leads, .. } = self.status;
+        if leads || leader == 0 || !self.capacity.own_disk_low {
+            return;
+        }
+        for voter in self.state.membership.voters.clone() {
+            if voter != leader && voter != self.config.id {
+                let report = LeaderStatus { term, low_space: true, ..LeaderStatus::default() };
+                self.outgoing(voter).leader_status = Some(report);
+            }
+        }
     }
 }

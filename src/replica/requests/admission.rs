@@ -45,6 +45,13 @@ impl Replica {
         (quota > 0 && self.state.store.memory_bytes() >= quota).then_some(LowSpace::Quota)
     }
 
+    /// Like [`Self::low_space`], for the alarm. An election frees no space, so the alarm lasts until the next
+    /// leader has decided. Writes wait for that decision instead.
+    pub(crate) fn last_known_low_space(&self) -> Option<LowSpace> {
+        let is_decided = self.clock.is_ready_leader() || self.capacity.has_leader_report;
+        self.low_space().or(self.status.low_space.filter(|_| !is_decided))
+    }
+
     /// Returns the error for a write of a local client for which there is no space.
     pub(crate) fn space_failure(&self, body: &Body) -> Option<Failure> {
         // Without the keys, an update would look like a new key. The leader checks it too.
@@ -84,6 +91,7 @@ impl Replica {
     /// Forgets the report of the previous leader.
     pub(crate) fn forget_leader_capacity(&mut self) {
         self.capacity.leader_low_space = None;
+        self.capacity.has_leader_report = false;
         self.capacity.ticks_to_transfer = TRANSFER_DELAY_TICKS;
     }
 
@@ -95,6 +103,7 @@ impl Replica {
             self.capacity.low_peers.remove(&from);
         }
         if from == self.status.leader && leader_status.term == self.status.term {
+            self.capacity.has_leader_report = true;
             self.capacity.leader_low_space = match leader_status.refuses_writes {
                 0 => None,
                 2 => Some(LowSpace::Quota),

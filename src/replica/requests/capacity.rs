@@ -18,7 +18,7 @@
 //!
 //! A leader whose disk is nearly full transfers leadership to a voter with space, if there is one.
 //! Followers with full disks fall behind, and catch up when they have space again. A follower
-//! reports low space with every tick; a report is valid for an election timeout.
+//! reports low space to all voters with every tick; a report is valid for an election timeout.
 
 use crate::proto::command::migration_step::Step;
 use crate::proto::command::request::Body;
@@ -49,6 +49,8 @@ pub(crate) struct Capacity {
     pub(crate) low_peers: BTreeMap<u64, usize>,
     /// Why the leader refuses writes, as it reported.
     pub(crate) leader_low_space: Option<LowSpace>,
+    /// The present leader has reported whether it refuses writes.
+    pub(crate) has_leader_report: bool,
     /// Ticks until this leader may try to transfer leadership to a member with space.
     pub(crate) ticks_to_transfer: u32,
     /// An applied index, and the strictest raised alarm in that state.

@@ -87,6 +87,43 @@ fn without_a_quorum_with_space_all_members_refuse_sets_and_accept_deletes() {
 }
 
 #[test]
+fn the_refusal_is_reported_throughout_an_election() {
+    for (size, leader_fails) in [(3, true), (3, false), (5, false)] {
+        let mut net = Net::with_quota(1..=size, 0);
+        let first = net.leader();
+        for id in 1..=size {
+            set_low(&mut net, id, true);
+        }
+        net.run(3);
+        if leader_fails {
+            net.cut.insert(first);
+        } else {
+            // This member takes over. Only the reports of the others tell it to refuse.
+            set_low(&mut net, first % size + 1, false);
+        }
+        for tick in 0..60 {
+            for id in 1..=size {
+                net.step(id, Input::Tick);
+                for (id, member) in &net.members {
+                    assert_eq!(
+                        member.status().low_space,
+                        Some(LowSpace::Disk),
+                        "{id} of {size}, tick {tick}"
+                    );
+                }
+            }
+        }
+        assert_ne!(net.leader(), first);
+        net.cut.clear();
+        for id in 1..=size {
+            set_low(&mut net, id, false);
+        }
+        net.run(15);
+        assert!(net.members.values().all(|member| member.status().low_space.is_none()));
+    }
+}
+
+#[test]
 fn a_leader_without_space_transfers_leadership_when_others_have_space_again() {
     // `raft` resets `recent_active` once per election timeout. The transfer must work at any time
     // in between.
