@@ -122,7 +122,7 @@ impl Database {
         for (key, (_, place)) in &self.keys {
             bytes += place.len() as u64 + NODE_BYTES;
             if tree_key(Bytes::copy_from_slice(key)).is_some() {
-                bytes += new_directories(previous, key) * NODE_BYTES;
+                bytes += new_directory_bytes(previous, key);
                 previous = key;
             }
         }
@@ -149,10 +149,11 @@ impl Database {
     }
 }
 
-/// Counts the directories above a path that are not above the previous one.
-fn new_directories(previous: &[u8], path: &[u8]) -> u64 {
+/// The memory for the directories above a path that are not above the previous one.
+/// The store counts the whole path of each.
+fn new_directory_bytes(previous: &[u8], path: &[u8]) -> u64 {
     let shared = previous.iter().zip(path).take_while(|(one, other)| one == other).count();
-    path[shared..].split(|byte| *byte == b'/').skip(1).count() as u64
+    (shared..path.len()).filter(|at| path[*at] == b'/').map(|length| length as u64 + NODE_BYTES).sum()
 }
 
 /// Reads the number with which a value begins; 0 if the key is missing.
@@ -176,14 +177,19 @@ mod tests {
 
     #[test]
     fn the_memory_includes_each_directory_once() {
-        for (keys, nodes) in
-            [("/a /b", 2), ("/a/b/c /a/b/d", 4), ("/a/b /ab/c", 4), ("a/b/c", 1), ("/a//b /a/c", 3)]
-        {
+        for (keys, nodes, directories) in [
+            ("/a /b", 2, ""),
+            ("/a/b/c /a/b/d", 4, "/a /a/b"),
+            ("/a/b /ab/c", 4, "/a /ab"),
+            ("a/b/c", 1, ""),
+            ("/a//b /a/c", 3, "/a"),
+        ] {
             let mut database = Database::empty().unwrap();
             for key in keys.split(' ') {
                 database.keys.insert(key.as_bytes().into(), (0, Place::File { offset: 0, length: 0 }));
             }
-            assert_eq!(database.memory_bytes(), nodes * NODE_BYTES, "{keys}");
+            let paths: usize = directories.split(' ').map(str::len).sum();
+            assert_eq!(database.memory_bytes(), nodes * NODE_BYTES + paths as u64, "{keys}");
         }
     }
 }
