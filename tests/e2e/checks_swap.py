@@ -331,6 +331,19 @@ def fits_in_memory(ctx):
         expect_untouched(member)
 
 
+@check("swap-with-a-log-larger-than-the-memory", timeout=240, needs=[PROCESSOR])
+def long_log(ctx):
+    """etcd 3.4 keeps 100,000 entries after its snapshot, however large they are."""
+    (member,) = start_etcd(ctx, etcd_cluster(ctx, 1, old=True))
+    for number in range(400):
+        gateway.put(member, "/large", "v" * 1_000_000)
+        gateway.put(member, "/count", str(number))
+    member.kill()
+    member.argv[:1] = [*limited(ctx, "log", 256 << 20), ctx.programs["quorate"]]
+    ctx.wait_healthy([member.start()], timeout=PATIENCE)
+    expect_equal(Client(member).values("/count"), {"/count": "399"}, "the last write")
+
+
 @check("swap-after-a-denied-transaction")
 def denied(ctx):
     (member,) = start_etcd(ctx, etcd_cluster(ctx, 1, "--backend-batch-interval", "1h"))

@@ -90,13 +90,12 @@ pub(super) fn read(
     let newest = log_files.last().ok_or_else(|| ImportError::NotEtcd(dir.to_owned()))?;
     let v3 = open_database(snapshot.unwrap_or(&etcd_path(&snap, "db")), history_bytes);
     // The log needs memory too, so check before it is read, and again with its keys.
-    check_memory(v3.as_ref().ok().and_then(Option::as_ref), memory_bytes)?;
+    let database = v3.as_ref().ok().and_then(Option::as_ref);
+    check_memory(database, memory_bytes)?;
+    let applied = database.map_or(0, |database| database.applied);
     // If only v3 is used, the database is a snapshot, and the log is needed only after it.
-    let base = match &v3 {
-        Ok(Some(database)) if database.is_v3_only => database.applied,
-        _ => 0,
-    };
-    let (saved, log) = recovery::recover(&files::list(&snap, ".snap")?, &log_files, base, warnings)?;
+    let base = if database.is_some_and(|database| database.is_v3_only) { applied } else { 0 };
+    let (saved, log) = recovery::recover(&files::list(&snap, ".snap")?, &log_files, base, applied, warnings)?;
     // The log of a running etcd ends anywhere.
     if snapshot.is_none() {
         warnings.extend(recovery::check_end(&log, allow_damaged_end)?);

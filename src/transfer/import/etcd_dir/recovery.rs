@@ -7,11 +7,12 @@ use crate::transfer::import::error::ImportError;
 
 /// Returns the newest intact snapshot that the log confirms, and the log after it. If the log
 /// continues none without damage, returns the newest intact one. Without a snapshot, the log begins
-/// after the index `base`.
+/// after the index `base`. The v3 database contains the entries up to `v3_applied`.
 pub(super) fn recover(
     snapshots: &[NumberedFile],
     log_files: &[NumberedFile],
     base: u64,
+    v3_applied: u64,
     warnings: &mut Vec<String>,
 ) -> Result<(Saved, Log), ImportError> {
     let (mut newest, mut unconfirmed) = (None, Vec::new());
@@ -23,7 +24,7 @@ pub(super) fn recover(
                 continue;
             }
         };
-        let log = wal::read(log_files, saved.position)?;
+        let log = wal::read(log_files, saved.position, v3_applied)?;
         // An older snapshot would need the damaged part of the log too.
         if log.is_damaged() {
             return Ok(newest.unwrap_or((saved, log)));
@@ -35,7 +36,7 @@ pub(super) fn recover(
         unconfirmed.push(format!("{} is ignored, because the log does not confirm it", file.path.display()));
         newest.get_or_insert((saved, log));
     }
-    let log = wal::read(log_files, Position { term: 0, index: base })?;
+    let log = wal::read(log_files, Position { term: 0, index: base }, v3_applied)?;
     Ok(newest.filter(|_| log.is_damaged()).unwrap_or_else(|| {
         warnings.extend(unconfirmed);
         (Saved::empty(), log)

@@ -102,6 +102,12 @@ impl Replay {
     }
 }
 
+/// Whether an entry is a request that concerns only the v3 database.
+pub(super) fn is_only_v3(entry: &Entry) -> bool {
+    entry.r#type == REQUEST
+        && InternalRaftRequest::decode(entry.data.clone()) == Ok(InternalRaftRequest::default())
+}
+
 /// The command for a request; `None` if it changes nothing.
 fn command(request: Request) -> Option<Command> {
     let Request { value, dir, recursive, expiration, .. } = request;

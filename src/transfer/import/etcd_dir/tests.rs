@@ -146,7 +146,7 @@ fn later_entries_replace_earlier_ones() {
 fn a_log_whose_entries_are_all_in_the_database_has_the_term_of_the_last() {
     let log = log();
     let files = files::list(&log.dir.path().join("member/wal"), ".wal").unwrap();
-    let (_, rest) = recovery::recover(&[], &files, 3, &mut Vec::new()).unwrap();
+    let (_, rest) = recovery::recover(&[], &files, 3, 3, &mut Vec::new()).unwrap();
     assert_eq!((rest.entries.len(), rest.last()), (0, wal::Position { term: 2, index: 3 }));
 }
 

@@ -8,6 +8,7 @@
 //! damage, and so are zeros before a later write, because etcd had synced them.
 
 use super::files::NumberedFile;
+use super::replay::is_only_v3;
 use crate::proto::etcd::{Entry, HardState, WalRecord, WalSnapshot};
 use crate::transfer::import::error::ImportError;
 use bytes::Bytes;
@@ -61,6 +62,8 @@ pub(super) struct Log {
     pub committed: u64,
     /// Why the entries end before the files do.
     pub defect: Option<Defect>,
+    /// The v3 database contains the entries up to this index. Their v3 requests are left empty.
+    v3_applied: u64,
     /// The checksum of all records so far; `None` before the first file.
     checksum: Option<u32>,
     /// The term of the last entry up to `since`, for a log that begins without a snapshot.
@@ -81,10 +84,10 @@ pub(super) struct Defect {
 }
 
 /// Reads the log from `since` up to its end or its first defect.
-pub(super) fn read(files: &[NumberedFile], since: Position) -> Result<Log, ImportError> {
+pub(super) fn read(files: &[NumberedFile], since: Position, v3_applied: u64) -> Result<Log, ImportError> {
     // The numbers are that of the file, and the index of its first entry.
     let files = &files[files.iter().rposition(|file| file.numbers.1 <= since.index).unwrap_or(0)..];
-    let mut log = Log { since, ..Log::default() };
+    let mut log = Log { since, v3_applied, ..Log::default() };
     for (number, file) in files.iter().enumerate() {
         let content = file.read()?;
         let added = if file.numbers.0 - files[0].numbers.0 == number as u64 {
@@ -170,7 +173,10 @@ impl Log {
             self.is_superseded = entry.index == since.index && since.term != 0 && entry.term != since.term;
         } else if entry.index - 1 <= self.last().index {
             self.entries.truncate((entry.index - since.index - 1) as usize);
-            self.entries.push(entry);
+            // The log can be much larger than the keys. A slice would keep its whole file in memory.
+            let is_needed = entry.index > self.v3_applied || !is_only_v3(&entry);
+            let data = if is_needed { Bytes::copy_from_slice(&entry.data) } else { Bytes::new() };
+            self.entries.push(Entry { data, ..entry });
         } else {
             return Err(format!("entry {} follows", entry.index));
         }
