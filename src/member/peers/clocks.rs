@@ -1,6 +1,7 @@
 //! Warns if the wall clocks of two members differ. Keys expire on time nevertheless, but the times in logs
 //! and in responses are wrong.
 
+use crate::proto::peer::LeaderStatus;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,6 +11,12 @@ const DIFFERENCE_MAX: Duration = Duration::from_secs(10);
 /// Returns the wall clock in milliseconds since 1970.
 pub(crate) fn wall_ms() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64
+}
+
+/// Adds the wall clock to the status of a leader. Receivers take any clock for that of their leader, so it is left out
+/// of the reports of followers, which have no commit index.
+pub(crate) fn with_wall_clock(status: LeaderStatus) -> LeaderStatus {
+    if status.commit == 0 { status } else { LeaderStatus { wall_ms: wall_ms(), ..status } }
 }
 
 /// Compares the wall clock of this member with that of its leader.
@@ -40,4 +47,11 @@ impl ClockComparison {
             tracing::info!(leader, "the clock of this member agrees with that of its leader");
         }
     }
+}
+
+#[cfg(test)]
+#[test]
+fn only_a_leader_sends_its_clock() {
+    assert_ne!(with_wall_clock(LeaderStatus { commit: 2, ..LeaderStatus::default() }).wall_ms, 0);
+    assert_eq!(with_wall_clock(LeaderStatus { low_space: true, ..LeaderStatus::default() }).wall_ms, 0);
 }

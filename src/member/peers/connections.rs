@@ -1,12 +1,11 @@
 //! Sends to the other members through the transport.
 
-use super::clocks::wall_ms;
+use super::clocks::with_wall_clock;
 use super::codec::encode;
 use super::traffic::AppendCounter;
 use crate::member::core::input::DriverInput;
 use crate::member::progress::Progress;
 use crate::member::{DurationCounts, Latency, PeerTraffic, Traffic};
-use crate::proto::peer::LeaderStatus;
 use crate::replica::{Input, Outgoing, State};
 use crate::transport::{self, PeerStats, RoundTrips, Transport};
 use arc_swap::ArcSwapOption;
@@ -85,7 +84,7 @@ impl Peers {
         transport::Outgoing {
             raft,
             forwarded: outgoing.forwarded,
-            leader_status: outgoing.leader_status.map(|status| LeaderStatus { wall_ms: wall_ms(), ..status }),
+            leader_status: outgoing.leader_status.map(with_wall_clock),
             signals: outgoing.signals,
         }
     }
