@@ -134,10 +134,13 @@ impl Replica {
     }
 
     pub(crate) fn tick_capacity(&mut self) {
-        self.capacity.low_peers.retain(|_, ticks| {
-            *ticks -= 1;
-            *ticks > 0
-        });
+        // Nobody reports during an election, and its winner needs the last reports.
+        if self.status.leader != 0 {
+            self.capacity.low_peers.retain(|_, ticks| {
+                *ticks -= 1;
+                *ticks > 0
+            });
+        }
         self.capacity.ticks_to_transfer = self.capacity.ticks_to_transfer.saturating_sub(1);
         let is_due = self.capacity.ticks_to_transfer == 0 && self.raw.raft.lead_transferee.is_none();
         if self.capacity.own_disk_low && is_due {

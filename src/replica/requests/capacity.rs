@@ -18,7 +18,8 @@
 //!
 //! A leader whose disk is nearly full transfers leadership to a voter with space, if there is one.
 //! Followers with full disks fall behind, and catch up when they have space again. A follower
-//! reports low space to all voters with every tick; a report is valid for an election timeout.
+//! reports low space to all voters with every tick; a report is valid for an election timeout, not
+//! counting elections.
 
 use crate::proto::command::migration_step::Step;
 use crate::proto::command::request::Body;

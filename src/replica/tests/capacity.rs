@@ -124,6 +124,30 @@ fn the_refusal_is_reported_throughout_an_election() {
 }
 
 #[test]
+fn the_reports_of_low_space_outlast_a_long_election() {
+    let mut net = Net::with_quota(1..=5, 0);
+    let first = net.leader();
+    let others: Vec<u64> = (1..=5).filter(|id| *id != first).collect();
+    let asked = others[0];
+    for id in &others[1..] {
+        set_low(&mut net, *id, true);
+    }
+    net.run(3);
+    // Two members are no quorum, but the second one's report stays known.
+    net.cut.extend([first, others[2], others[3]]);
+    net.run(60);
+    assert_eq!(net.members[&asked].status().leader, 0);
+    assert!(net.members[&asked].capacity.low_peers.contains_key(&others[1]));
+    assert_eq!(net.members[&asked].status().low_space, Some(LowSpace::Disk));
+    net.cut.clear();
+    for id in &others {
+        set_low(&mut net, *id, false);
+    }
+    net.run(60);
+    assert_eq!(write(&mut net, asked, set("v")), Ok(()));
+}
+
+#[test]
 fn a_leader_without_space_transfers_leadership_when_others_have_space_again() {
     // `raft` resets `recent_active` once per election timeout. The transfer must work at any time
     // in between.
