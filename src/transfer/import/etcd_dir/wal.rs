@@ -165,7 +165,7 @@ impl Log {
     }
 
     /// An entry replaces the one with the same index, and all after it.
-    fn add_entry(&mut self, entry: Entry) -> Result<(), String> {
+    fn add_entry(&mut self, mut entry: Entry) -> Result<(), String> {
         let since = self.since;
         if entry.index <= since.index {
             self.entries.clear();
@@ -175,8 +175,8 @@ impl Log {
             self.entries.truncate((entry.index - since.index - 1) as usize);
             // The log can be much larger than the keys. A slice would keep its whole file in memory.
             let is_needed = entry.index > self.v3_applied || !is_only_v3(&entry);
-            let data = if is_needed { Bytes::copy_from_slice(&entry.data) } else { Bytes::new() };
-            self.entries.push(Entry { data, ..entry });
+            entry.data = if is_needed { Bytes::copy_from_slice(&entry.data) } else { Bytes::new() };
+            self.entries.push(entry);
         } else {
             return Err(format!("entry {} follows", entry.index));
         }
