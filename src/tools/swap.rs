@@ -7,14 +7,19 @@ use crate::server::{Rehearsal, go_back, rehearse};
 use crate::storage::ETCD_DATABASE;
 use crate::text::printable;
 use crate::transfer::report::warn;
+use serde_json::Value;
 use std::ffi::OsString;
 use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
-/// A member must send its hash within the expected pause plus this time, unless `ETCDCTL_COMMAND_TIMEOUT` is set.
+/// A member must answer within this time, unless `ETCDCTL_COMMAND_TIMEOUT` is set. For its hash, it also gets the
+/// time to read its database.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
+
+/// Bytes per second. If its database is not in the cache, etcd reads one page at a time for the hash.
+const HASH_SPEED_MIN: u64 = 4 << 20;
 
 /// Rehearse the swap of an etcd, or go back to it. Run this on each member, with the flags and variables of its etcd
 #[derive(Debug, clap::Parser)]
@@ -82,8 +87,13 @@ fn check(flags: &[String]) -> Result<(), Failure> {
         warn(warning);
     }
     let Rehearsal { facts, revision, mut obstacles, pause } = found?;
-    let has_compared_all =
-        is_running && compare_members(&config, revision, pause + ANSWER_TIME, &mut obstacles)?;
+    let has_compared_all = match &snapshot {
+        Some(path) => {
+            let reading = Duration::from_secs(path.metadata()?.len() / HASH_SPEED_MIN);
+            compare_members(&config, revision, ANSWER_TIME + reading, &mut obstacles)?
+        }
+        None => false,
+    };
     print(&format!(
         "{facts}\nexpected pause: about {} s, plus the time that etcd needs to stop\n",
         pause.as_secs_f64().ceil()
@@ -126,17 +136,58 @@ fn ctl(config: &Config) -> std::io::Result<Command> {
 }
 
 /// Finds members that have diverged. The swap itself notices that only when etcd has lost its quorum.
-/// Returns whether all have answered.
+/// Returns whether all were compared.
 fn compare_members(
     config: &Config,
     revision: i64,
     patience: Duration,
     obstacles: &mut Vec<String>,
 ) -> Result<bool, Failure> {
+    // A member that is down would use up all the patience.
+    let (alive, are_all_alive) =
+        ask_each(ctl(config)?.args(["endpoint", "status", "--cluster"]), ANSWER_TIME)?;
+    let endpoints: Vec<&str> = alive.iter().filter_map(|member| member["Endpoint"].as_str()).collect();
+    if endpoints.is_empty() {
+        return Ok(false);
+    }
+    let mut hashes = ctl(config)?;
+    hashes.args(["endpoint", "hashkv", "--rev", &revision.to_string()]);
+    if are_all_alive {
+        // `ETCDCTL_DISCOVERY_SRV` would override a list, and may name fewer members.
+        hashes.arg("--cluster");
+    } else {
+        hashes.env("ETCDCTL_ENDPOINTS", endpoints.join(","));
+    }
+    let (members, has_all_hashes) = ask_each(&mut hashes, patience)?;
+    obstacles.extend(find_divergence(&members));
+    let are_comparable = members.windows(2).all(|pair| have_same("compact_revision", &pair[0], &pair[1]));
+    if !are_comparable {
+        warn(
+            "the members have compacted up to different revisions, so their hashes differ; repeat the rehearsal",
+        );
+    }
+    Ok(are_all_alive && has_all_hashes && are_comparable)
+}
+
+fn have_same(field: &str, one: &Value, other: &Value) -> bool {
+    one["HashKV"][field] == other["HashKV"][field]
+}
+
+fn find_divergence(members: &[Value]) -> Option<String> {
+    let mut pairs = members.iter().flat_map(|one| members.iter().map(move |other| (one, other)));
+    let (one, other) = pairs
+        .find(|(one, other)| have_same("compact_revision", one, other) && !have_same("hash", one, other))?;
+    Some(format!(
+        "{} and {} have diverged; replace the wrong member first",
+        one["Endpoint"], other["Endpoint"]
+    ))
+}
+
+/// Runs a command of `ctl endpoint`. Returns the answers, and whether all members have sent one.
+fn ask_each(command: &mut Command, patience: Duration) -> Result<(Vec<Value>, bool), Failure> {
     const VARIABLE: &str = "ETCDCTL_COMMAND_TIMEOUT";
     let timeout = std::env::var(VARIABLE).unwrap_or_else(|_| format!("{}s", patience.as_secs()));
-    let asked = ["endpoint", "hashkv", "--cluster", "-w", "json", "--rev"];
-    let output = ctl(config)?.env(VARIABLE, &timeout).args(asked).arg(revision.to_string()).output()?;
+    let output = command.env(VARIABLE, &timeout).args(["-w", "json"]).output()?;
     if !output.status.success() {
         let why = String::from_utf8_lossy(&output.stderr);
         warn(&format!(
@@ -145,18 +196,7 @@ fn compare_members(
             why.lines().next().unwrap_or_default()
         ));
     }
-    let members: Vec<serde_json::Value> = serde_json::from_slice(&output.stdout).unwrap_or_default();
-    let mut pairs = members.iter().flat_map(|one| members.iter().map(move |other| (one, other)));
-    obstacles.extend(pairs.find_map(|(one, other)| {
-        let same = |field: &str| one["HashKV"][field] == other["HashKV"][field];
-        (same("compact_revision") && !same("hash")).then(|| {
-            format!(
-                "{} and {} have diverged; replace the wrong member first",
-                one["Endpoint"], other["Endpoint"]
-            )
-        })
-    }));
-    Ok(output.status.success())
+    Ok((serde_json::from_slice(&output.stdout).unwrap_or_default(), output.status.success()))
 }
 
 /// A running etcd overwrites the pages of its file, so only it can read them.

@@ -214,6 +214,23 @@ def slow_member(ctx):
     expect(done.stdout.endswith("no obstacles\n"), f"the rehearsal with more time: {done}")
 
 
+@check("swap-rehearsal-with-different-compactions")
+def different_compactions(ctx):
+    """Such hashes cannot be compared."""
+    members = start_etcd(ctx, etcd_cluster(ctx, 3))
+    for value in "abc":
+        gateway.put(members[0], "/a", value)
+    call(members[0], "kv/compaction", {"revision": 3, "physical": True})
+    odd = members[2]
+    gateway.put(odd, "/b", "v")
+    odd.stop()
+    database = odd.data / "member/snap/db"
+    database.write_bytes(database.read_bytes().replace(b"CompactRev" + bytes(7) + b"\x03", b"CompactRev" + bytes(7) + b"\x02"))
+    start_etcd(ctx, [odd])
+    done = rehearse(ctx, members[0])
+    expect("not all members were compared" in done.stdout and "different revisions" in done.stderr, f"the rehearsal: {done}")
+
+
 @check("swap-keeps-the-history")
 def history(ctx):
     for old, compacts in itertools.product((False, True), repeat=2):
