@@ -3,13 +3,11 @@
 //! A request that failed in etcd fails here too, and changes nothing.
 
 use super::members::{self, MEMBER_CHANGE};
+use super::wal::REQUEST;
 use crate::proto::etcd::{Entry, InternalRaftRequest, Request};
 use crate::store::{ClusterTime, Command, Compare, Key, Store};
 use bytes::Bytes;
 use prost::Message as _;
-
-/// The type of an entry with a request.
-const REQUEST: u64 = 0;
 
 /// etcd creates a key without a TTL if it would expire before 2000-01-01, in nanoseconds since 1970.
 const DEADLINE_MIN: i64 = 946_684_800_000_000_000;
@@ -100,12 +98,6 @@ impl Replay {
         }
         Ok(())
     }
-}
-
-/// Whether an entry is a request that concerns only the v3 database.
-pub(super) fn is_only_v3(entry: &Entry) -> bool {
-    entry.r#type == REQUEST
-        && InternalRaftRequest::decode(entry.data.clone()) == Ok(InternalRaftRequest::default())
 }
 
 /// The command for a request; `None` if it changes nothing.

@@ -8,8 +8,7 @@
 //! damage, and so are zeros before a later write, because etcd had synced them.
 
 use super::files::NumberedFile;
-use super::replay::is_only_v3;
-use crate::proto::etcd::{Entry, HardState, WalRecord, WalSnapshot};
+use crate::proto::etcd::{Entry, HardState, InternalRaftRequest, WalRecord, WalSnapshot};
 use crate::transfer::import::error::ImportError;
 use bytes::Bytes;
 use prost::Message;
@@ -30,6 +29,9 @@ const HARD_STATE: i64 = 3;
 /// The checksum with which the file begins. It continues that of the previous file.
 const CHECKSUM: i64 = 4;
 const SNAPSHOT: i64 = 5;
+
+/// The type of an entry with a request.
+pub(super) const REQUEST: u64 = 0;
 
 /// The place of an entry in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -222,6 +224,12 @@ impl Rest {
         self.has_hard_state |= record.r#type == HARD_STATE;
         Some(next)
     }
+}
+
+/// Whether an entry is a request that concerns only the v3 database.
+fn is_only_v3(entry: &Entry) -> bool {
+    entry.r#type == REQUEST
+        && InternalRaftRequest::decode(entry.data.clone()) == Ok(InternalRaftRequest::default())
 }
 
 fn decode<T: Message + Default>(bytes: Bytes) -> Result<T, String> {
