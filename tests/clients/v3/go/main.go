@@ -56,6 +56,7 @@ func increment(client *clientv3.Client) error {
 	})
 	if err == nil {
 		fmt.Println("swapped", next)
+		time.Sleep(time.Second)
 	}
 	return err
 }

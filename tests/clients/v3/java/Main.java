@@ -45,6 +45,7 @@ final class Main {
         .commit().get();
     if (result.isSucceeded()) {
       System.out.println("swapped " + next);
+      Thread.sleep(1000);
     }
   }
 

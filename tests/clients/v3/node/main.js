@@ -25,7 +25,10 @@ async function increment(client) {
   const value = await client.get(COUNTER).string();
   const next = Number(value) + 1;
   const result = await client.if(COUNTER, 'Value', '==', value).then(client.put(COUNTER).value(next)).commit();
-  if (result.succeeded) console.log(`swapped ${next}`);
+  if (result.succeeded) {
+    console.log(`swapped ${next}`);
+    await sleep(1000);
+  }
 }
 
 async function main() {

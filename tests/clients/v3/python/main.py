@@ -37,6 +37,7 @@ def increment(client):
     unchanged = client.transactions.mod(COUNTER) == read.mod_revision
     if client.transaction([unchanged], [client.transactions.put(COUNTER, following)], [])[0]:
         print("swapped", following, flush=True)
+        time.sleep(1)
 
 
 def main():
