@@ -56,7 +56,9 @@ func increment(client *clientv3.Client) error {
 	})
 	if err == nil {
 		fmt.Println("swapped", next)
-		time.Sleep(time.Second)
+		if next%100 >= 80 {
+			time.Sleep(time.Second)
+		}
 	}
 	return err
 }

@@ -45,7 +45,9 @@ final class Main {
         .commit().get();
     if (result.isSucceeded()) {
       System.out.println("swapped " + next);
-      Thread.sleep(1000);
+      if (next % 100 >= 80) {
+        Thread.sleep(1000);
+      }
     }
   }
 

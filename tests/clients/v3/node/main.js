@@ -27,7 +27,7 @@ async function increment(client) {
   const result = await client.if(COUNTER, 'Value', '==', value).then(client.put(COUNTER).value(next)).commit();
   if (result.succeeded) {
     console.log(`swapped ${next}`);
-    await sleep(1000);
+    if (next % 100 >= 80) await sleep(1000);
   }
 }
 

@@ -37,7 +37,8 @@ def increment(client):
     unchanged = client.transactions.mod(COUNTER) == read.mod_revision
     if client.transaction([unchanged], [client.transactions.put(COUNTER, following)], [])[0]:
         print("swapped", following, flush=True)
-        time.sleep(1)
+        if int(following) % 100 >= 80:
+            time.sleep(1)
 
 
 def main():

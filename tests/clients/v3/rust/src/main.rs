@@ -39,7 +39,9 @@ async fn write(mut client: Client, lease: i64) -> Result<()> {
         let swap = Txn::new().when([unchanged]).and_then([TxnOp::put(COUNTER, next.to_string(), None)]);
         if client.txn(swap).await?.succeeded() {
             println!("swapped {next}");
-            tokio::time::sleep(Duration::from_secs(1)).await;
+            if next % 100 >= 80 {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
         }
         tokio::time::sleep(PAUSE).await;
     }
