@@ -6,13 +6,15 @@ import shutil
 from concurrent.futures import ThreadPoolExecutor
 
 import kubeadm
-from checking import PROCESSOR, check, eventually, expect, expect_equal, expect_unless_busy, retry
+from checking import PROCESSOR, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
 from control_plane import CONFIG_MAPS, ControlPlane
 from operating import Client, endpoints, quorate
 from programs import etcdctl, etcdctl_command, v3_directory
 
 DEPLOYMENTS = "/apis/apps/v1/namespaces/default/deployments"
 COMPACTIONS = "--etcd-compaction-interval=10s"
+# These storage tests measure the machine too: 20 ms for each of 100 writes, and 150 ms for an event.
+TIMED_TESTS = ("TestOptionalWatchBookmarksWithCorrectResourceVersion", "TestWatchSemantics")
 
 
 def deploy(plane):
@@ -188,10 +190,7 @@ def only_late_events(output):
     return 0 < late == len(re.findall(r"--- FAIL: \S+/", output))
 
 
-@check("kubernetes-storage", timeout=400, needs=[PROCESSOR])
-def storage(ctx):
-    names = ctx.run(v3_directory() / "kubernetes-storage", "-test.list=.").stdout.split()
-    expect(names, "the program has no tests")
+def compare_storage_tests(ctx, names):
     results = {}
     for kind, program in (("quorate", ctx.programs["quorate"]), ("etcd", v3_directory() / "etcd")):
         flags = [*ctx.urls(), "--name=m", "--initial-cluster=m=http://{peer}", "--watch-progress-notify-interval=1s"]
@@ -202,3 +201,15 @@ def storage(ctx):
     expect_equal(results["quorate"] ^ results["etcd"], set(), "the results that only one server has")
     skipped = sum(result == "SKIP" for result, _ in results["quorate"])
     ctx.note(f"{len(names)} tests, {len(results['quorate']) - len(names)} subtests, {skipped} skipped")
+
+
+@check("kubernetes-storage", timeout=400, needs=[PROCESSOR])
+def storage(ctx):
+    names = ctx.run(v3_directory() / "kubernetes-storage", "-test.list=.").stdout.split()
+    expect(set(names) > set(TIMED_TESTS), f"the program lacks tests: {names}")
+    compare_storage_tests(ctx, [name for name in names if name not in TIMED_TESTS])
+
+
+@check("kubernetes-storage-timed", needs=[QUIET])
+def timed_storage(ctx):
+    compare_storage_tests(ctx, TIMED_TESTS)
