@@ -71,7 +71,7 @@ func (c *cluster) form() {
 // heal gives all links the properties that the scenario began with.
 func (c *cluster) heal() {
 	c.between(c.members, c.members, path(c.number("rtt", 2), c.number("mbit", 0), c.number("loss", 0)))
-	c.between(c.members, []int{clients}, path(c.number("client-rtt", 0), 0, 0))
+	c.between(c.members, []int{clients}, path(c.number("client-rtt", 0), c.number("client-mbit", 0), 0))
 }
 
 func (c *cluster) start(host int) {

@@ -148,6 +148,34 @@ func large(c *cluster) {
 	}
 }
 
+// lists measures small calls and events while other callers on the same connection list `mib` MiB.
+func lists(c *cluster) {
+	const valueBytes = 64 << 10
+	client, duration := c.pinned[c.members[0]], c.number("seconds", 15)
+	var next atomic.Int64
+	c.record("fill", load(8, 120, 0, int64(c.number("mib", 4)*(1<<20))/valueBytes, func(ctx context.Context) error {
+		return put(client, fmt.Sprint("list/", next.Add(1)), valueBytes)(ctx)
+	}))
+	lease, events, writer := leased(client, "leased", 600), client.Watch(always, "watched"), c.pinned[c.members[1]]
+	list := func(context.Context) error { _, err := client.Get(always, "list/", etcd.WithPrefix()); return err }
+	event := func(ctx context.Context) error {
+		if err := put(writer, "watched", 100)(ctx); err != nil {
+			return err
+		}
+		response := <-events
+		return response.Err()
+	}
+	var listed, renewed, watched figures
+	var group sync.WaitGroup
+	group.Go(func() { listed = load(int(c.number("clients", 10)), duration, 0, 1e5, list) })
+	group.Go(func() { renewed = load(1, duration, 0.1, 1e5, renew(client, lease)) })
+	group.Go(func() { watched = load(1, duration, 0.1, 1e5, event) })
+	group.Wait()
+	c.record("list", listed)
+	c.record("renew", renewed)
+	c.record("event", watched)
+}
+
 // leases lets one client, and so one stream, keep many leases alive.
 func leases(c *cluster) {
 	client, count, ttl := c.pinned[c.members[int(c.number("at", 0))]], int64(c.number("count", 3000)), c.number("ttl", 5)

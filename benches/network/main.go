@@ -22,7 +22,7 @@ import (
 var scenarios string
 
 var kinds = map[string]func(*cluster){
-	"speed": speed, "large": large, "leases": leases, "catch-up": catchUp, "failover": failover, "fault": fault,
+	"speed": speed, "large": large, "lists": lists, "leases": leases, "catch-up": catchUp, "failover": failover, "fault": fault,
 }
 
 type (
