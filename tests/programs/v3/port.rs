@@ -314,6 +314,22 @@ async fn streams_that_read_nothing_do_not_block_their_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_small_response_does_not_wait_for_large_ones() {
+    let (_cluster, address) = start_port(ServeConfig::default()).await;
+    Client::connect(address).await.put("l", &"x".repeat(1_000_000)).await;
+    let mut client = Frames::connect(address).await;
+    client.send(SETTINGS, 0, 0, &[0, 4, 1, 0, 0, 0]).await; // only the connection's window is small
+    for (stream, key) in [(1, b'l'), (3, b'l'), (5, b'l'), (7, b's')] {
+        client.open(stream, "/etcdserverpb.KV/Range").await;
+        client.send(DATA, END_STREAM, stream, &frame(&[0x0a, 1, key])).await;
+        assert_eq!(client.next_with_stream(HEADERS).await.unwrap().0, stream);
+    }
+    // This is not enough for any of the large responses.
+    client.send(WINDOW_UPDATE, 0, 0, &200_000u32.to_be_bytes()).await;
+    assert_eq!(client.next_with_stream(HEADERS).await.unwrap().0, 7, "the first trailers");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn unfinished_heads_count_as_slow_clients() {
     let (_cluster, address) =
         start_port(ServeConfig { client_memory_bytes: 50 << 10, ..ServeConfig::default() }).await;

@@ -57,8 +57,8 @@ use window::Window;
 /// The beginning of the preface (RFC 9113, section 3.4).
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n";
 
-/// A stream produces no further message while this much of it is unsent, in bytes.
-const SEND_BUFFER_BYTES: usize = 64 << 10;
+/// A stream waits while the library has this much of it, in bytes. That fills one write of `corked`.
+const SEND_BUFFER_BYTES: usize = 4 * response::PIECE_BYTES;
 
 /// What an open stream needs besides its metadata, in bytes: its task and buffers.
 const STREAM_BYTES: usize = 16 << 10;

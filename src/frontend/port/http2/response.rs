@@ -1,7 +1,12 @@
 //! Sends the response of a stream, as fast as its client reads.
+//!
+//! The crate `h2` gives the window of a connection to the waiting streams in turn, and to each as much
+//! as it asks for. So a stream asks for one piece of its message at a time. Otherwise, an event or a
+//! keep-alive would wait for megabytes of each large response on its connection.
 
+use super::frame::HEAD_BYTES;
 use super::unsent::{Message, Unsent};
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use h2::server::SendResponse;
 use h2::{Reason, SendStream};
 use hyper::body::{Body as _, Frame};
@@ -14,6 +19,9 @@ use tonic::body::Body;
 
 /// Messages are joined up to this size, in bytes. For `h2`, each costs more than its encoding.
 const JOINED_BYTES: usize = 16 << 10;
+
+/// Maximum size of a piece, in bytes. With the head of its frame, it fills one record of TLS.
+pub(super) const PIECE_BYTES: usize = (16 << 10) - HEAD_BYTES;
 
 /// Waits for a response and sends it. Drops it as soon as the client cancels the call.
 ///
@@ -42,7 +50,7 @@ pub(super) async fn send<F: Future<Output = ()>>(
             Poll::Ready(reason) => Poll::Ready(Err(h2::Error::from(reason))),
             Poll::Pending => body.poll_next(context).map(Ok),
         });
-        let message = match next.await? {
+        let mut message = match next.await? {
             Part::Messages(message) => message,
             Part::Trailers(trailers) => return stream.send_trailers(*trailers),
             Part::End => return stream.send_data(unsent.add(Bytes::new()), true),
@@ -51,16 +59,20 @@ pub(super) async fn send<F: Future<Output = ()>>(
                 return Ok(());
             }
         };
-        // A reservation without a message would take the connection's window from other streams.
-        stream.reserve_capacity(1);
-        if stream.capacity() == 0 {
-            // Boxed, because each stream would have the size of this rare future.
-            let blocked = Box::pin(while_blocked());
-            tokio::select! {
-                biased;
-                result = poll_fn(|context| poll_window(&mut stream, context)) => result?,
-                () = blocked => return Err(Reason::CANCEL.into()), // the library resets a dropped stream
+        loop {
+            // A reservation without a message would take the connection's window from other streams.
+            stream.reserve_capacity(message.remaining().clamp(1, PIECE_BYTES));
+            if stream.capacity() == 0 {
+                // Boxed, because each stream would have the size of this future.
+                let blocked = Box::pin(while_blocked());
+                tokio::select! {
+                    biased;
+                    result = poll_fn(|context| poll_window(&mut stream, context)) => result?,
+                    () = blocked => return Err(Reason::CANCEL.into()), // the library resets a dropped stream
+                }
             }
+            let Some(piece) = message.take_piece(PIECE_BYTES) else { break };
+            stream.send_data(piece, false)?;
         }
         let is_last = body.is_over();
         stream.send_data(message, is_last)?;

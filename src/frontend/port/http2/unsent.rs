@@ -7,7 +7,7 @@ use crate::frontend::shared::client_memory::{Charge, ClientMemory};
 use crate::member::shares::ClientId;
 use arc_swap::ArcSwap;
 use bytes::{Buf, Bytes};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
@@ -27,10 +27,16 @@ pub(super) struct Unsent {
     period: ArcSwap<()>,
 }
 
-/// A message on its way to the client.
+/// A message on its way to the client, or a piece of one.
 pub(super) struct Message {
     bytes: Bytes,
-    charge: Charge,
+    has_end: bool,
+    /// Each piece keeps the memory of the whole message.
+    whole: Arc<Whole>,
+}
+
+struct Whole {
+    charge: Mutex<Charge>,
     _period: Arc<()>,
 }
 
@@ -45,10 +51,10 @@ impl Unsent {
     }
 
     pub(super) fn add(&self, bytes: Bytes) -> Message {
-        let charge = self.charge(bytes.len() + OVERHEAD_BYTES);
-        let message = Message { bytes, charge, _period: self.period.load_full() };
+        let charge = Mutex::new(self.charge(bytes.len() + OVERHEAD_BYTES));
+        let whole = Arc::new(Whole { charge, _period: self.period.load_full() });
         self.added.notify_one();
-        message
+        Message { bytes, has_end: true, whole }
     }
 
     /// Waits until the connection must be closed, because others need its memory.
@@ -77,6 +83,17 @@ impl Unsent {
     }
 }
 
+impl Message {
+    /// Removes the first `count` bytes, and returns them. Returns `None` if nothing would remain.
+    pub(super) fn take_piece(&mut self, count: usize) -> Option<Self> {
+        (count < self.bytes.len()).then(|| Self {
+            bytes: self.bytes.split_to(count),
+            has_end: false,
+            whole: Arc::clone(&self.whole),
+        })
+    }
+}
+
 impl Buf for Message {
     fn remaining(&self) -> usize {
         self.bytes.len()
@@ -88,8 +105,8 @@ impl Buf for Message {
 
     fn advance(&mut self, count: usize) {
         self.bytes.advance(count);
-        if !self.bytes.is_empty() {
-            self.charge.progress();
+        if !(self.has_end && self.bytes.is_empty()) {
+            self.whole.charge.lock().unwrap_or_else(PoisonError::into_inner).progress();
         }
     }
 }
