@@ -113,10 +113,17 @@ pub struct InternalRaftRequest {
     pub v2: ::core::option::Option<Request>,
     /// The version of the cluster, since etcd 3.5.
     #[prost(message, optional, tag = "1300")]
-    pub cluster_version_set: ::core::option::Option<InternalWrite>,
+    pub cluster_version_set: ::core::option::Option<ClusterVersion>,
     /// The name and client URLs of a member, since etcd 3.5.
     #[prost(message, optional, tag = "1301")]
     pub cluster_member_attr_set: ::core::option::Option<InternalWrite>,
+}
+/// The lowest release that a member runs.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClusterVersion {
+    /// Such as `3.6.0`.
+    #[prost(string, tag = "1")]
+    pub version: ::prost::alloc::string::String,
 }
 /// Writes one key of etcd's own. Only the fact matters, because it increases the index.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -215,6 +215,8 @@ def changed_members(ctx):
 def lose_founder(ctx, **unique):
     """The member with the newest log dies after the others have accepted it. `unique` changes what it says about its log."""
     members = start_etcd(ctx, etcd_cluster(ctx, 3))
+    # The logs must end with the same entry, so etcd's own ones come before the put.
+    eventually(lambda: ctx.http("GET", f"{members[0].url}/version").json["etcdcluster"] == "3.7.0", START_TIMEOUT, "etcd sets its version")
     gateway.put(members[0], "/a", "b")
     for member in members:
         expect_equal(gateway.pairs(member, "/a"), {"/a": "b"}, "the keys of etcd")

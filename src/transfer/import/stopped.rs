@@ -43,7 +43,7 @@ pub(crate) fn read_stopped_etcd(
         TryLockError::WouldBlock => ImportError::Running(path.clone()),
         TryLockError::Error(error) => ImportError::io(&path, error),
     })?;
-    let Directory { mut store, mut auth, v3, ids, last, committed, membership, .. } =
+    let Directory { mut store, mut auth, v3, is_v3_only, ids, last, committed, membership, .. } =
         etcd_dir::read(data_dir, options, warnings)?;
     let database = v3?.ok_or_else(|| ImportError::damaged(&path, "it is empty"))?;
     if database.is_corrupt() {
@@ -59,7 +59,7 @@ pub(crate) fn read_stopped_etcd(
     warnings
         .extend(report::list(what, store.nodes_after(&root).filter(|node| node.is_pair()).map(Node::key)));
     // Since etcd 3.6, the index of the v2 store means nothing, and differs between the members.
-    if !serves_v2 || (database.is_v3_only && store.node_count() == 0) {
+    if !serves_v2 || (is_v3_only && store.node_count() == 0) {
         store = Store::new(HistoryLimits { events: 0, bytes: 0, v3_bytes: 0 });
     }
     if !serves_v2 {

@@ -48,6 +48,9 @@ pub(super) struct Directory {
     pub auth: Auth,
     /// `None` for etcd 2. An error does not concern the v2 API.
     pub v3: Result<Option<Database>, ImportError>,
+    /// Whether the cluster ran etcd 3.6 or later. The log counts too, because each member marks its
+    /// database at a time of its own.
+    pub is_v3_only: bool,
     /// Describes the end of the log, by which the directories of members are compared.
     pub log_end: String,
     /// The term and the index of the last entry.
@@ -136,6 +139,7 @@ pub(super) fn read(
     let committed = log.committed.max(database.map_or(0, |database| database.applied)).min(log.last().index);
     Ok(Directory {
         committed,
+        is_v3_only: replay.is_v3_only || database.is_some_and(|database| database.is_v3_only),
         membership: members::at_end(&replay.store, database, &log.entries, committed),
         last: (log.last().term, log.last().index),
         ids: log.ids,

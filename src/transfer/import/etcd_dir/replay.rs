@@ -23,6 +23,8 @@ pub(super) struct Replay {
     names: InOrderNames,
     /// Number of requests for in-order keys.
     pub in_order: usize,
+    /// Whether the last version that these entries announce has no v2 API.
+    pub is_v3_only: bool,
 }
 
 /// How etcd names the keys that a POST creates.
@@ -35,7 +37,7 @@ pub(super) enum InOrderNames {
 
 impl Replay {
     pub(super) fn run(store: Store, entries: &[Entry], names: InOrderNames) -> Result<Self, String> {
-        let mut replay = Self { store, time: None, names, in_order: 0 };
+        let mut replay = Self { store, time: None, names, in_order: 0, is_v3_only: false };
         for entry in entries {
             replay
                 .apply(entry.clone())
@@ -76,8 +78,10 @@ impl Replay {
         let request = match InternalRaftRequest::decode(data.clone()) {
             Ok(InternalRaftRequest { v2: Some(request), .. }) => request,
             Ok(request) => {
-                let writes = [request.cluster_version_set, request.cluster_member_attr_set];
-                if writes.iter().any(Option::is_some) {
+                if let Some(set) = &request.cluster_version_set {
+                    self.is_v3_only = lacks_v2(&set.version);
+                }
+                if request.cluster_version_set.is_some() || request.cluster_member_attr_set.is_some() {
                     members::write(&mut self.store, VERSION, "");
                 }
                 return Ok(());
@@ -98,6 +102,11 @@ impl Replay {
         }
         Ok(())
     }
+}
+
+fn lacks_v2(version: &str) -> bool {
+    let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
+    numbers.next().flatten().zip(numbers.next().flatten()).is_some_and(|release| release >= (3, 6))
 }
 
 /// The command for a request; `None` if it changes nothing.

@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::proto::etcd::{
-    Entry, HardState, Request, Snapshot, SnapshotFile, SnapshotMetadata, WalRecord, WalSnapshot,
+    ClusterVersion, Entry, HardState, InternalRaftRequest, Request, Snapshot, SnapshotFile, SnapshotMetadata,
+    WalRecord, WalSnapshot,
 };
 use prost::Message;
 use std::fs;
@@ -260,5 +261,27 @@ fn in_order_keys_get_the_names_of_their_etcd() {
         log.request(3, "POST", "/1", "b");
         log.request(4, "DELETE", "/1/2", "");
         log.end_file(0).expect(false, keys, "");
+    }
+}
+
+#[test]
+fn the_log_tells_the_release_before_the_database_does() {
+    for (versions, is_v3_only) in [
+        (&["3.5.0"][..], false),
+        (&["3.0.0", "3.6.0"], true),
+        (&["3.10.0"], true),
+        (&["3.6.0", "3.5.0"], false),
+        (&["4.x"], false),
+    ] {
+        let mut log = Writer::new();
+        log.request(1, "PUT", "/0/version", "3.4.0");
+        for (index, version) in (2..).zip(versions) {
+            let cluster_version_set = Some(ClusterVersion { version: (*version).to_owned() });
+            let data =
+                InternalRaftRequest { cluster_version_set, ..Default::default() }.encode_to_vec().into();
+            log.record(ENTRY, Entry { r#type: 0, term: 1, index, data }.encode_to_vec());
+        }
+        let found = read(log.end_file(0).dir.path(), ReadOptions::default(), &mut Vec::new()).unwrap();
+        assert_eq!(found.is_v3_only, is_v3_only, "{versions:?}");
     }
 }
