@@ -60,6 +60,11 @@ class Writer(threading.Thread):
         eventually(lambda: len(self.written) > count + 10, PATIENCE, "writes succeed")
 
 
+def expect_renewals(announcers):
+    before = [(announcer, announcer.output().count("renewed")) for announcer in announcers]
+    eventually(lambda: all(announcer.output().count("renewed") > count for announcer, count in before), PATIENCE, "each lease is renewed")
+
+
 @check("swap-one-by-one-under-kubernetes", modes=("tls",), timeout=400, needs=[PROCESSOR])
 def one_by_one(ctx):
     members = start_etcd(ctx, etcd_cluster(ctx, 3))
@@ -78,8 +83,9 @@ def one_by_one(ctx):
         eventually(lambda: f"address {address}" in resolver.output() and ("ADDED", address) in events, PATIENCE, f"both see {address}")
 
     resolver = client("resolver", "-resolve", "web")
-    announcer = client("announcer", "-announce", "/alive")
-    wait_for_log(announcer, "renewed")
+    # Each one chooses its member, and its pauses between attempts to connect, at random.
+    announcers = {f"/alive/{number}": client(f"announcer{number}", "-announce", f"/alive/{number}") for number in range(8)}
+    expect_renewals(announcers.values())
     register("before")
     writer = Writer(ctx, members)
     rehearsal = rehearse(ctx, first)
@@ -101,17 +107,39 @@ def one_by_one(ctx):
     ctx.wait_healthy([swap(ctx, last)])
     writer.expect_progress()
     register("after")
+    expect_renewals(announcers.values())
     time.sleep(6)
     writer.stop.set()
     writer.join()
     for member in members:
         found = {pair["key"]: pair["mod_revision"] for pair in everything(member)[1]}
         expect_equal({key: found.get(key) for key in writer.written}, writer.written, "the acknowledged writes")
-        expect(b64("/alive") in found, "a renewed lease has ended")
+        expect_equal([key for key in announcers if b64(key) not in found], [], "the renewed leases that have ended")
         expect("has other keys" not in member.output(), f"{member.name} takes a member for diverged")
     expect_equal(everything(first)[0]["raft_term"], term, "the term after the third member has joined")
     for text in ("has been compacted", "too old resource version"):
         expect(text not in plane.server.output(), f"the API server logs {text!r}")
+
+
+@check("swap-keeps-leases-for-late-clients")
+def late_clients(ctx):
+    """Also through a restart, after which a leader renews short leases."""
+    first, second, _ = members = start_etcd(ctx, etcd_cluster(ctx, 3))
+    for lease, key in enumerate(("/late", "/lost"), 1):
+        call(first, "lease/grant", {"ID": lease, "TTL": 5})
+        call(first, "kv/put", {"key": b64(key), "lease": lease})
+
+    def keys():
+        return {pair["key"] for pair in everything(first)[1]}
+
+    for _ in range(2):
+        for member in members:
+            member.kill()
+        ctx.wait_healthy([swap(ctx, first), swap(ctx, second)])
+    time.sleep(7)
+    expect_equal(call(first, "lease/keepalive", {"ID": 1})["result"].get("TTL"), "5", "the TTL of a late renewal")
+    eventually(lambda: keys() == {b64("/lost")}, PATIENCE, "the renewed lease ends first, after its own TTL")
+    eventually(lambda: not keys(), 40, "the lease without a client ends")
 
 
 @check("swap-with-a-dead-member-and-a-forgotten-one")

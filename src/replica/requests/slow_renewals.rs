@@ -75,7 +75,10 @@ impl Replica {
     pub(crate) fn keep_earlier_promises(&mut self, now: Duration) -> bool {
         if self.promises.is_heir {
             let short = self.state.store.leases().filter(|lease| lease.ttl <= PROMISED_TTL_MAX);
-            let leases: Vec<i64> = short.map(|lease| lease.id).collect();
+            // After a swap from etcd, a lease can have more than its TTL left. A renewal would shorten it.
+            let time = self.clock.read(now);
+            let gains = |lease: &Lease| lease.deadline <= time.plus(lease.ttl.unsigned_abs() * 1000);
+            let leases: Vec<i64> = short.filter(gains).map(|lease| lease.id).collect();
             self.promises.is_heir = !self.propose_renewals(now, &leases);
             self.promises.open_until = self.raw.raft.raft_log.last_index();
         }

@@ -18,6 +18,11 @@ use std::fmt::Display;
 use std::path::Path;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+/// How long an inherited lease waits at least for its first renewal. Its client may still talk to the last etcd,
+/// and gRPC tries the swapped members less often the longer they were down. A longer time would keep the locks
+/// of clients that have given up.
+const LEASE_GRACE_MS: u64 = 30_000;
+
 /// The data of one member of an etcd.
 pub(super) struct Data {
     pub etcd: StoppedEtcd,
@@ -53,6 +58,7 @@ impl Data {
         })?;
         let mut hash = 0;
         let records = records.map(|record| {
+            let record = record.map(with_lease_grace);
             hash = record.iter().fold(hash, hash_after);
             let bytes = record.as_ref().map_or(0, Record::encoded_len);
             (record, bytes)
@@ -155,6 +161,16 @@ impl Data {
             later.fold(self.keys_hash, |all, event| all ^ hash_of(event.before) ^ hash_of(event.after));
         other.revision > self.etcd.revision || other.keys_hash != hash
     }
+}
+
+/// The time of the converted data begins at 0.
+fn with_lease_grace(mut record: Record) -> Record {
+    if let Some(Body::Leases(page)) = &mut record.body {
+        for lease in &mut page.leases {
+            lease.deadline_ms = lease.deadline_ms.max(LEASE_GRACE_MS);
+        }
+    }
+    record
 }
 
 /// 0 for what etcd's v3 API does not have.
