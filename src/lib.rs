@@ -77,7 +77,7 @@
 //! The default features are for the programs `quorate` and `etcdctl`. Other programs compile faster without them:
 //!
 //! ```toml
-//! quorate = { version = "0.3", default-features = false }
+//! quorate = { version = "0.4", default-features = false }
 //! ```
 //!
 //! - `server` contains the command line, the log and other parts that only the two programs need.
