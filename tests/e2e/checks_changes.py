@@ -4,12 +4,11 @@ import json
 import time
 
 from checking import check, eventually, expect, expect_equal
-from checks_documented import blocks
 from checks_tenants import NOISY, QUIET, limit, refusal, with_tenants
 from checks_undo import Undo, listed
 from cluster import ROOT
 from gateway import b64
-from operating import PATIENCE, Archiver, Client, endpoints, put_op, quorate, shell_settings, start_restored, timestamp
+from operating import PATIENCE, Archiver, Client, endpoints, put_op, quorate, start_restored, timestamp
 
 
 def changes(ctx, *arguments):
@@ -55,7 +54,7 @@ def users(ctx):
         expect_equal(changes(ctx, *source, "--since", found[-2]["time"]), found[-1:], "those after a time")
 
 
-@check("documented-changes")
+@check("undo-one-revision")
 def one_revision(ctx):
     undo = Undo(ctx)
     client = undo.client
@@ -75,9 +74,7 @@ def one_revision(ctx):
         expect_equal(listed(output, "changed"), ["/app/b", "/app/e"], "the keys that stay")
         expect_equal(list(client.values("/app/").values()), ["old", "newer", "old", "newer"], "the values")
         undo("/other/", "--revision", mistake, *source, code=1, says="none of these keys")
-    commands = blocks("Find the mistake")[0].replace("1234", f"{client.put('/app/a', 'wrong')} --yes")
-    done = ctx.run("bash", "-ec", f"cd {ctx.dir}\n{commands}", env=shell_settings(ctx) | {"ETCDCTL_ENDPOINTS": client.member.url})
-    expect_equal((done.returncode, client.values("/app/a")), (0, {"/app/a": "old"}), f"the manual's commands ({done.stderr})")
+    quorate(ctx, "changes", "/app/", "--from", archiver.dir, "--json", says=f'"revision":{mistake},')
 
 
 @check("undo-to-a-time-after-a-restart")

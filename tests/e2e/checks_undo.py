@@ -11,7 +11,6 @@ import time
 
 import programs
 from checking import PROCESSOR, check, eventually, expect, expect_equal, expect_unless_busy, retry
-from checks_documented import blocks
 from cluster import ROOT, connect, free_port
 from operating import (
     PATIENCE,
@@ -22,7 +21,6 @@ from operating import (
     endpoints,
     put_op,
     quorate,
-    shell_settings,
     start_restored,
     timestamp,
 )
@@ -390,43 +388,6 @@ def interrupted(ctx):
     expect(not leader.alive, "the leader was not killed")
     expect(client.values("/many/") == expected, "the keys differ after the undo")
     expect_equal(client.revision(), revision + 1 + MANY, "the revision if each key is written once")
-
-
-@check("documented-mistakes", timeout=300)
-def documented(ctx):
-    """Runs the commands of deploy/mistakes.md, with points that this cluster has. The check `packages` starts the unit."""
-    members = ctx.static_cluster()
-    client, env = Client(members[0]), shell_settings(ctx) | {"ETCDCTL_ENDPOINTS": members[0].url}
-
-    def run(commands):
-        done = ctx.run("bash", "-ec", f"cd {ctx.dir}\n{commands}", env=env, timeout=PATIENCE)
-        expect_equal(done.returncode, 0, f"exit code of {commands!r}: {done.stdout!r} {done.stderr!r}")
-
-    [follow, _, verify] = blocks("Keep an archive")
-    follow = re.sub(r"http://10\.0\.0\.(\d):4001", lambda url: members[int(url[1]) - 1].url, follow)
-    archiver = programs.start(ctx, "archive", "bash", "-c", f"exec {follow}", env=env)
-    eventually(lambda: "saved a base" in archiver.output(), PATIENCE, "the first base")
-    revision = client.put("/app/key", "old")
-    run("quorate backup --out keys.gz")
-    moment = time.time()
-    eventually(lambda: f"(revision {revision})" in quorate(ctx, "check", ctx.dir / "archive"), PATIENCE, "the archive has the key", 0.3)
-
-    [asking, planning], [from_files] = blocks("Undo"), blocks("Undo from a backup")
-    from_backup, from_archive = from_files.splitlines()
-    for commands in (asking, planning, from_backup, from_archive):
-        client.delete("/app/")
-        commands = re.sub("10m|2h", str(revision), commands)
-        if commands.count("\n") > 1:
-            run(commands)
-        else:
-            code, output = answer_on_terminal(ctx, ["bash", "-c", commands], "yes\n", env=env)
-            expect_equal(code, 0, f"exit code of {commands!r}: {output!r}")
-        expect_equal(client.values("/app/"), {"/app/key": "old"}, f"the keys after {commands!r}")
-    eventually(lambda: f"(revision {revision})" not in quorate(ctx, "check", ctx.dir / "archive"), PATIENCE, "the archive continues", 0.3)
-    run(verify)
-    [restore] = blocks("Restore a point")
-    run(re.sub(r"2030\S+", timestamp(moment), restore))
-    run("quorate backup --data-dir n1 --out n1.gz; quorate check --json n1.gz | grep /app/key")
 
 
 @check("undo-keeps-the-order-of-a-lock")

@@ -34,6 +34,7 @@ import checks_addresses  # noqa: F401
 import checks_documented  # noqa: F401
 import checks_readme  # noqa: F401
 import checks_tutorial  # noqa: F401
+import checks_sessions  # noqa: F401
 import checks_commands  # noqa: F401
 import checks_package  # noqa: F401
 import checks_runbooks  # noqa: F401
