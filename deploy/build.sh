@@ -4,7 +4,7 @@
 #
 #   deploy/build.sh
 #
-# PROFILE=dist adds link-time optimization, which takes much longer. benches/results/PROFILE.md has its gain.
+# PROFILE=dist adds link-time optimization, which takes much longer.
 #
 # For another target, with the tools that install.md lists:
 #
