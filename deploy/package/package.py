@@ -14,7 +14,6 @@ import json
 import os
 import pathlib
 import re
-import shutil
 import subprocess
 import tarfile
 import tempfile
@@ -28,6 +27,13 @@ USER = 65532
 NEEDRESTART = "etc/needrestart/conf.d/quorate.conf"
 # The programs of the edition for etcd 3. src/tools/launchers.rs explains their content.
 LAUNCHERS = {name: f"#!/usr/bin/quorate --launch={name}\n".encode() for name in ("etcd", "etcdctl", "etcdutl")}
+# The pages of the manual outside of `deploy`, with their names in the package.
+OTHER_PAGES = {
+    ROOT / "SECURITY.md": "SECURITY.md",
+    ROOT / "src/frontend/v2/README.md": "api-v2.md",
+    ROOT / "src/frontend/v3/README.md": "api-v3.md",
+    ROOT / "src/frontend/admin/README.md": "api-admin.md",
+}
 CERTIFICATES = "/etc/ssl/certs/ca-certificates.crt"
 LAYER = "application/vnd.oci.image.layer.v1.tar+gzip"
 MANIFEST = "application/vnd.oci.image.manifest.v1+json"
@@ -64,6 +70,15 @@ def compressed(content, level=6):
     return gzip.compress(content, level, mtime=0)
 
 
+def with_packaged_links(page: pathlib.Path, names: dict[pathlib.Path, str]) -> bytes:
+    """The text of a page. The package has all pages in one directory, so links between them get the names that they have there."""
+
+    def link(found: re.Match[str]) -> str:
+        return "](" + names.get((page.parent / found[1]).resolve(), found[1])
+
+    return re.sub(r"\]\(([^)#]+)", link, page.read_text(encoding="utf-8")).encode()
+
+
 def build_tree(tree, arguments):
     """The files of the Debian package, except for those in DEBIAN. The archive contains the same."""
     install(tree, "usr/bin/quorate", arguments.programs / "quorate", 0o755)
@@ -90,10 +105,10 @@ def build_tree(tree, arguments):
     documents = "usr/share/doc/quorate"
     install(tree, f"{documents}/copyright", HERE / "copyright")
     install(tree, f"{documents}/NOTICES.gz", compressed(output(HERE / "notices.py")))
-    for page in DEPLOY.glob("*.md"):
-        install(tree, f"{documents}/{page.name}.gz", compressed(page.read_bytes()))
+    pages = {page: page.name for page in DEPLOY.glob("*.md")} | OTHER_PAGES
+    for page, name in pages.items():
+        install(tree, f"{documents}/{name}.gz", compressed(with_packaged_links(page, pages)))
     install(tree, f"{documents}/changelog.gz", compressed((ROOT / "CHANGELOG.md").read_bytes()))
-    install(tree, f"{documents}/SECURITY.md.gz", compressed((ROOT / "SECURITY.md").read_bytes()))
     for example in ("alerts.yml", "dashboard.json", "cloud-config.yaml", "apache@.service", "apache-discovery@.service"):
         install(tree, f"{documents}/examples/{example}", DEPLOY / example)
 

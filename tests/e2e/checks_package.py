@@ -11,7 +11,7 @@ from machines import Machine, Network
 
 # Blocks of the manual that no check runs, by their beginning.
 NOT_RUN = {
-    "$ ": "The check `tutorial` runs these commands.",
+    "$ ": "The checks `tutorial` and `documented-*` run these commands, and compare what they print.",
     "docker load": "There is no container engine; `run_image` runs the image without one.",
     "ctr -n k8s.io": "tests/node/run loads the image like this.",
     "etcd:\n": "tests/node/run gives kubeadm this configuration.",
@@ -116,6 +116,8 @@ def run_cluster(ctx, packages):
     n1, n2, n3, n4 = machines.values()
     # Debian's etcdctl is installed here, and must stay.
     n1.run("test ! -L /usr/bin/etcdctl; quoratectl --version; man --where quorate quoratectl")
+    pages = n1.run("cd /usr/share/doc/quorate; zcat README.md.gz api-v2.md.gz api-v3.md.gz api-admin.md.gz")
+    expect("[v3 API](api-v3.md)" in pages, "the installed manual does not link to the installed reference")
     expect(re.search(r"commit [0-9a-f]{12}", n1.run("quorate version")), "the version of the program names no commit")
     expect("API version: 3" in n1.run("quoratectl version"), "the client does not pass on a command of v3")
 
