@@ -382,19 +382,6 @@ fn imports_are_found() {
     assert!(driver.contains(&src.join("store/mod.rs")));
 }
 
-#[test]
-fn the_rust_example_in_the_readme_is_tested() {
-    let readme = fs::read_to_string(root().join("README.md")).unwrap();
-    let example = readme.split("```rust\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
-    // The documentation of the crate has the same example, which `cargo test` runs.
-    let documentation = fs::read_to_string(root().join("src/lib.rs")).unwrap();
-    let visible = documentation.lines().filter(|line| !line.starts_with("//! #"));
-    let visible: String =
-        visible.map(|line| line.trim_start_matches("//!").trim().to_owned() + "\n").collect();
-    let example: String = example.lines().map(|line| line.trim().to_owned() + "\n").collect();
-    assert!(visible.contains(&example), "the README has another example than src/lib.rs:\n{example}");
-}
-
 /// The targets of the links in a Markdown text: `[text](target)`.
 fn links(text: &str) -> impl Iterator<Item = &str> {
     text.split("](").skip(1).filter_map(|rest| rest.split(')').next())

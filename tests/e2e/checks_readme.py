@@ -1,4 +1,4 @@
-"""Runs the example of the README. `.ci/run` runs its commands for cargo."""
+"""Runs the commands of the README. `.ci/run` runs those for cargo, and `tests/run guest` its Rust example."""
 
 import os
 import pathlib
@@ -19,7 +19,7 @@ until curl --silent --fail --output /dev/null http://127.0.0.1:4001/health; do s
 
 @check("readme")
 def readme(ctx):
-    examples = re.findall(r"^    \$ (.+)\n((?:    .+\n)+)", README, re.MULTILINE)
+    examples = re.findall(r"^    \$ (.+)\n((?:    [^$].*\n)+)", README, re.MULTILINE)
     expect(len(examples) >= 2, "the README has an example for each API")
     script = START + "".join(f"{command} > {at}.out\n" for at, (command, _) in enumerate(examples))
     path = f"{os.path.dirname(ctx.programs['quorate'])}:{os.environ['PATH']}"
