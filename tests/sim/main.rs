@@ -15,6 +15,7 @@
 //! known bug to `one_seed`, and `SIM_RESTORE=1` uses the options of the test with restored machines.
 //! `SIM_SICK=1` uses those of the test with sick members, and `SIM_MEMORY=1` those of the test with short memory.
 //! `SIM_NETWORK=1` uses those of the test with a slow network. With `SIM_ACCIDENTS=1`, every seed has accidents.
+//! `SIM_HASHES=1` prints the hash of each trace.
 #![allow(unreachable_pub, clippy::struct_field_names)] // modules of one test
 
 mod bugs;
@@ -103,7 +104,10 @@ fn run_seeds(count: u64, replay: &str, options: impl Fn(u64) -> Options + Sync) 
     let seeds = number("SIM_SEEDS").unwrap_or(count);
     let began = std::time::Instant::now();
     for_each(from..from + seeds, |seed| {
-        if let Ok((_, covered)) = catch_unwind(AssertUnwindSafe(|| run(seed, options(seed)))) {
+        if let Ok((trace, covered)) = catch_unwind(AssertUnwindSafe(|| run(seed, options(seed)))) {
+            if number("SIM_HASHES").is_some() {
+                println!("hash {trace:016x} of {replay}SIM_SEED={seed}");
+            }
             coverage.lock().unwrap().add(&covered);
         } else {
             println!("seed {seed} failed");
