@@ -3,9 +3,11 @@
 use crate::replica::core::Replica;
 use crate::replica::effects::RaftStatus;
 use crate::replica::failure::Failure;
+use crate::replica::leadership::commit_broadcast::CommitBroadcast;
 use crate::replica::leadership::lifetimes::Lifetimes;
 use crate::replica::leadership::races::Races;
 use crate::replica::log::pace::DiskHealth;
+use crate::replica::peers::probes::Probes;
 use crate::replica::requests::promises::Promises;
 use raft::StateRole;
 use rand::RngExt as _;
@@ -165,8 +167,16 @@ impl Replica {
                 self.expiry_index = 0;
                 self.races = Races::default();
                 self.promises = Promises::default();
-                self.placement.on_step_down();
             }
+            self.placement.on_leader_changed();
+            self.backlogs.clear();
+            self.probes = Probes::default();
+            self.rollback.recorded = None;
+            self.expiry_not_before = Duration::ZERO;
+            // Clients of followers may wait for entries of the previous leader, or for the first entry
+            // of this one.
+            let awaited = self.raw.raft.raft_log.last_index();
+            self.commit_broadcast = CommitBroadcast { awaited, ..CommitBroadcast::default() };
         }
         if status.leads && !self.clock.is_ready_leader() && self.state.applied.term == status.term {
             // This leader has applied the first entry of its term, and so all earlier entries. It

@@ -82,7 +82,10 @@ impl Placement {
         self.evidence = if is_outdone { self.evidence + step } else { self.evidence.saturating_sub(step) };
     }
 
-    pub(crate) fn on_step_down(&mut self) {
+    pub(crate) fn on_leader_changed(&mut self) {
+        self.wanted = None;
+        self.observed = Duration::ZERO;
+        self.last_full = None;
         self.evidence = Duration::ZERO;
         self.attempts = 0;
     }

@@ -2,7 +2,6 @@
 
 use crate::proto::peer::LeaderStatus;
 use crate::replica::core::Replica;
-use crate::replica::leadership::commit_broadcast::CommitBroadcast;
 use crate::replica::log::position::LogPosition;
 use crate::store::ClusterTime;
 use std::time::Duration;
@@ -45,12 +44,7 @@ impl Replica {
     /// together with the commit index.
     pub(crate) fn broadcast_commit(&mut self, now: Duration) {
         let log = &self.raw.raft.raft_log;
-        if !self.status.leads {
-            // After an election, clients of followers may wait for entries of the previous leader,
-            // or for the first entry of this one.
-            self.commit_broadcast =
-                CommitBroadcast { awaited: log.last_index() + 1, ..CommitBroadcast::default() };
-        } else if self.commit_broadcast.is_due(log.committed, now) {
+        if self.status.leads && self.commit_broadcast.is_due(log.committed, now) {
             self.raw.raft.bcast_append();
         }
     }

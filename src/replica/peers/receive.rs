@@ -65,7 +65,7 @@ impl Replica {
         }
         match kind {
             MessageType::MsgHeartbeatResponse => self.changes.on_heartbeat_answered(from, &message.context),
-            MessageType::MsgAppendResponse => {
+            MessageType::MsgAppendResponse if self.status.leads => {
                 if self.probes.may_be_stale(&message, self.changes.ticks) {
                     return;
                 }

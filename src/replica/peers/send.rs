@@ -45,7 +45,7 @@ impl Replica {
                 MessageType::MsgTimeoutNow if self.placement.wanted == Some(message.to) => {
                     message.context = BY_OPERATOR.into();
                 }
-                MessageType::MsgAppend if self.is_probed(message.to) => {
+                MessageType::MsgAppend if self.status.leads && self.is_probed(message.to) => {
                     self.probes.shorten_copy(&mut message);
                 }
                 _ => {}

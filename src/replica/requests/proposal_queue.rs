@@ -134,8 +134,9 @@ impl ProposalQueue {
         }
     }
 
+    /// Keeps the window, which every member measures.
     pub(crate) fn clear(&mut self) {
-        *self = Self::default();
+        *self = Self { window: std::mem::take(&mut self.window), ..Self::default() };
     }
 
     /// Removes the requests of a session that have these numbers.
