@@ -1,6 +1,6 @@
 //! Why a request of a client fails.
 
-use crate::replica::requests::capacity::LowSpace;
+use crate::replica::admission::capacity::LowSpace;
 use crate::replica::state::alarms::AlarmKind;
 
 /// Why a request failed.

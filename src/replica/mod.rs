@@ -10,56 +10,59 @@
 //! ReadIndex round and a frame to each peer.
 //!
 //! ```text
-//!  write -> requests::pending -> leader: requests::proposal_queue -> log -> state -> reply
+//!  write -> requests::pending -> leader: leader::proposal_queue -> log -> state -> reply
 //!  read  -> requests::reads ---> leader confirms its commit index ---------> state -> reply
 //! ```
 //!
 //! Invariants:
 //! - A request is answered after this member has applied it, and an entry is applied after a quorum
-//!   has it on disk. Only keep-alives may be answered earlier (`requests::slow_renewals`).
+//!   has it on disk. Only keep-alives may be answered earlier (`ttl::late_keep_alives`).
 //! - `base <= applied <= committed`; the state is the result of the log up to `applied`.
 //! - A request is applied at most once, however often it was sent (`state::sessions`).
-//! - Cluster time never decreases from one entry to the next (`leadership::clock`).
+//! - Cluster time never decreases from one entry to the next (`ttl::clock`).
 //! - A message that promises something about the disk is sent after the write is on disk
 //!   (`log::writes`).
 //!
 //! The server decides when to take a checkpoint; `storage` writes it.
 
+mod admission;
 mod config;
 mod core;
 mod effects;
+mod elections;
 mod failure;
-mod leadership;
+mod handover;
+mod health;
+mod leader;
 mod log;
 mod membership;
 mod participation;
 mod peers;
+mod replication;
 mod requests;
 mod state;
-mod step;
-#[cfg(test)]
-mod tests;
+mod ttl;
 
 pub use crate::proto::command::migration_step::Step as MigrationStep;
 pub use crate::proto::command::{
     Import, ImportedEvent, ImportedNode, MigrationCutOver, MigrationFailure, MigrationFinish, MigrationSource,
 };
 pub use crate::proto::state::{Migration, MigrationPhase};
+pub use admission::capacity::LowSpace;
 pub use config::{Recovered, ReplicaConfig};
 pub use core::Replica;
+pub use core::snapshots::DroppedKeys;
 pub use effects::{
     Effect, Effects, Input, LogRead, LogWrite, Outgoing, RaftStatus, Reply, SnapshotToSend, Token,
     WakeThresholds,
 };
 pub use failure::Failure;
-pub use leadership::placement::HandoverReason;
-pub use log::pace::DiskHealth;
+pub use handover::placement::HandoverReason;
+pub use log::latency::DiskHealth;
 pub use log::position::LogPosition;
 pub use log::replay::Replay;
 pub use participation::verdict::{Participation, ParticipationChange, Problem, Split, SplitSign};
-pub use peers::snapshot::DroppedKeys;
 pub use requests::batcher::is_renewal;
-pub use requests::capacity::LowSpace;
 pub use state::State;
 pub use state::alarms::{AlarmKind, RaisedAlarm};
 pub(crate) use state::archived::{clocks_of, without_passwords};

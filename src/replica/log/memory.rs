@@ -29,7 +29,7 @@ pub(crate) struct MemLog {
 /// Estimated memory of an entry without its data, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
-pub(super) fn size(entry: &Entry) -> u64 {
+pub(crate) fn size(entry: &Entry) -> u64 {
     entry.data.len() as u64 + entry.context.len() as u64 + ENTRY_OVERHEAD_BYTES
 }
 

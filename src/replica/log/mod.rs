@@ -1,13 +1,10 @@
 //! The raft log: in memory (`memory`), on its way to the disk (`writes`, `persist`), on its way into
 //! the state (`ready`), and from the disk to a follower that is far behind (`backlog`).
 
-pub(crate) mod backlog;
 pub(crate) mod compaction;
-pub(crate) mod lagging;
+pub(crate) mod latency;
 pub(crate) mod memory;
-pub(crate) mod pace;
 pub(crate) mod persist;
 pub(crate) mod position;
-pub(crate) mod ready;
 pub(crate) mod replay;
 pub(crate) mod writes;

@@ -2,7 +2,7 @@
 
 use crate::replica::core::Replica;
 use crate::replica::effects::LogWrite;
-use crate::replica::log::pace::DiskHealth;
+use crate::replica::log::latency::DiskHealth;
 use raft::StateRole;
 use raft::eraftpb::Message;
 use std::time::Duration;

@@ -19,8 +19,8 @@
 //!   writes are really on disk (`may_campaign`).
 
 use crate::replica::effects::LogWrite;
+use crate::replica::log::latency::DiskHealth;
 use crate::replica::log::memory::size;
-use crate::replica::log::pace::DiskHealth;
 use raft::eraftpb::{HardState, Message};
 use std::collections::VecDeque;
 

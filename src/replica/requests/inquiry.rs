@@ -7,7 +7,7 @@ use crate::proto::command::{Batch, Request};
 use crate::proto::peer::RequestNumbers;
 use crate::proto::peer::signal::Kind;
 use crate::replica::core::Replica;
-use crate::replica::requests::urgency::{is_urgent_request, renewed_lease};
+use crate::replica::ttl::renewals::{is_urgent_request, renewed_lease};
 use std::time::Duration;
 
 impl Replica {

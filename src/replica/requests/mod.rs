@@ -4,18 +4,9 @@
 //! leader, or adds them to the `proposal_queue` if this member leads. `admission` refuses writes if
 //! there is not enough space (`capacity`). `reads` implements the ReadIndex protocol.
 
-pub(crate) mod admission;
-mod alarms;
 pub(crate) mod batcher;
-pub(crate) mod capacity;
-mod inquiry;
-pub(crate) mod older_members;
+pub(crate) mod inquiry;
 pub(crate) mod pending;
-pub(crate) mod promises;
-pub(crate) mod proposal_queue;
-pub(crate) mod propose;
 pub(crate) mod read_index;
 pub(crate) mod reads;
-mod slow_renewals;
-pub(crate) mod urgency;
 pub(crate) mod window;

@@ -41,7 +41,7 @@ mod tests {
     use crate::proto::command::request::Body;
     use crate::proto::command::{Batch, Entry, MigrationSource, MigrationStep, Request};
     use crate::replica::MemberInfo;
-    use crate::replica::requests::capacity::{LowSpace, is_allowed};
+    use crate::replica::admission::capacity::{LowSpace, is_allowed};
     use crate::store::HistoryLimits;
     use crate::store::v3::{
         Command, Compare, KeyRange, Op, Put, Range, Relation, SortBy, Target, Txn, Write,

@@ -12,6 +12,9 @@
 //! [`RaftStatus::healthy`](crate::replica::RaftStatus) also needs a disk that has not stalled, and reads
 //! that do not starve.
 
+pub(crate) mod catch_up;
+pub(crate) mod contact;
+
 use crate::replica::core::Replica;
 use crate::replica::peers::links::PING_TICKS_MAX;
 use raft::StateRole;

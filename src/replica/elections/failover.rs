@@ -9,7 +9,7 @@
 //! split the vote, so one of the two members gives way.
 
 use crate::replica::core::Replica;
-use crate::replica::leadership::turns::Turns;
+use crate::replica::elections::turns::Turns;
 use raft::StateRole;
 use raft::eraftpb::Message;
 use std::time::Duration;

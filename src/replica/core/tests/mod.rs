@@ -14,10 +14,10 @@ mod replay;
 mod sickness;
 mod upgrades;
 
-use super::*;
 use crate::proto::command::request::Body;
 use crate::replica::state::codec;
 use crate::replica::state::conf_change::changes_members;
+use crate::replica::*;
 use crate::store::ClusterTime;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

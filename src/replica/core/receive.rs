@@ -3,9 +3,9 @@
 use crate::proto::command::Batch;
 use crate::proto::peer::LeaderStatus;
 use crate::replica::core::Replica;
-use crate::replica::leadership::placement::BY_OPERATOR;
+use crate::replica::handover::placement::BY_OPERATOR;
 use crate::replica::log::position::LogPosition;
-use crate::replica::requests::promises::OPEN_PROMISES;
+use crate::replica::ttl::promises::OPEN_PROMISES;
 use raft::eraftpb::{Message, MessageType};
 use raft::{StateRole, eraftpb};
 use std::time::Duration;

@@ -1,12 +1,15 @@
 //! Refuses writes for lack of space (see `capacity`), or because some members do not support them
 //! yet.
 
+pub(crate) mod capacity;
+pub(crate) mod older_members;
+
 use crate::proto::command::Batch;
 use crate::proto::command::request::Body;
 use crate::proto::peer::LeaderStatus;
+use crate::replica::admission::capacity::{LowSpace, is_allowed};
 use crate::replica::core::Replica;
 use crate::replica::failure::Failure;
-use crate::replica::requests::capacity::{LowSpace, is_allowed};
 use crate::replica::state::alarms::AlarmKind;
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Compares the disk of a leader with the other members, see `handover`.
 
-use crate::replica::leadership::placement::RATIO;
+use crate::replica::handover::placement::RATIO;
 use std::time::Duration;
 
 /// A race that is lost by less than this is not worth an election.

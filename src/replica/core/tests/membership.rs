@@ -2,7 +2,7 @@
 
 use super::net::{LIMITS, Net, TICK, add, frame, info};
 use super::*;
-use crate::replica::requests::proposal_queue::ENTRY_BYTES_MAX;
+use crate::replica::leader::proposal_queue::ENTRY_BYTES_MAX;
 use crate::store::{Command, Key};
 use raft::eraftpb::{HardState, Message, MessageType};
 

@@ -3,12 +3,12 @@
 //! Requests wait here while the disk writes the previous entry, and are then proposed in one entry.
 //! Renewals may wait longer, see `batcher`. Other writes also wait while the `window` is full.
 
-use super::batcher::{Batcher, are_renewals, until_next_entry};
-use super::urgency::is_urgent_request;
-use super::window::Window;
 use crate::proto::command::Batch;
 use crate::proto::command::request::Body;
+use crate::replica::requests::batcher::{Batcher, are_renewals, until_next_entry};
+use crate::replica::requests::window::Window;
 use crate::replica::state::sessions::Sessions;
+use crate::replica::ttl::renewals::is_urgent_request;
 use prost::Message as _;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

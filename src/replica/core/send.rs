@@ -2,8 +2,8 @@
 
 use crate::replica::core::Replica;
 use crate::replica::effects::{Outgoing, SnapshotToSend};
-use crate::replica::leadership::placement::BY_OPERATOR;
-use crate::replica::requests::promises::OPEN_PROMISES;
+use crate::replica::handover::placement::BY_OPERATOR;
+use crate::replica::ttl::promises::OPEN_PROMISES;
 use raft::ProgressState;
 use raft::eraftpb::{Message, MessageType};
 

@@ -8,12 +8,12 @@ use crate::proto::command::request::Body;
 use crate::proto::command::{Batch, Entry as CommandEntry, Request};
 use crate::replica::core::Replica;
 use crate::replica::effects::Token;
+use crate::replica::leader::proposal_queue::{ENTRY_BYTES_MAX, QUEUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
 use crate::replica::requests::batcher::RENEWAL_INTERVAL;
-use crate::replica::requests::proposal_queue::{ENTRY_BYTES_MAX, QUEUE_BYTES_MAX, UNCOMMITTED_BYTES_MAX};
-use crate::replica::requests::urgency;
 use crate::replica::state::alarms::AlarmKind;
 use crate::replica::state::limits::LIMITS_VERSION;
 use crate::replica::state::v3::V3_VERSION;
+use crate::replica::ttl::renewals;
 use prost::Message as _;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -170,8 +170,8 @@ impl Replica {
                 room = FORWARDED_BYTES;
             }
             let mut batches = match room {
-                0 if expires => self.queue.take_ahead(urgency::moves_deadline),
-                0 if self.queue.has_urgent() => self.queue.take_ahead(urgency::is_urgent),
+                0 if expires => self.queue.take_ahead(renewals::moves_deadline),
+                0 if self.queue.has_urgent() => self.queue.take_ahead(renewals::is_urgent),
                 0 => Vec::new(),
                 room => self.queue.take(room.min(ENTRY_BYTES_MAX)),
             };
@@ -200,7 +200,7 @@ impl Replica {
 
     /// Proposes requests for which no client waits. They have a session of their own, in which no number
     /// may be used twice: the second request would count as a copy.
-    pub(super) fn propose_own(&mut self, now: Duration, bodies: Vec<Body>) -> bool {
+    pub(crate) fn propose_own(&mut self, now: Duration, bodies: Vec<Body>) -> bool {
         let floor = self.own_requests;
         self.own_requests += bodies.len() as u64;
         let requests: Vec<Request> =

@@ -1,14 +1,17 @@
 //! Decides when this member campaigns, and handles changes of the leader.
 
+pub(crate) mod failover;
+pub(crate) mod turns;
+
 use crate::replica::core::Replica;
 use crate::replica::effects::RaftStatus;
 use crate::replica::failure::Failure;
-use crate::replica::leadership::commit_broadcast::CommitBroadcast;
-use crate::replica::leadership::lifetimes::Lifetimes;
-use crate::replica::leadership::races::Races;
-use crate::replica::log::pace::DiskHealth;
-use crate::replica::peers::probes::Probes;
-use crate::replica::requests::promises::Promises;
+use crate::replica::handover::races::Races;
+use crate::replica::log::latency::DiskHealth;
+use crate::replica::replication::commit_broadcast::CommitBroadcast;
+use crate::replica::replication::probes::Probes;
+use crate::replica::ttl::promises::Promises;
+use crate::replica::ttl::shortest_ttl::Lifetimes;
 use raft::StateRole;
 use rand::RngExt as _;
 use std::time::Duration;

@@ -20,9 +20,13 @@
 //!
 //! A hand-over is Raft's transfer of the leadership, so a wrong estimate costs only an election.
 
+pub(crate) mod placement;
+pub(crate) mod races;
+pub(crate) mod transfer;
+
 use crate::replica::core::Replica;
-use crate::replica::leadership::placement::{Choice, HandoverReason, advantage};
-use crate::replica::leadership::races::Races;
+use crate::replica::handover::placement::{Choice, HandoverReason, advantage};
+use crate::replica::handover::races::Races;
 use raft::ProgressState;
 use std::time::Duration;
 

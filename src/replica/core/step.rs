@@ -200,7 +200,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn fail(&mut self, token: Token, reason: Failure) {
+    pub(crate) fn fail(&mut self, token: Token, reason: Failure) {
         self.effects.replies.push(Reply::Failed { token, reason });
     }
 

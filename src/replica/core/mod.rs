@@ -1,18 +1,26 @@
 //! The parts of the core, and how a member starts.
 
+pub(crate) mod ready;
+pub(crate) mod receive;
+pub(crate) mod send;
+pub(crate) mod signals;
+pub(crate) mod snapshots;
+pub(crate) mod step;
+#[cfg(test)]
+mod tests;
+
+use crate::replica::admission::capacity::Capacity;
+use crate::replica::admission::older_members::OlderMembers;
 use crate::replica::config::{Recovered, ReplicaConfig};
 use crate::replica::effects::{Effects, RaftStatus};
-use crate::replica::leadership::catch_up::CatchUp;
-use crate::replica::leadership::clock::Clock;
-use crate::replica::leadership::commit_broadcast::CommitBroadcast;
-use crate::replica::leadership::contact::LeaderContact;
-use crate::replica::leadership::lifetimes::Lifetimes;
-use crate::replica::leadership::placement::Placement;
-use crate::replica::leadership::races::Races;
-use crate::replica::leadership::turns::Failover;
-use crate::replica::log::lagging::Lagging;
+use crate::replica::elections::turns::Failover;
+use crate::replica::handover::placement::Placement;
+use crate::replica::handover::races::Races;
+use crate::replica::health::catch_up::CatchUp;
+use crate::replica::health::contact::LeaderContact;
+use crate::replica::leader::proposal_queue::{ProposalQueue, UNCOMMITTED_BYTES_MAX};
+use crate::replica::log::latency::Pace;
 use crate::replica::log::memory::MemLog;
-use crate::replica::log::pace::Pace;
 use crate::replica::log::position::LogPosition;
 use crate::replica::log::writes::Writes;
 use crate::replica::membership::changes::Changes;
@@ -22,14 +30,15 @@ use crate::replica::participation::history::History;
 use crate::replica::participation::rollback::Rollback;
 use crate::replica::participation::verdict::{MemberSurvey, Participation};
 use crate::replica::peers::links::Links;
-use crate::replica::peers::probes::Probes;
-use crate::replica::requests::capacity::Capacity;
-use crate::replica::requests::older_members::OlderMembers;
+use crate::replica::replication::commit_broadcast::CommitBroadcast;
+use crate::replica::replication::lagging::Lagging;
+use crate::replica::replication::probes::Probes;
 use crate::replica::requests::pending::Pending;
-use crate::replica::requests::promises::{Promises, Witness};
-use crate::replica::requests::proposal_queue::{ProposalQueue, UNCOMMITTED_BYTES_MAX};
 use crate::replica::requests::reads::Reads;
 use crate::replica::state::State;
+use crate::replica::ttl::clock::Clock;
+use crate::replica::ttl::promises::{Promises, Witness};
+use crate::replica::ttl::shortest_ttl::Lifetimes;
 use crate::store::ClusterTime;
 use raft::eraftpb::Entry;
 use raft::{RawNode, StateRole};
@@ -58,7 +67,7 @@ pub struct Replica {
     pub(super) state: State,
     /// A received snapshot that raft has not installed yet.
     pub(super) incoming: Option<Box<State>>,
-    /// The store of `state` is empty, because a snapshot of this peer needs its memory; see `peers::snapshot`.
+    /// The store of `state` is empty, because a snapshot of this peer needs its memory; see `core::snapshots`.
     pub(super) keys_dropped_for: Option<u64>,
     /// See [`Self::hold_entries`].
     pub(super) holds_entries: bool,
