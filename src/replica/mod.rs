@@ -31,6 +31,7 @@ mod core;
 mod effects;
 mod elections;
 mod failure;
+mod fatal;
 mod handover;
 mod health;
 mod leader;
@@ -57,6 +58,7 @@ pub use effects::{
     WakeThresholds,
 };
 pub use failure::Failure;
+pub use fatal::FatalError;
 pub use handover::placement::HandoverReason;
 pub use log::latency::DiskHealth;
 pub use log::position::LogPosition;

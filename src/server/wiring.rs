@@ -90,8 +90,8 @@ impl StartedMember {
         peers.set_peers(others.map(|(id, info)| (*id, info.peer_urls.clone())).collect());
         let view = view_of(&recovered.state);
         let roster = Arc::new(ArcSwap::from_pointee(recovered.state.roster()));
-        let mut replica =
-            Replica::new(replica_config, recovered, clock.now()).map_err(StartError::Damaged)?;
+        let mut replica = Replica::new(replica_config, recovered, clock.now())
+            .map_err(|error| StartError::Damaged(error.to_string()))?;
         replica.set_disk_base(storage.log.summary().base);
         if let Some(bytes) = quota_for_older_members(config, replica.state().store.memory_bytes()) {
             replica.set_quota_for_older_members(bytes);

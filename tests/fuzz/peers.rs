@@ -8,6 +8,7 @@
 use prost::Message as _;
 use protobuf::Message as _;
 use quorate::internals::proto::peer::Frame;
+use quorate::internals::replica::FatalError::{InvalidChange, RejectedChange, UndecodableEntry};
 use quorate::internals::replica::{
     CommandVersions, Effect, Input, LogPosition, MemberInfo, Recovered, Replica, ReplicaConfig, State,
 };
@@ -26,7 +27,7 @@ fn member() -> Replica {
         session: 1,
         seed: 1,
         tick: Duration::from_millis(100),
- election_ticks: 10,
+        election_ticks: 10,
         request_timeout: Duration::from_secs(7),
         incarnation: 1,
         strict_reconfig: true,
@@ -55,7 +56,9 @@ fn step(member: &mut Replica, now: Duration, input: Input) -> bool {
         let effects = match member.flush(now) {
             Ok(effects) => effects,
             Err(error) => {
-                assert!(error.starts_with("entry "), "only an invalid entry may stop the member: {error}");
+                let is_invalid =
+                    matches!(error, UndecodableEntry { .. } | InvalidChange { .. } | RejectedChange { .. });
+                assert!(is_invalid, "only an invalid entry may stop the member: {error}");
                 return false;
             }
         };

@@ -330,8 +330,10 @@ impl Driver {
         let now = self.context.clock.now();
         let held_until = self.limit_old_states(now);
         self.publisher.reclaim_view(&self.context);
-        let mut effects =
-            self.replica.flush(now).map_err(|text| ServerError::new(StopCause::Internal, text))?;
+        let mut effects = self
+            .replica
+            .flush(now)
+            .map_err(|error| ServerError::new(StopCause::Internal, error.to_string()))?;
         let revisions = std::mem::take(&mut effects.revisions);
         self.context.stats.count_changes(&revisions);
         let wake_at = effects.wake_at.into_iter().chain(held_until).min();

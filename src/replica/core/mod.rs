@@ -14,6 +14,7 @@ use crate::replica::admission::older_members::OlderMembers;
 use crate::replica::config::{Recovered, ReplicaConfig};
 use crate::replica::effects::{Effects, RaftStatus};
 use crate::replica::elections::turns::Failover;
+use crate::replica::fatal::FatalError;
 use crate::replica::handover::placement::Placement;
 use crate::replica::handover::races::Races;
 use crate::replica::health::catch_up::CatchUp;
@@ -147,24 +148,18 @@ impl Replica {
     ///
     /// # Errors
     /// The recovered parts are inconsistent, or were written by a newer program.
-    pub fn new(config: ReplicaConfig, recovered: Recovered, now: Duration) -> Result<Self, String> {
+    pub fn new(config: ReplicaConfig, recovered: Recovered, now: Duration) -> Result<Self, FatalError> {
         let Recovered { state, base, entries, mut hard_state, clock, lost_entries } = recovered;
         let last = entries.last().map_or(base.index, |e| e.index);
         if state.applied.index < base.index || state.applied.index > last {
-            return Err(format!(
-                "the checkpoint at {} is outside the log, which holds {} to {last}",
-                state.applied.index,
-                base.index + 1
-            ));
+            let (checkpoint, first) = (state.applied.index, base.index + 1);
+            return Err(FatalError::CheckpointOutsideLog { checkpoint, first, last });
         }
         config.versions.check_all(&state, &entries)?;
         hard_state.commit = hard_state.commit.max(state.applied.index);
         hard_state.term = hard_state.term.max(state.applied.term);
         if hard_state.commit > last {
-            return Err(format!(
-                "entries up to {} were committed, but the log ends at {last}",
-                hard_state.commit
-            ));
+            return Err(FatalError::CommitBeyondLog { commit: hard_state.commit, last });
         }
         let raft_config = raft::Config {
             id: config.id,
@@ -187,7 +182,7 @@ impl Replica {
         let writes = Writes::new(&hard_state);
         let log = MemLog::new(base, entries, hard_state, state.applied, state.membership.clone());
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let raw = RawNode::new(&raft_config, log, &logger).map_err(|e| e.to_string())?;
+        let raw = RawNode::new(&raft_config, log, &logger)?;
         let mut rng = ChaCha8Rng::seed_from_u64(config.seed);
         let early = rng.random_range(1..=EARLY_CAMPAIGN_TICKS);
         // Ignore a saved clock reading of an earlier term than the last applied entry. It may be
@@ -260,7 +255,7 @@ impl Replica {
         if replica.is_single_voter() {
             // The only voter does not have to wait for other members.
             replica.election.early = None;
-            replica.raw.campaign().map_err(|e| e.to_string())?;
+            replica.raw.campaign()?;
         }
         Ok(replica)
     }

@@ -4,12 +4,13 @@ use crate::proto::command::request::Body;
 use crate::replica::core::Replica;
 use crate::replica::effects::{LogWrite, Reply};
 use crate::replica::failure::Failure;
+use crate::replica::fatal::FatalError;
 use crate::replica::state::conf_change::changes_members;
 use crate::replica::state::{EntryOutcome, State};
 use std::time::Duration;
 
 impl Replica {
-    pub(crate) fn process_ready(&mut self, now: Duration) -> Result<(), String> {
+    pub(crate) fn process_ready(&mut self, now: Duration) -> Result<(), FatalError> {
         let mut ready = self.raw.ready();
         let install = (!ready.snapshot().is_empty())
             .then(|| self.install_snapshot(ready.snapshot().get_metadata().index, now));
@@ -43,11 +44,9 @@ impl Replica {
     }
 
     /// Replaces the state with the received snapshot at `index`. Returns a copy for the disk.
-    pub(crate) fn install_snapshot(&mut self, index: u64, now: Duration) -> Result<Box<State>, String> {
+    pub(crate) fn install_snapshot(&mut self, index: u64, now: Duration) -> Result<Box<State>, FatalError> {
         let Some(state) = self.incoming.take().filter(|state| state.applied.index == index) else {
-            return Err(format!(
-                "raft installs a snapshot at index {index}, which this member did not receive"
-            ));
+            return Err(FatalError::MissingSnapshot { index });
         };
         self.state = *state.clone();
         self.keys_dropped_for = None;
@@ -82,7 +81,7 @@ impl Replica {
     }
 
     /// Applies committed entries, up to a membership change that must wait for the disk.
-    pub(crate) fn apply_committed(&mut self, now: Duration) -> Result<(), String> {
+    pub(crate) fn apply_committed(&mut self, now: Duration) -> Result<(), FatalError> {
         let before = self.state.applied;
         while !self.removal_pending
             && self.has_keys()

@@ -5,6 +5,7 @@ use crate::proto::command::{Announce, EnableVersion, MigrationStep, Write};
 use crate::replica::core::Replica;
 use crate::replica::effects::{Effects, Input, RaftStatus, Reply, Token, WakeThresholds};
 use crate::replica::failure::Failure;
+use crate::replica::fatal::FatalError;
 use crate::replica::participation::verdict::{Participation, SplitSign};
 use crate::replica::requests::pending;
 use crate::replica::state::auth;
@@ -103,7 +104,7 @@ impl Replica {
     ///
     /// # Errors
     /// An invariant is broken, and the member must stop.
-    pub fn flush(&mut self, now: Duration) -> Result<Effects, String> {
+    pub fn flush(&mut self, now: Duration) -> Result<Effects, FatalError> {
         self.update_split(now);
         if self.participation != Participation::Full {
             return Ok(self.idle_effects());

@@ -7,6 +7,7 @@
 use super::memory::size;
 use crate::proto::command::{Change, ChangeKind};
 use crate::replica::config::Recovered;
+use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::State;
 use crate::replica::state::conf_change::{changes_members, decode_change};
@@ -37,7 +38,7 @@ impl Replay {
     ///
     /// # Errors
     /// The entry is invalid.
-    pub fn push(&mut self, entry: Entry) -> Result<(), String> {
+    pub fn push(&mut self, entry: Entry) -> Result<(), FatalError> {
         if entry.index == self.state.applied.index + 1 && entry.index <= self.hard_state.commit {
             self.apply(&entry)?;
         }
@@ -60,7 +61,7 @@ impl Replay {
     }
 
     /// Applies an entry, unless it removes this member; see `Replica::removes_this_member`.
-    fn apply(&mut self, entry: &Entry) -> Result<(), String> {
+    fn apply(&mut self, entry: &Entry) -> Result<(), FatalError> {
         if !changes_members(entry) {
             return self.state.apply(entry).map(drop);
         }

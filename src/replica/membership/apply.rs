@@ -3,6 +3,7 @@
 use crate::proto::command::ChangeKind;
 use crate::replica::core::Replica;
 use crate::replica::effects::Reply;
+use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::conf_change::decode_change;
 use crate::replica::state::members::Changed;
@@ -10,7 +11,7 @@ use raft::eraftpb::Entry;
 
 impl Replica {
     /// Applies an entry that changes raft's configuration, and the request in it.
-    pub(crate) fn change_membership(&mut self, entry: &Entry) -> Result<(), String> {
+    pub(crate) fn change_membership(&mut self, entry: &Entry) -> Result<(), FatalError> {
         let (configuration, batch, number, change) = decode_change(entry)?;
         let applied = self.state.apply_change_once(entry.index, &batch, number, &change);
         self.state.applied = LogPosition::of(entry);
@@ -19,7 +20,7 @@ impl Replica {
             let mut membership = self
                 .raw
                 .apply_conf_change(&configuration)
-                .map_err(|e| format!("entry {} of the log cannot be applied: {e}", entry.index))?;
+                .map_err(|error| FatalError::RejectedChange { index: entry.index, error })?;
             // `raft` returns the ids in the order of its hash tables, but the state must be
             // identical on all members.
             membership.voters.sort_unstable();
@@ -42,7 +43,7 @@ impl Replica {
     /// and log until they know that the removal is committed. For example, when one of two voters
     /// is removed, the other one learns of the commit from it. They report the removal after they
     /// have applied it, see `participation`.
-    pub(crate) fn removes_this_member(&self, entry: &Entry) -> Result<bool, String> {
+    pub(crate) fn removes_this_member(&self, entry: &Entry) -> Result<bool, FatalError> {
         let (_, batch, number, change) = decode_change(entry)?;
         if change.kind() != ChangeKind::Remove || change.member != self.config.id {
             return Ok(false);

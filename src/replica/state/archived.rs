@@ -74,8 +74,8 @@ impl State {
         if changes_members(entry) {
             return self.replay(entries).map(|()| Vec::new());
         }
-        CommandVersions::default().check_all(self, entries)?;
-        Ok(self.apply(entry)?.changes.revisions)
+        CommandVersions::default().check_all(self, entries).map_err(|error| error.to_string())?;
+        Ok(self.apply(entry).map_err(|error| error.to_string())?.changes.revisions)
     }
 
     /// Applies the next entry, but stops directly after the step that creates `revision`.
@@ -92,10 +92,9 @@ impl State {
         let (mut least, mut enough) = (0, decoded.expire_limit as usize + requests);
         while least < enough {
             let (count, mut state) = (least.midpoint(enough), before.clone());
-            state.apply(&Entry {
-                data: first_steps(&decoded, count).encode_to_vec().into(),
-                ..entry.clone()
-            })?;
+            state
+                .apply(&Entry { data: first_steps(&decoded, count).encode_to_vec().into(), ..entry.clone() })
+                .map_err(|error| error.to_string())?;
             if state.store.revision() < revision {
                 least = count + 1;
             } else {

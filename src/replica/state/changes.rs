@@ -6,6 +6,7 @@
 
 use crate::proto::command::request::Body;
 use crate::proto::command::{Batch, Change, ChangeKind, Refusal, RefusalReason};
+use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::conf_change::{configuration, decode_change};
 use crate::replica::state::members::{ChangeError, MEMBERS_MAX, MemberInfo};
@@ -112,6 +113,10 @@ impl State {
     /// # Errors
     /// A newer program wrote the state or an entry, or an entry is invalid.
     pub fn replay(&mut self, entries: &[Entry]) -> Result<(), String> {
+        self.try_replay(entries).map_err(|error| error.to_string())
+    }
+
+    fn try_replay(&mut self, entries: &[Entry]) -> Result<(), FatalError> {
         CommandVersions::default().check_all(self, entries)?;
         for entry in entries.iter().filter(|entry| entry.index > self.applied.index).collect::<Vec<_>>() {
             if entry.get_entry_type() == EntryType::EntryNormal {

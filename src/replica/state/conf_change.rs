@@ -5,6 +5,7 @@
 
 use crate::proto::command::request::Body;
 use crate::proto::command::{Batch, Change, ChangeKind, Entry as CommandEntry, Request};
+use crate::replica::fatal::FatalError;
 use crate::replica::state::members::MemberChange;
 use prost::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType};
@@ -58,9 +59,8 @@ fn decode_context(context: &[u8]) -> Result<CommandEntry, String> {
 
 /// Decodes an entry into the configuration change and its only request, with the batch of that
 /// request.
-pub(crate) fn decode_change(entry: &Entry) -> Result<(ConfChangeV2, Batch, u64, Change), String> {
-    let invalid =
-        |reason: &str| format!("entry {} of the log is not a valid membership change: {reason}", entry.index);
+pub(crate) fn decode_change(entry: &Entry) -> Result<(ConfChangeV2, Batch, u64, Change), FatalError> {
+    let invalid = |reason: &str| FatalError::InvalidChange { index: entry.index, reason: reason.to_owned() };
     let (configuration, mut context) = decode(entry).map_err(|error| invalid(&error))?;
     let mut batch = context.batches.pop().ok_or_else(|| invalid("it has no request"))?;
     match batch.requests.pop() {

@@ -26,6 +26,7 @@ use crate::auth::{Auth, Tokens};
 use crate::proto::command::request::Body;
 use crate::proto::command::{Acknowledged, Announce, EnableVersion, Entry};
 use crate::proto::state::{Migration, Renumbering};
+use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::limits::TenantLimits;
 use crate::replica::state::members::{Changed, MemberInfo, Roster};
@@ -141,12 +142,12 @@ impl State {
     ///
     /// # Errors
     /// No version of this program writes such an entry. The member must stop.
-    pub(crate) fn apply(&mut self, entry: &eraftpb::Entry) -> Result<EntryOutcome, String> {
+    pub(crate) fn apply(&mut self, entry: &eraftpb::Entry) -> Result<EntryOutcome, FatalError> {
         assert_eq!(entry.index, self.applied.index.plus(1), "entries must be applied in order");
         let mut outcome = EntryOutcome::default();
         if !entry.data.is_empty() {
             let decoded = Entry::decode(entry.data.clone())
-                .map_err(|e| format!("entry {} of the log cannot be decoded: {e}", entry.index))?;
+                .map_err(|error| FatalError::UndecodableEntry { index: entry.index, error })?;
             self.apply_decoded(entry.index, decoded, &mut outcome);
         }
         self.applied = LogPosition::of(entry);

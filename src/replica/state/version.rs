@@ -18,6 +18,7 @@ use super::{State, conf_change};
 use crate::proto::command::limit_change::Limit;
 use crate::proto::command::request::Body;
 use crate::proto::command::{Entry, LimitChange, Request};
+use crate::replica::fatal::FatalError;
 use prost::Message as _;
 use raft::eraftpb;
 use raft::eraftpb::EntryType;
@@ -53,17 +54,14 @@ impl CommandVersions {
     ///
     /// # Errors
     /// A newer program wrote them, or an entry is invalid.
-    pub(crate) fn check_all(&self, state: &State, entries: &[eraftpb::Entry]) -> Result<(), String> {
+    pub(crate) fn check_all(&self, state: &State, entries: &[eraftpb::Entry]) -> Result<(), FatalError> {
         if let Some(Unreadable { index, reason, .. }) =
             entries.iter().find_map(|entry| self.check(entry).err())
         {
-            return Err(format!("this program cannot read entry {index} of the log: {reason}"));
+            return Err(FatalError::UnreadableEntry { index, reason });
         }
         if state.command_version > self.newest {
-            return Err(format!(
-                "the state needs command version {}, but this program supports only {}: a newer program wrote it",
-                state.command_version, self.newest
-            ));
+            return Err(FatalError::NewerState { needs: state.command_version, supported: self.newest });
         }
         Ok(())
     }

@@ -53,14 +53,16 @@ pub(super) fn resume(
         if was_keyless {
             keyless::convert_entry(&mut entry);
         }
-        replay.push(entry).map_err(StartError::Damaged)
+        replay.push(entry).map_err(|error| StartError::Damaged(error.to_string()))
     })?;
     let mut recovered = Recovered {
         clock: dir.load_clock().map(|(term, ms)| (term, ClusterTime(ms))),
         lost_entries: notes::are_entries_missing(dir)?,
         ..replay.finish()
     };
-    CommandVersions::default().check_all(&recovered.state, &[]).map_err(StartError::Newer)?;
+    CommandVersions::default()
+        .check_all(&recovered.state, &[])
+        .map_err(|error| StartError::Newer(error.to_string()))?;
     if was_keyless {
         keyless::forget_first_entry(&mut recovered);
         keyless::convert_identity(dir, &mut identity)?;

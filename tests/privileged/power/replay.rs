@@ -189,7 +189,7 @@ fn recover(path: &Path, expected: Expected) -> Result<(), String> {
     let is_single = state.members.len() == 1;
     let mut replay = Replay::new(identity.member_id, state, log.base, found.hard_state, 1000);
     for entry in storage.log.entries() {
-        replay.push(entry.map_err(|e| e.to_string())?)?;
+        replay.push(entry.map_err(|e| e.to_string())?).map_err(|e| e.to_string())?;
     }
     let recovered = Recovered {
         clock: dir.load_clock().map(|(term, ms)| (term, quorate::internals::store::ClusterTime(ms))),
@@ -209,13 +209,13 @@ fn recover(path: &Path, expected: Expected) -> Result<(), String> {
         election_ticks: 10,
         request_timeout: Duration::from_secs(1),
     };
-    let mut replica = Replica::new(replica_config, recovered, Duration::ZERO)?;
+    let mut replica = Replica::new(replica_config, recovered, Duration::ZERO).map_err(|e| e.to_string())?;
     if !is_single {
         // The member would need the entries of the others.
         return Ok(());
     }
     while replica.state().applied.term < replica.status().term || !replica.status().leads {
-        replica.flush(Duration::ZERO)?.in_order(|effect| {
+        replica.flush(Duration::ZERO).map_err(|e| e.to_string())?.in_order(|effect| {
             if let Effect::Write(write) = effect {
                 replica.step(Duration::ZERO, Input::Persisted { number: write.number });
             }

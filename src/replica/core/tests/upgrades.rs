@@ -87,13 +87,13 @@ fn a_program_does_not_start_with_a_newer_state_or_log() {
     let mut newer = copy(&net, 1);
     let config = net.config(1, 1);
     let refused = Replica::new(config.clone(), newer, TICK).err().expect("its state is newer");
-    assert!(refused.contains("command version 2"), "{refused}");
+    assert_eq!(refused, FatalError::NewerState { needs: 2, supported: 1 });
 
     newer = Recovered { state: State::founding(7, BTreeMap::from([(1, info(1))]), LIMITS), ..copy(&net, 1) };
     newer.base = LogPosition::FOUNDING;
     newer.entries = net.written(1);
     let refused = Replica::new(config, newer, TICK).err().expect("its log is newer");
-    assert!(refused.contains("cannot read entry"), "{refused}");
+    assert!(matches!(refused, FatalError::UnreadableEntry { .. }), "{refused}");
 }
 
 /// The state contains the enabled version, and the states of all members must be equal.
@@ -141,7 +141,7 @@ fn after_the_upgrade_an_older_program_is_refused_even_if_no_new_command_was_used
     let start = |net: &Net| Replica::new(net.config(follower, 1), copy(net, follower), TICK).map(drop);
     assert_eq!(start(&net), Ok(()), "until the upgrade is finished, all members can go back");
     finish_upgrade(&mut net, leader);
-    assert!(start(&net).unwrap_err().contains("a newer program wrote it"));
+    assert_eq!(start(&net), Err(FatalError::NewerState { needs: 2, supported: 1 }));
     let roster = net.members[&leader].roster();
     assert_eq!(roster.admits(follower, 0, 1), Err(Refused::Outdated));
 
