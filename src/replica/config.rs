@@ -1,5 +1,6 @@
 //! The configuration of the core, and the state that it starts from.
 
+use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::State;
 use crate::replica::state::version::CommandVersions;
@@ -63,4 +64,30 @@ pub struct Recovered {
     /// Whether this member lacks entries that it acknowledged:
     /// [`Effect::LostEntries`](super::Effect::LostEntries).
     pub lost_entries: bool,
+}
+
+impl Recovered {
+    /// The index of the last entry.
+    pub(crate) fn last_index(&self) -> u64 {
+        self.entries.last().map_or(self.base.index, |entry| entry.index)
+    }
+
+    /// Checks that the checkpoint, the log and the hard state fit together, and that this program can
+    /// read them.
+    pub(crate) fn reconcile(&mut self, versions: &CommandVersions) -> Result<(), FatalError> {
+        let (applied, last) = (self.state.applied, self.last_index());
+        if !(self.base.index..=last).contains(&applied.index) {
+            let first = self.base.index + 1;
+            return Err(FatalError::CheckpointOutsideLog { checkpoint: applied.index, first, last });
+        }
+        versions.check_all(&self.state, &self.entries)?;
+
+        // The checkpoint can be newer than the hard state, which is not written for each commit.
+        self.hard_state.commit = self.hard_state.commit.max(applied.index);
+        self.hard_state.term = self.hard_state.term.max(applied.term);
+        if self.hard_state.commit > last {
+            return Err(FatalError::CommitBeyondLog { commit: self.hard_state.commit, last });
+        }
+        Ok(())
+    }
 }

@@ -496,6 +496,39 @@ impl Effects {
         &self.events
     }
 
+    /// The messages that this flush sends to a peer.
+    pub(super) fn outgoing(&mut self, peer: u64) -> &mut Outgoing {
+        let at = self.send.iter().position(|(to, _)| *to == peer).unwrap_or_else(|| {
+            self.send.push((peer, Outgoing::default()));
+            self.send.len() - 1
+        });
+        &mut self.send[at].1
+    }
+
+    pub(super) fn send_message(&mut self, message: Message) {
+        self.outgoing(message.to).messages.push(message);
+    }
+
+    pub(super) fn send_signal(&mut self, to: u64, kind: Kind) {
+        self.outgoing(to).signals.push(Signal { kind: Some(kind) });
+    }
+
+    /// Replaces a status that is not sent yet, but keeps the refused requests that it lists.
+    pub(super) fn send_leader_status(&mut self, to: u64, status: LeaderStatus) {
+        let queued = &mut self.outgoing(to).leader_status;
+        *queued = Some(status.merge_unsent(queued.take()));
+    }
+
+    pub(super) fn fail(&mut self, token: Token, reason: Failure) {
+        self.replies.push(Reply::Failed { token, reason });
+    }
+
+    /// Drops the messages, log writes and timers, for a member that does not take part in its cluster.
+    pub(super) fn without_raft(self) -> Self {
+        let Self { publish, participation, lost_entries, split, ask_members, replies, .. } = self;
+        Self { publish, participation, lost_entries, split, ask_members, replies, ..Self::default() }
+    }
+
     /// Calls `execute` for each effect, in the order that every caller needs.
     ///
     /// - Messages and log writes first: they take the longest. Messages that promise the content of

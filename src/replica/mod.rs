@@ -10,18 +10,28 @@
 //! ReadIndex round and a frame to each peer.
 //!
 //! ```text
-//!  write -> requests::pending -> leader: leader::proposal_queue -> log -> state -> reply
-//!  read  -> requests::reads ---> leader confirms its commit index ---------> state -> reply
+//!  write -> requests::pending -> leader::proposal_queue -> log ---> state -> reply
+//!  read  -> requests::reads ---> leader confirms its commit index -> state -> reply
 //! ```
 //!
-//! Invariants:
-//! - A request is answered after this member has applied it, and an entry is applied after a quorum
-//!   has it on disk. Only keep-alives may be answered earlier (`ttl::late_keep_alives`).
-//! - `base <= applied <= committed`; the state is the result of the log up to `applied`.
+//! Each folder is a part with a type whose fields are private. Its methods get the other parts that they
+//! need as arguments, and only `core` sees all of them. `src/README.md` lists the parts.
+//!
+//! Invariants, and where they are asserted:
+//! - An entry is applied in order, and after a quorum has it on disk. So `base <= applied <= committed`,
+//!   and the state is the result of the log up to `applied` (`node`).
+//! - The term and the commit index never decrease (`node`).
+//! - Cluster time never decreases from one entry to the next (`ttl::lessor`).
+//! - A message that promises something about the disk is sent after the write is on disk (`log::writes`
+//!   asserts it for votes).
+//! - The state of a leader exists exactly during its term, and a leader has its keys (`core::flush`).
+//!
+//! Two more hold by construction, and the simulation checks them:
+//! - A request is answered after this member has applied it. Only keep-alives may be answered earlier (`ttl`).
 //! - A request is applied at most once, however often it was sent (`state::sessions`).
-//! - Cluster time never decreases from one entry to the next (`ttl::clock`).
-//! - A message that promises something about the disk is sent after the write is on disk
-//!   (`log::writes`).
+//!
+//! A broken invariant is a bug, and stops the member with a panic. The core never asserts on what a peer or a
+//! client has sent: it drops invalid messages (`peers::validate`). Data that it cannot use is a [`FatalError`].
 //!
 //! The server decides when to take a checkpoint; `storage` writes it.
 
@@ -37,6 +47,7 @@ mod health;
 mod leader;
 mod log;
 mod membership;
+mod node;
 mod participation;
 mod peers;
 mod replication;
@@ -64,7 +75,6 @@ pub use log::latency::DiskHealth;
 pub use log::position::LogPosition;
 pub use log::replay::Replay;
 pub use participation::verdict::{Participation, ParticipationChange, Problem, Split, SplitSign};
-pub use requests::batcher::is_renewal;
 pub use state::State;
 pub use state::alarms::{AlarmKind, RaisedAlarm};
 pub(crate) use state::archived::{clocks_of, without_passwords};
@@ -75,3 +85,4 @@ pub(crate) use state::records::{membership as membership_record, node_pages};
 pub(crate) use state::records_v3::head as v3_head;
 pub use state::v3::V3_VERSION;
 pub use state::version::{COMMAND_VERSION, CommandVersions, ORIGINS_VERSION, Unreadable};
+pub use ttl::renewals::is_renewal;

@@ -24,13 +24,10 @@
 use crate::proto::command::migration_step::Step;
 use crate::proto::command::request::Body;
 use crate::proto::command::{MigrationStep, Operation};
-use crate::replica::log::position::LogPosition;
-use crate::replica::state::alarms::{AlarmKind, RaisedAlarm};
+use crate::replica::state::alarms::RaisedAlarm;
 use crate::replica::state::{codec, codec_v3};
 use crate::store::Store;
 use crate::store::v3::{Command, Op};
-use std::cell::Cell;
-use std::collections::BTreeMap;
 
 /// Why the leader refuses writes that need space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,25 +36,6 @@ pub enum LowSpace {
     Disk,
     /// The keyspace has reached its quota.
     Quota,
-}
-
-/// What this member knows about free space.
-#[derive(Debug, Default)]
-pub(crate) struct Capacity {
-    /// The disk of this member is nearly full.
-    pub(crate) own_disk_low: bool,
-    /// Members that reported low space, and for how many more ticks the report is valid.
-    pub(crate) low_peers: BTreeMap<u64, usize>,
-    /// Why the leader refuses writes, as it reported.
-    pub(crate) leader_low_space: Option<LowSpace>,
-    /// The present leader has reported whether it refuses writes.
-    pub(crate) has_leader_report: bool,
-    /// Ticks until this leader may try to transfer leadership to a member with space.
-    pub(crate) ticks_to_transfer: u32,
-    /// An applied index, and the strictest raised alarm in that state.
-    pub(crate) raised_alarm: Cell<(u64, Option<AlarmKind>)>,
-    /// The last entry with which this member has changed the alarms, and the alarms after it.
-    pub(crate) proposed_alarms: Option<(LogPosition, Vec<RaisedAlarm>)>,
 }
 
 /// Whether a request may be proposed although space is low. `store` is the applied state.

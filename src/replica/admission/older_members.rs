@@ -13,11 +13,15 @@ use std::collections::BTreeSet;
 #[derive(Debug, Default)]
 pub(crate) struct OlderMembers {
     /// The quota while there is such a member, in bytes. `None` if it is the usual one.
-    pub(crate) quota_bytes: Option<u64>,
+    quota_bytes: Option<u64>,
     ids: BTreeSet<u64>,
 }
 
 impl OlderMembers {
+    pub(crate) fn set_quota(&mut self, bytes: u64) {
+        self.quota_bytes = Some(bytes);
+    }
+
     pub(crate) fn on_report(&mut self, from: u64, report: &Report) {
         if report.drops_old_state {
             self.ids.remove(&from);
@@ -28,6 +32,6 @@ impl OlderMembers {
 
     /// Returns the lower quota if it applies to the members of this state.
     pub(crate) fn quota_in(&self, state: &State) -> Option<u64> {
-        self.quota_bytes.filter(|_| self.ids.iter().any(|id| state.members.contains_key(id)))
+        if self.ids.iter().any(|id| state.members.contains_key(id)) { self.quota_bytes } else { None }
     }
 }

@@ -1,148 +1,95 @@
 //! Processes raft's `Ready`: writes entries, sends messages, and applies committed entries.
 
-use crate::proto::command::request::Body;
 use crate::replica::core::Replica;
-use crate::replica::effects::{LogWrite, Reply};
-use crate::replica::failure::Failure;
 use crate::replica::fatal::FatalError;
+use crate::replica::state::State;
 use crate::replica::state::conf_change::changes_members;
-use crate::replica::state::{EntryOutcome, State};
+use raft::eraftpb::Entry;
 use std::time::Duration;
 
 impl Replica {
-    pub(crate) fn process_ready(&mut self, now: Duration) -> Result<(), FatalError> {
-        let mut ready = self.raw.ready();
-        let install = (!ready.snapshot().is_empty())
-            .then(|| self.install_snapshot(ready.snapshot().get_metadata().index, now));
-        let install = install.transpose()?;
-        let entries = ready.take_entries();
-        self.raw.mut_store().append(entries.clone());
-        let must_sync = std::mem::take(&mut self.writes.commit_due) || ready.must_sync();
-        // A new commit index alone is written only when the member is idle or stops, see `tick_disk`.
-        // But every write of entries contains the current commit index. The reason is membership
-        // changes: a leader proposes a change only after the previous one was committed. A member
-        // that forgot this commit would campaign with a membership that is two changes old, and a
-        // majority of that need not overlap with a majority of the current one. The commit index is
-        // also written before a change is applied, see `may_apply`.
-        let sync = must_sync || ready.committed_entries().iter().any(changes_members);
-        let hard_state = (install.is_some() || sync).then(|| self.raw.raft.hard_state());
-        if let Some(hard_state) = ready.hs() {
-            self.raw.mut_store().set_hard_state(hard_state.clone());
+    pub(super) fn process_ready(&mut self, now: Duration) -> Result<(), FatalError> {
+        // A snapshot comes first, because the entries of the same `Ready` follow it.
+        let mut ready = self.node.raw_mut().ready();
+        let mut install = None;
+        if !ready.snapshot().is_empty() {
+            install = Some(self.install_snapshot(ready.snapshot().get_metadata().index, now)?);
         }
-        for read in ready.take_read_states() {
-            self.reads.confirm(&read.request_ctx, read.index);
-        }
-        let messages = ready.take_messages();
-        self.send(messages);
-        let send_when_persisted = self.send_without_fsync(ready.take_persisted_messages());
-        let number = ready.number();
-        let committed = ready.take_committed_entries();
-        self.raw.advance_append_async(ready);
-        self.log_write(now, LogWrite { number, install, entries, hard_state, sync }, send_when_persisted);
-        self.unapplied.extend(committed);
+        let write = self.log.append(&mut self.node, &mut ready, install);
+        self.requests.confirm_reads(ready.read_states());
+
+        // A leader sends its entries while its own disk writes them. Acknowledgements and votes wait for
+        // the disk.
+        self.send(ready.take_messages());
+        let promises_disk = self.send_without_fsync(ready.take_persisted_messages());
+        self.node.raw_mut().advance_append_async(ready);
+        let released = self.log.write(&mut self.node, &mut self.effects, now, write, promises_disk);
+        self.send(released);
+
         self.apply_committed(now)
     }
 
     /// Replaces the state with the received snapshot at `index`. Returns a copy for the disk.
-    pub(crate) fn install_snapshot(&mut self, index: u64, now: Duration) -> Result<Box<State>, FatalError> {
-        let Some(state) = self.incoming.take().filter(|state| state.applied.index == index) else {
-            return Err(FatalError::MissingSnapshot { index });
-        };
-        self.state = *state.clone();
-        self.keys_dropped_for = None;
-        self.unapplied.clear();
-        self.removal_pending = false;
-        self.history.push(state.applied);
-        self.clock.observe(state.applied.term, state.time, now);
-        self.raw.mut_store().reset(state.applied, state.membership.clone());
+    fn install_snapshot(&mut self, index: u64, now: Duration) -> Result<Box<State>, FatalError> {
+        let state = self.log.take_snapshot(index)?;
+        self.node.install(State::clone(&state));
+        self.membership.on_snapshot_installed();
+        self.participant.on_snapshot_installed(&state);
+        self.ttl.on_applied(&self.node, now);
+        self.requests.answer_from_snapshot(&mut self.effects, &state);
         // The watchers continue from the history of the snapshot.
         self.effects.watchers_cleared = true;
-        self.answer_from_snapshot();
         self.effects.publish = true;
         Ok(state)
     }
 
-    /// Answers the requests whose entries are only in the snapshot, which does not contain their
-    /// results. For writes, the client has to find out itself.
-    fn answer_from_snapshot(&mut self) {
-        let (session, sessions) = (self.pending.session(), &self.state.sessions);
-        for (token, body) in self.pending.take_applied(|number| sessions.has_applied(session, number)) {
-            self.effects.replies.push(match body {
-                Body::Announce(_) | Body::EnableVersion(_) | Body::Migration(_) => Reply::Announced { token },
-                Body::Write(_)
-                | Body::WriteV3(_)
-                | Body::Change(_)
-                | Body::Refusal(_)
-                | Body::Auth(_)
-                | Body::Limit(_)
-                | Body::Tokens(_) => Reply::Failed { token, reason: Failure::Timeout },
-            });
-        }
-    }
-
-    /// Applies committed entries, up to a membership change that must wait for the disk.
-    pub(crate) fn apply_committed(&mut self, now: Duration) -> Result<(), FatalError> {
-        let before = self.state.applied;
-        while !self.removal_pending
-            && self.has_keys()
-            && let Some(entry) = self.unapplied.pop_front()
+    /// Applies committed entries, up to a membership change that must wait.
+    pub(super) fn apply_committed(&mut self, now: Duration) -> Result<(), FatalError> {
+        let before = self.node.applied();
+        while self.node.has_keys()
+            && let Some(next) = self.log.first_unapplied()
+            && !self.membership.stop_at_own_removal(&self.node, next)?
+            && let Some(entry) = self.log.take_unapplied(now)
         {
             if changes_members(&entry) {
-                self.removal_pending = self.removes_this_member(&entry)?;
-                if self.removal_pending || !self.writes.may_apply(entry.index, self.pace.health(now)) {
-                    self.unapplied.push_front(entry);
-                    break;
-                }
-                self.change_membership(&entry)?;
+                self.apply_membership_change(&entry)?;
             } else {
-                let outcome = self.state.apply(&entry)?;
-                if !entry.data.is_empty() {
-                    self.clock.observe(entry.term, self.state.time, now);
-                }
-                self.answer(outcome);
+                self.apply_requests(&entry, now)?;
             }
-            self.queue.window.on_completed(entry.data.len());
-            self.note_digest();
+            self.requests.on_entry_applied(entry.data.len());
+            self.participant.on_applied(self.node.state());
         }
-        let applied = self.state.applied;
-        if applied != before {
+
+        if self.node.applied() != before {
+            self.node.finish_applying();
             self.effects.publish = true;
-            self.queue.on_applied(applied.index);
-            self.raw.mut_store().set_applied(applied);
-            self.raw.advance_apply_to(applied.index);
+            if let Some(leader) = &mut self.leader {
+                leader.on_applied(self.node.applied());
+            }
         }
         Ok(())
     }
 
-    /// Answers the requests in an entry that was applied.
-    pub(crate) fn answer(&mut self, outcome: EntryOutcome) {
-        self.effects.events.extend(outcome.changes.events);
-        self.effects.revisions.extend(outcome.changes.revisions);
-        self.effects.watchers_cleared |= outcome.changes.cleared;
-        let session = self.pending.session();
-        for applied in outcome.writes.into_iter().filter(|applied| applied.session == session) {
-            if let Some(token) = self.pending.remove(applied.number) {
-                self.effects.replies.push(Reply::Write { token, result: applied.result });
-            }
+    fn apply_requests(&mut self, entry: &Entry, now: Duration) -> Result<(), FatalError> {
+        let outcome = self.node.apply(entry)?;
+        // The first entry of a term is empty, and has no time.
+        if !entry.data.is_empty() {
+            self.ttl.on_applied(&self.node, now);
         }
-        for (_, number, result) in outcome.writes_v3.into_iter().filter(|(from, ..)| *from == session) {
-            if let Some(token) = self.pending.remove(number) {
-                self.effects.replies.push(Reply::WriteV3 { token, result });
-            }
+        let confirmed = self.membership.confirm_removals(outcome.leader_applied);
+        self.requests.answer_entry(&mut self.effects, outcome);
+        for removal in confirmed {
+            self.requests.answer_change(&mut self.effects, removal);
         }
-        for (_, number) in outcome.announced.into_iter().filter(|(from, _)| *from == session) {
-            if let Some(token) = self.pending.remove(number) {
-                self.effects.replies.push(Reply::Announced { token });
-            }
+        Ok(())
+    }
+
+    fn apply_membership_change(&mut self, entry: &Entry) -> Result<(), FatalError> {
+        if let Some(changed) = self.node.apply_membership_change(entry)?
+            && let Some(changed) = self.membership.on_applied(&self.node, changed)
+        {
+            self.requests.answer_change(&mut self.effects, changed);
         }
-        for (_, number, applied) in outcome.auth_changes.into_iter().filter(|(from, ..)| *from == session) {
-            if let Some(token) = self.pending.remove(number) {
-                self.effects.replies.push(Reply::AuthChanged { token, applied });
-            }
-        }
-        for changed in outcome.changed {
-            self.reply_to_change(changed);
-        }
-        self.confirm_removals(outcome.leader_applied);
+        Ok(())
     }
 }

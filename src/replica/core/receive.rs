@@ -1,17 +1,20 @@
-//! Processes messages of other members. `validate` drops messages that would make `raft` panic.
+//! Processes the frames of other members. `peers::validate` drops messages that would make `raft` panic.
 
 use crate::proto::command::Batch;
 use crate::proto::peer::LeaderStatus;
 use crate::replica::core::Replica;
+use crate::replica::elections;
 use crate::replica::handover::placement::BY_OPERATOR;
-use crate::replica::log::position::LogPosition;
-use crate::replica::ttl::promises::OPEN_PROMISES;
+use crate::replica::peers::validate::is_valid_message;
+use crate::replica::replication;
+use crate::replica::requests::read_index;
+use crate::store::ClusterTime;
+use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
-use raft::{StateRole, eraftpb};
 use std::time::Duration;
 
 impl Replica {
-    pub(crate) fn receive(
+    pub(super) fn receive(
         &mut self,
         now: Duration,
         from: u64,
@@ -21,115 +24,153 @@ impl Replica {
     ) {
         // A frame with only signals does not show that the peer hears this member.
         let is_empty = messages.is_empty() && forwarded.is_empty() && leader_status.is_none();
-        if is_empty || self.conflicts.contains(from) {
+        if is_empty || self.participant.has_conflict(from) {
             return;
         }
-        let is_member = self.state.members.contains_key(&from);
+
+        // A member that others have introduced may send raft's messages, but nothing else.
+        let is_member = self.node.is_member(from);
         if is_member {
-            self.changes.on_heard(from);
+            self.peers.on_heard(&self.node, from);
         } else if self.roster().get(from).is_none() {
             return;
         }
         for message in messages {
-            self.receive_message(now, from, is_member, message);
+            self.receive_message(now, from, message);
         }
         self.update_status(now);
-        if self.status.leads && is_member {
+        if !is_member {
+            return;
+        }
+
+        if let Some((leader, mut parts)) = self.leader_with_parts() {
             for batch in forwarded {
-                self.enqueue_forwarded(now, from, batch);
+                leader.enqueue_forwarded(&mut parts, now, from, batch);
             }
         }
-        if let Some(leader_status) = leader_status.filter(|_| is_member) {
-            self.on_leader_status(now, from, &leader_status);
+        if let Some(status) = leader_status {
+            self.receive_status(now, from, &status);
         }
     }
 
     /// Passes a message to `raft` if it is valid.
-    fn receive_message(&mut self, now: Duration, from: u64, is_member: bool, mut message: Message) {
+    fn receive_message(&mut self, now: Duration, from: u64, mut message: Message) {
         // A peer may only send messages in its own name, and only to this member.
-        let kind = message.get_msg_type();
-        let own = self.config.id;
-        let foreign = message.from != from || message.to != own || from == own || from == 0;
-        // Drop new entries while the disk is too slow, so that the log in memory cannot grow
-        // without limit, and while memory is short. The leader sends them again.
-        let is_full = self.writes.is_full() || self.holds_entries || !self.has_keys();
-        let exceeds_limit = kind == MessageType::MsgAppend && !message.entries.is_empty() && is_full;
-        if foreign || exceeds_limit || self.conflicts.contains(from) {
+        let own = self.node.id();
+        let is_foreign = message.from != from || message.to != own || from == own || from == 0;
+        if is_foreign || self.participant.has_conflict(from) {
             return;
         }
-        if kind == MessageType::MsgHeartbeat {
-            self.reject_heartbeat_after_loss(&message, is_member);
+
+        // A heartbeat that shows lost entries is invalid for `raft`, but needs an answer.
+        if message.get_msg_type() == MessageType::MsgHeartbeat {
+            self.participant.reject_heartbeat_after_loss(&self.node, &mut self.effects, &message);
         }
-        if !self.is_valid_message(&message) || !self.fits_history(now, &message) {
-            return;
-        }
-        match kind {
-            MessageType::MsgHeartbeatResponse => self.changes.on_heartbeat_answered(from, &message.context),
-            MessageType::MsgAppendResponse if self.status.leads => {
-                if self.probes.may_be_stale(&message, self.changes.ticks) {
-                    return;
-                }
-                if self.probes.forget(from)
-                    && let Some(backlog) = self.backlogs.get_mut(&from)
-                {
-                    backlog.sent = None;
-                }
-            }
-            MessageType::MsgRequestVoteResponse if self.raw.raft.state == StateRole::Candidate => {
-                self.witness.has_note |= message.context == OPEN_PROMISES;
-            }
-            MessageType::MsgTimeoutNow if message.context == BY_OPERATOR => {
-                self.on_chosen(now, message.term + 1);
-            }
-            _ => {}
-        }
-        if kind == MessageType::MsgAppend && !message.entries.is_empty() {
-            self.truncate_unreadable(&mut message);
-            if message.entries.is_empty() {
-                return;
-            }
-        }
-        let asks_for_vote = matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
-        if asks_for_vote && !(self.may_vote() && self.may_vote_for(&message)) {
-            return;
-        }
-        // A member without a state waits for the data of a cluster that exists already. A candidate that has only
-        // the founding state has lost that data.
-        if asks_for_vote
-            && self.state.applied.index == 0
-            && (LogPosition { index: message.index, term: message.log_term }) == LogPosition::FOUNDING
+        if !is_valid_message(&self.node, &message, self.log.writes().durable_term())
+            || !self.intercept(now, &mut message)
         {
             return;
         }
-        if kind == MessageType::MsgRequestPreVote && !self.settle_turn(now, &message) {
-            return;
-        }
-        self.restart_replication_after_loss(&message);
-        if kind == MessageType::MsgReadIndex {
-            // The answer will contain this commit index. The follower can answer its reads only
-            // after it knows that the entries up to this index are committed.
-            self.commit_broadcast.await_commit(self.raw.raft.raft_log.committed);
-            if self.answer_read_index(&message) {
-                return;
-            }
-        }
-        if kind == MessageType::MsgAppend && !message.entries.is_empty() {
-            self.pending.on_entry_received(now);
-        }
-        let only_commit = self.contains_only_commit(&message);
+
+        let has_only_commit = self.contains_only_commit(&message);
         // `raft` returns an error for messages that no longer concern this member.
-        let _ = self.raw.step(message);
-        if only_commit {
+        let _ = self.node.raw_mut().step(message);
+        if has_only_commit {
             self.drop_last_acknowledgement();
         }
     }
 
+    /// Shows a valid message to the parts that it concerns. Returns whether `raft` should get it too.
+    fn intercept(&mut self, now: Duration, message: &mut Message) -> bool {
+        match message.get_msg_type() {
+            // Replication and reads.
+            MessageType::MsgAppend => self.admit_append(now, message),
+            MessageType::MsgAppendResponse => self
+                .leader
+                .as_mut()
+                .is_none_or(|leader| leader.replication().on_append_response(&mut self.node, message)),
+            MessageType::MsgHeartbeatResponse => {
+                if let Some(leader) = &mut self.leader {
+                    leader.changes().on_heartbeat_response(message);
+                }
+                true
+            }
+            MessageType::MsgReadIndex => !self.answer_read_index(message),
+
+            // Elections.
+            MessageType::MsgRequestPreVote => {
+                self.participant.may_vote_for(&self.node, &mut self.effects, message)
+                    && self.elections.failover().settle_turn(&mut self.node, now, message)
+            }
+            MessageType::MsgRequestVote => {
+                self.participant.may_vote_for(&self.node, &mut self.effects, message)
+            }
+            MessageType::MsgRequestVoteResponse if self.node.raft().state == StateRole::Candidate => {
+                self.ttl.witness().on_vote(message);
+                true
+            }
+            MessageType::MsgTimeoutNow => self.admit_transfer(now, message),
+            _ => true,
+        }
+    }
+
+    fn admit_append(&mut self, now: Duration, append: &mut Message) -> bool {
+        let has_entries = !append.entries.is_empty();
+        if (has_entries && !self.log.accepts_entries(&self.node))
+            || !self.participant.check_append(&mut self.node, now, append)
+        {
+            return false;
+        }
+        if has_entries {
+            self.truncate_unreadable(append);
+            if append.entries.is_empty() {
+                return false;
+            }
+            self.requests.on_entry_received(now);
+        }
+        true
+    }
+
+    /// Truncates an append before the first entry that this member cannot apply.
+    fn truncate_unreadable(&mut self, append: &mut Message) {
+        let versions = self.node.config().versions;
+        let unreadable = append.entries.iter().enumerate().find_map(|(at, entry)| {
+            let error = versions.check(entry).err()?;
+            Some((at, error))
+        });
+        if let Some((at, error)) = unreadable {
+            append.entries.truncate(at);
+            self.effects.unreadable = Some(error);
+        }
+    }
+
+    /// Returns whether the request was answered without `raft`.
+    fn answer_read_index(&mut self, request: &Message) -> bool {
+        // The answer will contain this commit index. The follower can answer its reads only
+        // after it knows that the entries up to this index are committed.
+        if let Some(leader) = &mut self.leader {
+            leader.replication().await_commit(self.node.committed());
+        }
+        let Some(answer) = read_index::answer_at_once(&self.node, request) else { return false };
+        self.effects.send_message(answer);
+        true
+    }
+
+    /// The leader asks this member to campaign at once.
+    fn admit_transfer(&mut self, now: Duration, request: &Message) -> bool {
+        let may_campaign = elections::may_campaign(&self.node, &self.log, &self.participant);
+        if may_campaign && request.context == BY_OPERATOR {
+            self.on_chosen(now, request.term + 1);
+        }
+        may_campaign
+    }
+
     /// Whether an append contains a new commit index and nothing that must be acknowledged.
     fn contains_only_commit(&self, message: &Message) -> bool {
-        let log = &self.raw.raft.raft_log;
+        let log = &self.node.raft().raft_log;
         message.get_msg_type() == MessageType::MsgAppend
             && message.entries.is_empty()
-            && message.term == self.raw.raft.term
+            && message.term == self.node.raft().term
             && message.index == log.last_index()
             && message.commit > log.committed
     }
@@ -139,22 +180,30 @@ impl Replica {
     /// acknowledgement was lost, the leader sends an append without a new commit index after the
     /// next heartbeat, and gets an answer to that.
     fn drop_last_acknowledgement(&mut self) {
-        let answer = self.raw.raft.msgs.last();
+        let answer = self.node.raft().msgs.last();
         if answer.is_some_and(|m| m.get_msg_type() == MessageType::MsgAppendResponse && !m.reject) {
-            self.raw.raft.msgs.pop();
+            self.node.raft_mut().msgs.pop();
         }
     }
 
-    /// Truncates an append before the first entry that this member cannot apply.
-    pub(crate) fn truncate_unreadable(&mut self, message: &mut eraftpb::Message) {
-        let versions = self.config.versions;
-        let unreadable = message.entries.iter().enumerate().find_map(|(at, entry)| {
-            let error = versions.check(entry).err()?;
-            Some((at, error))
-        });
-        if let Some((at, error)) = unreadable {
-            message.entries.truncate(at);
-            self.effects.unreadable = Some(error);
+    /// Processes the status of the leader, or the report of a follower, which has the same form.
+    fn receive_status(&mut self, now: Duration, from: u64, status: &LeaderStatus) {
+        if let Some(reason) = self.admission.on_status(&self.node, from, status) {
+            self.requests.on_refusals(&mut self.effects, status, reason);
+        }
+        self.peers.disk_reports_mut().on_report(&self.node, from, status);
+        if self.leader.is_some() {
+            return replication::resume_after_report(&mut self.node, from, status);
+        }
+
+        // Only the present leader of the same history may set the clock, or count as a contact.
+        let is_from_leader = status.term == self.node.raft().term && from == self.node.raft().leader_id;
+        if is_from_leader && self.participant.check_leader_status(&mut self.node, from, status) {
+            self.ttl.on_leader_time(status.term, ClusterTime(status.time_ms), now);
+            let on_disk = self.log.persisted(&self.node);
+            self.participant.check_matched(&mut self.node, &mut self.effects, status, on_disk);
+            self.health.on_leader_contact(&self.node, now, status.can_stop);
+            self.health.on_leader_commit(&self.node, status.commit);
         }
     }
 }

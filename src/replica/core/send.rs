@@ -1,10 +1,9 @@
-//! Collects the messages for other members.
+//! Sends raft's messages, with what the parts add to them.
 
 use crate::replica::core::Replica;
-use crate::replica::effects::{Outgoing, SnapshotToSend};
+use crate::replica::effects::SnapshotToSend;
 use crate::replica::handover::placement::BY_OPERATOR;
-use crate::replica::ttl::promises::OPEN_PROMISES;
-use raft::ProgressState;
+use crate::replica::participation::Participant;
 use raft::eraftpb::{Message, MessageType};
 
 impl Replica {
@@ -13,8 +12,8 @@ impl Replica {
     ///
     /// These messages promise only that this member knows no later term. That is true even if its
     /// present term is not on disk yet.
-    pub(crate) fn send_without_fsync(&mut self, messages: Vec<Message>) -> Vec<Message> {
-        let term = self.raw.raft.term;
+    pub(super) fn send_without_fsync(&mut self, messages: Vec<Message>) -> Vec<Message> {
+        let term = self.node.raft().term;
         let (now, later): (Vec<_>, Vec<_>) = messages.into_iter().partition(|message| {
             let needs_no_disk = match message.get_msg_type() {
                 MessageType::MsgHeartbeatResponse
@@ -29,72 +28,37 @@ impl Replica {
         later
     }
 
-    pub(crate) fn send(&mut self, messages: Vec<Message>) {
+    pub(super) fn send(&mut self, messages: Vec<Message>) {
         for mut message in messages {
-            match message.get_msg_type() {
-                MessageType::MsgSnapshot => {
+            match (message.get_msg_type(), &mut self.leader) {
+                (MessageType::MsgSnapshot, _) => {
                     self.send_snapshot(message);
                     continue;
                 }
-                MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
-                    self.add_acknowledged(&mut message);
+                (MessageType::MsgRequestVote | MessageType::MsgRequestPreVote, _) => {
+                    Participant::add_acknowledged(&self.node, &mut message);
                 }
-                MessageType::MsgRequestVoteResponse if self.witness.has_note => {
-                    message.context = OPEN_PROMISES.into();
-                }
-                MessageType::MsgTimeoutNow if self.placement.wanted == Some(message.to) => {
+                (MessageType::MsgRequestVoteResponse, _) => self.ttl.witness().add_to_vote(&mut message),
+                (MessageType::MsgTimeoutNow, Some(leader)) if leader.is_moving_to(message.to) => {
                     message.context = BY_OPERATOR.into();
                 }
-                MessageType::MsgAppend if self.status.leads && self.is_probed(message.to) => {
-                    self.probes.shorten_copy(&mut message);
+                (MessageType::MsgAppend, Some(leader)) => {
+                    leader.replication().shorten_repeated_probe(&self.node, &mut message);
                 }
                 _ => {}
             }
-            self.outgoing(message.to).messages.push(message);
+            self.effects.send_message(message);
         }
-    }
-
-    fn is_probed(&self, follower: u64) -> bool {
-        self.raw.raft.prs().get(follower).is_some_and(|progress| progress.state == ProgressState::Probe)
     }
 
     /// Sends the current state, and sets its position and membership in raft's message.
-    pub(crate) fn send_snapshot(&mut self, mut message: Message) {
+    fn send_snapshot(&mut self, mut message: Message) {
+        let state = Box::new(self.state().clone());
         let metadata = message.mut_snapshot().mut_metadata();
-        metadata.index = self.state.applied.index;
-        metadata.term = self.state.applied.term;
-        metadata.set_conf_state(self.state.membership.clone());
-        self.add_history(&mut message);
-        let to = message.to;
-        let state = Box::new(self.state.clone());
-        self.effects.snapshots.push(SnapshotToSend { to, message: Box::new(message), state });
-    }
-
-    pub(crate) fn outgoing(&mut self, peer: u64) -> &mut Outgoing {
-        let send = &mut self.effects.send;
-        let at = send.iter().position(|(to, _)| *to == peer).unwrap_or_else(|| {
-            send.push((peer, Outgoing::default()));
-            send.len() - 1
-        });
-        &mut send[at].1
-    }
-
-    pub(crate) fn on_connected(&mut self, peer: u64) {
-        // This member's state may not list the peer yet.
-        self.connected.insert(peer);
-        self.failover.on_connected(peer);
-        self.probes.forget(peer);
-        // Members compare their histories as soon as they meet.
-        self.conflicts.on_connected(peer);
-        self.survey.urgent = true;
-        if peer == self.status.leader {
-            self.pending.resend_all();
-            self.reads.restart();
-        }
-    }
-
-    pub(crate) fn on_unreachable(&mut self, peer: u64) {
-        self.connected.remove(&peer);
-        self.raw.report_unreachable(peer);
+        metadata.index = state.applied.index;
+        metadata.term = state.applied.term;
+        metadata.set_conf_state(state.membership.clone());
+        self.participant.add_history(&mut message);
+        self.effects.snapshots.push(SnapshotToSend { to: message.to, message: Box::new(message), state });
     }
 }

@@ -7,10 +7,10 @@
 //! only if the snapshot turns out to be invalid, or to come from another history.
 
 use crate::replica::core::Replica;
-use crate::replica::participation::verdict::Participation;
+use crate::replica::peers::validate::{announces_state, is_valid_snapshot};
 use crate::replica::state::State;
 use crate::replica::state::version::Unreadable;
-use crate::store::{Store, StoreBuilder};
+use crate::store::Store;
 use raft::StateRole;
 use raft::eraftpb::Message;
 
@@ -31,91 +31,82 @@ pub enum DroppedKeys {
 }
 
 impl Replica {
-    pub(crate) fn receive_snapshot(&mut self, mut message: Message, state: Box<State>) {
+    pub(super) fn receive_snapshot(&mut self, mut message: Message, state: Box<State>) {
         if !self.admit_snapshot(&message, &state) {
             return;
         }
-        let index = state.applied.index;
-        if !self.has_keys() && message.term < self.raw.raft.term {
+        if !self.has_keys() && message.term < self.node.raft().term {
             // `raft` would ignore a former leader. Its snapshot is committed nevertheless.
-            self.raw.raft.restore(message.take_snapshot());
+            self.node.raft_mut().restore(message.take_snapshot());
         } else {
-            let _ = self.raw.step(message);
+            let _ = self.node.raw_mut().step(message);
         }
+
         // `raft` ignores a snapshot that is older than its log. It may also have accepted an
         // earlier snapshot that is not installed yet.
-        if self.raw.raft.snap().is_some_and(|accepted| accepted.get_metadata().index == index) {
-            self.incoming = Some(state);
-            // `raft` uses the configuration of the snapshot from now on. A membership change that
-            // waits for the disk is already part of it, and must not be applied again.
-            self.unapplied.clear();
+        if self
+            .node
+            .raft()
+            .snap()
+            .is_some_and(|accepted| accepted.get_metadata().index == state.applied.index)
+        {
+            self.log.on_snapshot_accepted(state);
         }
     }
 
     /// Whether a snapshot may be passed to `raft`. Records a newer program and a conflict.
     fn admit_snapshot(&mut self, message: &Message, state: &State) -> bool {
-        let metadata = message.get_snapshot().get_metadata();
-        let readable = state.command_version <= self.config.versions.newest;
-        if !readable {
+        if state.command_version > self.node.config().versions.newest {
             let reason = "the leader's state was written by a newer program".to_owned();
             let (index, needs) = (state.applied.index, state.command_version);
             self.effects.unreadable = Some(Unreadable { index, needs, reason });
-        }
-        // The sender may have been removed while its snapshot was built.
-        let is_known =
-            self.roster().get(message.from).is_some() || self.keys_dropped_for == Some(message.from);
-        let is_valid = readable
-            && is_known
-            && !self.conflicts.contains(message.from)
-            && message.from != self.config.id
-            && message.to == self.config.id
-            && metadata.index == state.applied.index
-            && metadata.term == state.applied.term
-            && *metadata.get_conf_state() == state.membership
-            && state.cluster_id == self.state.cluster_id;
-        if is_valid && self.is_foreign_snapshot(message, state) {
-            self.on_conflict(message.from);
             return false;
         }
-        is_valid && self.is_valid_snapshot(message)
+
+        // The sender may have been removed while its snapshot was built.
+        let is_known =
+            self.roster().get(message.from).is_some() || self.node.keys_dropped_for() == Some(message.from);
+        is_known
+            && !self.participant.has_conflict(message.from)
+            && announces_state(&self.node, message, state)
+            && self.participant.check_snapshot(&mut self.node, message, state)
+            && is_valid_snapshot(&self.node, message)
     }
 
     /// Gives up the keys and the histories, to make room for a snapshot. `head` is the state of that
     /// snapshot, which needs no keys.
     pub fn drop_keys(&mut self, message: &Message, head: &State) -> DroppedKeys {
-        if self.participation != Participation::Full {
+        if !self.participant.takes_part() {
             return DroppedKeys::Unneeded;
         }
-        if self.incoming.is_some() || self.writes.installing.is_some() {
+        if self.log.has_incoming_snapshot() || self.log.writes().is_installing() {
             return DroppedKeys::Busy;
         }
-        let (at, own) = (head.applied, &self.config.id);
+
+        // Nothing but this snapshot can replace the keys, so it must be certain that `raft` accepts it.
+        let (at, own) = (head.applied, &self.node.id());
         let is_listed = head.membership.voters.contains(own) || head.membership.learners.contains(own);
         if !is_listed || !self.admit_snapshot(message, head) {
             return DroppedKeys::Unneeded;
         }
-        let (raft, log) = (&self.raw.raft, &self.raw.raft.raft_log);
+        let (raft, log) = (self.node.raft(), &self.node.raft().raft_log);
         if raft.state != StateRole::Follower || at.index <= log.committed || log.match_term(at.index, at.term)
         {
             return DroppedKeys::Unneeded;
         }
-        // Other members still compare the digest, and `replaced_bytes` must not decrease.
-        let old = &self.state.store;
-        let empty = StoreBuilder::new(old.history().limits(), old.index(), old.digest(), old.index() + 1);
-        let Ok(empty) = empty.reuse_from(Some(old.clone())).build() else { return DroppedKeys::Unneeded };
-        self.keys_dropped_for = Some(message.from);
-        let old = std::mem::replace(&mut self.state.store, empty.clone());
-        DroppedKeys::Dropped { old: Box::new(old), empty: Box::new(empty) }
+
+        let Some(old) = self.node.drop_keys(message.from) else { return DroppedKeys::Unneeded };
+        DroppedKeys::Dropped { old: Box::new(old), empty: Box::new(self.state().store.clone()) }
     }
 
     /// False from [`Self::drop_keys`] until the snapshot is installed. Meanwhile, the store of
     /// [`Self::state`] must be neither read nor saved.
     pub fn has_keys(&self) -> bool {
-        self.keys_dropped_for.is_none()
+        self.node.has_keys()
     }
 
     /// Whether this member has dropped its keys, and has no snapshot that replaces them.
     pub fn awaits_snapshot(&self) -> bool {
-        !self.has_keys() && self.incoming.is_none()
+        !self.has_keys() && !self.log.has_incoming_snapshot()
     }
 }

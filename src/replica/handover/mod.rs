@@ -15,20 +15,41 @@
 //! | has four times the round trip to a quorum | 3; or 30 if its own writes may have filled its links |
 //!
 //! A member that has handed over does not get the leadership back soon: it reports that its disk is
-//! unreliable (`follower_status`), or that it was slow (`placement`). A leader that an operator has chosen
+//! unreliable (`peers::disk_reports`), or that it was slow (`placement`). A leader that an operator has chosen
 //! stays, unless it becomes clearly worse than it was then.
 //!
 //! A hand-over is Raft's transfer of the leadership, so a wrong estimate costs only an election.
 
 pub(crate) mod placement;
-pub(crate) mod races;
-pub(crate) mod transfer;
+mod races;
+mod transfer;
 
-use crate::replica::core::Replica;
-use crate::replica::handover::placement::{Choice, HandoverReason, advantage};
+use crate::replica::admission::Admission;
+use crate::replica::handover::placement::{Choice, HandoverReason, Placement, advantage};
 use crate::replica::handover::races::Races;
+use crate::replica::handover::transfer::best_successor;
+use crate::replica::log::latency::DiskLatency;
+use crate::replica::node::RaftNode;
+use crate::replica::peers::Peers;
 use raft::ProgressState;
 use std::time::Duration;
+
+/// Number of election timeouts between two attempts to transfer leadership to a member with space.
+const LOW_SPACE_RETRY_TIMEOUTS: u32 = 5;
+
+/// Ticks before the first attempt, so that the reports of the other members can arrive.
+const LOW_SPACE_DELAY_TICKS: u32 = 2;
+
+/// What a leader knows about itself and the others when it considers a hand-over.
+#[derive(Clone, Copy)]
+pub(crate) struct Measurements<'a> {
+    pub(crate) peers: &'a Peers,
+    pub(crate) admission: &'a Admission,
+    pub(crate) disk: &'a DiskLatency,
+    /// Whether writes wait for the window of this leader.
+    pub(crate) is_window_full: bool,
+    pub(crate) now: Duration,
+}
 
 /// Why this leader should hand over, and to which members.
 struct Verdict {
@@ -38,129 +59,205 @@ struct Verdict {
     is_urgent: bool,
 }
 
-impl Replica {
+/// The evidence and the hand-overs in one term of this leader.
+#[derive(Debug)]
+pub(crate) struct Handover {
+    races: Races,
+    /// The time in which another member was better placed, minus the time since then in which none was.
+    evidence: Duration,
+    /// When `evidence` was last updated.
+    observed: Duration,
+    /// When writes last waited for the window of this leader.
+    last_full: Option<Duration>,
+    /// Number of hand-overs that have failed.
+    attempts: u32,
+    /// The member to which an operator moves the leadership at present.
+    wanted: Option<u64>,
+    /// Ticks until this leader may try to transfer leadership to a member with space.
+    low_space_ticks: u32,
+}
+
+impl Handover {
+    pub(crate) fn new() -> Self {
+        Self {
+            races: Races::default(),
+            evidence: Duration::ZERO,
+            observed: Duration::ZERO,
+            last_full: None,
+            attempts: 0,
+            wanted: None,
+            low_space_ticks: LOW_SPACE_DELAY_TICKS,
+        }
+    }
+
+    /// Transfers leadership to the best follower, if there is one.
+    pub(crate) fn transfer(&mut self, node: &mut RaftNode, peers: &Peers) {
+        self.transfer_to(node, peers, |_| true);
+    }
+
+    /// An operator asks this leader to hand over to another member.
+    pub(crate) fn move_leader(&mut self, node: &mut RaftNode, peers: &Peers, to: u64) {
+        if self.transfer_to(node, peers, |id| id == to) {
+            self.wanted = Some(to);
+        }
+    }
+
+    /// Whether an operator has asked for the transfer to this member.
+    pub(crate) fn is_wanted(&self, member: u64) -> bool {
+        self.wanted == Some(member)
+    }
+
+    /// Returns whether `accept` has accepted a follower.
+    fn transfer_to(&mut self, node: &mut RaftNode, peers: &Peers, accept: impl Fn(u64) -> bool) -> bool {
+        let Some(successor) = best_successor(node, peers, accept) else { return false };
+        self.wanted = None;
+        node.raw_mut().transfer_leader(successor);
+        true
+    }
+
+    /// The free space on the disk of this leader fell below its reserve, or is sufficient again.
+    pub(crate) fn on_disk_space_changed(&mut self) {
+        self.low_space_ticks = LOW_SPACE_DELAY_TICKS;
+    }
+
+    /// Hands over to a voter with space if the disk of this leader is nearly full. Runs with each tick.
+    pub(crate) fn hand_over_if_full(&mut self, node: &mut RaftNode, peers: &Peers, admission: &Admission) {
+        self.low_space_ticks = self.low_space_ticks.saturating_sub(1);
+        let is_due = admission.is_disk_low() && self.low_space_ticks == 0 && !node.is_transferring();
+        if is_due && self.transfer_to(node, peers, |id| !admission.is_peer_low(id)) {
+            self.low_space_ticks = LOW_SPACE_RETRY_TIMEOUTS.saturating_mul(node.election_ticks() as u32);
+        }
+    }
+
     /// Must run after each proposal and each change of the committed or the persisted index.
-    pub(crate) fn update_races(&mut self, now: Duration) {
-        let log = &self.raw.raft.raft_log;
-        if self.status.leads {
-            self.races.update(now, log.last_index(), log.committed, log.persisted);
-        }
+    pub(crate) fn update_races(&mut self, node: &RaftNode, now: Duration) {
+        self.races.update(now, node.last_index(), node.committed(), node.raft().raft_log.persisted);
     }
 
-    /// An operator asks this leader to hand over.
-    pub(crate) fn move_leader(&mut self, now: Duration, to: u64) {
-        if to == self.config.id {
-            self.on_chosen(now, self.status.term);
-        } else if self.transfer_leadership_to(|id| id == to) {
-            self.placement.wanted = Some(to);
+    /// Applies the table in the documentation of this module. Runs with each tick. Returns the next
+    /// leader and the reason if a hand-over has begun.
+    pub(crate) fn hand_over_if_outdone(
+        &mut self,
+        node: &mut RaftNode,
+        placement: &mut Placement,
+        measured: Measurements,
+    ) -> Option<(u64, HandoverReason)> {
+        if !node.config().hands_over || node.is_transferring() {
+            return None;
         }
-    }
 
-    /// An operator wants this member to lead in this term.
-    pub(crate) fn on_chosen(&mut self, now: Duration, term: u64) {
-        let standing = self.links.standing(self.config.id, &self.state.membership.voters);
-        self.placement.choice = Some(Choice { term, standing, has_slow_disk: self.pace.is_unreliable(now) });
-    }
+        // The evidence about the network grows with each tick, also if the disk decides.
+        let choice = placement.choice_for(node.status().term);
+        let of_network = self.judge_network(node, measured, choice);
+        let Verdict { reason, mut candidates, is_urgent } =
+            self.judge_disk(node, measured, choice).or(of_network)?;
 
-    /// Applies the table in the documentation of this module. Runs with each tick.
-    pub(crate) fn hand_over_if_outdone(&mut self, now: Duration) {
-        if !self.config.hands_over || !self.status.leads || self.raw.raft.lead_transferee.is_some() {
-            return;
+        // The next leader would begin a snapshot again.
+        if !is_urgent && is_sending_snapshot(node, measured.peers) {
+            return None;
         }
-        self.placement.choice.take_if(|choice| choice.term != self.status.term);
-        let of_network = self.judge_network(now);
-        let Some(Verdict { reason, mut candidates, is_urgent }) = self.judge_disk(now).or(of_network) else {
-            return;
-        };
-        // The next leader would begin the snapshot again.
-        let gets_snapshot =
-            self.raw.raft.prs().iter().any(|(id, progress)| {
-                progress.state == ProgressState::Snapshot && self.is_recently_active(*id)
-            });
-        if gets_snapshot && !is_urgent {
-            return;
+        candidates.retain(|id| is_suitable(node, measured, *id, is_urgent));
+        if !self.transfer_to(node, measured.peers, |id| candidates.contains(&id)) {
+            return None;
         }
-        candidates.retain(|id| self.is_suitable(*id, is_urgent));
-        if !self.transfer_leadership_to(|id| candidates.contains(&id)) {
-            return;
+        if reason == HandoverReason::RoundTrip && self.attempts == 0 {
+            placement.on_too_slow(measured.now, node.config().election_timeout());
         }
-        if reason == HandoverReason::RoundTrip && self.placement.attempts == 0 {
-            self.placement.on_too_slow(now, self.config.election_timeout());
-        }
+
         // No writes are proposed during a transfer. If it fails, the next one needs new evidence.
         self.races = Races::default();
-        self.placement.evidence = Duration::ZERO;
-        self.placement.attempts += 1;
-        self.effects.handed_over = self.raw.raft.lead_transferee.map(|to| (to, reason));
+        self.evidence = Duration::ZERO;
+        self.attempts += 1;
+        node.raft().lead_transferee.map(|to| (to, reason))
     }
 
-    fn is_suitable(&self, id: u64, is_urgent: bool) -> bool {
-        let raft = &self.raw.raft;
-        raft.prs().get(id).is_some_and(|progress| progress.matched >= raft.raft_log.committed)
-            && !self.links.lacks_quorum(id, &self.state.membership.voters)
-            && !self.capacity.low_peers.contains_key(&id)
-            && (is_urgent || !self.slow_peers.contains_key(&id))
-    }
-
-    fn judge_disk(&self, now: Duration) -> Option<Verdict> {
-        let (timeout, waited) = (self.config.election_timeout(), self.pace.waited(now));
-        let has_lost_for = |time| self.races.has_lost(now) && waited >= time;
+    fn judge_disk(&self, node: &RaftNode, measured: Measurements, choice: Option<Choice>) -> Option<Verdict> {
+        let (now, timeout) = (measured.now, node.config().election_timeout());
+        let has_lost_for = |time| self.races.has_lost(now) && measured.disk.waited(now) >= time;
         let is_urgent = has_lost_for(timeout * 2);
         let is_slow = has_lost_for(timeout / 2) || self.races.has_lost_all_for(timeout * 2, now);
-        let is_accepted = self.placement.choice.is_some_and(|choice| choice.has_slow_disk);
+        let is_accepted = choice.is_some_and(|choice| choice.has_slow_disk);
         if !is_urgent && (!is_slow || is_accepted) {
             return None;
         }
-        let mut candidates = self.state.membership.voters.clone();
-        candidates.retain(|id| is_urgent || !self.would_hand_back(*id));
+        let mut candidates = node.voters().to_vec();
+        candidates.retain(|id| is_urgent || !would_hand_back(node, measured.peers, *id));
         Some(Verdict { reason: HandoverReason::Disk, candidates, is_urgent })
     }
 
-    /// Whether a member would return the leadership because of its network.
-    fn would_hand_back(&self, id: u64) -> bool {
-        let standing = |id| self.links.standing(id, &self.state.membership.voters);
-        let both = standing(id).zip(standing(self.config.id));
-        both.is_some_and(|(theirs, own)| advantage(theirs, own, self.config.tick).is_some())
-    }
-
-    fn judge_network(&mut self, now: Duration) -> Option<Verdict> {
-        let (timeout, verdict) = (self.config.election_timeout(), self.compare_standings());
-        if self.room_in_window() == 0 {
-            self.placement.last_full = Some(now);
+    fn judge_network(
+        &mut self,
+        node: &RaftNode,
+        measured: Measurements,
+        choice: Option<Choice>,
+    ) -> Option<Verdict> {
+        let (now, timeout) = (measured.now, node.config().election_timeout());
+        if measured.is_window_full {
+            self.last_full = Some(now);
         }
-        let placement = &mut self.placement;
-        placement.observe(now, verdict.is_some(), timeout / 2);
-        let verdict = verdict?;
+
+        // A pause of the process counts as at most half an election timeout.
+        let step = now.saturating_sub(self.observed).min(timeout / 2);
+        self.observed = now;
+        let Some(verdict) = compare_standings(node, measured.peers, choice) else {
+            self.evidence = self.evidence.saturating_sub(step);
+            return None;
+        };
+
         let timeouts = match verdict.reason {
             HandoverReason::Reach => 2,
-            _ if placement.last_full.is_some_and(|full| now < full + timeout * 3) => 30,
+            _ if self.last_full.is_some_and(|full| now < full + timeout * 3) => 30,
             _ => 3,
         };
-        let needed = timeout * timeouts * (placement.attempts + 1);
-        placement.evidence = placement.evidence.min(needed);
-        (placement.evidence == needed).then_some(verdict)
+        let needed = timeout * timeouts * (self.attempts + 1);
+        self.evidence = (self.evidence + step).min(needed);
+        (self.evidence == needed).then_some(verdict)
+    }
+}
+
+fn is_sending_snapshot(node: &RaftNode, peers: &Peers) -> bool {
+    let mut followers = node.raft().prs().iter();
+    followers.any(|(id, progress)| {
+        progress.state == ProgressState::Snapshot && peers.is_recently_active(node, *id)
+    })
+}
+
+fn is_suitable(node: &RaftNode, measured: Measurements, id: u64, is_urgent: bool) -> bool {
+    node.progress(id).is_some_and(|progress| progress.matched >= node.committed())
+        && !measured.peers.links().lacks_quorum(id, node.voters())
+        && !measured.admission.is_peer_low(id)
+        && (is_urgent || !measured.peers.disk_reports().is_slow(id))
+}
+
+/// Whether a member would return the leadership because of its network.
+fn would_hand_back(node: &RaftNode, peers: &Peers, id: u64) -> bool {
+    let standing = |id| peers.links().standing(id, node.voters());
+    let both = standing(id).zip(standing(node.id()));
+    both.is_some_and(|(theirs, own)| advantage(theirs, own, node.config().tick).is_some())
+}
+
+/// Finds the members that are better placed at this moment.
+fn compare_standings(node: &RaftNode, peers: &Peers, choice: Option<Choice>) -> Option<Verdict> {
+    let (links, voters, tick) = (peers.links(), node.voters(), node.config().tick);
+    let others = || voters.iter().copied().filter(|id| *id != node.id());
+    // An older program answers no pings, and would look unreachable.
+    if others().any(|id| peers.is_recently_active(node, id) && !links.knows_signals(id)) {
+        return None;
     }
 
-    /// Finds the members that are better placed at this moment.
-    fn compare_standings(&self) -> Option<Verdict> {
-        let (voters, tick) = (&self.state.membership.voters, self.config.tick);
-        let others = || voters.iter().copied().filter(|id| *id != self.config.id);
-        // An older program answers no pings, and would look unreachable.
-        if others().any(|id| self.is_recently_active(id) && !self.links.knows_signals(id)) {
-            return None;
-        }
-        let own = self.links.standing(self.config.id, voters)?;
-        let accepted = self.placement.choice.and_then(|choice| choice.standing);
-        if accepted.is_some_and(|accepted| advantage(own, accepted, tick).is_none()) {
-            return None;
-        }
-        let advantage_of = |id: u64| {
-            let reason = advantage(own, self.links.standing(id, voters)?, tick)?;
-            (reason == HandoverReason::Reach || !self.links.report(id)?.was_slow).then_some(reason)
-        };
-        [HandoverReason::Reach, HandoverReason::RoundTrip].into_iter().find_map(|reason| {
-            let candidates: Vec<u64> = others().filter(|id| advantage_of(*id) == Some(reason)).collect();
-            (!candidates.is_empty()).then_some(Verdict { reason, candidates, is_urgent: false })
-        })
+    // The operator has accepted the standing that this leader had when it was chosen.
+    let own = links.standing(node.id(), voters)?;
+    let accepted = choice.and_then(|choice| choice.standing);
+    if accepted.is_some_and(|accepted| advantage(own, accepted, tick).is_none()) {
+        return None;
     }
+
+    let advantage_of = |id: u64| {
+        let reason = advantage(own, links.standing(id, voters)?, tick)?;
+        (reason == HandoverReason::Reach || !links.report(id)?.was_slow).then_some(reason)
+    };
+    [HandoverReason::Reach, HandoverReason::RoundTrip].into_iter().find_map(|reason| {
+        let candidates: Vec<u64> = others().filter(|id| advantage_of(*id) == Some(reason)).collect();
+        (!candidates.is_empty()).then_some(Verdict { reason, candidates, is_urgent: false })
+    })
 }

@@ -1,4 +1,4 @@
-//! The reasons for a hand-over, and what keeps it from repeating; see `handover`.
+//! The reasons for a hand-over, and what keeps it from repeating.
 
 use crate::replica::peers::links::Standing;
 use std::fmt;
@@ -53,41 +53,30 @@ pub(crate) fn advantage(own: Standing, other: Standing, tick: Duration) -> Optio
 /// The condition of this member when an operator made it the leader.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Choice {
-    pub(crate) term: u64,
+    term: u64,
     pub(crate) standing: Option<Standing>,
     pub(crate) has_slow_disk: bool,
 }
 
+/// What this member remembers about hand-overs from one term to the next.
 #[derive(Debug, Default)]
 pub(crate) struct Placement {
-    /// The member to which an operator moves the leadership at present.
-    pub(crate) wanted: Option<u64>,
-    pub(crate) choice: Option<Choice>,
-    /// The time in which another member was better placed, minus the time since then in which none was.
-    pub(crate) evidence: Duration,
-    observed: Duration,
-    /// When writes last waited for the window of this leader.
-    pub(crate) last_full: Option<Duration>,
-    /// Number of hand-overs that have failed in this term.
-    pub(crate) attempts: u32,
+    choice: Option<Choice>,
+    /// Until then, this member does not get the leadership back for its round trips.
     slow_until: Duration,
     repetitions: u32,
 }
 
 impl Placement {
-    /// A pause of the process counts as at most `step_max`.
-    pub(crate) fn observe(&mut self, now: Duration, is_outdone: bool, step_max: Duration) {
-        let step = now.saturating_sub(self.observed).min(step_max);
-        self.observed = now;
-        self.evidence = if is_outdone { self.evidence + step } else { self.evidence.saturating_sub(step) };
+    /// An operator wants this member to lead in this term.
+    pub(crate) fn on_chosen(&mut self, term: u64, standing: Option<Standing>, has_slow_disk: bool) {
+        self.choice = Some(Choice { term, standing, has_slow_disk });
     }
 
-    pub(crate) fn on_leader_changed(&mut self) {
-        self.wanted = None;
-        self.observed = Duration::ZERO;
-        self.last_full = None;
-        self.evidence = Duration::ZERO;
-        self.attempts = 0;
+    /// Returns the choice of an operator for this term, and forgets that for another one.
+    pub(crate) fn choice_for(&mut self, term: u64) -> Option<Choice> {
+        self.choice.take_if(|choice| choice.term != term);
+        self.choice
     }
 
     /// The load may be what makes a leader slow, and it moves with the leadership.

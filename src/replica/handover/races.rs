@@ -1,4 +1,4 @@
-//! Compares the disk of a leader with the other members, see `handover`.
+//! Compares the disk of a leader with the other members.
 
 use crate::replica::handover::placement::RATIO;
 use std::time::Duration;

@@ -12,100 +12,119 @@
 //! [`RaftStatus::healthy`](crate::replica::RaftStatus) also needs a disk that has not stalled, and reads
 //! that do not starve.
 
-pub(crate) mod catch_up;
-pub(crate) mod contact;
+mod catch_up;
 
-use crate::replica::core::Replica;
+use crate::replica::health::catch_up::CatchUp;
+use crate::replica::node::RaftNode;
+use crate::replica::peers::Peers;
 use crate::replica::peers::links::PING_TICKS_MAX;
 use raft::StateRole;
 use std::time::Duration;
-
-/// A voter has caught up if it lacks at most this many entries.
-const CAUGHT_UP_ENTRIES: u64 = 128;
 
 /// A member that reaches a quorum is cut off after this many election timeouts without a leader. That is
 /// enough for an election with a split vote.
 const LEADERLESS_TIMEOUTS: u64 = 5;
 
-impl Replica {
-    /// See the documentation of this module.
-    pub(crate) fn is_healthy(&self) -> bool {
-        let (raft, own_id) = (&self.raw.raft, self.config.id);
-        let voters = &self.state.membership.voters;
-        let is_standby = || self.state.members.get(&own_id).is_some_and(|info| info.standby);
-        let has_its_role = voters.contains(&own_id) || is_standby();
-        if raft.leader_id == 0 || !has_its_role || self.rollback.lost_entries || !self.has_keys() {
+/// The contact of this member with its leader, besides raft's state.
+#[derive(Debug, Default)]
+pub(crate) struct Health {
+    catch_up: CatchUp,
+    /// The tick and the time of the last contact with a working leader.
+    last_contact: Option<(u64, Duration)>,
+    /// See [`RaftStatus::can_stop`](crate::replica::RaftStatus).
+    can_stop: bool,
+    /// For how many ticks the leader has seemed not to hear this member.
+    unheard_ticks: u64,
+    /// Whether reads get no answer, or would get none.
+    reads_starve: bool,
+}
+
+impl Health {
+    /// Checks the list in the documentation of this module.
+    pub(crate) fn is_working(&self, node: &RaftNode, peers: &Peers, has_lost_entries: bool) -> bool {
+        let raft = node.raft();
+        let is_standby = || node.state().members.get(&node.id()).is_some_and(|info| info.standby);
+        let has_its_role = node.is_voter(node.id()) || is_standby();
+        if raft.leader_id == 0 || !has_its_role || has_lost_entries || !node.has_keys() {
             return false;
         }
         if raft.state == StateRole::Leader {
-            let active = voters.iter().filter(|id| self.is_recently_active(**id)).count();
             // Before its first entry is committed, a leader serves no reads.
-            return self.state.applied.term == raft.term && active * 2 > voters.len();
+            return node.state().applied.term == raft.term
+                && node.has_quorum_of(|id| peers.is_recently_active(node, id));
         }
-        self.catch_up.is_current(self.changes.ticks, self.config.election_ticks as u64)
+        self.catch_up.is_current(node.ticks(), node.election_ticks())
+    }
+
+    pub(crate) fn reads_starve(&self) -> bool {
+        self.reads_starve
+    }
+
+    /// Whether the cluster keeps its quorum if this member stops.
+    pub(crate) fn can_stop(&self, node: &RaftNode, peers: &Peers) -> bool {
+        // A leader that has just failed cannot correct what it has told this member.
+        let leader = node.raft().leader_id;
+        self.can_stop && (leader == node.id() || peers.is_connected(leader))
     }
 
     /// This member heard from a working leader, or is one.
-    pub(crate) fn on_leader_contact(&mut self, now: Duration, can_stop: bool) {
-        self.contact.last = Some((self.changes.ticks, now));
-        self.contact.can_stop = can_stop;
+    pub(crate) fn on_leader_contact(&mut self, node: &RaftNode, now: Duration, can_stop: bool) {
+        self.last_contact = Some((node.ticks(), now));
+        self.can_stop = can_stop;
+    }
+
+    /// The leader has reported its commit index.
+    pub(crate) fn on_leader_commit(&mut self, node: &RaftNode, commit: u64) {
+        self.catch_up.on_report(commit, node.ticks());
+    }
+
+    pub(crate) fn on_applied(&mut self, applied: u64) {
+        self.catch_up.on_applied(applied);
+    }
+
+    pub(crate) fn on_leader_changed(&mut self) {
+        self.catch_up.on_leader_changed();
+        self.can_stop = false;
+        self.unheard_ticks = 0;
     }
 
     /// Reads starve if one has waited for two election timeouts, or if the leader answers no pings.
-    pub(crate) fn tick_contact(&mut self, now: Duration) {
-        let is_unheard = self.links.is_unanswered(self.status.leader);
-        self.contact.unheard_ticks = if is_unheard { self.contact.unheard_ticks + 1 } else { 0 };
-        let oldest = self.reads.first_deadline().map(|end| end.saturating_sub(self.config.request_timeout));
-        self.contact.reads_starve =
-            self.is_unheard() || oldest.is_some_and(|began| now > began + self.config.election_timeout() * 2);
+    /// `oldest_read` is the time at which the oldest unanswered read arrived.
+    pub(crate) fn tick(
+        &mut self,
+        node: &RaftNode,
+        peers: &Peers,
+        now: Duration,
+        oldest_read: Option<Duration>,
+    ) {
+        let is_unheard = peers.links().is_unanswered(node.status().leader);
+        self.unheard_ticks = if is_unheard { self.unheard_ticks + 1 } else { 0 };
+        let is_overdue = |began| now > began + node.config().election_timeout() * 2;
+        self.reads_starve = self.is_unheard(node) || oldest_read.is_some_and(is_overdue);
     }
 
-    fn is_unheard(&self) -> bool {
-        self.contact.unheard_ticks > (self.config.election_ticks as u64).max(2 * PING_TICKS_MAX)
+    fn is_unheard(&self, node: &RaftNode) -> bool {
+        self.unheard_ticks > node.election_ticks().max(2 * PING_TICKS_MAX)
     }
 
-    /// Whether clients should go to another member. An election or a hand-over does not cause this.
-    pub fn is_cut_off(&self) -> bool {
-        if self.status.leader != 0 {
-            return self.is_unheard();
+    /// See [`Replica::is_cut_off`](crate::replica::Replica::is_cut_off).
+    pub(crate) fn is_cut_off(&self, node: &RaftNode, peers: &Peers) -> bool {
+        if node.status().leader != 0 {
+            return self.is_unheard(node);
         }
-        let voters = &self.state.membership.voters;
-        let silent = voters.iter().filter(|id| self.links.is_unanswered(**id)).count();
         // Only voters ping all voters.
-        let lacks_quorum = voters.contains(&self.config.id) && silent * 2 >= voters.len();
-        let leaderless_ticks = self.changes.ticks - self.contact.last.map_or(0, |(tick, _)| tick);
-        (lacks_quorum && leaderless_ticks > self.config.election_ticks as u64)
-            || leaderless_ticks > LEADERLESS_TIMEOUTS * self.config.election_ticks as u64
+        let lacks_quorum =
+            node.is_voter(node.id()) && !node.has_quorum_of(|id| !peers.links().is_unanswered(id));
+        let timeouts = if lacks_quorum { 1 } else { LEADERLESS_TIMEOUTS };
+        self.leaderless_ticks(node) > timeouts * node.election_ticks()
     }
 
-    /// When this member last had contact with a working leader, by the clock of the caller. `None` if
-    /// it had none since its start.
-    pub fn last_leader_contact(&self) -> Option<Duration> {
-        self.contact.last.map(|(_, time)| time)
+    pub(crate) fn last_contact(&self) -> Option<Duration> {
+        self.last_contact.map(|(_, time)| time)
     }
 
-    /// Whether this member has had no contact with a working leader for two election timeouts. The
-    /// other members usually elect a new leader within this time.
-    ///
-    /// Counts ticks, so that a pause of the process does not count.
-    pub fn has_lost_leader(&self) -> bool {
-        let last_tick = self.contact.last.map_or(0, |(tick, _)| tick);
-        self.changes.ticks - last_tick > 2 * self.config.election_ticks as u64
-    }
-
-    /// Whether the cluster has a quorum without this member, as far as this leader knows. Counts only
-    /// voters that are connected and have caught up.
-    pub(crate) fn has_quorum_without(&self, id: u64) -> bool {
-        let voters = &self.state.membership.voters;
-        let log_end = self.raw.raft.raft_log.last_index();
-        let is_working = |other: u64| {
-            let matched = self.raw.raft.prs().get(other).map_or(0, |progress| progress.matched);
-            other == self.config.id
-                || self.connected.contains(&other)
-                    && self.is_recently_active(other)
-                    && matched + CAUGHT_UP_ENTRIES >= log_end
-        };
-        let others = voters.iter().filter(|other| **other != id && is_working(**other)).count();
-        !voters.contains(&id) || others * 2 > voters.len()
+    /// Ticks since the last contact with a working leader, or since the start of this member.
+    pub(crate) fn leaderless_ticks(&self, node: &RaftNode) -> u64 {
+        node.ticks() - self.last_contact.map_or(0, |(tick, _)| tick)
     }
 }

@@ -1,24 +1,19 @@
 //! Requests that the leader has not proposed yet.
 //!
 //! Requests wait here while the disk writes the previous entry, and are then proposed in one entry.
-//! Renewals may wait longer, see `batcher`. Other writes also wait while the `window` is full.
+//! Renewals may wait longer, see `requests::batcher`. Other writes also wait while the window is full.
 
 use crate::proto::command::Batch;
 use crate::proto::command::request::Body;
-use crate::replica::requests::batcher::{Batcher, are_renewals, until_next_entry};
-use crate::replica::requests::window::Window;
+use crate::replica::requests::batcher::{Batcher, until_next_entry};
 use crate::replica::state::sessions::Sessions;
-use crate::replica::ttl::renewals::is_urgent_request;
+use crate::replica::ttl::renewals::{are_renewals, is_urgent_request};
 use prost::Message as _;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Size at which no more requests are added to an entry, in bytes.
 pub(crate) const ENTRY_BYTES_MAX: usize = 1 << 20;
-
-/// Size of uncommitted entries, in bytes, at which a leader stops proposing. Its disk or its
-/// followers are too slow then, and new requests stay queued.
-pub(crate) const UNCOMMITTED_BYTES_MAX: usize = 64 << 20;
 
 /// Size of queued requests, in bytes, at which a leader drops forwarded requests. The members that
 /// forwarded them send them again.
@@ -37,10 +32,8 @@ pub(crate) struct ProposalQueue {
     has_urgent: bool,
     /// The forwarded requests that this leader has queued or proposed.
     taken: Sessions,
-    /// Limits the uncommitted entries.
-    pub(crate) window: Window,
     /// The last entry whose requests have overtaken no others.
-    pub(crate) last_in_order: u64,
+    last_in_order: u64,
     batcher: Batcher,
     /// When the last entry was proposed.
     last_proposed: Duration,
@@ -99,7 +92,7 @@ impl ProposalQueue {
 
     /// Returns when the queued requests are due if no others arrive.
     pub(crate) fn wake_at(&self) -> Option<Duration> {
-        self.batcher.wake_at().filter(|_| !self.is_empty())
+        if self.is_empty() { None } else { self.batcher.wake_at() }
     }
 
     /// Returns how many more renewals, and how many more other writes, should wake the core.
@@ -134,9 +127,14 @@ impl ProposalQueue {
         }
     }
 
-    /// Keeps the window, which every member measures.
-    pub(crate) fn clear(&mut self) {
-        *self = Self { window: std::mem::take(&mut self.window), ..Self::default() };
+    /// The entry at `index` will contain the oldest queued requests.
+    pub(crate) fn on_taken_in_order(&mut self, index: u64) {
+        self.last_in_order = index;
+    }
+
+    /// Whether all uncommitted entries contain only requests that have overtaken others.
+    pub(crate) fn is_only_overtaken(&self, committed: u64) -> bool {
+        self.last_in_order <= committed
     }
 
     /// Removes the requests of a session that have these numbers.
@@ -182,6 +180,8 @@ impl ProposalQueue {
             self.has_urgent = false;
             return std::mem::take(&mut self.batches);
         }
+
+        // The request that crosses the budget is taken too, so that a large one cannot block the queue.
         let mut taken = Vec::new();
         let mut bytes = 0;
         while bytes < budget && !self.batches.is_empty() {

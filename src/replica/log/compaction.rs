@@ -7,10 +7,12 @@
 //! A follower that is faster than the writes receives and saves a snapshot before the log has grown by
 //! the size of that snapshot. So the delay can be limited, and a stuck follower cannot fill the disk.
 
-use crate::replica::core::Replica;
+use crate::replica::effects::Effects;
 use crate::replica::log::position::LogPosition;
-use raft::eraftpb::Entry;
-use raft::{GetEntriesContext, ProgressState, Storage as _};
+use crate::replica::node::RaftNode;
+use crate::replica::peers::Peers;
+use raft::ProgressState;
+use std::collections::VecDeque;
 
 /// A compaction is postponed until the log has grown by this many times the size of the state.
 const DELAY_STATES: u64 = 2;
@@ -21,73 +23,87 @@ const DELAY_HELD_LOGS: u64 = 4;
 /// The log is not kept for a follower that has been silent for this many election timeouts.
 const SILENCE_TIMEOUTS: u64 = 10;
 
-impl Replica {
+/// The compactions that wait for followers.
+#[derive(Debug, Default)]
+pub(crate) struct Compactions {
+    /// The position of each, and `MemLog::appended_bytes` when it became due.
+    postponed: VecDeque<(LogPosition, u64)>,
+}
+
+impl Compactions {
     /// A restart no longer needs the log up to this position.
-    pub(crate) fn on_compactable(&mut self, upto: LogPosition) {
-        if upto.index > self.state.applied.index {
+    pub(crate) fn on_compactable(
+        &mut self,
+        node: &mut RaftNode,
+        peers: &Peers,
+        effects: &mut Effects,
+        upto: LogPosition,
+        is_disk_low: bool,
+    ) {
+        if upto.index > node.applied() {
             return;
         }
         // Only a connected follower begins a delay. It then survives a short loss of the connection.
-        if self.compactable.is_empty() && !self.followers_before(upto).any(|id| self.connected.contains(&id))
+        if self.postponed.is_empty() && !followers_before(node, peers, upto).any(|id| peers.is_connected(id))
         {
-            return self.cut_log(upto);
+            return cut_log(node, effects, upto);
         }
-        self.compactable.push_back((upto, self.raw.store().appended_bytes()));
-        self.compact();
+        self.postponed.push_back((upto, node.log().appended_bytes()));
+        self.compact(node, peers, effects, is_disk_low);
     }
 
     /// Cuts the log at the newest position that need not be postponed.
-    pub(crate) fn compact(&mut self) {
-        while let Some(&(upto, appended)) = self.compactable.front() {
-            let grown = self.raw.store().appended_bytes() - appended;
-            let may_wait = grown <= self.compaction_delay_max() && !self.capacity.own_disk_low;
-            if may_wait && self.followers_before(upto).next().is_some() {
+    pub(crate) fn compact(
+        &mut self,
+        node: &mut RaftNode,
+        peers: &Peers,
+        effects: &mut Effects,
+        is_disk_low: bool,
+    ) {
+        while let Some(&(upto, appended)) = self.postponed.front() {
+            let grown = node.log().appended_bytes() - appended;
+            let may_wait = grown <= delay_max(node) && !is_disk_low;
+            if may_wait && followers_before(node, peers, upto).next().is_some() {
                 return;
             }
-            self.compactable.pop_front();
-            self.cut_log(upto);
+            self.postponed.pop_front();
+            cut_log(node, effects, upto);
         }
     }
+}
 
-    fn cut_log(&mut self, upto: LogPosition) {
-        if self.raw.mut_store().compact(upto) {
-            self.effects.compact = Some(upto);
-        }
-    }
+/// Drops the oldest applied entries from memory. Followers then get them from the disk, see
+/// `replication::backlog`. The only member of a cluster keeps none.
+pub(crate) fn trim_memory(node: &mut RaftNode) {
+    let held_bytes = if node.state().members.len() > 1 { node.config().log_held_bytes } else { 0 };
+    let applied = node.applied();
+    node.log_mut().trim(applied, held_bytes);
+}
 
-    /// In bytes of new entries.
-    fn compaction_delay_max(&self) -> u64 {
-        let state = self.state.store.byte_count() + self.state.store.revisions().memory_bytes();
-        (state * DELAY_STATES).max(self.config.log_held_bytes.saturating_mul(DELAY_HELD_LOGS))
+fn cut_log(node: &mut RaftNode, effects: &mut Effects, upto: LogPosition) {
+    if node.log_mut().compact(upto) {
+        effects.compact = Some(upto);
     }
+}
 
-    /// The followers that will continue from the log of this leader before a position.
-    fn followers_before(&self, position: LogPosition) -> impl Iterator<Item = u64> {
-        let silence_max = SILENCE_TIMEOUTS * self.config.election_ticks as u64;
-        let on_disk = self.raw.store().disk_base().index..position.index;
-        self.raw.raft.prs().iter().filter_map(move |(id, progress)| {
-            let replicated = match progress.state {
-                ProgressState::Snapshot => progress.pending_snapshot,
-                ProgressState::Probe => progress.next_idx.saturating_sub(1),
-                ProgressState::Replicate => progress.matched,
-            };
-            let silence = self.changes.ticks - self.changes.last_heard.get(id)?;
-            (self.status.leads && silence <= silence_max && on_disk.contains(&replicated)).then_some(*id)
-        })
-    }
+/// The longest delay of a compaction, in bytes of new entries.
+fn delay_max(node: &RaftNode) -> u64 {
+    let store = &node.state().store;
+    let state_bytes = store.byte_count() + store.revisions().memory_bytes();
+    (state_bytes * DELAY_STATES).max(node.config().log_held_bytes.saturating_mul(DELAY_HELD_LOGS))
+}
 
-    /// Drops the oldest applied entries from memory. Followers then get them from the disk, see `backlog`.
-    /// The only member of a cluster keeps none.
-    pub(crate) fn trim_log(&mut self) {
-        let held_bytes = if self.state.members.len() > 1 { self.config.log_held_bytes } else { 0 };
-        self.raw.mut_store().trim(self.state.applied.index, held_bytes);
-    }
-
-    /// The entries of the log in memory, for tests that compare logs.
-    #[doc(hidden)]
-    pub fn log_entries(&self) -> Vec<Entry> {
-        let log = self.raw.store();
-        let (low, high) = (log.base().index + 1, log.last_position().index + 1);
-        log.entries(low, high, None, GetEntriesContext::empty(false)).unwrap_or_default()
-    }
+/// The followers that will continue from the log of this leader before a position.
+fn followers_before(node: &RaftNode, peers: &Peers, position: LogPosition) -> impl Iterator<Item = u64> {
+    let silence_max = SILENCE_TIMEOUTS * node.election_ticks();
+    let on_disk = node.log().disk_base().index..position.index;
+    node.raft().prs().iter().filter_map(move |(id, progress)| {
+        let replicated = match progress.state {
+            ProgressState::Snapshot => progress.pending_snapshot,
+            ProgressState::Probe => progress.next_idx.saturating_sub(1),
+            ProgressState::Replicate => progress.matched,
+        };
+        let silence = peers.silent_ticks(node, *id)?;
+        (node.status().leads && silence <= silence_max && on_disk.contains(&replicated)).then_some(*id)
+    })
 }

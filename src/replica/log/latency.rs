@@ -22,7 +22,7 @@ pub enum DiskHealth {
 
 /// Measures the writes of the log.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct DiskLatency {
     tick: Duration,
     election_timeout: Duration,
     /// When the disk began the present write. `None` while it is idle or installs a snapshot.
@@ -34,7 +34,7 @@ pub(crate) struct Pace {
     distrusted_until: Duration,
 }
 
-impl Pace {
+impl DiskLatency {
     pub(crate) fn new(tick: Duration, election_timeout: Duration) -> Self {
         let (recent, distrusted_until) = Default::default();
         Self { tick, election_timeout, busy_since: None, ticks: 0, recent, distrusted_until }
@@ -108,16 +108,16 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    /// Returns the pace after writes that took these milliseconds, and the time.
-    fn after(writes: &[u32]) -> (Pace, Duration) {
-        let (mut pace, mut now) = (Pace::new(MS * 100, MS * 1_000), Duration::ZERO);
+    /// Returns the latency after writes that took these milliseconds, and the time.
+    fn after(writes: &[u32]) -> (DiskLatency, Duration) {
+        let (mut latency, mut now) = (DiskLatency::new(MS * 100, MS * 1_000), Duration::ZERO);
         for ms in writes {
-            pace.set_busy(true, now);
-            (0..ms / 100).for_each(|_| pace.tick());
+            latency.set_busy(true, now);
+            (0..ms / 100).for_each(|_| latency.tick());
             now += MS * *ms;
-            pace.on_synced(now);
+            latency.on_synced(now);
         }
-        (pace, now)
+        (latency, now)
     }
 
     #[test]
@@ -131,19 +131,23 @@ mod tests {
             (&[3_000, 3_000, 5], Normal, true),
         ];
         for (writes, health, is_unreliable) in table {
-            let (pace, now) = after(writes);
-            assert_eq!((pace.health(now), pace.is_unreliable(now)), (health, is_unreliable), "{writes:?}");
-            assert_eq!(pace.is_unreliable(now + MS * 10_000), health != Normal, "{writes:?}");
+            let (latency, now) = after(writes);
+            assert_eq!(
+                (latency.health(now), latency.is_unreliable(now)),
+                (health, is_unreliable),
+                "{writes:?}"
+            );
+            assert_eq!(latency.is_unreliable(now + MS * 10_000), health != Normal, "{writes:?}");
         }
     }
 
     #[test]
     fn a_hanging_write_counts_but_a_pause_of_the_process_does_not() {
-        let (mut pace, now) = after(&[5, 5]);
-        pace.set_busy(true, now);
+        let (mut latency, now) = after(&[5, 5]);
+        latency.set_busy(true, now);
         let later = now + MS * 60_000;
-        assert_eq!((pace.waited(later), pace.health(later)), (MS * 100, Normal));
-        (0..9).for_each(|_| pace.tick());
-        assert_eq!(pace.health(later), Stalled);
+        assert_eq!((latency.waited(later), latency.health(later)), (MS * 100, Normal));
+        (0..9).for_each(|_| latency.tick());
+        assert_eq!(latency.health(later), Stalled);
     }
 }

@@ -1,6 +1,6 @@
 //! The raft log in memory, which `raft` reads.
 //!
-//! It keeps only the end of the log on disk. `backlog` serves followers that need older entries.
+//! It keeps only the end of the log on disk. `replication::backlog` serves followers that need older entries.
 //!
 //! Invariants: entries are contiguous from `base.index + 1`; terms never decrease.
 
@@ -18,8 +18,7 @@ pub(crate) struct MemLog {
     entries: VecDeque<Entry>,
     bytes: u64,
     appended_bytes: u64,
-    /// Whether `raft` may start a snapshot. `backlog` decides that.
-    pub(crate) offers_snapshot: bool,
+    offers_snapshot: bool,
     hard_state: HardState,
     /// Position of the applied state. A snapshot taken now has this position and `membership`.
     applied: LogPosition,
@@ -112,6 +111,11 @@ impl MemLog {
 
     pub(crate) fn set_disk_base(&mut self, disk_base: LogPosition) {
         self.disk_base = disk_base;
+    }
+
+    /// Whether `raft` may start a snapshot. `replication::backlog` decides that.
+    pub(crate) fn offer_snapshot(&mut self, offers: bool) {
+        self.offers_snapshot = offers;
     }
 
     pub(crate) fn set_hard_state(&mut self, hard_state: HardState) {

@@ -60,7 +60,7 @@ impl Replay {
         Recovered { state, base, entries: entries.into(), hard_state, clock: None, lost_entries: false }
     }
 
-    /// Applies an entry, unless it removes this member; see `Replica::removes_this_member`.
+    /// Applies an entry, unless it removes this member; see `Reconfiguration::stop_at_own_removal`.
     fn apply(&mut self, entry: &Entry) -> Result<(), FatalError> {
         if !changes_members(entry) {
             return self.state.apply(entry).map(drop);

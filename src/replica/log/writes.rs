@@ -21,7 +21,7 @@
 use crate::replica::effects::LogWrite;
 use crate::replica::log::latency::DiskHealth;
 use crate::replica::log::memory::size;
-use raft::eraftpb::{HardState, Message};
+use raft::eraftpb::{HardState, Message, MessageType};
 use std::collections::VecDeque;
 
 /// Size of unwritten entries, in bytes, at which a follower drops new ones. The leader sends them
@@ -36,7 +36,7 @@ const HELD_MAX: usize = 16_384;
 #[derive(Debug)]
 pub(crate) struct Writes {
     /// Number of the last write that was issued.
-    pub(crate) issued: u64,
+    issued: u64,
     /// Number of the last write that is on disk.
     done: u64,
     /// Term and commit index on disk.
@@ -47,14 +47,12 @@ pub(crate) struct Writes {
     /// Writes in progress: number and size in bytes.
     unwritten: VecDeque<(u64, u64)>,
     unwritten_bytes: u64,
-    pub(crate) disk_full: bool,
-    /// The commit index must be written even if there is nothing else to write.
-    pub(crate) commit_due: bool,
+    disk_full: bool,
     /// The last write that `raft` believes to be on disk although it is not, because the disk is
     /// full or slow.
-    pub(crate) presumed: Option<u64>,
+    presumed: Option<u64>,
     /// The write in progress that contains a snapshot, and the index of that snapshot.
-    pub(crate) installing: Option<(u64, u64)>,
+    installing: Option<(u64, u64)>,
     /// Held messages, by the number of the write that they wait for.
     held: VecDeque<(u64, Vec<Message>)>,
 }
@@ -71,7 +69,6 @@ impl Writes {
             unwritten: VecDeque::new(),
             unwritten_bytes: 0,
             disk_full: false,
-            commit_due: false,
             presumed: None,
             installing: None,
             held: VecDeque::new(),
@@ -87,7 +84,41 @@ impl Writes {
     /// Returns the messages that waited for this write or an earlier one.
     pub(crate) fn release(&mut self, number: u64) -> Vec<Message> {
         let count = self.held.partition_point(|(write, _)| *write <= number);
-        self.held.drain(..count).flat_map(|(_, messages)| messages).collect()
+        let messages: Vec<_> = self.held.drain(..count).flat_map(|(_, messages)| messages).collect();
+        self.assert_votes_are_durable(&messages);
+        messages
+    }
+
+    /// A member that forgot its vote in a crash could vote twice in a term.
+    pub(crate) fn assert_votes_are_durable(&self, messages: &[Message]) {
+        for message in messages {
+            let is_vote = message.get_msg_type() == MessageType::MsgRequestVoteResponse && !message.reject;
+            assert!(!is_vote || message.term <= self.durable_term, "a vote is sent before it is on disk");
+        }
+    }
+
+    pub(crate) fn on_disk_full(&mut self) {
+        self.disk_full = true;
+    }
+
+    /// Whether the writes in progress wait for space.
+    pub(crate) fn is_disk_full(&self) -> bool {
+        self.disk_full
+    }
+
+    /// Records that `raft` takes all issued writes for persisted. Returns the number of the last one.
+    pub(crate) fn presume_persisted(&mut self) -> u64 {
+        *self.presumed.insert(self.issued)
+    }
+
+    /// Whether `raft` believes that unwritten entries are on disk.
+    pub(crate) fn is_presuming(&self) -> bool {
+        self.presumed.is_some()
+    }
+
+    /// Whether a snapshot is being written.
+    pub(crate) fn is_installing(&self) -> bool {
+        self.installing.is_some()
     }
 
     /// Whether a write is in progress.
@@ -137,6 +168,7 @@ impl Writes {
 
     /// Records that a write was issued.
     pub(crate) fn on_issued(&mut self, write: &LogWrite) {
+        assert!(write.number > self.issued, "writes are issued in the order of their numbers");
         if let Some(state) = &write.install {
             self.installing = Some((write.number, state.applied.index));
         }

@@ -7,36 +7,36 @@
 
 use crate::proto::command::Announce;
 use crate::proto::command::request::Body;
-use crate::replica::core::Replica;
+use crate::replica::node::RaftNode;
+use crate::replica::peers::Peers;
 use crate::replica::state::v3::V3_VERSION;
 
-impl Replica {
-    /// Returns the announcements for the absent members, if the leader should propose them now.
-    pub(crate) fn announcements_for_absent(&self) -> Option<Vec<Body>> {
-        // A member that was upgraded must leave the decision to the operator.
-        if self.state.enabled_version != 0 || !self.started_empty {
-            return None;
-        }
-        // An unapplied entry could contain the real announcement, which must not be replaced.
-        if self.state.applied.index != self.raw.raft.raft_log.last_index() {
-            return None;
-        }
-        let (members, voters) = (&self.state.members, &self.state.membership.voters);
-        let (present, absent): (Vec<_>, Vec<_>) =
-            members.iter().partition(|(_, info)| info.command_version > 0);
-        let is_ready = present.iter().filter(|(id, _)| voters.contains(id)).count() * 2 > voters.len()
-            && present.iter().all(|(_, info)| info.command_version >= V3_VERSION)
-            && !absent.is_empty()
-            && !absent.iter().any(|(id, _)| self.is_recently_active(**id));
-        let announcements = absent.into_iter().map(|(id, info)| {
-            Body::Announce(Announce {
-                member: *id,
-                name: info.name.clone(),
-                client_urls: info.client_urls.clone(),
-                incarnation: info.incarnation,
-                command_version: self.config.versions.newest,
-            })
-        });
-        is_ready.then(|| announcements.collect())
+/// Returns the announcements for the absent members, if the leader of a new cluster should propose
+/// them now.
+pub(super) fn announcements_for_absent(node: &RaftNode, peers: &Peers) -> Option<Vec<Body>> {
+    // An unapplied entry could contain the real announcement, which must not be replaced.
+    if node.state().enabled_version != 0 || node.applied() != node.last_index() {
+        return None;
     }
+
+    let members = node.state().members.iter();
+    let (present, absent): (Vec<_>, Vec<_>) = members.partition(|(_, info)| info.command_version > 0);
+    let is_ready = node.has_quorum_of(|voter| present.iter().any(|(id, _)| **id == voter))
+        && present.iter().all(|(_, info)| info.command_version >= V3_VERSION)
+        && !absent.is_empty()
+        && !absent.iter().any(|(id, _)| peers.is_recently_active(node, **id));
+    if !is_ready {
+        return None;
+    }
+
+    let announcements = absent.into_iter().map(|(id, info)| {
+        Body::Announce(Announce {
+            member: *id,
+            name: info.name.clone(),
+            client_urls: info.client_urls.clone(),
+            incarnation: info.incarnation,
+            command_version: node.config().versions.newest,
+        })
+    });
+    Some(announcements.collect())
 }

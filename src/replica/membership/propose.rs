@@ -7,17 +7,19 @@ use crate::proto::command::request::Body;
 use crate::proto::command::{
     Batch, Change, ChangeKind, Entry as CommandEntry, Refusal, RefusalReason, Request,
 };
-use crate::replica::core::Replica;
-use crate::replica::membership::changes::{Changes, Subject};
+use crate::replica::effects::Effects;
+use crate::replica::membership::roll_call::{RollCalls, Subject};
+use crate::replica::node::RaftNode;
+use crate::replica::peers::Peers;
 use crate::replica::state::codec;
 use crate::replica::state::conf_change::configuration;
 use prost::Message as _;
-use raft::StateRole;
-use raft::eraftpb::ConfChangeV2;
+use raft::eraftpb::{ConfChangeV2, Message};
+use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A learner has caught up if it lacks at most this many entries.
-const CAUGHT_UP_ENTRIES: u64 = 128;
+/// Maximum number of queued changes. Further ones are dropped, and their origins send them again.
+const QUEUE_MAX: usize = 64;
 
 /// The leader's decision about a change.
 enum Decision {
@@ -33,86 +35,122 @@ enum Decision {
     TransferLeadership,
 }
 
-impl Replica {
-    /// Proposes queued changes, and promotes learners that have caught up. Must run before
-    /// `propose`, which sends the resulting entries.
-    pub(crate) fn propose_changes(&mut self, now: Duration) {
-        while self.may_propose_change() {
-            let Some(change) = self.changes.front().cloned() else {
-                self.promote_learner();
-                return;
+/// What the leader must do after [`ChangeQueue::advance`].
+pub(crate) enum Next {
+    /// Propose this request like any other one, and advance again.
+    Enqueue(Batch),
+    /// Transfer leadership, because the oldest change removes this leader.
+    TransferLeadership,
+    /// Nothing for now.
+    Wait,
+}
+
+/// The membership changes that this leader has not proposed yet.
+#[derive(Debug, Default)]
+pub(crate) struct ChangeQueue {
+    /// Batches of one request each, with their deadlines.
+    queue: VecDeque<(Duration, Batch)>,
+    roll_calls: RollCalls,
+}
+
+impl ChangeQueue {
+    /// Moves the membership changes of a batch to this queue.
+    pub(crate) fn take_from(&mut self, batch: &mut Batch, deadline: Duration) {
+        let is_change = |request: &mut Request| matches!(request.body, Some(Body::Change(_)));
+        let changes: Vec<_> = batch.requests.extract_if(.., is_change).collect();
+        for request in changes {
+            let is_same = |(_, waiting): &(Duration, Batch)| {
+                waiting.session == batch.session && waiting.requests[0].number == request.number
             };
-            match self.decide(&change) {
-                Decision::Wait => return,
-                Decision::TransferLeadership => {
-                    self.transfer_leadership();
-                    return;
-                }
-                Decision::Configure(configuration) => {
-                    let Some(batch) = self.changes.pop() else { return };
-                    self.propose_conf_change(*configuration, batch);
-                    return;
-                }
-                Decision::Refuse(refusal) => {
-                    let Some(mut batch) = self.changes.pop() else { return };
-                    batch.requests[0].body = Some(Body::Refusal(refusal));
-                    self.queue.push(batch, now, false);
-                }
-                Decision::Entry => {
-                    let Some(batch) = self.changes.pop() else { return };
-                    self.queue.push(batch, now, false);
-                }
+            if self.queue.len() < QUEUE_MAX && !self.queue.iter().any(is_same) {
+                self.queue.push_back((deadline, Batch { requests: vec![request], ..*batch }));
             }
         }
     }
 
-    /// Whether a change can be proposed. `raft` silently drops a second one while another is in
-    /// progress.
-    fn may_propose_change(&self) -> bool {
-        self.clock.is_ready_leader() && self.may_propose() && !self.raw.raft.has_pending_conf()
+    /// Drops the changes that have timed out, and old answers to the roll call.
+    pub(crate) fn tick(&mut self, node: &RaftNode, now: Duration) {
+        let expires = self.queue.front().is_some_and(|(deadline, _)| *deadline <= now);
+        if expires || self.roll_calls.is_over(node) {
+            self.roll_calls.end();
+        }
+        self.queue.retain(|(deadline, _)| *deadline > now);
     }
 
-    fn propose_conf_change(&mut self, mut configuration: ConfChangeV2, batch: Batch) {
-        let entry = CommandEntry { version: batch.version, batches: vec![batch], ..CommandEntry::default() };
-        configuration.set_context(entry.encode_to_vec().into());
-        // This fails if this leader is about to step down. The origin then sends the request again.
-        let _ = self.raw.propose_conf_change(vec![], configuration);
+    pub(crate) fn on_heartbeat_response(&mut self, answer: &Message) {
+        self.roll_calls.on_heartbeat_response(answer);
     }
 
-    fn decide(&mut self, change: &Change) -> Decision {
+    /// Decides about the oldest change. If there is none, promotes a learner that has caught up.
+    pub(crate) fn advance(&mut self, node: &mut RaftNode, peers: &Peers, effects: &mut Effects) -> Next {
+        // `raft` silently drops a second change while one is in progress.
+        if node.raft().has_pending_conf() {
+            return Next::Wait;
+        }
+        let Some(change) = self.oldest().cloned() else {
+            self.promote_learner(node, peers, effects);
+            return Next::Wait;
+        };
+
+        match self.decide(node, effects, &change) {
+            Decision::Wait => Next::Wait,
+            Decision::TransferLeadership => Next::TransferLeadership,
+            Decision::Entry => Next::Enqueue(self.take_oldest()),
+            Decision::Configure(configuration) => {
+                propose_configuration(node, *configuration, self.take_oldest());
+                Next::Wait
+            }
+            Decision::Refuse(refusal) => {
+                let mut batch = self.take_oldest();
+                batch.requests[0].body = Some(Body::Refusal(refusal));
+                Next::Enqueue(batch)
+            }
+        }
+    }
+
+    fn oldest(&self) -> Option<&Change> {
+        match &self.queue.front()?.1.requests[0].body {
+            Some(Body::Change(change)) => Some(change),
+            _ => None,
+        }
+    }
+
+    fn take_oldest(&mut self) -> Batch {
+        self.roll_calls.end();
+        self.queue.pop_front().expect("the leader has decided about a queued change").1
+    }
+
+    fn decide(&mut self, node: &RaftNode, effects: &mut Effects, change: &Change) -> Decision {
         let Some(configuration) = configuration(change) else { return Decision::Entry };
-        if self.state.check(change).is_err() {
-            // Propose it anyway: the state refuses it when the entry is applied, and the client
-            // gets the reason.
+        // A change that the state will refuse is proposed anyway, so that the client gets the reason.
+        let removes_voter = change.kind() == ChangeKind::Remove && node.is_voter(change.member);
+        if !removes_voter || node.state().check(change).is_err() {
             return Decision::Configure(Box::new(configuration));
         }
-        if change.kind() != ChangeKind::Remove || !self.state.membership.voters.contains(&change.member) {
-            return Decision::Configure(Box::new(configuration));
-        }
-        self.call_roll(Subject::Removal);
-        let remaining = self.state.membership.voters.iter().copied().filter(|id| *id != change.member);
-        if let Err(refusal) = self.check_quorum_of(remaining) {
-            let may_change = !self.changes.is_roll_call_over(self.config.election_ticks as u64)
-                && refusal.reason() == RefusalReason::NoQuorum;
+
+        self.roll_calls.call(node, effects, Subject::Removal);
+        let remaining = node.voters().iter().copied().filter(|id| *id != change.member);
+        if let Err(refusal) = self.check_quorum_of(node, remaining) {
+            let may_change = !self.roll_calls.is_over(node) && refusal.reason() == RefusalReason::NoQuorum;
             return if may_change { Decision::Wait } else { Decision::Refuse(refusal) };
         }
-        if change.member == self.config.id {
+        if change.member == node.id() {
             return Decision::TransferLeadership;
         }
         Decision::Configure(Box::new(configuration))
     }
 
     /// Checks that a quorum of these voters has answered the roll call and can vote.
-    fn check_quorum_of(&self, voters: impl Iterator<Item = u64>) -> Result<(), Refusal> {
+    fn check_quorum_of(&self, node: &RaftNode, voters: impl Iterator<Item = u64>) -> Result<(), Refusal> {
         let (mut count, mut reachable) = (0, 0);
         for id in voters {
             count += 1;
-            reachable += u32::from(self.changes.is_present(id) && !self.lacks_acknowledged_entries(id));
+            reachable += u32::from(self.roll_calls.is_present(id) && !lacks_acknowledged_entries(node, id));
         }
         if count == 0 {
             return Err(Refusal { reason: RefusalReason::LastVoter.into(), ..Refusal::default() });
         }
-        if self.config.strict_reconfig && reachable <= count / 2 {
+        if node.config().strict_reconfig && reachable <= count / 2 {
             return Err(Refusal {
                 reason: RefusalReason::NoQuorum.into(),
                 voters: count,
@@ -122,49 +160,44 @@ impl Replica {
         Ok(())
     }
 
-    /// Whether another member lacks entries that it has acknowledged, because it was restored from a
-    /// copy. It does not vote until it has them again, see `participation::rollback`.
-    fn lacks_acknowledged_entries(&self, id: u64) -> bool {
-        let acknowledged = self.state.acknowledged.get(&id).copied().unwrap_or(0);
-        let on_disk = self.raw.raft.prs().get(id).map_or(0, |progress| progress.matched);
-        id != self.config.id && on_disk < acknowledged
-    }
-
-    /// Whether this member received something from another one within the last election timeout.
-    pub(crate) fn is_recently_active(&self, id: u64) -> bool {
-        let Changes { ticks, last_heard, .. } = &self.changes;
-        let recent = |at: &u64| ticks - at <= self.config.election_ticks as u64;
-        id == self.config.id || last_heard.get(&id).is_some_and(recent)
-    }
-
     /// Proposes to make one learner a voter. It must have caught up and must not be a standby.
-    fn promote_learner(&mut self) {
-        if self.raw.raft.state != StateRole::Leader {
-            return;
-        }
-        let log_end = self.raw.raft.raft_log.last_index();
-        let membership = &self.state.membership;
-        let ready = membership.learners.iter().copied().find(|id| {
-            let gets_vote = self.state.members.get(id).is_some_and(|info| !info.standby);
-            // The state of `progress` does not matter. After a snapshot, it is `Probe` until the next
-            // write.
-            let progress = self.raw.raft.prs().get(*id);
-            let caught_up = progress.is_some_and(|progress| progress.matched + CAUGHT_UP_ENTRIES >= log_end);
-            gets_vote && caught_up && self.is_recently_active(*id)
+    fn promote_learner(&mut self, node: &mut RaftNode, peers: &Peers, effects: &mut Effects) {
+        // The state of raft's `Progress` does not matter. After a snapshot, it is `Probe` until the next
+        // write.
+        let state = node.state();
+        let ready = state.membership.learners.iter().copied().find(|id| {
+            state.members.get(id).is_some_and(|info| !info.standby) && peers.has_caught_up(node, *id)
         });
         let Some(member) = ready else { return };
-        self.call_roll(Subject::Vote(member));
-        let voters = self.state.membership.voters.iter().copied().chain([member]);
-        if !self.changes.is_present(member) || self.check_quorum_of(voters).is_err() {
+
+        self.roll_calls.call(node, effects, Subject::Vote(member));
+        let voters = node.voters().iter().copied().chain([member]);
+        if !self.roll_calls.is_present(member) || self.check_quorum_of(node, voters).is_err() {
             return;
         }
+
+        // No client waits for an answer, and the state refuses a duplicate.
         let change = Change { kind: ChangeKind::Vote.into(), member, ..Change::default() };
         let Some(configuration) = configuration(&change) else { return };
-        // No client waits for an answer, and the state refuses a duplicate.
-        let request = Request { number: 0, body: Some(Body::Change(change)) };
-        self.propose_conf_change(
+        let requests = vec![Request { number: 0, body: Some(Body::Change(change)) }];
+        propose_configuration(
+            node,
             configuration,
-            Batch { session: codec::NO_SESSION, requests: vec![request], ..Batch::default() },
+            Batch { session: codec::NO_SESSION, requests, ..Batch::default() },
         );
     }
+}
+
+fn propose_configuration(node: &mut RaftNode, mut configuration: ConfChangeV2, batch: Batch) {
+    let entry = CommandEntry { version: batch.version, batches: vec![batch], ..CommandEntry::default() };
+    configuration.set_context(entry.encode_to_vec().into());
+    // This fails if this leader is about to step down. The origin then sends the request again.
+    let _ = node.raw_mut().propose_conf_change(vec![], configuration);
+}
+
+/// Whether another member lacks entries that it has acknowledged, because it was restored from a
+/// copy. It does not vote until it has them again, see `participation::rollback`.
+fn lacks_acknowledged_entries(node: &RaftNode, id: u64) -> bool {
+    let acknowledged = node.state().acknowledged.get(&id).copied().unwrap_or(0);
+    id != node.id() && node.matched(id) < acknowledged
 }

@@ -32,8 +32,6 @@ pub(crate) struct Removals {
     newest: u64,
     /// The highest `Entry::applied` of the entries that were applied on this member.
     confirmed_upto: u64,
-    /// Term and `Entry::applied` of the last entry that this member proposed.
-    pub(crate) proposed: (u64, u64),
 }
 
 impl Removals {
@@ -42,10 +40,10 @@ impl Removals {
         self.waiting.push((index, changed));
     }
 
-    /// Whether the leader of `term` must propose an entry so that a removal can be answered.
-    pub(crate) fn needs_entry(&self, term: u64) -> bool {
-        let is_proposed = self.proposed.0 == term && self.proposed.1 >= self.newest;
-        self.newest > self.confirmed_upto && !is_proposed
+    /// Whether the leader must propose an entry so that a removal can be answered. `proposed` is the
+    /// `Entry::applied` of its last entry.
+    pub(crate) fn needs_entry(&self, proposed: u64) -> bool {
+        self.newest > self.confirmed_upto && self.newest > proposed
     }
 
     /// Returns the removals that can be answered after an entry with this `Entry::applied` was

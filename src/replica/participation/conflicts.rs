@@ -1,8 +1,11 @@
 //! The peers that have another history than this member, see `split`.
 
-use crate::replica::participation::verdict::Split;
+use crate::replica::participation::verdict::{Split, SplitSign};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// How long the alarm lasts after the last sign without a proof. Members call each other every second.
+const SUSPICION: Duration = Duration::from_secs(10);
 
 /// What shows a conflict. It determines when the conflict ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,9 +23,9 @@ enum Evidence {
 pub(crate) struct Conflicts {
     peers: BTreeMap<u64, Evidence>,
     /// A sign without a proof, and until when it counts.
-    pub(crate) suspicion: Option<(Split, Duration)>,
+    suspicion: Option<(Split, Duration)>,
     /// The reason for the alarm.
-    pub(crate) alarm: Option<Split>,
+    alarm: Option<Split>,
 }
 
 impl Conflicts {
@@ -30,8 +33,8 @@ impl Conflicts {
         self.peers.contains_key(&peer)
     }
 
-    pub(crate) fn first(&self) -> Option<u64> {
-        self.peers.keys().next().copied()
+    pub(crate) fn alarm(&self) -> Option<Split> {
+        self.alarm
     }
 
     /// The conflicts that this member has found itself. If it also reported the others, two members
@@ -60,7 +63,19 @@ impl Conflicts {
         }
     }
 
-    pub(crate) fn retain(&mut self, is_peer: impl Fn(u64) -> bool) {
+    /// Raises the alarm for some time. The first sign stays, so that callers cannot flood the log.
+    pub(crate) fn suspect(&mut self, now: Duration, split: Split) {
+        let first = self.suspicion.map_or(split, |(first, _)| first);
+        self.suspicion = Some((first, now + SUSPICION));
+    }
+
+    /// Forgets former peers and old suspicions. Returns whether the alarm has changed.
+    pub(crate) fn update_alarm(&mut self, now: Duration, is_peer: impl Fn(u64) -> bool) -> bool {
         self.peers.retain(|id, _| is_peer(*id));
+        self.suspicion.take_if(|(_, until)| *until <= now);
+        let proven =
+            self.peers.keys().next().map(|member| Split { member: *member, sign: SplitSign::Entries });
+        let alarm = proven.or(self.suspicion.map(|(split, _)| split));
+        std::mem::replace(&mut self.alarm, alarm) != alarm
     }
 }

@@ -39,11 +39,159 @@
 //!
 //! `rollback` describes a member whose disk was restored from an old copy.
 
-pub(crate) mod conflicts;
-pub(crate) mod history;
-pub(crate) mod lost_entries;
-pub(crate) mod objections;
-pub(crate) mod rollback;
-pub(crate) mod split;
-pub(crate) mod survey;
+mod conflicts;
+mod history;
+mod introductions;
+mod objections;
+mod rollback;
+mod schedule;
+mod split;
+mod survey;
 pub(crate) mod verdict;
+
+use crate::proto::peer::StateDigest;
+use crate::replica::config::Recovered;
+use crate::replica::effects::Effects;
+use crate::replica::failure::Failure;
+use crate::replica::log::position::LogPosition;
+use crate::replica::node::RaftNode;
+use crate::replica::participation::conflicts::Conflicts;
+use crate::replica::participation::history::History;
+use crate::replica::participation::introductions::Introductions;
+use crate::replica::participation::schedule::Schedule;
+use crate::replica::participation::verdict::{Participation, ParticipationChange, Problem};
+use crate::replica::state::State;
+use crate::replica::state::members::Roster;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+/// The digest of the state is kept at log indexes that are multiples of this, so that members can
+/// compare theirs.
+const DIGEST_EVERY: u64 = 64;
+
+/// Number of digests that are kept.
+const DIGESTS_MAX: usize = 256;
+
+/// Whether this member takes part, and the evidence for that.
+#[derive(Debug, Default)]
+pub(crate) struct Participant {
+    participation: Participation,
+    /// See `objections`.
+    objectors: BTreeSet<u64>,
+    /// During this suspension, two members of one cluster have reported the removal of this one.
+    is_reported_removed: bool,
+    schedule: Schedule,
+    /// Ticks since this member started, also while it was suspended.
+    ticks: u64,
+    /// Whether this member has received answers since it started, or has waited long enough.
+    has_surveyed: bool,
+    introductions: Introductions,
+    /// Digests of this member's state at recent log indexes.
+    digests: VecDeque<StateDigest>,
+    history: History,
+    conflicts: Conflicts,
+    /// This member lacks entries that it acknowledged, see `rollback`.
+    has_lost_entries: bool,
+    /// The end of the longest log, if all other members answered the last survey.
+    longest_log: Option<LogPosition>,
+}
+
+impl Participant {
+    pub(crate) fn new(id: u64, recovered: &Recovered, effects: &mut Effects) -> Self {
+        let Recovered { state, base, entries, lost_entries, .. } = recovered;
+        let applied = entries.iter().map(LogPosition::of).take_while(|at| at.index <= state.applied.index);
+        let history = std::iter::once(*base).chain(applied).collect();
+        let mut participant = Self { history, has_lost_entries: *lost_entries, ..Self::default() };
+        // If there is only one voter, no other member relies on its acknowledgements.
+        if state.membership.voters == [id] {
+            participant.set_lost_entries(effects, false);
+        }
+        participant
+    }
+
+    pub(crate) fn participation(&self) -> Participation {
+        self.participation
+    }
+
+    pub(crate) fn takes_part(&self) -> bool {
+        self.participation == Participation::Full
+    }
+
+    /// Records a verdict. Returns whether it differs from the last one.
+    pub(crate) fn accept(&mut self, effects: &mut Effects, verdict: ParticipationChange) -> bool {
+        if verdict.now == self.participation && verdict.objectors == self.objectors {
+            return false;
+        }
+        self.participation = verdict.now;
+        self.objectors.clone_from(&verdict.objectors);
+        effects.participation = Some(verdict);
+        true
+    }
+
+    /// The error for requests while this member does not take part.
+    pub(crate) fn failure(&self) -> Failure {
+        match self.participation {
+            Participation::Ended(Problem::Removed) => Failure::Removed,
+            Participation::Ended(_) => Failure::Diverged,
+            _ => Failure::Suspended,
+        }
+    }
+
+    /// The members that may send messages to this one.
+    pub(crate) fn roster(&self, node: &RaftNode) -> Roster {
+        Roster { introduced: Arc::clone(self.introductions.members()), ..node.state().roster() }
+    }
+
+    /// Starts a survey soon, because someone made a claim that contradicts the state of this member.
+    pub(crate) fn on_unverified_claim(&mut self) {
+        self.schedule.hurry();
+    }
+
+    /// Members compare their histories as soon as they meet.
+    pub(crate) fn on_connected(&mut self, peer: u64) {
+        self.conflicts.on_connected(peer);
+        self.schedule.hurry();
+    }
+
+    /// Whether this member may vote. After a start, it must first receive answers of other members,
+    /// or wait for an election timeout.
+    pub(crate) fn may_vote(&self, node: &RaftNode) -> bool {
+        self.has_surveyed || node.state().members.len() < 2
+    }
+
+    /// Starts a survey if one is due.
+    pub(crate) fn tick(&mut self, node: &RaftNode, effects: &mut Effects, is_own_removal_committed: bool) {
+        self.ticks += 1;
+        self.has_surveyed |= self.ticks > node.election_ticks();
+
+        // If this member knows no leader, the leader may be a new member that it does not list yet.
+        // If the removal of this member is committed, another member must confirm it.
+        let is_suspended = matches!(self.participation, Participation::Suspended(_));
+        if is_suspended
+            || is_own_removal_committed
+            || node.status().leader == 0
+            || self.conflicts.alarm().is_some()
+        {
+            self.schedule.hurry();
+        }
+        if self.schedule.tick() && node.state().members.len() > 1 {
+            effects.ask_members = true;
+        }
+    }
+
+    /// Stores the applied position, and its digest if the index is a multiple of [`DIGEST_EVERY`].
+    pub(crate) fn on_applied(&mut self, state: &State) {
+        self.history.push(state.applied);
+        let index = state.applied.index;
+        if index.is_multiple_of(DIGEST_EVERY) {
+            self.digests.push_back(StateDigest { index, digest: state.store.digest() });
+            if self.digests.len() > DIGESTS_MAX {
+                self.digests.pop_front();
+            }
+        }
+    }
+
+    pub(crate) fn on_snapshot_installed(&mut self, state: &State) {
+        self.history.push(state.applied);
+    }
+}

@@ -41,29 +41,145 @@
 //!
 //! In both cases there are two histories, which `split` detects when their members meet.
 
+use crate::proto::peer::{LeaderStatus, Report};
+use crate::replica::effects::Effects;
 use crate::replica::log::position::LogPosition;
-use std::time::Duration;
+use crate::replica::node::RaftNode;
+use crate::replica::participation::Participant;
+use raft::eraftpb::{Message, MessageType};
+use std::collections::BTreeMap;
 
-/// A member's knowledge of its lost entries.
-#[derive(Debug, Default)]
-pub(crate) struct Rollback {
-    /// This member lacks entries that it acknowledged. Such a member does not vote.
-    pub(crate) lost_entries: bool,
-    /// The end of the longest log, if all other members answered the last survey.
-    pub(crate) longest_log: Option<LogPosition>,
-    /// When an entry last recorded the log indexes on the disks of the members.
-    pub(crate) recorded: Option<Duration>,
-}
-
-impl Rollback {
-    pub(crate) fn new(lost_entries: bool) -> Self {
-        Self { lost_entries, ..Self::default() }
+impl Participant {
+    /// Whether this member lacks entries that it acknowledged. Such a member does not vote.
+    pub(crate) fn has_lost_entries(&self) -> bool {
+        self.has_lost_entries
     }
 
-    /// Whether this member accepts a leader whose log ends at `log_end`, possibly itself.
-    pub(crate) fn may_lead(&self, log_end: LogPosition) -> bool {
+    pub(super) fn set_lost_entries(&mut self, effects: &mut Effects, has_lost: bool) {
+        if self.has_lost_entries != has_lost {
+            self.has_lost_entries = has_lost;
+            effects.lost_entries = Some(has_lost);
+        }
+    }
+
+    /// Detects lost entries: another member reports that this one had the log up to `upto` on disk,
+    /// but the log is shorter now.
+    fn check_acknowledged(&mut self, node: &RaftNode, effects: &mut Effects, upto: u64) {
+        if upto > node.last_index() {
+            self.set_lost_entries(effects, true);
+        }
+    }
+
+    /// Whether this member accepts a leader whose log ends at `log_end`.
+    fn accepts_log(&self, log_end: LogPosition) -> bool {
         let is_up_to_date =
             |longest: LogPosition| (log_end.term, log_end.index) >= (longest.term, longest.index);
-        !self.lost_entries || self.longest_log.is_some_and(is_up_to_date)
+        !self.has_lost_entries || self.longest_log.is_some_and(is_up_to_date)
+    }
+
+    /// Whether this member would accept itself as the leader.
+    pub(crate) fn may_lead(&self, node: &RaftNode) -> bool {
+        self.accepts_log(node.log().last_position())
+    }
+
+    /// Adds to a vote request the last log index that the voter was known to have on disk.
+    pub(crate) fn add_acknowledged(node: &RaftNode, request: &mut Message) {
+        request.reject_hint = node.state().acknowledged.get(&request.to).copied().unwrap_or(0);
+    }
+
+    /// Whether this member may vote for the sender of this request.
+    pub(crate) fn may_vote_for(&mut self, node: &RaftNode, effects: &mut Effects, request: &Message) -> bool {
+        if !self.may_vote(node) {
+            return false;
+        }
+        self.check_acknowledged(node, effects, request.reject_hint);
+
+        // A member without a state waits for the data of a cluster that exists already. A candidate that
+        // has only the founding state has lost that data.
+        let log_end = LogPosition { index: request.index, term: request.log_term };
+        self.accepts_log(log_end) && !(node.applied() == 0 && log_end == LogPosition::FOUNDING)
+    }
+
+    /// Records the longest reported log if all other members have answered. These include the members
+    /// that joined after the copy was made: one of them may be the only one with the lost entries.
+    pub(super) fn update_longest_log(&mut self, node: &RaftNode, reports: &BTreeMap<u64, &Report>) {
+        let ends = reports.values().map(|report| (report.last_term, report.last_index));
+        let longest = ends.max().map(|(term, index)| LogPosition { index, term });
+        let mut members = node.state().members.keys().chain(self.introductions.members().keys());
+        let is_complete = members.all(|id| *id == node.id() || reports.contains_key(id));
+        self.longest_log = if is_complete { longest } else { None };
+    }
+
+    /// Compares the leader's status with the log of this member. `on_disk` is the last index on its disk,
+    /// if that is known.
+    pub(crate) fn check_matched(
+        &mut self,
+        node: &mut RaftNode,
+        effects: &mut Effects,
+        status: &LeaderStatus,
+        on_disk: Option<u64>,
+    ) {
+        self.check_acknowledged(node, effects, status.matched);
+        if self.has_lost_entries
+            && on_disk.is_some_and(|on_disk| status.commit.max(status.matched) <= on_disk)
+        {
+            self.set_lost_entries(effects, false);
+            record_vote_for_leader(node);
+        }
+    }
+
+    /// Lets this follower accept vote requests again.
+    pub(crate) fn forget_leader(&self, node: &mut RaftNode) {
+        if self.has_lost_entries {
+            record_vote_for_leader(node);
+        }
+        node.become_leaderless();
+    }
+
+    /// This member leads, and a quorum has accepted its log by committing an entry of its term. So the
+    /// cluster has no entries that this member lacks.
+    pub(crate) fn on_log_accepted(&mut self, effects: &mut Effects) {
+        self.set_lost_entries(effects, false);
+    }
+
+    /// Rejects a heartbeat whose commit index is beyond the log of this member. A leader sends at
+    /// most the index that this member has acknowledged, so entries were lost.
+    ///
+    /// The leader may have joined after the copy was made from which this member was restored. Then
+    /// this member does not list it yet, and must not stop voting because of its message. But the
+    /// leader must learn that it has to send the entries again.
+    pub(crate) fn reject_heartbeat_after_loss(
+        &mut self,
+        node: &RaftNode,
+        effects: &mut Effects,
+        heartbeat: &Message,
+    ) {
+        let last = node.last_index();
+        if heartbeat.term < node.raft().term || heartbeat.commit <= last {
+            return;
+        }
+        if node.is_member(heartbeat.from) {
+            self.check_acknowledged(node, effects, heartbeat.commit);
+        }
+        effects.send_message(Message {
+            msg_type: MessageType::MsgAppendResponse,
+            from: node.id(),
+            to: heartbeat.from,
+            term: heartbeat.term,
+            reject: true,
+            index: heartbeat.commit,
+            reject_hint: last,
+            log_term: node.raft().raft_log.term(last).unwrap_or_default(),
+            ..Message::default()
+        });
+    }
+}
+
+/// This member may have voted in this term and forgotten it. It must not vote for a member other
+/// than the leader.
+fn record_vote_for_leader(node: &mut RaftNode) {
+    let raft = node.raft_mut();
+    if raft.vote == raft::INVALID_ID {
+        raft.vote = raft.leader_id;
     }
 }

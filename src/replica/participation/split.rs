@@ -18,43 +18,63 @@
 //!
 //! Signs without a proof, such as the call of an unknown host, only raise the alarm for some time.
 
-use crate::proto::peer::{Position, Report};
-use crate::replica::core::Replica;
+use crate::proto::peer::{LeaderStatus, Position, Report};
+use crate::replica::effects::Effects;
 use crate::replica::log::position::LogPosition;
+use crate::replica::node::RaftNode;
+use crate::replica::participation::Participant;
 use crate::replica::participation::history::POSITIONS_MAX;
 use crate::replica::participation::verdict::{Split, SplitSign, digests_differ, incarnation_in};
 use crate::replica::state::State;
 use raft::StateRole;
-use raft::eraftpb::{Entry, Message, MessageType};
+use raft::eraftpb::{Entry, Message};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// How long the alarm lasts after the last sign without a proof. Members call each other every second.
-const SUSPICION: Duration = Duration::from_secs(10);
+impl Participant {
+    /// Whether a peer has another history. No messages are exchanged with it.
+    pub(crate) fn has_conflict(&self, peer: u64) -> bool {
+        self.conflicts.contains(peer)
+    }
 
-impl Replica {
-    /// Checks a valid message. Returns whether `raft` may process it.
-    pub(crate) fn fits_history(&mut self, now: Duration, message: &Message) -> bool {
-        if message.get_msg_type() != MessageType::MsgAppend {
-            return true;
-        }
-        let (log, term) = (self.raw.store(), self.raw.raft.term);
+    /// Checks a valid append. Returns whether `raft` may process it.
+    pub(crate) fn check_append(&mut self, node: &mut RaftNode, now: Duration, append: &Message) -> bool {
         let differs = |entry: &Entry| {
-            log.get(entry.index).is_some_and(|own| own.term == entry.term && own.data != entry.data)
+            node.log().get(entry.index).is_some_and(|own| own.term == entry.term && own.data != entry.data)
         };
-        let before = LogPosition { index: message.index, term: message.log_term };
-        let mut positions = std::iter::once(before).chain(message.entries.iter().map(LogPosition::of));
+        let before = LogPosition { index: append.index, term: append.log_term };
+        let mut positions = std::iter::once(before).chain(append.entries.iter().map(LogPosition::of));
         let excluded = positions.find(|position| self.history.excludes(*position));
-        if excluded.is_some_and(|at| at.index <= message.commit) || message.entries.iter().any(differs) {
-            self.on_conflict(message.from);
+        if excluded.is_some_and(|at| at.index <= append.commit) || append.entries.iter().any(differs) {
+            self.on_conflict(node, append.from);
             return false;
         }
+
         // Uncommitted entries prove nothing: their sender may have been deposed. `raft` tells it so
         // if its term is lower.
-        if excluded.is_some() && message.term >= term {
-            self.suspect_split(now, message.from, SplitSign::Entries);
+        if excluded.is_some() && append.term >= node.raft().term {
+            self.suspect_split(now, append.from, SplitSign::Entries);
             self.on_unverified_claim();
             return false;
+        }
+        true
+    }
+
+    /// Checks the status of this member's leader. Returns whether it belongs to the same history.
+    pub(crate) fn check_leader_status(
+        &mut self,
+        node: &mut RaftNode,
+        from: u64,
+        status: &LeaderStatus,
+    ) -> bool {
+        // A leader sends its commit index only after it has committed an entry of its term.
+        let committed = LogPosition { index: status.commit, term: status.term };
+        if committed.index > 0 && self.history.excludes(committed) {
+            self.on_conflict(node, from);
+            return false;
+        }
+        if status.digest_index == node.applied() && status.digest != node.state().store.digest() {
+            self.on_unverified_claim();
         }
         true
     }
@@ -66,95 +86,86 @@ impl Replica {
         snapshot.entries = self.history.positions().map(entry).collect();
     }
 
-    /// Whether a snapshot comes from another history than the state that it would replace.
-    pub(crate) fn is_foreign_snapshot(&self, message: &Message, state: &State) -> bool {
-        message.entries.iter().any(|entry| self.history.excludes(LogPosition::of(entry)))
-            || state.members.iter().any(|(id, info)| self.knows_other_data(*id, info.incarnation))
+    /// Returns whether a snapshot comes from the same history as the state that it would replace.
+    pub(crate) fn check_snapshot(&mut self, node: &mut RaftNode, message: &Message, state: &State) -> bool {
+        let is_foreign = message.entries.iter().any(|entry| self.history.excludes(LogPosition::of(entry)))
+            || state.members.iter().any(|(id, info)| knows_other_data(node, *id, info.incarnation));
+        if is_foreign {
+            self.on_conflict(node, message.from);
+        }
+        !is_foreign
     }
 
     /// Updates the conflicts with the report of a peer.
-    pub(crate) fn compare_history(&mut self, from: u64, report: &Report) {
-        let (own, raft) = (self.config.id, &self.raw.raft);
+    pub(super) fn compare_history(&mut self, node: &mut RaftNode, from: u64, report: &Report) {
         let committed = report.committed.iter().take(POSITIONS_MAX);
         let mut committed = committed.map(|&Position { index, term }| LogPosition { index, term });
+
         // Both histories have a leader with the same term.
-        let is_unknown_own_entry = |at: LogPosition| {
-            raft.state == StateRole::Leader && at.term == raft.term && at.index > raft.raft_log.last_index()
-        };
-        if committed.clone().any(is_unknown_own_entry) {
-            self.on_conflict(from);
+        let raft = node.raft();
+        let is_unknown_own_entry = |at: LogPosition| at.term == raft.term && at.index > node.last_index();
+        if raft.state == StateRole::Leader && committed.clone().any(is_unknown_own_entry) {
+            self.on_conflict(node, from);
         }
+
+        // Members that have never met cannot have a corrupt copy of the same history, so different
+        // digests show another one.
+        let have_met = node.state().incarnation_of(from) != 0
+            || report.membership.as_ref().is_some_and(|theirs| incarnation_in(theirs, node.id()) != 0);
         let mut members = report.membership.iter().flat_map(|membership| &membership.members);
-        // Members that have never met cannot have a corrupt copy of the same history.
-        let have_met = self.incarnation_of(from) != 0
-            || report.membership.as_ref().is_some_and(|theirs| incarnation_in(theirs, own) != 0);
-        let own_hash = committed.clone().next_back().and_then(|position| self.entry_hash(position));
+        let own_hash = committed.clone().next_back().and_then(|position| entry_hash(node, position));
         let differs = own_hash.is_some_and(|hash| ![0, hash].contains(&report.entry_hash))
             || committed.any(|position| self.history.excludes(position))
-            || members.any(|member| self.knows_other_data(member.id, member.incarnation))
-            || (!have_met && digests_differ(report, &self.state, &self.survey.digests));
-        self.conflicts.on_report(from, differs, report.conflicts.contains(&own));
-        self.forget_foreign_leader();
-    }
-
-    /// The hash of the entry at a position, if the log contains it.
-    pub(crate) fn entry_hash(&self, at: LogPosition) -> Option<u64> {
-        let entry = self.raw.store().get(at.index).filter(|entry| entry.term == at.term)?;
-        Some(xxh3_64(&entry.data))
-    }
-
-    /// Whether this member knows another data directory for another member. 0 is an unknown one.
-    fn knows_other_data(&self, member: u64, incarnation: u64) -> bool {
-        member != self.config.id
-            && incarnation != 0
-            && ![0, incarnation].contains(&self.incarnation_of(member))
-    }
-
-    /// The data directory that a member has announced, or 0.
-    pub(crate) fn incarnation_of(&self, member: u64) -> u64 {
-        self.state.members.get(&member).map_or(0, |info| info.incarnation)
+            || members.any(|member| knows_other_data(node, member.id, member.incarnation))
+            || (!have_met && digests_differ(report, node.state(), &self.digests));
+        self.conflicts.on_report(from, differs, report.conflicts.contains(&node.id()));
+        self.forget_foreign_leader(node);
     }
 
     /// A message of this peer proves that it has another history.
-    pub(crate) fn on_conflict(&mut self, peer: u64) {
+    fn on_conflict(&mut self, node: &mut RaftNode, peer: u64) {
         self.conflicts.on_message(peer);
-        self.forget_foreign_leader();
+        self.forget_foreign_leader(node);
         self.on_unverified_claim();
     }
 
-    fn forget_foreign_leader(&mut self) {
-        let raft = &mut self.raw.raft;
-        if self.conflicts.contains(raft.leader_id) {
-            raft.become_follower(raft.term, raft::INVALID_ID);
+    fn forget_foreign_leader(&self, node: &mut RaftNode) {
+        if self.conflicts.contains(node.raft().leader_id) {
+            node.become_leaderless();
         }
     }
 
     /// Whether the voters that may share the history of this member are no majority.
-    pub(crate) fn is_outvoted(&self) -> bool {
-        let voters = &self.state.membership.voters;
-        let foreign = voters.iter().filter(|id| self.conflicts.contains(**id)).count();
-        foreign > 0 && 2 * foreign >= voters.len()
+    pub(super) fn is_outvoted(&self, node: &RaftNode) -> bool {
+        !node.voters().is_empty() && !node.has_quorum_of(|id| !self.conflicts.contains(id))
     }
 
-    /// Raises the alarm for some time. The first sign stays, so that callers cannot flood the log.
+    /// Raises the alarm for some time.
     pub(crate) fn suspect_split(&mut self, now: Duration, member: u64, sign: SplitSign) {
-        let first = self.conflicts.suspicion.map_or(Split { member, sign }, |(split, _)| split);
-        self.conflicts.suspicion = Some((first, now + SUSPICION));
+        self.conflicts.suspect(now, Split { member, sign });
     }
 
     /// Raises or ends the alarm.
-    pub(crate) fn update_split(&mut self, now: Duration) {
-        let (state, introduced) = (&self.state, &self.survey.introduced);
-        let conflicts = &mut self.conflicts;
-        conflicts.retain(|id| state.members.contains_key(&id) || introduced.contains_key(&id));
-        conflicts.suspicion.take_if(|(_, until)| *until <= now);
-        let proven = conflicts.first().map(|member| Split { member, sign: SplitSign::Entries });
-        let split = proven.or(conflicts.suspicion.map(|(split, _)| split));
-        self.effects.split |= std::mem::replace(&mut conflicts.alarm, split) != split;
+    pub(crate) fn update_split(&mut self, node: &RaftNode, effects: &mut Effects, now: Duration) {
+        let introduced = self.introductions.members();
+        effects.split |=
+            self.conflicts.update_alarm(now, |id| node.is_member(id) || introduced.contains_key(&id));
     }
 
-    /// Why there seem to be two clusters with the id of this one.
-    pub fn split(&self) -> Option<Split> {
-        self.conflicts.alarm
+    pub(crate) fn split(&self) -> Option<Split> {
+        self.conflicts.alarm()
     }
+}
+
+/// The hash of the entry at a position, if the log contains it.
+pub(super) fn entry_hash(node: &RaftNode, at: LogPosition) -> Option<u64> {
+    let entry = node.log().get(at.index).filter(|entry| entry.term == at.term)?;
+    Some(xxh3_64(&entry.data))
+}
+
+/// Whether this member knows another data directory for another member. 0 is an unknown one.
+fn knows_other_data(node: &RaftNode, member: u64, incarnation: u64) -> bool {
+    member != node.id()
+        && incarnation != 0
+        && ![0, incarnation].contains(&node.state().incarnation_of(member))
 }

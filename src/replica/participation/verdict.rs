@@ -3,18 +3,7 @@
 use crate::proto::peer::{Report, StateDigest};
 use crate::proto::state::Membership;
 use crate::replica::state::State;
-use crate::replica::state::members::MemberInfo;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::Arc;
-
-/// Ticks between two surveys if none is urgent.
-const ASK_EVERY: u32 = 300;
-
-/// Minimum number of ticks between two urgent surveys. The interval doubles with each of them.
-const ASK_AGAIN_MIN: u32 = 2;
-
-/// Upper bound of the doubled interval, in ticks.
-const ASK_AGAIN_MAX: u32 = 20;
+use std::collections::{BTreeSet, VecDeque};
 
 /// Why a member cannot take part in its cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,47 +64,6 @@ pub struct ParticipationChange {
     /// The members whose objection stands. Save them for a restart, see
     /// [`Replica::suspend_for`](crate::replica::Replica::suspend_for).
     pub objectors: BTreeSet<u64>,
-}
-
-/// Results of asking the other members, and when to ask again.
-#[derive(Debug, Default)]
-pub(crate) struct MemberSurvey {
-    /// Members that other listed members reported, and that this one does not list.
-    pub(crate) introduced: Arc<BTreeMap<u64, MemberInfo>>,
-    /// The same members in the last report of each reporting member.
-    pub(crate) reported_by: BTreeMap<u64, BTreeMap<u64, MemberInfo>>,
-    /// Digests of this member's state at recent log indexes.
-    pub(crate) digests: VecDeque<StateDigest>,
-    /// See `objections`.
-    pub(crate) objectors: BTreeSet<u64>,
-    /// During this suspension, two members of one cluster have reported the removal of this one.
-    pub(crate) is_reported_removed: bool,
-    /// The next survey must start soon, for example because of an unverified claim.
-    pub(crate) urgent: bool,
-    /// Whether this member has received answers since it started, or has waited long enough.
-    pub(crate) may_vote: bool,
-    /// Ticks since this member started.
-    pub(crate) ticks: usize,
-    /// Ticks until the next survey may start.
-    ticks_to_next: u32,
-    /// Ticks until the next survey starts even if it is not urgent.
-    ticks_to_routine: u32,
-    /// Value of `ticks_to_next` after the next survey.
-    pause: u32,
-}
-
-impl MemberSurvey {
-    /// Returns whether a survey must start now.
-    pub(crate) fn tick(&mut self) -> bool {
-        self.ticks_to_next = self.ticks_to_next.saturating_sub(1);
-        self.ticks_to_routine = self.ticks_to_routine.saturating_sub(1);
-        if self.ticks_to_next > 0 || !(self.urgent || self.ticks_to_routine == 0) {
-            return false;
-        }
-        self.pause = if self.urgent { (2 * self.pause).clamp(ASK_AGAIN_MIN, ASK_AGAIN_MAX) } else { 0 };
-        (self.urgent, self.ticks_to_next, self.ticks_to_routine) = (false, self.pause, ASK_EVERY);
-        true
-    }
 }
 
 /// Returns the opinion of another member about this one, from its report. `Ok` means that it sees
@@ -210,22 +158,5 @@ mod tests {
                 "{before:?} {others} {answers:?}"
             );
         }
-    }
-
-    #[test]
-    fn urgent_surveys_start_at_increasing_intervals() {
-        let mut survey = MemberSurvey::default();
-        assert!(survey.tick(), "the first survey starts at once");
-        let surveys = |survey: &mut MemberSurvey, urgent: bool| {
-            let ticks = (1..=2 * ASK_EVERY).filter(|_| {
-                survey.urgent |= urgent;
-                survey.tick()
-            });
-            ticks.collect::<Vec<_>>()
-        };
-        assert_eq!(surveys(&mut survey, false), [ASK_EVERY, 2 * ASK_EVERY]);
-        let asked = surveys(&mut survey, true);
-        assert_eq!(asked[..4], [1, 3, 7, 15]);
-        assert!(asked.windows(2).all(|pair| pair[1] - pair[0] <= ASK_AGAIN_MAX));
     }
 }

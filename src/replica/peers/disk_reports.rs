@@ -5,90 +5,92 @@
 //! therefore reports what it has received. The leader uses that for flow control, never for a commit.
 
 use crate::proto::peer::LeaderStatus;
-use crate::replica::core::Replica;
-use crate::replica::effects::RaftStatus;
+use crate::replica::effects::{Effects, RaftStatus};
+use crate::replica::log::latency::DiskLatency;
 use crate::replica::log::position::LogPosition;
-use raft::ProgressState;
+use crate::replica::node::RaftNode;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-impl Replica {
-    /// Reports to the leader, unless the disk is in good order.
-    pub(crate) fn send_follower_status(&mut self, now: Duration) {
-        let (low_space, slow_disk) = (self.capacity.own_disk_low, self.pace.is_unreliable(now));
-        if self.status.leads || self.status.leader == 0 || !(low_space || slow_disk) {
-            return;
-        }
-        let received = self.unsynced_end(now).unwrap_or_default();
-        self.reported_end = received;
-        self.outgoing(self.status.leader).leader_status = Some(LeaderStatus {
-            term: self.status.term,
-            low_space,
-            slow_disk,
-            received_index: received.index,
-            received_term: received.term,
-            ..LeaderStatus::default()
-        });
-    }
+/// The disk of this member at one moment.
+#[derive(Clone, Copy)]
+pub(crate) struct OwnDisk<'a> {
+    pub(crate) latency: &'a DiskLatency,
+    pub(crate) is_low: bool,
+    pub(crate) now: Duration,
+}
 
-    /// Reports new entries at once if their acknowledgement will be late.
-    pub(crate) fn report_received(&mut self, now: Duration) {
-        if self.unsynced_end(now).is_some_and(|end| end != self.reported_end) {
-            self.send_follower_status(now);
-        }
-    }
+/// The reports that this member has sent and received.
+#[derive(Debug, Default)]
+pub(crate) struct DiskReports {
+    /// Members that reported an unreliable disk, and for how many more ticks the report is valid.
+    slow: BTreeMap<u64, usize>,
+    /// The end of the log in the last report of this follower.
+    reported_end: LogPosition,
+}
 
-    fn unsynced_end(&self, now: Duration) -> Option<LogPosition> {
-        self.pace.is_lagging(now).then(|| self.raw.store().last_position())
-    }
-
-    pub(crate) fn on_follower_status(&mut self, from: u64, status: &LeaderStatus) {
-        if status.slow_disk {
-            self.slow_peers.insert(from, self.config.election_ticks);
-        }
-        let (raft, index) = (&mut self.raw.raft, status.received_index);
-        // `raft` returns the term 0 for an entry that it does not have.
-        let is_own_log = status.received_term != 0 && raft.raft_log.term(index) == Ok(status.received_term);
-        if !self.status.leads || status.term != raft.term || !is_own_log {
-            return;
-        }
-        let Some(progress) = raft.mut_prs().get_mut(from).filter(|known| known.matched < index) else {
-            return;
-        };
-        let was_paused = progress.is_paused();
-        match progress.state {
-            ProgressState::Replicate => progress.ins.free_to(index),
-            ProgressState::Probe if progress.next_idx != index + 1 => {
-                progress.next_idx = index + 1;
-                progress.resume();
-            }
-            ProgressState::Probe | ProgressState::Snapshot => return,
-        }
-        if was_paused {
-            raft.send_append(from);
-        }
-    }
-
+impl DiskReports {
     /// A report is valid for an election timeout.
-    pub(crate) fn tick_follower_status(&mut self, now: Duration) {
-        self.slow_peers.retain(|_, ticks| {
+    pub(crate) fn on_report(&mut self, node: &RaftNode, from: u64, report: &LeaderStatus) {
+        if report.slow_disk {
+            self.slow.insert(from, node.config().election_ticks);
+        }
+    }
+
+    pub(crate) fn is_slow(&self, peer: u64) -> bool {
+        self.slow.contains_key(&peer)
+    }
+
+    /// Lets old reports expire, and repeats that of this member.
+    pub(crate) fn tick(&mut self, node: &RaftNode, effects: &mut Effects, disk: OwnDisk) {
+        self.slow.retain(|_, ticks| {
             *ticks -= 1;
             *ticks > 0
         });
-        self.send_follower_status(now);
-        self.report_low_space_to_followers();
+        self.report_to_leader(node, effects, disk);
+        if disk.is_low {
+            report_low_space_to_followers(node, effects);
+        }
     }
 
-    /// The next leader must know from its start whether a quorum has space.
-    fn report_low_space_to_followers(&mut self) {
-        let RaftStatus { term, leader, leads, .. } = self.status;
-        if leads || leader == 0 || !self.capacity.own_disk_low {
+    /// Reports new entries at once if their acknowledgement will be late.
+    pub(crate) fn report_received(&mut self, node: &RaftNode, effects: &mut Effects, disk: OwnDisk) {
+        if unsynced_end(node, disk).is_some_and(|end| end != self.reported_end) {
+            self.report_to_leader(node, effects, disk);
+        }
+    }
+
+    /// Sends nothing if the disk is in good order.
+    fn report_to_leader(&mut self, node: &RaftNode, effects: &mut Effects, disk: OwnDisk) {
+        let RaftStatus { term, leader, leads, .. } = *node.status();
+        let slow_disk = disk.latency.is_unreliable(disk.now);
+        if leads || leader == 0 || !(disk.is_low || slow_disk) {
             return;
         }
-        for voter in self.state.membership.voters.clone() {
-            if voter != leader && voter != self.config.id {
-                let report = LeaderStatus { term, low_space: true, ..LeaderStatus::default() };
-                self.outgoing(voter).leader_status = Some(report);
-            }
-        }
+        self.reported_end = unsynced_end(node, disk).unwrap_or_default();
+        effects.outgoing(leader).leader_status = Some(LeaderStatus {
+            term,
+            low_space: disk.is_low,
+            slow_disk,
+            received_index: self.reported_end.index,
+            received_term: self.reported_end.term,
+            ..LeaderStatus::default()
+        });
+    }
+}
+
+fn unsynced_end(node: &RaftNode, disk: OwnDisk) -> Option<LogPosition> {
+    disk.latency.is_lagging(disk.now).then(|| node.log().last_position())
+}
+
+/// The next leader must know from its start whether a quorum has space.
+fn report_low_space_to_followers(node: &RaftNode, effects: &mut Effects) {
+    let RaftStatus { term, leader, leads, .. } = *node.status();
+    if leads || leader == 0 {
+        return;
+    }
+    for voter in node.voters().iter().filter(|id| ![leader, node.id()].contains(id)) {
+        let report = LeaderStatus { term, low_space: true, ..LeaderStatus::default() };
+        effects.outgoing(*voter).leader_status = Some(report);
     }
 }

@@ -48,15 +48,13 @@ pub(crate) struct Links {
     ticks: u64,
     /// For how many ticks a ping or pong is valid.
     valid_ticks: u64,
-    /// The tick of the next ping.
-    pub(crate) next_ping: u64,
     peers: BTreeMap<u64, Link>,
 }
 
 impl Links {
     pub(crate) fn new(own_id: u64, election_ticks: u64) -> Self {
         let valid_ticks = election_ticks.max(2 * PING_TICKS_MAX);
-        Self { own_id, own_sync: Duration::ZERO, ticks: 0, valid_ticks, next_ping: 0, peers: BTreeMap::new() }
+        Self { own_id, own_sync: Duration::ZERO, ticks: 0, valid_ticks, peers: BTreeMap::new() }
     }
 
     /// `last_heard` has the tick of the last message of each member.

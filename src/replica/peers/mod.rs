@@ -1,5 +1,132 @@
-//! Messages between this member and others.
+//! What this member knows about the others: which of them it reaches, how fast, and how their disks work.
+//!
+//! `links` has the measurements, `disk_reports` what followers say about their disks, and `validate`
+//! the checks of their messages.
 
 pub(crate) mod disk_reports;
 pub(crate) mod links;
 pub(crate) mod validate;
+
+use crate::proto::peer::Ping;
+use crate::proto::peer::signal::Kind;
+use crate::replica::effects::Effects;
+use crate::replica::log::latency::DiskLatency;
+use crate::replica::node::RaftNode;
+use crate::replica::peers::disk_reports::DiskReports;
+use crate::replica::peers::links::{Links, PING_TICKS_MAX};
+use crate::replica::state::members::MEMBERS_MAX;
+use rand::RngExt as _;
+use rand_chacha::ChaCha8Rng;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A member has caught up if it lacks at most this many entries.
+const CAUGHT_UP_ENTRIES: u64 = 128;
+
+/// The connections to the other members, and their signs of life.
+#[derive(Debug)]
+pub(crate) struct Peers {
+    /// The state of this member may not list all of them yet.
+    connected: BTreeSet<u64>,
+    /// The tick at which each peer last sent something.
+    last_heard: BTreeMap<u64, u64>,
+    links: Links,
+    /// The tick of the next ping.
+    next_ping: u64,
+    disk_reports: DiskReports,
+}
+
+impl Peers {
+    pub(crate) fn new(node: &RaftNode) -> Self {
+        Self {
+            connected: BTreeSet::new(),
+            last_heard: BTreeMap::new(),
+            links: Links::new(node.id(), node.election_ticks()),
+            next_ping: 0,
+            disk_reports: DiskReports::default(),
+        }
+    }
+
+    pub(crate) fn on_connected(&mut self, peer: u64) {
+        self.connected.insert(peer);
+    }
+
+    pub(crate) fn on_unreachable(&mut self, peer: u64) {
+        self.connected.remove(&peer);
+    }
+
+    pub(crate) fn is_connected(&self, peer: u64) -> bool {
+        self.connected.contains(&peer)
+    }
+
+    pub(crate) fn on_heard(&mut self, node: &RaftNode, peer: u64) {
+        self.last_heard.insert(peer, node.ticks());
+    }
+
+    /// Ticks since a peer last sent something. `None` if it has sent nothing since the start of this member.
+    pub(crate) fn silent_ticks(&self, node: &RaftNode, peer: u64) -> Option<u64> {
+        Some(node.ticks() - self.last_heard.get(&peer)?)
+    }
+
+    /// Whether a member is this one, or has sent something within the last election timeout. Raft's own
+    /// `recent_active` cannot tell that, because it is reset once per election timeout.
+    pub(crate) fn is_recently_active(&self, node: &RaftNode, member: u64) -> bool {
+        member == node.id()
+            || self.silent_ticks(node, member).is_some_and(|ticks| ticks <= node.election_ticks())
+    }
+
+    /// Whether a follower is active, and has nearly the whole log of this leader.
+    pub(crate) fn has_caught_up(&self, node: &RaftNode, follower: u64) -> bool {
+        self.is_recently_active(node, follower)
+            && node.matched(follower) + CAUGHT_UP_ENTRIES >= node.last_index()
+    }
+
+    /// Whether the cluster has a quorum without a member, as far as this leader knows. Counts only
+    /// voters that are connected and have caught up.
+    pub(crate) fn has_quorum_without(&self, node: &RaftNode, member: u64) -> bool {
+        let is_working = |id: u64| id == node.id() || (self.is_connected(id) && self.has_caught_up(node, id));
+        !node.is_voter(member) || node.has_quorum_of(|id| id != member && is_working(id))
+    }
+
+    pub(crate) fn links(&self) -> &Links {
+        &self.links
+    }
+
+    pub(crate) fn disk_reports(&self) -> &DiskReports {
+        &self.disk_reports
+    }
+
+    pub(crate) fn disk_reports_mut(&mut self) -> &mut DiskReports {
+        &mut self.disk_reports
+    }
+
+    pub(crate) fn tick(&mut self, node: &RaftNode, disk: &DiskLatency) {
+        self.links.tick(node.ticks(), disk.recent_write(), &self.last_heard);
+    }
+
+    /// The leader pings with each heartbeat. The others do it less often, and at random, so that they
+    /// do not miss a regular pause.
+    pub(crate) fn is_ping_due(&self, node: &RaftNode) -> bool {
+        node.status().leads || node.ticks() >= self.next_ping
+    }
+
+    /// Sends a ping on each link that is measured: those between voters, and those of the leader.
+    pub(crate) fn ping(&mut self, node: &RaftNode, effects: &mut Effects, rng: &mut ChaCha8Rng, ping: &Ping) {
+        self.next_ping = node.ticks() + rng.random_range(2..=PING_TICKS_MAX);
+        for peer in node.state().members.keys().copied().filter(|id| *id != node.id()) {
+            let ends = [node.id(), peer];
+            if ends.contains(&node.status().leader) || ends.iter().all(|id| node.is_voter(*id)) {
+                effects.send_signal(peer, Kind::Ping(ping.clone()));
+            }
+        }
+    }
+
+    pub(crate) fn on_ping(&mut self, from: u64, mut ping: Ping) {
+        ping.round_trips.truncate(MEMBERS_MAX);
+        self.links.on_ping(from, ping);
+    }
+
+    pub(crate) fn on_pong(&mut self, from: u64, round_trip: Duration) {
+        self.links.on_pong(from, round_trip);
+    }
+}

@@ -9,71 +9,80 @@
 //!
 //! A snapshot is sent only if the disk no longer has the entries, or cannot read them.
 
-use crate::replica::core::{MESSAGE_BYTES_MAX, Replica};
-use crate::replica::effects::LogRead;
+use crate::replica::effects::{Effects, LogRead};
 use crate::replica::log::memory::size;
 use crate::replica::log::position::LogPosition;
+use crate::replica::node::{MESSAGE_BYTES_MAX, RaftNode};
 use raft::ProgressState;
 use raft::eraftpb::{Entry, Message, MessageType};
 
 /// No more entries are read while this many appends of about [`MESSAGE_BYTES_MAX`] are unanswered.
 const UNANSWERED_MAX: usize = 16;
 
-impl Replica {
-    /// Starts reads and snapshots for the followers that need them.
-    pub(crate) fn serve_backlogs(&mut self) {
-        if !self.status.leads {
-            return;
-        }
-        let base = self.raw.store().base().index;
-        let behind = self.raw.raft.prs().iter().filter(|(id, progress)| {
-            **id != self.config.id && progress.next_idx <= base && progress.state != ProgressState::Snapshot
-        });
-        let behind: Vec<u64> = behind.map(|(id, _)| *id).collect();
-        self.backlogs.retain(|id, backlog| backlog.is_reading || behind.contains(id));
-        for peer in behind {
-            if self.is_recently_active(peer) {
-                self.serve_backlog(peer);
-            }
-        }
+/// The replication to one follower that is beyond the log in memory.
+#[derive(Debug)]
+pub(crate) struct Backlog {
+    follower: u64,
+    is_reading: bool,
+    is_unreadable: bool,
+    /// The position after which the follower continues, and the tick of the last append.
+    sent: Option<(LogPosition, u64)>,
+}
+
+impl Backlog {
+    pub(crate) fn new(follower: u64) -> Self {
+        Self { follower, is_reading: false, is_unreadable: false, sent: None }
     }
 
-    fn serve_backlog(&mut self, peer: u64) {
-        let Some(progress) = self.raw.raft.prs().get(peer) else { return };
-        let (log, backlog) = (self.raw.store(), self.backlogs.entry(peer).or_default());
-        if backlog.is_reading {
+    /// Whether the caller has not returned the entries yet that it was asked to read.
+    pub(crate) fn is_reading(&self) -> bool {
+        self.is_reading
+    }
+
+    /// The follower has answered a probe, so the next one need not wait.
+    pub(crate) fn on_probe_answered(&mut self) {
+        self.sent = None;
+    }
+
+    /// Starts the next read, or a snapshot.
+    pub(crate) fn serve(&mut self, node: &mut RaftNode, effects: &mut Effects) {
+        let Some(progress) = node.progress(self.follower) else { return };
+        if self.is_reading {
             return;
         }
         let after = progress.next_idx.saturating_sub(1);
-        if after < log.disk_base().index || backlog.is_unreadable {
-            self.raw.mut_store().offers_snapshot = true;
-            self.raw.raft.send_append(peer);
-            self.raw.mut_store().offers_snapshot = false;
-            return;
+        if after < node.log().disk_base().index || self.is_unreadable {
+            return self.start_snapshot(node);
         }
-        let sent = backlog.sent.filter(|(position, _)| position.index == after);
-        let is_overdue =
-            |(_, tick): &(_, u64)| self.changes.ticks - tick >= self.config.election_ticks as u64;
+
+        // Limit what is under way. A follower that is being probed gets one append at a time.
+        let sent = self.sent.filter(|(position, _)| position.index == after);
+        let is_overdue = |(_, tick): &(_, u64)| node.ticks() - tick >= node.election_ticks();
         let may_read = sent.as_ref().is_none_or(|sent| match progress.state {
             ProgressState::Replicate => progress.ins.count() < UNANSWERED_MAX,
             _ => is_overdue(sent),
         });
         if may_read && !progress.is_paused() {
-            backlog.is_reading = true;
-            self.effects.reads.push(LogRead { peer, after, last: log.base().index });
+            self.is_reading = true;
+            effects.reads.push(LogRead { peer: self.follower, after, last: node.log().base().index });
         } else if let Some((position, _)) = sent.filter(is_overdue) {
             // Appends or their answers may be lost. The answer to an empty one shows that.
-            self.send_backlog(peer, position, Vec::new());
+            self.send(node, position, Vec::new());
         }
     }
 
+    fn start_snapshot(&self, node: &mut RaftNode) {
+        node.log_mut().offer_snapshot(true);
+        node.raft_mut().send_append(self.follower);
+        node.log_mut().offer_snapshot(false);
+    }
+
     /// Sends the entries that follow a position. `None` means that they could not be read.
-    pub(crate) fn on_log_read(&mut self, peer: u64, read: Option<(LogPosition, Vec<Entry>)>) {
-        let Some(backlog) = self.backlogs.get_mut(&peer) else { return };
-        (backlog.is_reading, backlog.is_unreadable) = (false, read.is_none());
+    pub(crate) fn on_read(&mut self, node: &mut RaftNode, read: Option<(LogPosition, Vec<Entry>)>) {
+        (self.is_reading, self.is_unreadable) = (false, read.is_none());
         let Some((mut after, entries)) = read else { return };
         let mut entries = entries.into_iter().peekable();
-        while entries.peek().is_some() && self.awaits_entries(peer, after) {
+        while entries.peek().is_some() && self.awaits_entries(node, after) {
             let mut bytes = 0;
             let mut fits = |entry: &Entry| {
                 let is_first = bytes == 0;
@@ -82,34 +91,42 @@ impl Replica {
             };
             let part: Vec<Entry> = std::iter::from_fn(|| entries.next_if(&mut fits)).collect();
             let last = part.last().map_or(after, LogPosition::of);
-            self.send_backlog(peer, after, part);
+            self.send(node, after, part);
             after = last;
         }
     }
 
-    /// Whether this member leads, and may send the entries after this position to a follower.
-    fn awaits_entries(&self, peer: u64, after: LogPosition) -> bool {
-        let progress = self.raw.raft.prs().get(peer);
-        self.raw.raft.state == raft::StateRole::Leader
+    /// Whether this member still leads, and may send the entries after this position.
+    fn awaits_entries(&self, node: &RaftNode, after: LogPosition) -> bool {
+        let progress = node.progress(self.follower);
+        node.raft().state == raft::StateRole::Leader
             && progress.is_some_and(|progress| progress.next_idx == after.index + 1 && !progress.is_paused())
     }
 
-    fn send_backlog(&mut self, peer: u64, after: LogPosition, entries: Vec<Entry>) {
-        let raft = &mut self.raw.raft;
-        let Some(progress) = raft.mut_prs().get_mut(peer) else { return };
-        let last = entries.last().map(LogPosition::of);
-        if let Some(last) = last {
+    fn send(&mut self, node: &mut RaftNode, after: LogPosition, entries: Vec<Entry>) {
+        let tick = node.ticks();
+        let raft = node.raft_mut();
+        let Some(progress) = raft.mut_prs().get_mut(self.follower) else { return };
+        let last = entries.last().map_or(after, LogPosition::of);
+        if !entries.is_empty() {
             progress.update_state(last.index);
         }
         // A probe does not advance until it is answered.
-        let next = last.filter(|_| progress.state == ProgressState::Replicate).unwrap_or(after);
-        self.backlogs.entry(peer).or_default().sent = Some((next, self.changes.ticks));
-        let mut append = Message { from: self.config.id, to: peer, term: raft.term, ..Message::default() };
-        append.set_msg_type(MessageType::MsgAppend);
-        (append.index, append.log_term) = (after.index, after.term);
-        // A follower does not answer an empty append that has a higher commit index than its own.
-        append.commit = raft.raft_log.committed.min(last.unwrap_or(after).index);
-        append.entries = entries.into();
+        let next = if progress.state == ProgressState::Replicate { last } else { after };
+        self.sent = Some((next, tick));
+
+        let append = Message {
+            msg_type: MessageType::MsgAppend,
+            from: raft.id,
+            to: self.follower,
+            term: raft.term,
+            index: after.index,
+            log_term: after.term,
+            // A follower does not answer an empty append that has a higher commit index than its own.
+            commit: raft.raft_log.committed.min(last.index),
+            entries: entries.into(),
+            ..Message::default()
+        };
         raft.msgs.push(append);
     }
 }

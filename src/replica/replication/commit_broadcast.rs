@@ -19,11 +19,11 @@ const BROADCAST_AFTER: Duration = Duration::from_millis(1);
 #[derive(Debug, Default)]
 pub(crate) struct CommitBroadcast {
     /// The last commit index that was sent to the followers.
-    pub(crate) sent_commit: u64,
+    sent_commit: u64,
     /// Clients of followers wait for commits up to this index.
-    pub(crate) awaited: u64,
+    awaited: u64,
     /// When the commit index must be sent.
-    pub(crate) due: Option<Duration>,
+    due: Option<Duration>,
 }
 
 impl CommitBroadcast {

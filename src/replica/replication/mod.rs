@@ -1,6 +1,158 @@
-//! How a leader sends its log to the followers.
+//! What a leader adds to raft's replication.
+//!
+//! `backlog` serves followers from the disk, `probes` avoids copies of large appends, and
+//! `commit_broadcast` saves messages that contain only a commit index.
 
-pub(crate) mod backlog;
-pub(crate) mod commit_broadcast;
-pub(crate) mod lagging;
-pub(crate) mod probes;
+mod backlog;
+mod commit_broadcast;
+mod probes;
+
+use crate::proto::peer::LeaderStatus;
+use crate::replica::effects::Effects;
+use crate::replica::log::position::LogPosition;
+use crate::replica::node::RaftNode;
+use crate::replica::peers::Peers;
+use crate::replica::replication::backlog::Backlog;
+use crate::replica::replication::commit_broadcast::CommitBroadcast;
+use crate::replica::replication::probes::Probes;
+use raft::ProgressState;
+use raft::eraftpb::{Entry, Message};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The replication in one term of this leader.
+#[derive(Debug)]
+pub(crate) struct Replication {
+    /// By follower.
+    backlogs: BTreeMap<u64, Backlog>,
+    probes: Probes,
+    commit_broadcast: CommitBroadcast,
+}
+
+impl Replication {
+    pub(crate) fn new(node: &RaftNode) -> Self {
+        // Clients of followers may wait for entries of the previous leader, or for the first entry of
+        // this one.
+        let mut commit_broadcast = CommitBroadcast::default();
+        commit_broadcast.await_commit(node.last_index());
+        Self { backlogs: BTreeMap::new(), probes: Probes::default(), commit_broadcast }
+    }
+
+    pub(crate) fn wake_at(&self) -> Option<Duration> {
+        self.commit_broadcast.wake_at()
+    }
+
+    /// A client of a follower waits for the commit of `index`.
+    pub(crate) fn await_commit(&mut self, index: u64) {
+        self.commit_broadcast.await_commit(index);
+    }
+
+    /// `raft` has sent a new entry to the followers, together with the commit index.
+    pub(crate) fn on_proposed(&mut self, node: &RaftNode) {
+        self.commit_broadcast.on_entries_sent(node.committed());
+    }
+
+    /// Sends the commit index if it is due, and serves the followers that are far behind. Must run after
+    /// the proposals of a flush, because new entries carry the commit index.
+    pub(crate) fn send(&mut self, node: &mut RaftNode, peers: &Peers, effects: &mut Effects, now: Duration) {
+        if self.commit_broadcast.is_due(node.committed(), now) {
+            node.raft_mut().bcast_append();
+        }
+
+        let base = node.log().base().index;
+        let behind = node.raft().prs().iter().filter(|(id, progress)| {
+            **id != node.id() && progress.next_idx <= base && progress.state != ProgressState::Snapshot
+        });
+        let behind: Vec<u64> = behind.map(|(id, _)| *id).collect();
+        self.backlogs.retain(|id, backlog| backlog.is_reading() || behind.contains(id));
+        for follower in behind {
+            if peers.is_recently_active(node, follower) {
+                self.backlogs.entry(follower).or_insert_with(|| Backlog::new(follower)).serve(node, effects);
+            }
+        }
+    }
+
+    /// Processes [`Input::LogRead`](crate::replica::Input::LogRead).
+    pub(crate) fn on_log_read(
+        &mut self,
+        node: &mut RaftNode,
+        follower: u64,
+        read: Option<(LogPosition, Vec<Entry>)>,
+    ) {
+        if let Some(backlog) = self.backlogs.get_mut(&follower) {
+            backlog.on_read(node, read);
+        }
+    }
+
+    /// Removes the entries of an outgoing append if the same ones are under way.
+    pub(crate) fn shorten_repeated_probe(&mut self, node: &RaftNode, append: &mut Message) {
+        if node.progress(append.to).is_some_and(|progress| progress.state == ProgressState::Probe) {
+            self.probes.shorten_copy(append);
+        }
+    }
+
+    pub(crate) fn on_connected(&mut self, follower: u64) {
+        self.probes.forget(follower);
+    }
+
+    pub(crate) fn on_snapshot_sent(&mut self, node: &RaftNode, follower: u64) {
+        self.probes.on_snapshot_sent(follower, node.ticks());
+    }
+
+    /// Looks at the answer to an append. Returns whether `raft` should process it.
+    pub(crate) fn on_append_response(&mut self, node: &mut RaftNode, answer: &Message) -> bool {
+        if self.probes.may_be_stale(answer, node.ticks()) {
+            return false;
+        }
+        if self.probes.forget(answer.from)
+            && let Some(backlog) = self.backlogs.get_mut(&answer.from)
+        {
+            backlog.on_probe_answered();
+        }
+        restart_after_loss(node, answer);
+        true
+    }
+}
+
+/// Restarts replication if the answer shows that the follower lacks entries that it acknowledged; see
+/// `participation::rollback`.
+fn restart_after_loss(node: &mut RaftNode, answer: &Message) {
+    let raft = node.raft_mut();
+    if !answer.reject || answer.term != raft.term {
+        return;
+    }
+    let Some(progress) = raft.mut_prs().get_mut(answer.from) else { return };
+    if answer.reject_hint < progress.matched {
+        progress.matched = 0;
+        progress.become_probe();
+        progress.next_idx = answer.reject_hint + 1;
+        raft.send_append(answer.from);
+    }
+}
+
+/// Lets this leader send more entries to a follower that has received the earlier ones, but cannot
+/// acknowledge them yet; see `peers::disk_reports`.
+pub(crate) fn resume_after_report(node: &mut RaftNode, follower: u64, report: &LeaderStatus) {
+    let (raft, index) = (node.raft_mut(), report.received_index);
+    // `raft` returns the term 0 for an entry that it does not have.
+    let is_own_log = report.received_term != 0 && raft.raft_log.term(index) == Ok(report.received_term);
+    if report.term != raft.term || !is_own_log {
+        return;
+    }
+    let Some(progress) = raft.mut_prs().get_mut(follower).filter(|known| known.matched < index) else {
+        return;
+    };
+
+    let was_paused = progress.is_paused();
+    match progress.state {
+        ProgressState::Replicate => progress.ins.free_to(index),
+        ProgressState::Probe if progress.next_idx != index + 1 => {
+            progress.next_idx = index + 1;
+            progress.resume();
+        }
+        ProgressState::Probe | ProgressState::Snapshot => return,
+    }
+    if was_paused {
+        raft.send_append(follower);
+    }
+}

@@ -6,9 +6,7 @@
 //! that sends its requests one after another has sent the next one. So a single client never waits.
 //! Each request also has a maximum wait.
 //!
-//! Renewals are writes that usually only renew the TTL of a key: `refresh=true`, or a set with a
-//! TTL. Keep-alives of leases are renewals too.
-//! A service registry receives thousands of them per second, and a delay of a few milliseconds is
+//! A service registry receives thousands of renewals (`ttl::renewals`) per second, and a short delay is
 //! harmless. So entries with only renewals are at least [`RENEWAL_INTERVAL`] apart. Followers
 //! send their renewals to the leader shortly before the next entry is due, so that a renewal
 //! does not wait a second time at the leader:
@@ -22,9 +20,6 @@
 //! a commit takes half of that interval anyway: then the disks or the network limit the rate, and not the
 //! processors.
 
-use crate::proto::command::request::Body;
-use crate::proto::command::{Operation, Request, write_v3};
-use crate::store::Command;
 use std::time::Duration;
 
 /// Minimum time between two entries that contain only renewals.
@@ -52,7 +47,7 @@ pub(crate) fn until_next_batch(last_entry: Duration, last_batch: Duration, now: 
 #[derive(Debug, Default)]
 pub(crate) struct Batcher {
     /// When the batch must be sent.
-    pub(crate) due: Option<Duration>,
+    due: Option<Duration>,
     /// Recent peak of concurrent requests; decays by 1/8 per batch.
     recent_peak: usize,
 }
@@ -90,42 +85,9 @@ impl Batcher {
     }
 }
 
-/// Whether all requests are renewals.
-pub(crate) fn are_renewals(requests: &[Request]) -> bool {
-    requests.iter().all(|request| request.body.as_ref().is_some_and(is_renewal_write))
-}
-
-/// Whether a request in the log is a renewal.
-pub(crate) fn is_renewal_write(body: &Body) -> bool {
-    match body {
-        Body::Write(write) => {
-            renews(write.operation() == Operation::Set, write.ttl_plus_one > 0, write.refresh)
-        }
-        Body::WriteV3(write) => matches!(write.command, Some(write_v3::Command::KeepAlive(_))),
-        _ => false,
-    }
-}
-
-/// Whether a command is a renewal: `refresh=true`, or a set with a TTL.
-#[must_use]
-pub fn is_renewal(command: &Command) -> bool {
-    match command {
-        Command::Set { ttl, refresh, .. } => renews(true, ttl.is_some(), *refresh),
-        Command::Create { refresh, .. }
-        | Command::Update { refresh, .. }
-        | Command::CompareAndSwap { refresh, .. } => *refresh,
-        Command::CreateInOrder { .. } | Command::Delete { .. } | Command::CompareAndDelete { .. } => false,
-    }
-}
-
-fn renews(sets: bool, has_ttl: bool, refresh: bool) -> bool {
-    refresh || (sets && has_ttl)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::proto::command::Write;
     use rand::{RngExt as _, SeedableRng as _};
     use rand_chacha::ChaCha8Rng;
 
@@ -215,17 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn renewals_are_recognised() {
-        let renewal = |operation: Operation, ttl_plus_one, refresh| {
-            let operation = operation.into();
-            let write = Body::Write(Write { operation, ttl_plus_one, refresh, ..Write::default() });
-            is_renewal_write(&write)
-        };
-        assert!(renewal(Operation::Set, 60_001, false));
-        assert!(renewal(Operation::Update, 60_001, true));
-        assert!(!renewal(Operation::Set, 0, false));
-        assert!(!renewal(Operation::Create, 60_001, false), "the key may be a lock");
-        assert!(!renewal(Operation::CompareAndSwap, 60_001, false));
+    fn renewals_are_sent_with_the_next_write() {
         let mut batcher = Batcher::default();
         batcher.on_sent(100);
         batcher.add(RENEWAL_INTERVAL, MS);

@@ -9,10 +9,10 @@
 use crate::proto::command::request::Body;
 use crate::proto::command::{Batch, Request};
 use crate::replica::effects::Token;
-use crate::replica::requests::batcher::{Batcher, is_renewal_write, until_next_batch};
+use crate::replica::requests::batcher::{Batcher, until_next_batch};
 use crate::replica::requests::window::Window;
 use crate::replica::state::sessions::WINDOW;
-use crate::replica::ttl::renewals::is_urgent;
+use crate::replica::ttl::renewals::{is_renewal_write, is_urgent};
 use crate::store::COMMAND_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -103,7 +103,7 @@ pub(crate) struct Pending {
     /// The lowest number that was answered since the last tick, without urgent writes.
     answered: Option<u64>,
     /// Whether renewals wait for each other, see `batcher`.
-    pub(crate) groups_renewals: bool,
+    groups_renewals: bool,
     batcher: Batcher,
     /// When the last entry of the leader arrived.
     entry_received: Duration,
@@ -135,6 +135,14 @@ impl Pending {
 
     pub(crate) fn len(&self) -> usize {
         self.writes.len()
+    }
+
+    pub(crate) fn groups_renewals(&self) -> bool {
+        self.groups_renewals
+    }
+
+    pub(crate) fn set_groups_renewals(&mut self, groups: bool) {
+        self.groups_renewals = groups;
     }
 
     /// Adds a write; returns `Err` if too many are pending.
@@ -186,11 +194,14 @@ impl Pending {
         if !is_due && !releases && self.to_resend.is_empty() {
             return None;
         }
-        let floor = self.floor();
+
+        // Lost writes count towards their window already, so they need no room.
         let mut requests = Vec::new();
         for number in std::mem::take(&mut self.to_resend) {
             requests.extend(self.writes.get_mut(&number).map(|write| write.send(number, now)));
         }
+
+        // Held writes go before new ones, which keeps the order within a lane.
         for lane in &mut self.lanes {
             while lane.has_room()
                 && let Some(number) = lane.held.pop_first()
@@ -209,9 +220,11 @@ impl Pending {
                 lane.held.insert(*number);
             }
         }
+
         self.unsent_from = self.next_number;
         self.last_sent = now;
         self.batcher.on_sent(self.writes.len());
+        let floor = self.floor();
         (!requests.is_empty()).then_some(Batch { session: self.session, floor, requests, ..Batch::default() })
     }
 
@@ -235,7 +248,7 @@ impl Pending {
 
     /// Returns when the unsent writes are due if no others arrive.
     pub(crate) fn wake_at(&self) -> Option<Duration> {
-        self.batcher.wake_at().filter(|_| self.next_number > self.unsent_from)
+        if self.next_number > self.unsent_from { self.batcher.wake_at() } else { None }
     }
 
     /// Marks all writes as unsent, because the leader changed or the connection to it broke.
@@ -288,6 +301,11 @@ impl Pending {
     fn take(&mut self, number: u64) -> Option<PendingWrite> {
         let write = self.writes.remove(&number)?;
         self.bytes -= write.bytes;
+        assert!(
+            !self.writes.is_empty() || self.bytes == 0,
+            "no write is pending, but {} bytes are",
+            self.bytes
+        );
         let lane = &mut self.lanes[write.lane as usize];
         if write.sent.is_some() {
             lane.bytes_under_way -= write.bytes;
@@ -341,7 +359,10 @@ impl Pending {
     pub(crate) fn postpone_deadlines(&mut self, deadline: Duration, leader_is_full: bool) {
         let lane = &self.lanes[LaneId::Ordinary as usize];
         let is_full = leader_is_full || !lane.has_room() || !lane.held.is_empty();
-        let Some(answered) = self.answered.take().filter(|_| is_full) else { return };
+        let Some(answered) = self.answered.take() else { return };
+        if !is_full {
+            return;
+        }
         for (_, write) in
             self.writes.range_mut(answered..).filter(|(_, write)| write.lane == LaneId::Ordinary)
         {

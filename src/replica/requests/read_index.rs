@@ -19,28 +19,28 @@
 //! may have arrived after F sent the request. When `raft` confirms a round, it also confirms all
 //! earlier ones, so `raft` must not process this request at all.
 
-use crate::replica::core::Replica;
+use crate::replica::node::RaftNode;
 use raft::StateRole;
 use raft::eraftpb::{Message, MessageType};
 
-impl Replica {
-    /// Answers the request of a follower without asking other members, if the cluster is small
-    /// enough. Returns whether it was answered.
-    pub(crate) fn answer_read_index(&mut self, request: &Message) -> bool {
-        let (raft, membership) = (&self.raw.raft, &self.state.membership);
-        let two_are_a_quorum = membership.voters.len() <= 3
-            && membership.voters_outgoing.is_empty()
-            && membership.voters.contains(&request.from)
-            && membership.voters.contains(&self.config.id);
-        if !two_are_a_quorum || raft.state != StateRole::Leader || !raft.commit_to_current_term() {
-            return false;
-        }
-        let mut answer = Message::default();
-        answer.set_msg_type(MessageType::MsgReadIndexResp);
-        (answer.from, answer.to) = (self.config.id, request.from);
-        (answer.term, answer.index) = (raft.term, raft.raft_log.committed);
-        answer.entries = request.entries.clone();
-        self.send(vec![answer]);
-        true
+/// Returns the answer to the request of a follower, if the cluster is so small that this leader need
+/// not ask other members.
+pub(crate) fn answer_at_once(node: &RaftNode, request: &Message) -> Option<Message> {
+    let raft = node.raft();
+    let two_are_a_quorum = node.voters().len() <= 3
+        && node.state().membership.voters_outgoing.is_empty()
+        && node.is_voter(request.from)
+        && node.is_voter(node.id());
+    if !two_are_a_quorum || raft.state != StateRole::Leader || !raft.commit_to_current_term() {
+        return None;
     }
+    Some(Message {
+        msg_type: MessageType::MsgReadIndexResp,
+        from: node.id(),
+        to: request.from,
+        term: raft.term,
+        index: node.committed(),
+        entries: request.entries.clone(),
+        ..Message::default()
+    })
 }

@@ -206,10 +206,13 @@ impl Reads {
     }
 
     /// Returns when the next round must begin.
-    pub(crate) fn wake_at(&self, leader: bool) -> Option<Duration> {
-        let due = self.batcher.wake_at().filter(|_| !self.waiting.is_empty());
+    pub(crate) fn wake_at(&self, has_leader: bool) -> Option<Duration> {
+        if !has_leader {
+            return None;
+        }
+        let due = if self.waiting.is_empty() { None } else { self.batcher.wake_at() };
         let retry = (!self.rounds.is_empty()).then_some(self.retry_at);
-        due.map(|due| due.max(self.pause_end())).into_iter().chain(retry).min().filter(|_| leader)
+        due.map(|due| due.max(self.pause_end())).into_iter().chain(retry).min()
     }
 }
 

@@ -274,6 +274,11 @@ impl State {
         }
     }
 
+    /// The data directory that a member has announced, or 0.
+    pub(crate) fn incarnation_of(&self, member: u64) -> u64 {
+        self.members.get(&member).map_or(0, |info| info.incarnation)
+    }
+
     /// Returns the current and removed members.
     #[must_use]
     pub fn roster(&self) -> Roster {

@@ -1,4 +1,8 @@
-//! Lets a leader answer a keep-alive while the disks hang, and still guarantee the full TTL.
+//! Lets a leader answer the keep-alives that their members cannot answer in time.
+//!
+//! Such a member is far behind, or the disks hang. The leader renews the leases with an entry of its own,
+//! which no change of the rights can refuse. It answers when that entry is applied, or earlier if the entry
+//! is late too.
 //!
 //! Clients give a lease up if they get no answer within its TTL. An answer before the commit is a
 //! *promise*. This leader keeps it, because the renewal is in its log before any later expiry. But the
@@ -18,65 +22,178 @@
 //! So a new leader restarts leases only after hanging disks, or if a voter has had no leader since its
 //! start. No promise is made while a voter may run a program that does not know these rules.
 
-use crate::proto::command::Request;
-use crate::proto::peer::Ping;
-use std::collections::BTreeMap;
+use crate::proto::command::request::Body;
+use crate::proto::command::{Batch, Request};
+use crate::proto::peer::Renewed;
+use crate::replica::node::RaftNode;
+use crate::replica::peers::Peers;
+use crate::replica::state::State;
+use crate::store::ClusterTime;
+use crate::store::v3::Lease;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The longest TTL that gets promises, in seconds: that of a session of etcd's client. Longer leases
 /// outlast a stall, and a restart of their time would delay their expiry too much.
-pub(crate) const PROMISED_TTL_MAX: i64 = 60;
-
-/// The context of a vote whose sender has the note.
-pub(crate) const OPEN_PROMISES: &[u8] = b"open promises";
-
-/// What every member knows about promises.
-#[derive(Debug)]
-pub(crate) struct Witness {
-    pub(crate) has_note: bool,
-    /// The term and the time of the ping that has decided it.
-    newest: (u64, u64),
-}
-
-impl Witness {
-    pub(crate) fn new(has_run_before: bool) -> Self {
-        Self { has_note: has_run_before, newest: (0, 0) }
-    }
-
-    /// Returns whether this member, which is in `term`, witnesses the open promises of the sender.
-    pub(crate) fn on_ping(&mut self, term: u64, ping: &Ping) -> bool {
-        if ping.leads_term == 0 || ping.leads_term != term || (term, ping.sent_micros) <= self.newest {
-            return false;
-        }
-        self.newest = (term, ping.sent_micros);
-        self.has_note = ping.open_promises;
-        self.has_note
-    }
-}
+const PROMISED_TTL_MAX: i64 = 60;
 
 /// Keep-alives of one member that wait for an answer of the leader.
 #[derive(Debug)]
-pub(crate) struct SlowRenewals {
-    pub(crate) from: u64,
-    pub(crate) session: u64,
-    pub(crate) requests: Vec<Request>,
-    pub(crate) deadline: Duration,
+struct LateKeepAlives {
+    from: u64,
+    session: u64,
+    requests: Vec<Request>,
+    arrived: Duration,
     /// The commit index at their arrival. An answer must reflect it, as that of a read does.
-    pub(crate) committed: u64,
+    committed: u64,
     /// The entry with which the leader renews their leases.
-    pub(crate) index: u64,
+    index: u64,
     /// Pings from this time on cover that entry. `None` until it is late.
-    pub(crate) announced: Option<Duration>,
+    announced: Option<Duration>,
+}
+
+impl LateKeepAlives {
+    /// Removes the keep-alives whose lease passes `is_safe`, and returns the answer to them.
+    fn answer(&mut self, state: &State, is_safe: impl Fn(&Lease) -> bool) -> Option<(u64, Renewed)> {
+        let mut renewed =
+            Renewed { session: self.session, revision: state.store.revision(), ..Renewed::default() };
+        self.requests.retain(|request| {
+            let Some(lease) = renewable(state, request).filter(&is_safe) else { return true };
+            renewed.numbers.push(request.number);
+            renewed.ttls.push(lease.ttl);
+            false
+        });
+        (!renewed.numbers.is_empty()).then_some((self.from, renewed))
+    }
 }
 
 /// What a leader owes in its term.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Promises {
     /// An earlier leader may have left open promises, and this one has not renewed the leases yet.
-    pub(crate) is_heir: bool,
+    must_restart_leases: bool,
     /// There are open promises until this entry is applied.
-    pub(crate) open_until: u64,
-    pub(crate) waiting: Vec<SlowRenewals>,
+    open_until: u64,
+    waiting: Vec<LateKeepAlives>,
     /// The time of the last ping that each member has witnessed.
-    pub(crate) witnessed: BTreeMap<u64, Duration>,
+    witnessed: BTreeMap<u64, Duration>,
+}
+
+impl Promises {
+    pub(crate) fn new(must_restart_leases: bool) -> Self {
+        Self { must_restart_leases, open_until: 0, waiting: Vec::new(), witnessed: BTreeMap::new() }
+    }
+
+    /// Returns the leases that an earlier leader may have promised, until this one has renewed them.
+    /// Nothing may expire before that.
+    pub(crate) fn leases_to_restart(&self, state: &State, time: ClusterTime) -> Option<Vec<i64>> {
+        if !self.must_restart_leases {
+            return None;
+        }
+        let short = state.store.leases().filter(|lease| lease.ttl <= PROMISED_TTL_MAX);
+        // After a swap from etcd, a lease can have more than its TTL left. A renewal would shorten it.
+        let gains = |lease: &Lease| lease.deadline <= time.plus(lease.ttl.unsigned_abs() * 1000);
+        Some(short.filter(gains).map(|lease| lease.id).collect())
+    }
+
+    /// The entries up to `index` renew those leases.
+    pub(crate) fn on_leases_restarted(&mut self, index: u64) {
+        self.must_restart_leases = false;
+        self.open_until = index;
+    }
+
+    /// Leaves only those of a member's late keep-alives that need a renewal, and returns their leases.
+    pub(crate) fn select(&self, state: &State, late: &mut Batch) -> Vec<i64> {
+        // A member repeats its report, but one entry is enough.
+        let waiting = self.waiting.iter().filter(|waiting| waiting.session == late.session);
+        let known: BTreeSet<u64> =
+            waiting.flat_map(|waiting| &waiting.requests).map(|request| request.number).collect();
+        late.requests.retain(|request| !known.contains(&request.number));
+
+        // Keep-alives that would fail get their error from the log.
+        let mut leases = Vec::new();
+        late.requests.retain(|request| {
+            let lease = renewable(state, request);
+            leases.extend(lease.as_ref().map(|lease| lease.id));
+            lease.is_some()
+        });
+        leases
+    }
+
+    /// The last entry of this leader renews the leases of these keep-alives.
+    pub(crate) fn on_renewals_proposed(&mut self, node: &RaftNode, now: Duration, from: u64, late: Batch) {
+        self.waiting.push(LateKeepAlives {
+            from,
+            session: late.session,
+            requests: late.requests,
+            arrived: now,
+            committed: node.committed(),
+            index: node.last_index(),
+            announced: None,
+        });
+    }
+
+    /// Opens promises for the renewals that are not applied after half a tick. Returns whether there are
+    /// open promises, which the next pings must say.
+    pub(crate) fn tick(&mut self, node: &RaftNode, peers: &Peers, now: Duration) -> bool {
+        let config = node.config();
+        self.waiting.retain(|late| now < late.arrived + config.request_timeout);
+        if node.voters().iter().all(|id| *id == node.id() || peers.links().knows_signals(*id)) {
+            for late in &mut self.waiting {
+                if late.announced.is_none() && now >= late.arrived + config.tick / 2 {
+                    late.announced = Some(now);
+                    self.open_until = self.open_until.max(late.index);
+                }
+            }
+        }
+        self.must_restart_leases || node.applied() < self.open_until
+    }
+
+    /// A member has witnessed the ping that was sent at this time.
+    pub(crate) fn on_witnessed(&mut self, member: u64, sent: Duration) {
+        self.witnessed.insert(member, sent);
+    }
+
+    /// Returns the answers that are safe now, each with its member. No entry in the log expires anything
+    /// with a deadline from `expired_before` on.
+    pub(crate) fn take_answers(
+        &mut self,
+        node: &RaftNode,
+        expired_before: ClusterTime,
+    ) -> Vec<(u64, Renewed)> {
+        let mut answers = Vec::new();
+        for mut late in std::mem::take(&mut self.waiting) {
+            if node.applied() >= late.index {
+                answers.extend(late.answer(node.state(), |_| true));
+                continue;
+            }
+            if node.applied() >= late.committed
+                && late.announced.is_some_and(|time| self.has_witnesses(node, time))
+            {
+                // The last expiry may be in the log before the renewal.
+                let is_safe =
+                    |lease: &Lease| lease.ttl <= PROMISED_TTL_MAX && lease.deadline >= expired_before;
+                answers.extend(late.answer(node.state(), is_safe));
+                // The remaining ones wait for the entry.
+                late.committed = late.index;
+            }
+            if !late.requests.is_empty() {
+                self.waiting.push(late);
+            }
+        }
+        answers
+    }
+
+    /// Whether a quorum has witnessed a ping that was not sent before this time.
+    fn has_witnesses(&self, node: &RaftNode, since: Duration) -> bool {
+        // A ping carries its time in whole microseconds.
+        let is_recent = |sent: &Duration| sent.as_micros() >= since.as_micros();
+        node.has_quorum_of(|id| id == node.id() || self.witnessed.get(&id).is_some_and(is_recent))
+    }
+}
+
+/// The lease of a keep-alive that would succeed in this state.
+fn renewable(state: &State, request: &Request) -> Option<Lease> {
+    let Some(Body::WriteV3(write)) = &request.body else { return None };
+    state.store.lease_renewed_by(&state.with_current_rights(write.clone()).ok()?)
 }

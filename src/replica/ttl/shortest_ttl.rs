@@ -10,14 +10,14 @@ use std::time::Duration;
 
 /// The TTLs that a leader has seen in its term.
 #[derive(Debug, Default)]
-pub(crate) struct Lifetimes {
+pub(crate) struct ShortestTtl {
     /// When the term began, if anything had a deadline then.
     inherited_at: Option<ClusterTime>,
     /// The shortest TTL in milliseconds and the last deadline, for each power of two of the TTL.
     classes: BTreeMap<u32, (u64, ClusterTime)>,
 }
 
-impl Lifetimes {
+impl ShortestTtl {
     pub(crate) fn new(store: &Store, now: ClusterTime) -> Self {
         Self { inherited_at: store.next_deadline().map(|_| now), classes: BTreeMap::new() }
     }
@@ -65,11 +65,11 @@ fn ttl_ms(body: &Body, store: &Store) -> Option<u64> {
 #[cfg(test)]
 #[test]
 fn a_ttl_counts_until_its_last_deadline() {
-    let mut lifetimes = Lifetimes { inherited_at: Some(ClusterTime(0)), ..Lifetimes::default() };
-    lifetimes.note(ClusterTime(0), 60_000);
-    lifetimes.note(ClusterTime(900), 3_000);
+    let mut ttls = ShortestTtl { inherited_at: Some(ClusterTime(0)), ..ShortestTtl::default() };
+    ttls.note(ClusterTime(0), 60_000);
+    ttls.note(ClusterTime(900), 3_000);
     for (time, shortest) in [(1_000, 1_000), (3_900, 3_000), (3_901, 3_901), (70_000, 70_000)] {
-        lifetimes.forget_before(ClusterTime(time));
-        assert_eq!(lifetimes.shortest(ClusterTime(time)), Duration::from_millis(shortest));
+        ttls.forget_before(ClusterTime(time));
+        assert_eq!(ttls.shortest(ClusterTime(time)), Duration::from_millis(shortest));
     }
 }

@@ -3,6 +3,7 @@
 use super::net::Net;
 use super::*;
 use crate::proto::command::Batch;
+use crate::replica::peers::Peers;
 use crate::store::{Command, Key};
 use bytes::Bytes;
 
@@ -21,6 +22,10 @@ fn write(net: &mut Net, at: u64, command: Command) -> Result<(), Failure> {
         _ => None,
     });
     found.unwrap_or_else(|| panic!("no answer: {:?}", net.replies))
+}
+
+fn low_space(member: &Replica) -> Option<LowSpace> {
+    member.admission.low_space(&member.node)
 }
 
 fn set_low(net: &mut Net, id: u64, low: bool) {
@@ -137,7 +142,7 @@ fn the_reports_of_low_space_outlast_a_long_election() {
     net.cut.extend([first, others[2], others[3]]);
     net.run(60);
     assert_eq!(net.members[&asked].status().leader, 0);
-    assert!(net.members[&asked].capacity.low_peers.contains_key(&others[1]));
+    assert!(net.members[&asked].admission.is_peer_low(others[1]));
     assert_eq!(net.members[&asked].status().low_space, Some(LowSpace::Disk));
     net.cut.clear();
     for id in &others {
@@ -176,7 +181,7 @@ fn a_forwarded_write_that_the_leader_refuses_fails_at_once() {
     let leader = net.leader();
     let asked = leader % 3 + 1;
     set_low(&mut net, leader, true);
-    assert_eq!(net.members[&asked].low_space(), None, "it has no report of the leader yet");
+    assert_eq!(low_space(&net.members[&asked]), None, "it has no report of the leader yet");
     net.step(asked, Input::Write { token: Token(1), command: set("v") });
     assert!(
         net.replies.iter().any(|(at, reply)| *at == asked
@@ -187,7 +192,7 @@ fn a_forwarded_write_that_the_leader_refuses_fails_at_once() {
         "{:?}",
         net.replies
     );
-    assert_eq!(net.members[&asked].low_space(), Some(LowSpace::Disk), "it has the report now");
+    assert_eq!(low_space(&net.members[&asked]), Some(LowSpace::Disk), "it has the report now");
     assert_eq!(net.members[&asked].waiting(), 0);
 }
 
@@ -203,7 +208,7 @@ fn a_refused_write_that_was_forwarded_twice_stays_pending() {
     net.step(asked, Input::Write { token: Token(1), command: set("v") });
     set_low(&mut net, leader, true);
     net.step(asked, Input::Connected { peer: leader });
-    assert_eq!(net.members[&asked].low_space(), Some(LowSpace::Disk), "it has the leader's report");
+    assert_eq!(low_space(&net.members[&asked]), Some(LowSpace::Disk), "it has the leader's report");
     assert!(net.replies.is_empty(), "the write is still pending: {:?}", net.replies);
     net.run(3);
     assert!(
@@ -226,7 +231,7 @@ fn a_heartbeat_does_not_overwrite_the_report_of_refused_writes() {
     net.step(asked, Input::Write { token: Token(1), command: set("v") });
     let requests =
         vec![crate::proto::command::Request { number: 0, body: Some(Body::Write(codec::encode(set("v")))) }];
-    let session = net.members[&asked].pending.session();
+    let session = net.members[&asked].requests.session();
     let forwarded = vec![Batch { session, floor: 0, requests, version: 1 }];
     // The leader processes the write and the tick before it sends anything.
     let member = net.members.get_mut(&leader).unwrap();
@@ -341,7 +346,8 @@ fn check_limits(has_window: bool, expected: std::ops::Range<usize>) {
     let mut net = Net::with_quota(1..=3, 0);
     let leader = net.leader();
     if !has_window {
-        net.members.get_mut(&leader).unwrap().queue.window.tick(net.now, None);
+        let Replica { requests, node, .. } = net.members.get_mut(&leader).unwrap();
+        requests.tick_windows(node, &Peers::new(node), net.now);
     }
     net.full.insert(leader, vec![]);
     net.cut.insert(leader);
@@ -354,7 +360,8 @@ fn check_limits(has_window: bool, expected: std::ops::Range<usize>) {
         net.step(leader, Input::Frame { from, messages: vec![], forwarded, leader_status: None });
     }
     let member = &net.members[&leader];
-    let (uncommitted, queued) = (member.raw.raft.uncommitted_size(), member.queue.bytes());
+    let (uncommitted, queued) =
+        (member.node.raft().uncommitted_size(), member.leader.as_ref().unwrap().queue().bytes());
     assert!(expected.contains(&uncommitted), "{uncommitted} bytes are uncommitted");
     assert!((60 << 20..=66 << 20).contains(&queued), "{queued} bytes are queued");
 }

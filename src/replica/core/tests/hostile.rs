@@ -93,14 +93,14 @@ impl Hostile {
     }
 
     fn index(&mut self) -> u64 {
-        let log = &self.member.raw.raft.raft_log;
+        let log = &self.member.node.raft().raft_log;
         let (committed, last) = (log.committed, log.last_index());
         let base = if self.rng.random_range(0..2) == 0 { committed } else { last };
         self.near(base)
     }
 
     fn term(&mut self) -> u64 {
-        let term = self.member.raw.raft.term;
+        let term = self.member.node.raft().term;
         self.near(term)
     }
 
@@ -201,7 +201,7 @@ fn random_messages_neither_stop_a_member_nor_change_committed_entries() {
             }
             let status = hostile.member.status();
             led += u32::from(status.leads);
-            campaigned += u32::from(hostile.member.raw.raft.state != raft::StateRole::Follower);
+            campaigned += u32::from(hostile.member.node.raft().state != raft::StateRole::Follower);
             for entry in hostile.member.log_entries() {
                 if entry.index <= status.commit {
                     let known = *committed.entry(entry.index).or_insert(entry.term);
@@ -213,7 +213,7 @@ fn random_messages_neither_stop_a_member_nor_change_committed_entries() {
                 }
             }
         }
-        assert!(hostile.member.raw.raft.term < 1 << 40, "seed {seed}: the term is too high");
+        assert!(hostile.member.node.raft().term < 1 << 40, "seed {seed}: the term is too high");
     }
     assert!(led > 500 && campaigned > led + 100, "{led} {campaigned}");
 }

@@ -135,10 +135,10 @@ fn a_snapshot_discards_a_change_that_waits_for_the_disk() {
             member.step(now, Input::Persisted { number: write.number });
         }
     }
-    assert!(!member.unapplied.is_empty(), "the change is applied in the next flush");
+    assert!(member.log.first_unapplied().is_some(), "the change is applied in the next flush");
     member.step(now, Input::Snapshot { message: Box::new(snapshot), state: Box::new(state.clone()) });
     member.flush(now).unwrap();
-    let mut raft = member.raw.raft.prs().conf().to_conf_state();
+    let mut raft = member.node.raft().prs().conf().to_conf_state();
     raft.voters.sort_unstable();
     assert_eq!((member.state().applied, raft), (state.applied, state.membership));
 }
@@ -231,7 +231,7 @@ fn a_removed_voter_does_not_stop_on_the_word_of_a_learner() {
     net.join(3);
     net.run(30);
     let (state, hard_state) =
-        (net.members[&stays].state().clone(), net.members[&stays].raw.raft.hard_state());
+        (net.members[&stays].state().clone(), net.members[&stays].node.raft().hard_state());
     net.slow.insert(stays);
     net.step(stays, Input::Change { token: Token(99), change: MemberChange::Remove { id: leaves } });
     net.finish_one();
@@ -294,7 +294,7 @@ fn a_leader_whose_removal_is_in_its_log_transfers_leadership() {
     net.run(1);
     net.cut.insert(old);
     net.silent.clear();
-    let (now, raft) = (net.now, &mut net.members.get_mut(&new).unwrap().raw.raft);
+    let (now, raft) = (net.now, net.members.get_mut(&new).unwrap().node.raft_mut());
     raft.become_candidate();
     raft.become_leader();
     net.members.get_mut(&new).unwrap().update_status(now);

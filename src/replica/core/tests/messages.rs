@@ -218,7 +218,7 @@ fn a_leader_ignores_invalid_acknowledgements() {
     frame(&mut replica, answer);
     // A rejection of the entry before the next one to send, with a hint beyond the end of the log.
     // `raft` would continue from there.
-    let next = replica.raw.raft.prs().get(2).unwrap().next_idx;
+    let next = replica.node.raft().prs().get(2).unwrap().next_idx;
     let mut answer = message(MessageType::MsgAppendResponse, 2, term);
     (answer.index, answer.reject, answer.reject_hint) = (next - 1, true, u64::MAX);
     frame(&mut replica, answer);
@@ -237,7 +237,7 @@ fn a_member_does_not_lead_before_its_log_is_on_disk() {
         }
         let mut replica = start_founding(state);
         persist(&mut replica);
-        let log = replica.raw.store().last_position();
+        let log = replica.node.log().last_position();
         let mut append = message(MessageType::MsgAppend, 2, 9);
         (append.index, append.log_term) = (log.index, log.term);
         append.mut_entries().push(Entry { index: log.index + 1, term: 9, ..Entry::default() });
@@ -386,7 +386,7 @@ fn a_learner_gets_its_vote_without_another_write() {
     persist(&mut replica);
     replica.flush(MS).unwrap();
     acknowledge_all(&mut replica);
-    replica.raw.raft.mut_prs().get_mut(2).unwrap().become_probe();
+    replica.node.raft_mut().mut_prs().get_mut(2).unwrap().become_probe();
     let sent = replica.flush(MS).unwrap().send.into_iter().flat_map(|(_, outgoing)| outgoing.messages);
     for question in sent.filter(|message| message.msg_type == MessageType::MsgHeartbeat) {
         let answer = message(MessageType::MsgHeartbeatResponse, 2, question.term);

@@ -148,7 +148,7 @@ impl Net {
     /// Restarts a member with its present state and log.
     pub(super) fn restart_unchanged(&mut self, id: u64) {
         let member = &self.members[&id];
-        let (state, hard_state) = (member.state().clone(), member.raw.raft.hard_state());
+        let (state, hard_state) = (member.state().clone(), member.node.raft().hard_state());
         let entries = member.log_entries().into_iter().filter(|entry| entry.index > state.applied.index);
         let (base, entries) = (state.applied, entries.collect());
         self.restart(id, Recovered { state, base, entries, hard_state, clock: None, lost_entries: false });
@@ -174,7 +174,7 @@ impl Net {
     fn recognizes(&self, at: u64, peer: u64) -> bool {
         self.members
             .get(&at)
-            .is_none_or(|member| [0, self.incarnation(peer)].contains(&member.incarnation_of(peer)))
+            .is_none_or(|member| [0, self.incarnation(peer)].contains(&member.state().incarnation_of(peer)))
     }
 
     /// Starts a new member without any state.

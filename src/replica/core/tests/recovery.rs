@@ -14,7 +14,7 @@ pub(super) fn copy(net: &Net, id: u64) -> Recovered {
         state: member.state().clone(),
         base: member.state().applied,
         entries: Vec::new(),
-        hard_state: member.raw.raft.hard_state(),
+        hard_state: member.node.raft().hard_state(),
         clock: None,
         lost_entries: false,
     }
@@ -70,7 +70,7 @@ fn expect_acknowledged_write(net: &mut Net, restored: u64, lags: u64) {
     }
     net.cut.clear();
     net.run(60);
-    assert!(!net.members[&restored].rollback.lost_entries, "it has caught up");
+    assert!(!net.members[&restored].participant.has_lost_entries(), "it has caught up");
     for id in 1..=3 {
         let found = net.members[&id].state().store.get(&Key::parse(b"/k")).unwrap();
         assert_eq!(found.value(), Some(&b"acknowledged"[..]), "on member {id}");
@@ -95,7 +95,7 @@ fn a_restored_member_does_not_elect_a_leader_that_lacks_acknowledged_writes() {
     net.restart(restored, old);
     net.run(100);
     assert!(
-        net.members[&restored].rollback.lost_entries,
+        net.members[&restored].participant.has_lost_entries(),
         "a vote request of the other one contained its log index"
     );
     expect_acknowledged_write(&mut net, restored, lags);
@@ -166,7 +166,7 @@ fn a_restored_member_with_a_full_disk_does_not_vote_after_another_restart() {
     net.run(20);
     let member = &net.members[&restored];
     assert_eq!(member.state().applied, net.members[&leader].state().applied, "it has the write in memory");
-    let lost_entries = member.rollback.lost_entries;
+    let lost_entries = member.participant.has_lost_entries();
     net.full.clear();
     net.cut = BTreeSet::from([leader]);
     net.restart(restored, Recovered { lost_entries, ..again });
@@ -197,7 +197,7 @@ fn a_restored_member_elects_its_leader_again() {
     net.restart_unchanged(leader);
     net.run(60);
     assert_eq!(net.leader(), leader);
-    assert!(!net.members[&restored].rollback.lost_entries, "it has caught up");
+    assert!(!net.members[&restored].participant.has_lost_entries(), "it has caught up");
     assert!(net.write(restored, "new"));
 }
 

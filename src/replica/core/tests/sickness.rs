@@ -29,7 +29,7 @@ fn a_follower_beyond_the_log_in_memory_gets_a_snapshot_only_if_the_disk_lacks_th
         let (leader, [behind, _]) = (net.leader(), followers(&net));
         net.cut.insert(behind);
         fill(&mut net, 8);
-        assert!(net.members[&leader].raw.store().bytes() <= LOG_HELD_BYTES);
+        assert!(net.members[&leader].node.log().bytes() <= LOG_HELD_BYTES);
         if !is_readable {
             net.logs.clear();
         }
@@ -47,7 +47,15 @@ fn a_follower_that_is_served_from_the_disk_continues_after_its_answers_were_lost
     net.cut.insert(behind);
     fill(&mut net, 12);
     // The last thing that the leader hears is that the follower has the log up to `matched`.
-    net.members.get_mut(&leader).unwrap().raw.raft.mut_prs().get_mut(behind).unwrap().become_replicate();
+    net.members
+        .get_mut(&leader)
+        .unwrap()
+        .node
+        .raft_mut()
+        .mut_prs()
+        .get_mut(behind)
+        .unwrap()
+        .become_replicate();
     net.cut.clear();
     net.silent.insert(behind);
     net.run(3);

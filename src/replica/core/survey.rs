@@ -1,0 +1,77 @@
+//! Suspends or stops this member when `participation` says so.
+
+use crate::proto::peer::Report;
+use crate::replica::core::Replica;
+use crate::replica::participation::verdict::{Participation, ParticipationChange, Problem, Split};
+use crate::replica::state::members::Roster;
+use raft::StateRole;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+impl Replica {
+    /// Whether this member takes part in its cluster.
+    pub fn participation(&self) -> Participation {
+        self.participant.participation()
+    }
+
+    /// The members that may send messages to this one.
+    pub fn roster(&self) -> Roster {
+        self.participant.roster(&self.node)
+    }
+
+    /// This member's view of the cluster, which it sends to members that ask for it.
+    pub fn report(&self) -> Report {
+        self.participant.report(&self.node, self.membership.is_own_removal_committed())
+    }
+
+    /// Why there seem to be two clusters with the id of this one.
+    pub fn split(&self) -> Option<Split> {
+        self.participant.split()
+    }
+
+    /// Suspends this member because these members object. At a start, the caller passes those of the
+    /// last [`ParticipationChange`], before the first flush.
+    pub fn suspend_for(&mut self, now: Duration, objectors: BTreeSet<u64>) {
+        if !objectors.is_empty() {
+            let answers = objectors.iter().map(|id| (*id, Some(Problem::Replaced))).collect();
+            let suspended = Participation::Suspended(Problem::Replaced);
+            self.obey(now, ParticipationChange { now: suspended, answers, objectors });
+        }
+    }
+
+    pub(super) fn tick_survey(&mut self) {
+        self.participant.tick(&self.node, &mut self.effects, self.membership.is_own_removal_committed());
+    }
+
+    pub(super) fn on_called(&mut self, now: Duration, from: u64, incarnation: u64, verified: bool) {
+        if self.participant.on_called(&self.node, now, from, incarnation, verified) {
+            self.suspend_for(now, BTreeSet::from([from]));
+        }
+    }
+
+    pub(super) fn on_reports(&mut self, now: Duration, reports: &[(u64, Report)], complete: bool) {
+        // One answer per member.
+        let others = reports.iter().filter(|(from, _)| *from != self.node.id());
+        let reports: BTreeMap<u64, &Report> = others.map(|(from, report)| (*from, report)).collect();
+        for (from, report) in reports.iter().filter(|(from, _)| self.node.is_member(**from)) {
+            self.admission.on_survey_report(*from, report);
+        }
+
+        self.participant.on_answered(&self.node, complete);
+        let is_removed = self.membership.is_own_removal_committed();
+        let verdict = self.participant.judge(&mut self.node, &mut self.effects, now, &reports, is_removed);
+        self.obey(now, verdict);
+    }
+
+    fn obey(&mut self, now: Duration, verdict: ParticipationChange) {
+        if !self.participant.accept(&mut self.effects, verdict) || self.participant.takes_part() {
+            return;
+        }
+        // A leader that stops serving must also stop advancing cluster time.
+        if self.node.raft().state == StateRole::Leader {
+            self.node.become_leaderless();
+        }
+        self.update_status(now);
+        self.requests.fail_all(&mut self.effects, self.participant.failure());
+    }
+}

@@ -1,0 +1,101 @@
+//! The work of each heartbeat interval.
+
+use crate::proto::peer::signal::Kind;
+use crate::replica::core::Replica;
+use crate::replica::elections;
+use crate::replica::handover::Measurements;
+use crate::replica::leader::Leader;
+use crate::replica::log::latency::DiskHealth;
+use crate::replica::peers::disk_reports::OwnDisk;
+use raft::StateRole;
+use std::time::Duration;
+
+impl Replica {
+    pub(super) fn tick(&mut self, now: Duration) {
+        // Raft's tick comes first, because it may end this member's term as the leader.
+        self.tick_raft(now);
+        self.update_status(now);
+        if let Some(leader) = &mut self.leader {
+            leader.changes().tick(&self.node, now);
+        }
+        self.node.count_tick();
+
+        // The measurements, and the decisions that follow from them.
+        self.peers.tick(&self.node, self.log.disk());
+        self.requests.tick_windows(&self.node, &self.peers, now);
+        self.tick_survey();
+        self.tick_disks(now);
+        self.hand_over_if_outdone(now);
+        self.log.compactions().compact(
+            &mut self.node,
+            &self.peers,
+            &mut self.effects,
+            self.admission.is_disk_low(),
+        );
+
+        // Requests that take too long.
+        if let Some(late) = self.requests.tick_timeouts(&self.node, &self.peers, &mut self.effects, now) {
+            self.signal(now, self.node.status().leader, Kind::SlowRenewals(late));
+        }
+        self.health.tick(&self.node, &self.peers, now, self.requests.oldest_read(&self.node));
+
+        // The pings come last, because they say whether the leader has open promises.
+        self.tick_ready_leader(now);
+        self.send_pings(now);
+    }
+
+    fn tick_raft(&mut self, now: Duration) {
+        // A member with a slow disk leaves the first election timeout to the others.
+        let raft = self.node.raft();
+        let is_reluctant = raft.leader_id != 0 && self.log.disk().health(now) != DiskHealth::Normal;
+        if raft.state == StateRole::Leader || (self.may_campaign() && !is_reluctant) {
+            self.elections.tick(&mut self.node, &self.peers, &self.participant, &mut self.rng);
+        } else {
+            elections::tick_without_campaign(&mut self.node, &self.participant);
+        }
+    }
+
+    /// Watches the space and the speed of the disks, and reports those of this member.
+    fn tick_disks(&mut self, now: Duration) {
+        self.admission.tick(&self.node);
+        if let Some(leader) = &mut self.leader {
+            leader.handover().hand_over_if_full(&mut self.node, &self.peers, &self.admission);
+        }
+        self.log.tick(&self.node, now);
+        let disk = OwnDisk { latency: self.log.disk(), is_low: self.admission.is_disk_low(), now };
+        self.peers.disk_reports_mut().tick(&self.node, &mut self.effects, disk);
+    }
+
+    fn hand_over_if_outdone(&mut self, now: Duration) {
+        let Some(leader) = &mut self.leader else { return };
+        let measured = Measurements {
+            peers: &self.peers,
+            admission: &self.admission,
+            disk: self.log.disk(),
+            is_window_full: self.requests.room_in_window(&self.node) == 0,
+            now,
+        };
+        if let Some(handover) =
+            leader.handover().hand_over_if_outdone(&mut self.node, &mut self.placement, measured)
+        {
+            self.effects.handed_over = Some(handover);
+        }
+    }
+
+    fn tick_ready_leader(&mut self, now: Duration) {
+        let Some(lessor) = self.leader.as_mut().and_then(Leader::lessor_mut) else { return };
+        let has_open_promises = lessor.tick(&self.node, &self.peers, now);
+        self.ttl.witness().on_own_promises(has_open_promises);
+        self.participant.on_log_accepted(&mut self.effects);
+
+        // The leader reports to itself too. After it has handed over, it is still up to date.
+        self.health.on_leader_commit(&self.node, self.node.committed());
+        if self.is_working() {
+            let can_stop = self.peers.has_quorum_without(&self.node, self.node.id());
+            self.health.on_leader_contact(&self.node, now, can_stop);
+        }
+        if let Some((leader, mut parts)) = self.leader_with_parts() {
+            leader.send_status(&mut parts, now);
+        }
+    }
+}
