@@ -30,6 +30,7 @@ impl State {
     pub(crate) fn change(&mut self, change: &Change) -> Result<(u64, MemberInfo), ChangeError> {
         let id = change.member;
         self.check(change)?;
+
         let members = Arc::make_mut(&mut self.members);
         let info = match change.kind() {
             ChangeKind::Add => {
@@ -50,6 +51,7 @@ impl State {
                 let info = members.get_mut(&id).ok_or(ChangeError::NotFound)?;
                 match kind {
                     ChangeKind::Update => info.peer_urls.clone_from(&change.peer_urls),
+                    // A promotion. The leader gives a learner its vote when it is no longer a standby.
                     _ => info.standby = false,
                 }
                 info.clone()

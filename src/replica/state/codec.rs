@@ -14,6 +14,7 @@ pub(crate) const NO_SESSION: u64 = 0;
 pub(crate) fn encode(command: Command) -> Write {
     let mut write = Write::default();
     let operation = match command {
+        // Commands that write a value, and may give it a TTL.
         Command::Set { key, value, dir, ttl, refresh } => {
             fill(&mut write, &key, value, ttl, refresh);
             write.directory = dir;
@@ -38,6 +39,8 @@ pub(crate) fn encode(command: Command) -> Write {
             fill_compare(&mut write, compare);
             Operation::CompareAndSwap
         }
+
+        // Deletions have neither.
         Command::Delete { key, dir, recursive } => {
             write.key = key.to_bytes();
             write.directory = dir;

@@ -72,7 +72,7 @@ impl Roster {
     /// Returns a member that is listed in the state or was reported by others.
     #[must_use]
     pub fn get(&self, member: u64) -> Option<&MemberInfo> {
-        let introduced = || self.introduced.get(&member).filter(|_| !self.removed.contains(&member));
+        let introduced = || if self.removed.contains(&member) { None } else { self.introduced.get(&member) };
         self.members.get(&member).or_else(introduced)
     }
 }

@@ -76,32 +76,34 @@ impl State {
     /// Applies a step of a migration. A step that does not fit the present phase changes nothing;
     /// the caller looks at the state afterwards.
     pub(super) fn migrate(&mut self, step: MigrationStep, results: &mut EntryOutcome) {
-        let (Some(step), is_migrating) = (step.step, self.is_migrating()) else { return };
-        let Some(migration) = &mut self.migration else {
-            if let Step::Begin(source) = step
-                && self.store.reset_if_unused()
-            {
-                let migration = Migration {
-                    from: source.urls,
-                    also: source.also,
-                    authorization: source.authorization,
-                    ..Migration::default()
-                };
-                self.migration = Some(Arc::new(migration));
-            }
-            return;
-        };
-        if !is_migrating {
-            return;
+        match (step.step, &self.migration) {
+            (Some(Step::Begin(source)), None) => self.begin_migration(source),
+            (Some(step), Some(_)) if self.is_migrating() => self.continue_migration(step, results),
+            _ => {}
         }
-        let migration = Arc::make_mut(migration);
+    }
+
+    /// Does nothing if the cluster has keys of its own.
+    fn begin_migration(&mut self, source: MigrationSource) {
+        if self.store.reset_if_unused() {
+            let MigrationSource { urls, also, authorization, .. } = source;
+            self.migration =
+                Some(Arc::new(Migration { from: urls, also, authorization, ..Migration::default() }));
+        }
+    }
+
+    fn continue_migration(&mut self, step: Step, results: &mut EntryOutcome) {
+        let Some(migration) = self.migration.as_mut().map(Arc::make_mut) else { return };
         let is_cutting_over = migration.phase() == MigrationPhase::CuttingOver;
         match step {
+            // One member copies the keys. The imports of an earlier copier no longer count.
             Step::Claim(copier) => migration.copier = copier,
             Step::Import(import) if import.copier == migration.copier => {
                 migration.is_complete = import.is_complete;
                 self.import(&import, results);
             }
+
+            // The cut-over either fails, and the copying continues, or it finishes the migration.
             Step::CutOver(cut_over) => {
                 migration.set_phase(MigrationPhase::CuttingOver);
                 migration.force = cut_over.force;
@@ -121,6 +123,7 @@ impl State {
                 self.restart_history(finish.first_event, results);
                 self.store.start_ttls(self.time, finish.ttl_min_ms);
             }
+
             Step::Abort(_) => {
                 self.migration = None;
                 self.store = Store::new(self.store.history().limits());

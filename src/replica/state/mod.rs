@@ -24,7 +24,7 @@ pub(crate) mod version;
 
 use crate::auth::{Auth, Tokens};
 use crate::proto::command::request::Body;
-use crate::proto::command::{Acknowledged, Announce, EnableVersion, Entry};
+use crate::proto::command::{Acknowledged, Announce, EnableVersion, Entry, Request, Write};
 use crate::proto::state::{Migration, Renumbering};
 use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
@@ -155,6 +155,33 @@ impl State {
     }
 
     fn apply_decoded(&mut self, index: u64, entry: Entry, results: &mut EntryOutcome) {
+        self.apply_header(&entry, results);
+
+        // All readings are rounded down to a full millisecond, and deadlines are computed from
+        // them. So a deadline has certainly passed only when the reading is greater than it.
+        if !self.is_migrating()
+            && let Some(passed) = self.time.0.checked_sub(1)
+        {
+            self.store.expire_into(ClusterTime(passed), entry.expire_limit as usize, &mut results.changes);
+        }
+
+        // The log may contain copies of a request. Its session admits only the first one.
+        for batch in entry.batches {
+            self.sessions.open(batch.session, batch.floor, index);
+            for request in batch.requests {
+                if self.sessions.admit(batch.session, request.number) {
+                    self.apply_request(batch.session, request, results);
+                }
+            }
+        }
+
+        if self.enabled_version == 0 {
+            self.enable_first_version();
+        }
+    }
+
+    /// Applies the fields of an entry that all its requests depend on.
+    fn apply_header(&mut self, entry: &Entry, results: &mut EntryOutcome) {
         results.leader_applied = entry.applied;
         self.command_version = self.command_version.max(entry.version);
         for Acknowledged { member, index } in &entry.acknowledged {
@@ -171,87 +198,74 @@ impl State {
             self.store.start_v3();
         }
         self.store.begin_entry(entry.wall_ms);
-        // All readings are rounded down to a full millisecond, and deadlines are computed from
-        // them. So a deadline has certainly passed only when the reading is greater than it.
-        if let Some(passed) = self.time.0.checked_sub(1).filter(|_| !self.is_migrating()) {
-            self.store.expire_into(ClusterTime(passed), entry.expire_limit as usize, &mut results.changes);
-        }
-        for batch in entry.batches {
-            self.sessions.open(batch.session, batch.floor, index);
-            for request in batch.requests {
-                if !self.sessions.admit(batch.session, request.number) {
-                    continue;
-                }
-                match request.body {
-                    Some(Body::Write(write)) => {
-                        self.store.begin_request(&write.user);
-                        let result = match codec::decode(&write) {
-                            _ if self.lacks_current_rights(&write) => Err(self.rights_changed()),
-                            Some(_) if self.is_migrating() => Err(self.in_migration()),
-                            Some(command) => self.limits.apply(&mut self.store, self.time, &command),
-                            None => Err(self.unknown_operation()),
-                        };
-                        let result = result.map(|outcome| {
-                            let event = Arc::clone(&outcome.event);
-                            results.changes.push(outcome);
-                            event
-                        });
-                        results.writes.push(Applied {
-                            session: batch.session,
-                            number: request.number,
-                            result,
-                        });
-                    }
-                    Some(Body::WriteV3(write)) => {
-                        let result = self.write_v3(write, &mut results.changes);
-                        results.writes_v3.push((batch.session, request.number, result));
-                    }
-                    Some(Body::Announce(announce)) => {
-                        self.announce(announce);
-                        results.announced.push((batch.session, request.number));
-                    }
-                    Some(Body::Auth(auth)) => {
-                        let applied = self.change_auth(auth);
-                        results.auth_changes.push((batch.session, request.number, applied));
-                    }
-                    Some(Body::Tokens(change)) => {
-                        let applied = self.change_tokens(&change);
-                        results.auth_changes.push((batch.session, request.number, applied));
-                    }
-                    Some(Body::Limit(change)) => {
-                        let applied = self.change_limit(change);
-                        results.auth_changes.push((batch.session, request.number, applied));
-                    }
-                    Some(Body::Migration(step)) => {
-                        self.migrate(step, results);
-                        results.announced.push((batch.session, request.number));
-                    }
-                    Some(Body::EnableVersion(EnableVersion { version })) => {
-                        self.enable_version(version.min(self.supported_version()));
-                        results.announced.push((batch.session, request.number));
-                    }
-                    // An empty request changes nothing.
-                    None => results.announced.push((batch.session, request.number)),
-                    Some(body) => {
-                        if let Some(result) = self.change_in_entry(&body) {
-                            results.changed.push(Changed {
-                                session: batch.session,
-                                number: request.number,
-                                result,
-                            });
-                        }
-                    }
+    }
+
+    fn apply_request(&mut self, session: u64, request: Request, results: &mut EntryOutcome) {
+        let number = request.number;
+        match request.body {
+            // Keys and leases.
+            Some(Body::Write(write)) => {
+                let result = self.write_v2(&write, &mut results.changes);
+                results.writes.push(Applied { session, number, result });
+            }
+            Some(Body::WriteV3(write)) => {
+                let result = self.write_v3(write, &mut results.changes);
+                results.writes_v3.push((session, number, result));
+            }
+
+            // Users, their tokens and their limits. The client learns whether the change was applied.
+            Some(Body::Auth(auth)) => results.auth_changes.push((session, number, self.change_auth(auth))),
+            Some(Body::Tokens(change)) => {
+                results.auth_changes.push((session, number, self.change_tokens(&change)));
+            }
+            Some(Body::Limit(change)) => {
+                results.auth_changes.push((session, number, self.change_limit(change)));
+            }
+
+            // These have no result. Their clients look at the state afterwards.
+            Some(Body::Announce(announce)) => {
+                self.announce(announce);
+                results.announced.push((session, number));
+            }
+            Some(Body::Migration(step)) => {
+                self.migrate(step, results);
+                results.announced.push((session, number));
+            }
+            Some(Body::EnableVersion(EnableVersion { version })) => {
+                self.enable_version(version.min(self.supported_version()));
+                results.announced.push((session, number));
+            }
+            None => results.announced.push((session, number)),
+
+            // Changes of members that leave raft's configuration as it is.
+            Some(body @ (Body::Change(_) | Body::Refusal(_))) => {
+                if let Some(result) = self.change_in_entry(&body) {
+                    results.changed.push(Changed { session, number, result });
                 }
             }
         }
-        if self.enabled_version == 0 {
-            // A new cluster uses the newest version that all its members support. But a member that is first
-            // started much later must not finish an upgrade.
-            if self.members.values().all(|info| info.command_version > 0) {
-                self.enable_version(self.supported_version());
-            } else if self.time.0 > FOUNDING_MS {
-                self.enable_version(1);
-            }
+    }
+
+    fn write_v2(&mut self, write: &Write, changes: &mut Changes) -> Result<Arc<Event>, StoreError> {
+        self.store.begin_request(&write.user);
+        let outcome = match codec::decode(write) {
+            _ if self.lacks_current_rights(write) => Err(self.rights_changed()),
+            Some(_) if self.is_migrating() => Err(self.in_migration()),
+            Some(command) => self.limits.apply(&mut self.store, self.time, &command),
+            None => Err(self.unknown_operation()),
+        }?;
+        let event = Arc::clone(&outcome.event);
+        changes.push(outcome);
+        Ok(event)
+    }
+
+    /// A new cluster uses the newest version that all its members support. But a member that is first
+    /// started much later must not finish an upgrade.
+    fn enable_first_version(&mut self) {
+        if self.members.values().all(|info| info.command_version > 0) {
+            self.enable_version(self.supported_version());
+        } else if self.time.0 > FOUNDING_MS {
+            self.enable_version(1);
         }
     }
 

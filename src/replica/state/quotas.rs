@@ -71,6 +71,7 @@ impl TenantLimits {
         write: &Write,
         changes: &mut Changes,
     ) -> Result<Applied, Error> {
+        // A limit of 0 leases means no limit.
         if let v3::Command::Grant { .. } = write.command
             && let Ok(user) = str::from_utf8(&write.user)
             && let Some(limit) = self.users.get(user)
@@ -81,11 +82,15 @@ impl TenantLimits {
         if self.quotas.is_empty() {
             return store.apply_v3(time, write, changes);
         }
+
+        // Only the quotas of the keys that the command may put can be exceeded.
         let quotas = RefCell::new(BTreeMap::new());
         write.puts(|key| {
             quotas.borrow_mut().extend(self.quotas_of(key));
             false
         });
+
+        // A command that exceeds a quota is undone, so watchers get its changes only afterwards.
         let mut own = Changes::default();
         let applied = within(store, &quotas.into_inner(), |store| store.apply_v3(time, write, &mut own))
             .map_err(|error| Error::OverQuota(Box::new(error)))?;

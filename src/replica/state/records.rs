@@ -95,44 +95,11 @@ impl State {
         let Some(Body::Head(head)) = first.as_ref().and_then(|record| record.borrow().body.as_ref()) else {
             return Err("the first record is not a head".into());
         };
-        let first_event = if head.first_event == 0 { head.store_index.plus(1) } else { head.first_event };
-        let mut store =
-            StoreBuilder::new(limits, head.store_index, head.digest, first_event).reuse_from(known);
-        if let Some(v3) = &head.v3 {
-            store.start_v3(records_v3::counters_from(v3))?;
-        }
-        // All events, including those beyond the history's limits, because later events refer to
-        // them.
-        let mut events = Vec::new();
-        for record in records {
-            match &record?.borrow().body {
-                Some(Body::Page(page)) => {
-                    for node in &page.nodes {
-                        store.add_node(node_from(node))?;
-                    }
-                }
-                Some(Body::History(page)) => {
-                    for event in &page.events {
-                        // Checkpoints of keyless data directories do not name their first event.
-                        if head.first_event == 0 && events.is_empty() {
-                            store.begin_history_at(event.index);
-                        }
-                        let event = event_from(event, &events, &mut store)?;
-                        let event = store.share_event(event);
-                        store.add_event(Arc::clone(&event))?;
-                        events.push(event);
-                    }
-                }
-                Some(Body::Leases(page)) => records_v3::add_leases(page, &mut store)?,
-                Some(Body::Flat(page)) => {
-                    page.nodes.iter().try_for_each(|node| store.add_flat(node_from(node)))?;
-                }
-                Some(Body::Changes(page)) => records_v3::add_changes(page, &events, &mut store)?,
-                Some(Body::Tail(_)) => {}
-                Some(Body::Head(_)) | None => return Err("unexpected record type".into()),
-            }
-        }
-        let store = store.build()?;
+        let store = store_from(head, records, limits, known)?;
+        Self::from_head(head, store)
+    }
+
+    fn from_head(head: &Head, store: Store) -> Result<Self, String> {
         let membership = head.membership.clone().unwrap_or_default();
         // A new member starts with an empty state, before the first entry of the cluster.
         if membership.voters.is_empty() && head.applied_index > 0 {
@@ -158,6 +125,62 @@ impl State {
             sessions: Sessions::from_records(&head.sessions)?,
         })
     }
+}
+
+/// Builds the store from the records after the head.
+fn store_from<R: Borrow<Record>>(
+    head: &Head,
+    records: impl Iterator<Item = Result<R, String>>,
+    limits: HistoryLimits,
+    known: Option<Store>,
+) -> Result<Store, String> {
+    let first_event = if head.first_event == 0 { head.store_index.plus(1) } else { head.first_event };
+    let mut store = StoreBuilder::new(limits, head.store_index, head.digest, first_event).reuse_from(known);
+    if let Some(v3) = &head.v3 {
+        store.start_v3(records_v3::counters_from(v3))?;
+    }
+
+    // All events, including those beyond the history's limits, because later events refer to
+    // them.
+    let mut events = Vec::new();
+    for record in records {
+        match &record?.borrow().body {
+            Some(Body::Page(page)) => {
+                for node in &page.nodes {
+                    store.add_node(node_from(node))?;
+                }
+            }
+            Some(Body::History(page)) => add_events(page, head, &mut events, &mut store)?,
+            Some(Body::Leases(page)) => records_v3::add_leases(page, &mut store)?,
+            Some(Body::Flat(page)) => {
+                page.nodes.iter().try_for_each(|node| store.add_flat(node_from(node)))?;
+            }
+            Some(Body::Changes(page)) => records_v3::add_changes(page, &events, &mut store)?,
+            Some(Body::Tail(_)) => {}
+            Some(Body::Head(_)) | None => return Err("unexpected record type".into()),
+        }
+    }
+    store.build()
+}
+
+/// Adds a page of the v2 history to the store, and to the `events` before it.
+fn add_events(
+    page: &History,
+    head: &Head,
+    events: &mut Vec<Arc<Event>>,
+    store: &mut StoreBuilder,
+) -> Result<(), String> {
+    for event in &page.events {
+        // Checkpoints of keyless data directories do not name their first event.
+        if head.first_event == 0 && events.is_empty() {
+            store.begin_history_at(event.index);
+        }
+        let event = event_from(event, events, store)?;
+        let event = store.share_event(event);
+        store.add_event(Arc::clone(&event))?;
+        events.push(event);
+    }
+    Ok(())
 }
 
 pub(super) fn head(state: &State) -> Head {
@@ -281,6 +304,9 @@ fn event_from(
         .find(|(_, theirs)| *theirs == record.action())
         .map(|(ours, _)| *ours)
         .ok_or_else(|| format!("event {} has an unknown action", record.index))?;
+
+    // A record omits a value that the key still has. An event shares its node with the store if they are
+    // equal, which saves memory.
     let node = record.node.as_ref().ok_or_else(|| format!("event {} has no node", record.index))?;
     let mut node = node_from(node);
     let current = store.node(node.key()).filter(|current| current.modified() == record.index);
@@ -292,6 +318,8 @@ fn event_from(
         node = node.derive(Parts { value: None, ..node.parts() });
     }
     let node = current.filter(|current| **current == node).cloned().unwrap_or(node);
+
+    // A record also omits a previous value that an earlier event has set.
     let mut prev_node = record.prev_node.as_ref().map(node_from);
     if let (Some(prev), true) = (&mut prev_node, record.prev_value_omitted) {
         let position = before.binary_search_by_key(&prev.modified(), |event| event.index).ok();
@@ -299,6 +327,7 @@ fn event_from(
         let set_by = set_by.ok_or_else(|| format!("event {} lacks the previous value", record.index))?;
         *prev = with_value_of(prev, &set_by.node);
     }
+
     Ok(Event {
         index: record.index,
         action,
