@@ -325,6 +325,24 @@ fn the_front_end_imports_only_lower_layers() {
 }
 
 #[test]
+fn only_the_folder_core_sees_all_parts_of_the_replica() {
+    let src = root().join("src");
+    let core = src.join("replica/core");
+    for path in source_files("replica").into_iter().filter(|path| !path.starts_with(&core)) {
+        assert!(
+            !imports(&src, &path).iter().any(|used| used.starts_with(&core)),
+            "{} imports `core`",
+            path.display()
+        );
+        assert!(
+            !read_without_tests(&path).contains("impl Replica {"),
+            "{} extends `Replica`",
+            path.display()
+        );
+    }
+}
+
+#[test]
 fn requests_for_keys_pass_the_gate() {
     for (call, callers) in [
         (".read_for_client(", &["shared/gate/paths.rs"][..]),

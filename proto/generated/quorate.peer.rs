@@ -151,7 +151,7 @@ pub mod signal {
         /// The requests of an inquiry that the leader lacks.
         #[prost(message, tag = "4")]
         Missing(super::RequestNumbers),
-        /// Keep-alives that have waited for long; see `replica::requests::promises`.
+        /// Keep-alives that have waited for long; see `replica::ttl::promises`.
         #[prost(message, tag = "5")]
         SlowRenewals(super::super::command::Batch),
         #[prost(message, tag = "6")]
@@ -225,7 +225,7 @@ pub struct Renewed {
 pub struct LeaderStatus {
     #[prost(uint64, tag = "1")]
     pub term: u64,
-    /// Cluster time; see `replica::leadership::clock`.
+    /// Cluster time; see `replica::ttl::clock`.
     #[prost(uint64, tag = "2")]
     pub time_ms: u64,
     /// Digest of the leader's state at an applied index. Followers compare it with their own.

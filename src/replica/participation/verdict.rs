@@ -75,7 +75,10 @@ pub(crate) fn opinion(
     incarnation: u64,
     digests: &VecDeque<StateDigest>,
 ) -> Option<Result<(), Problem>> {
-    let membership = report.membership.as_ref().filter(|_| report.participates)?;
+    if !report.participates {
+        return None;
+    }
+    let membership = report.membership.as_ref()?;
     if let Some(problem) = claim(membership, id, incarnation) {
         return Some(Err(problem));
     }
