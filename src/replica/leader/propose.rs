@@ -81,8 +81,9 @@ impl Proposer<'_, '_> {
             return;
         }
         let leases = self.lessor.promises().select(self.parts.node.state(), &mut late);
-        if !leases.is_empty() && self.propose_renewals(&leases) {
-            self.lessor.promises().on_renewals_proposed(self.parts.node, self.now, from, late);
+        let ids: Vec<i64> = leases.iter().map(|lease| lease.id).collect();
+        if !ids.is_empty() && self.propose_renewals(&ids) {
+            self.lessor.on_renewals_proposed(self.parts.node, self.now, from, late, &leases);
         }
     }
 

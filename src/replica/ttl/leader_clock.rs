@@ -4,6 +4,10 @@
 //! reading stops when it is a quarter of the shortest TTL, but at least [`STALL_MIN`], ahead of the oldest
 //! entry that the leader has not applied. A renewal waits for about two entries, so it is in time however
 //! slow they are. The reading also stops [`STALL_MIN`] after the last run of the core.
+//!
+//! A keep-alive does not wait for entries, because it gets a promise. So the TTL of a lease counts only
+//! for its grant, and while a late keep-alive has no answer. Otherwise one short lease would delay the expiry
+//! of all others for as long as commits are slow.
 
 use crate::store::ClusterTime;
 use std::collections::VecDeque;
@@ -101,10 +105,20 @@ impl LeaderClock {
 
         self.unapplied.drain(..self.unapplied.partition_point(|(index, _)| *index <= applied));
         let oldest = self.unapplied.front().map_or(reading, |(_, time)| *time);
-        let stall = STALL_MIN.max(tick * STALL_TICKS);
-        let commit = (shortest_ttl / 4).clamp(stall, stall * STALL_FACTOR_MAX);
-        let limit = oldest.plus(commit.as_millis() as u64);
-        self.limit = Some(limit.clamp(reading, reading.plus(stall.as_millis() as u64)));
+        let limit = oldest.plus(counted_ms(tick, shortest_ttl));
+        self.limit = Some(limit.clamp(reading, reading.plus(counted_ms(tick, Duration::ZERO))));
+    }
+
+    /// Lowers that limit for a keep-alive that has no answer yet.
+    pub(crate) fn wait_for_answer(
+        &mut self,
+        renewed_at: ClusterTime,
+        tick: Duration,
+        ttl: Duration,
+        now: Duration,
+    ) {
+        let limit = renewed_at.plus(counted_ms(tick, ttl)).max(self.read(now));
+        self.limit = Some(self.limit.map_or(limit, |other| other.min(limit)));
     }
 
     /// Returns when the reading will be `time`, by the monotonic clock of this member. `None` if the
@@ -115,4 +129,10 @@ impl LeaderClock {
         }
         Some(self.origin.at + Duration::from_millis(time.0.saturating_sub(self.origin.time.0)))
     }
+}
+
+/// How much of a stall counts as cluster time while something with this TTL waits, in milliseconds.
+fn counted_ms(tick: Duration, ttl: Duration) -> u64 {
+    let stall = STALL_MIN.max(tick * STALL_TICKS);
+    (ttl / 4).clamp(stall, stall * STALL_FACTOR_MAX).as_millis() as u64
 }

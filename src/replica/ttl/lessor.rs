@@ -1,13 +1,13 @@
 //! The part of a leader that advances cluster time, and decides when keys and leases expire.
 
-use crate::proto::command::Entry;
-use crate::proto::peer::Renewed;
+use crate::proto::command::{Batch, Entry};
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
 use crate::replica::ttl::leader_clock::LeaderClock;
 use crate::replica::ttl::promises::Promises;
 use crate::replica::ttl::shortest_ttl::ShortestTtl;
 use crate::store::ClusterTime;
+use crate::store::v3::Lease;
 use std::time::Duration;
 
 /// A new leader expires no keys for this many ticks, so that the other members can send it the renewals
@@ -22,8 +22,6 @@ pub(crate) struct Lessor {
     promises: Promises,
     /// The index of the last entry without requests. Only such an entry expires keys.
     expiry_index: u64,
-    /// No entry in the log expires anything with a deadline from this time on.
-    expired_before: ClusterTime,
     /// See [`EXPIRY_GRACE_TICKS`].
     grace_end: Duration,
 }
@@ -36,7 +34,6 @@ impl Lessor {
             clock,
             promises: Promises::new(must_restart_leases),
             expiry_index: 0,
-            expired_before: node.state().time,
             grace_end: if node.is_single_voter() { Duration::ZERO } else { now + grace },
         }
     }
@@ -58,17 +55,34 @@ impl Lessor {
     pub(crate) fn advance_clock(&mut self, node: &RaftNode, now: Duration) {
         let shortest_ttl = self.shortest_ttl.shortest(node.state().time);
         self.clock.advance_limit(node.applied(), node.config().tick, shortest_ttl, now);
+        for (renewed_at, ttl) in self.promises.unanswered() {
+            self.clock.wait_for_answer(renewed_at, node.config().tick, ttl, now);
+        }
     }
 
     /// This leader has appended an entry to its log.
     pub(crate) fn on_proposed(&mut self, node: &RaftNode, entry: &Entry) {
         assert!(entry.time_ms >= node.state().time.0, "cluster time never decreases along the log");
-        self.shortest_ttl.on_proposed(entry, &node.state().store);
+        self.shortest_ttl.on_proposed(entry, node.state());
         self.clock.on_proposed(node.last_index());
         if entry.batches.is_empty() {
             self.expiry_index = node.last_index();
-            self.expired_before = ClusterTime(entry.time_ms);
         }
+        if entry.expire_limit > 0 {
+            self.promises.on_expiry_proposed(ClusterTime(entry.time_ms));
+        }
+    }
+
+    /// The last entry of this leader renews the leases of these late keep-alives.
+    pub(crate) fn on_renewals_proposed(
+        &mut self,
+        node: &RaftNode,
+        now: Duration,
+        from: u64,
+        late: Batch,
+        leases: &[Lease],
+    ) {
+        self.promises.on_renewals_proposed(node, self.clock.reading(now), from, late, leases);
     }
 
     /// Whether an entry without requests is not applied yet. The next one waits for it, because the
@@ -101,10 +115,5 @@ impl Lessor {
     /// See [`Promises::leases_to_restart`].
     pub(crate) fn leases_to_restart(&self, node: &RaftNode, now: Duration) -> Option<Vec<i64>> {
         self.promises.leases_to_restart(node.state(), self.clock.read(now))
-    }
-
-    /// Returns the answers to late keep-alives that are safe now, each with its member.
-    pub(crate) fn take_answers(&mut self, node: &RaftNode) -> Vec<(u64, Renewed)> {
-        self.promises.take_answers(node, self.expired_before)
     }
 }

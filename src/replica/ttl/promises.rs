@@ -19,7 +19,11 @@
 //! - A member that starts has forgotten what it witnessed, so it assumes that there are open promises.
 //! - Only a leader withdraws the note, when it has applied all renewals that it owes.
 //!
-//! So a new leader restarts leases only after hanging disks, or if a voter has had no leader since its
+//! A promise is safe only if no expiry before the renewal removes the lease. The applied state shows that,
+//! unless commits take longer than the TTL. Then an earlier renewal of this leader, which is in the log
+//! before that expiry, is the proof.
+//!
+//! A new leader restarts leases only after hanging disks, or if a voter has had no leader since its
 //! start. No promise is made while a voter may run a program that does not know these rules.
 
 use crate::proto::command::request::Body;
@@ -28,6 +32,8 @@ use crate::proto::peer::Renewed;
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
 use crate::replica::state::State;
+use crate::replica::state::version::ORIGINS_VERSION;
+use crate::replica::ttl::leader_clock::Reading;
 use crate::store::ClusterTime;
 use crate::store::v3::Lease;
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +50,10 @@ struct LateKeepAlives {
     session: u64,
     requests: Vec<Request>,
     arrived: Duration,
+    /// The cluster time of their renewal.
+    renewed_at: ClusterTime,
+    /// The shortest TTL of their leases, in seconds.
+    shortest_ttl: i64,
     /// The commit index at their arrival. An answer must reflect it, as that of a read does.
     committed: u64,
     /// The entry with which the leader renews their leases.
@@ -57,8 +67,13 @@ impl LateKeepAlives {
     fn answer(&mut self, state: &State, is_safe: impl Fn(&Lease) -> bool) -> Option<(u64, Renewed)> {
         let mut renewed =
             Renewed { session: self.session, revision: state.store.revision(), ..Renewed::default() };
+        self.shortest_ttl = i64::MAX;
         self.requests.retain(|request| {
-            let Some(lease) = renewable(state, request).filter(&is_safe) else { return true };
+            let Some(lease) = renewable(state, request) else { return true };
+            if !is_safe(&lease) {
+                self.shortest_ttl = self.shortest_ttl.min(lease.ttl);
+                return true;
+            }
             renewed.numbers.push(request.number);
             renewed.ttls.push(lease.ttl);
             false
@@ -68,7 +83,7 @@ impl LateKeepAlives {
 }
 
 /// What a leader owes in its term.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Promises {
     /// An earlier leader may have left open promises, and this one has not renewed the leases yet.
     must_restart_leases: bool,
@@ -77,11 +92,31 @@ pub(crate) struct Promises {
     waiting: Vec<LateKeepAlives>,
     /// The time of the last ping that each member has witnessed.
     witnessed: BTreeMap<u64, Duration>,
+    /// The deadlines that the renewals of this leader give, also before they are applied. The key is the id
+    /// and the TTL of a lease, because a client may grant a revoked id again with a shorter TTL.
+    renewed_until: BTreeMap<(i64, i64), ClusterTime>,
+    last_expiry: Expiry,
+}
+
+/// The last entry that expires keys and leases. All earlier ones are applied.
+#[derive(Debug, Default)]
+struct Expiry {
+    /// It removes what has a deadline before this time.
+    time: ClusterTime,
+    /// The leases that an earlier renewal of this leader protects from it.
+    renewed: BTreeSet<(i64, i64)>,
+}
+
+impl Expiry {
+    /// Whether a lease of the applied state survives this entry.
+    fn spares(&self, lease: &Lease) -> bool {
+        lease.deadline >= self.time || self.renewed.contains(&(lease.id, lease.ttl))
+    }
 }
 
 impl Promises {
     pub(crate) fn new(must_restart_leases: bool) -> Self {
-        Self { must_restart_leases, open_until: 0, waiting: Vec::new(), witnessed: BTreeMap::new() }
+        Self { must_restart_leases, ..Self::default() }
     }
 
     /// Returns the leases that an earlier leader may have promised, until this one has renewed them.
@@ -103,7 +138,7 @@ impl Promises {
     }
 
     /// Leaves only those of a member's late keep-alives that need a renewal, and returns their leases.
-    pub(crate) fn select(&self, state: &State, late: &mut Batch) -> Vec<i64> {
+    pub(crate) fn select(&self, state: &State, late: &mut Batch) -> Vec<Lease> {
         // A member repeats its report, but one entry is enough.
         let waiting = self.waiting.iter().filter(|waiting| waiting.session == late.session);
         let known: BTreeSet<u64> =
@@ -113,24 +148,51 @@ impl Promises {
         // Keep-alives that would fail get their error from the log.
         let mut leases = Vec::new();
         late.requests.retain(|request| {
-            let lease = renewable(state, request);
-            leases.extend(lease.as_ref().map(|lease| lease.id));
-            lease.is_some()
+            let Some(lease) = renewable(state, request) else { return false };
+            leases.push(lease);
+            true
         });
         leases
     }
 
-    /// The last entry of this leader renews the leases of these keep-alives.
-    pub(crate) fn on_renewals_proposed(&mut self, node: &RaftNode, now: Duration, from: u64, late: Batch) {
+    /// The last entry of this leader, which has this cluster time, renews the leases of these keep-alives.
+    pub(super) fn on_renewals_proposed(
+        &mut self,
+        node: &RaftNode,
+        at: Reading,
+        from: u64,
+        late: Batch,
+        leases: &[Lease],
+    ) {
+        for lease in leases {
+            self.renewed_until
+                .insert((lease.id, lease.ttl), at.time.plus(lease.ttl.unsigned_abs().saturating_mul(1_000)));
+        }
         self.waiting.push(LateKeepAlives {
             from,
             session: late.session,
             requests: late.requests,
-            arrived: now,
+            arrived: at.at,
+            renewed_at: at.time,
+            shortest_ttl: leases.iter().map(|lease| lease.ttl).min().unwrap_or(i64::MAX),
             committed: node.committed(),
             index: node.last_index(),
             announced: None,
         });
+    }
+
+    /// This leader has proposed an entry that expires what has a deadline before this time.
+    pub(super) fn on_expiry_proposed(&mut self, time: ClusterTime) {
+        self.renewed_until.retain(|_, deadline| *deadline >= time);
+        self.last_expiry = Expiry { time, renewed: self.renewed_until.keys().copied().collect() };
+    }
+
+    /// The time of the renewal and the TTL of the keep-alives that have no answer yet. Their clients send
+    /// no further ones meanwhile.
+    pub(super) fn unanswered(&self) -> impl Iterator<Item = (ClusterTime, Duration)> {
+        self.waiting
+            .iter()
+            .map(|late| (late.renewed_at, Duration::from_secs(late.shortest_ttl.unsigned_abs())))
     }
 
     /// Opens promises for the renewals that are not applied after half a tick. Returns whether there are
@@ -138,7 +200,9 @@ impl Promises {
     pub(crate) fn tick(&mut self, node: &RaftNode, peers: &Peers, now: Duration) -> bool {
         let config = node.config();
         self.waiting.retain(|late| now < late.arrived + config.request_timeout);
-        if node.voters().iter().all(|id| *id == node.id() || peers.links().knows_signals(*id)) {
+        self.renewed_until.retain(|_, deadline| *deadline >= node.state().time);
+        let knows_rules = |id: &u64| *id == node.id() || peers.links().knows_signals(*id);
+        if are_known_to_all(node.state()) || node.voters().iter().all(knows_rules) {
             for late in &mut self.waiting {
                 if late.announced.is_none() && now >= late.arrived + config.tick / 2 {
                     late.announced = Some(now);
@@ -154,13 +218,8 @@ impl Promises {
         self.witnessed.insert(member, sent);
     }
 
-    /// Returns the answers that are safe now, each with its member. No entry in the log expires anything
-    /// with a deadline from `expired_before` on.
-    pub(crate) fn take_answers(
-        &mut self,
-        node: &RaftNode,
-        expired_before: ClusterTime,
-    ) -> Vec<(u64, Renewed)> {
+    /// Returns the answers that are safe now, each with its member.
+    pub(crate) fn take_answers(&mut self, node: &RaftNode) -> Vec<(u64, Renewed)> {
         let mut answers = Vec::new();
         for mut late in std::mem::take(&mut self.waiting) {
             if node.applied() >= late.index {
@@ -170,9 +229,7 @@ impl Promises {
             if node.applied() >= late.committed
                 && late.announced.is_some_and(|time| self.has_witnesses(node, time))
             {
-                // The last expiry may be in the log before the renewal.
-                let is_safe =
-                    |lease: &Lease| lease.ttl <= PROMISED_TTL_MAX && lease.deadline >= expired_before;
+                let is_safe = |lease: &Lease| lease.ttl <= PROMISED_TTL_MAX && self.last_expiry.spares(lease);
                 answers.extend(late.answer(node.state(), is_safe));
                 // The remaining ones wait for the entry.
                 late.committed = late.index;
@@ -190,6 +247,12 @@ impl Promises {
         let is_recent = |sent: &Duration| sent.as_micros() >= since.as_micros();
         node.has_quorum_of(|id| id == node.id() || self.witnessed.get(&id).is_some_and(is_recent))
     }
+}
+
+/// Whether every member reports late keep-alives and witnesses promises. The programs that support this
+/// command version do, so it also holds for a member that has not been heard yet.
+pub(super) fn are_known_to_all(state: &State) -> bool {
+    state.enabled_version >= ORIGINS_VERSION
 }
 
 /// The lease of a keep-alive that would succeed in this state.

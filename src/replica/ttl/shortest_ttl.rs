@@ -1,9 +1,11 @@
-//! The shortest TTL that is in use. It decides how much of a slow commit counts as cluster time.
+//! The shortest TTL whose renewal needs a commit. It decides how much of a slow commit counts as cluster time.
 //!
 //! The store knows deadlines, but not the TTLs of keys. So the leader notes those that it proposes.
 
 use crate::proto::command::request::Body;
 use crate::proto::command::{Entry, write_v3};
+use crate::replica::state::State;
+use crate::replica::ttl::promises;
 use crate::store::{ClusterTime, Store};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,9 +24,9 @@ impl ShortestTtl {
         Self { inherited_at: store.next_deadline().map(|_| now), classes: BTreeMap::new() }
     }
 
-    pub(crate) fn on_proposed(&mut self, entry: &Entry, store: &Store) {
+    pub(crate) fn on_proposed(&mut self, entry: &Entry, state: &State) {
         let requests = entry.batches.iter().flat_map(|batch| &batch.requests);
-        for ttl in requests.filter_map(|request| ttl_ms(request.body.as_ref()?, store)) {
+        for ttl in requests.filter_map(|request| ttl_ms(request.body.as_ref()?, state)) {
             self.note(ClusterTime(entry.time_ms), ttl);
         }
     }
@@ -49,12 +51,15 @@ impl ShortestTtl {
     }
 }
 
-fn ttl_ms(body: &Body, store: &Store) -> Option<u64> {
+/// The TTL of a request whose client waits for its commit.
+fn ttl_ms(body: &Body, state: &State) -> Option<u64> {
     let seconds = match body {
         Body::Write(write) => return write.ttl_plus_one.checked_sub(1),
         Body::WriteV3(write) => match write.command.as_ref()? {
             write_v3::Command::Grant(grant) => grant.ttl,
-            write_v3::Command::KeepAlive(id) => store.lease(*id)?.ttl,
+            write_v3::Command::KeepAlive(id) if !promises::are_known_to_all(state) => {
+                state.store.lease(*id)?.ttl
+            }
             _ => return None,
         },
         _ => return None,
