@@ -8,6 +8,7 @@ import gateway
 from checking import PROCESSOR, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
 from checks_disk import faulty_cluster
 from cluster import request
+from websocket import WebSocket
 
 # In milliseconds; `heal` ends the wait.
 HANGS = 600_000
@@ -149,6 +150,34 @@ def full_ttl(ctx):
         eventually(lambda: not gateway.pairs(members[0], "/lock/"), 30, "the lease expires")
         lived = time.monotonic() - sent
         expect(lived >= ttl, f"the lease ended {lived:.1f} s after its keep-alive")
+
+
+@check("sick-keep-alives-of-one-stream")
+def one_stream(ctx):
+    """All disks hang for longer than the timeout of a request. A long and a revoked lease wait for them, but a short one does not."""
+    members, disks = faulty_cluster(ctx)
+    member, (long, revoked, short) = followers(ctx, members)[0], ("1", "2", "3")
+    gateway.call(member, "lease/grant", {"ID": long, "TTL": 600})
+    gateway.call(member, "lease/grant", {"ID": short, "TTL": 20})
+    gateway.pairs(ctx.leader(members), "/")  # waits until the leader has applied the grants
+    stream = WebSocket(ctx, member, "lease/keepalive")
+
+    def answer():
+        response = stream.receive()
+        expect("result" in response, f"the stream has ended: {response}")
+        return response["result"]["ID"], response["result"].get("TTL")
+
+    for disk in disks.values():
+        disk.delay("sync", HANGS)
+    stream.send({"ID": long})
+    stream.send({"ID": revoked})
+    end = time.monotonic() + 9
+    while time.monotonic() < end:
+        stream.send({"ID": short})
+        expect_equal(answer(), (short, "20"), "the answer while the disks hang")
+    for disk in disks.values():
+        disk.heal()
+    expect_equal({answer(), answer()}, {(long, "600"), (revoked, None)}, "the answers afterwards")
 
 
 @check("sick-member-catches-up-from-the-log", needs=[PROCESSOR])

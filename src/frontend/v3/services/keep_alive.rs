@@ -1,4 +1,7 @@
 //! The stream `LeaseKeepAlive`. It renews as many leases at once as the memory of its client allows.
+//!
+//! Clients use one stream for all their leases, so the renewal of one lease must neither delay the answers
+//! for the others, nor end their stream.
 
 use super::lease;
 use crate::frontend::shared::client_memory::Reserved;
@@ -9,9 +12,12 @@ use crate::member::RenewalQueue;
 use crate::proto::v3::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{Fuse, FuturesUnordered};
-use futures_util::{Stream, StreamExt as _};
+use futures_util::{FutureExt as _, Stream, StreamExt as _};
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::time::{Sleep, sleep};
+use tonic::Code;
 
 /// Memory is reserved for this many keep-alives at a time. The first ones need no reservation.
 const BLOCK: usize = 64;
@@ -22,21 +28,37 @@ const RENEWAL_BYTES: usize = 4 << 10;
 /// Keeps one stream to a quarter of the requests that the core accepts.
 const UNANSWERED_MAX: usize = 1 << 15;
 
+/// How long an answer waits for the answers to earlier keep-alives. The shortest lease has a TTL of a second.
+const IN_ORDER_FOR: Duration = Duration::from_millis(100);
+
+/// The end of one renewal.
+struct Renewal {
+    id: i64,
+    /// [`KeepAlives::successes`] when it began.
+    successes_before: u64,
+    answer: Result<LeaseKeepAliveResponse>,
+}
+
 pub(crate) fn serve(
     call: Call,
     requests: Messages<LeaseKeepAliveRequest>,
 ) -> Messages<LeaseKeepAliveResponse> {
     let (queue, running, reserved) = Default::default();
-    KeepAlives { call, requests: requests.fuse(), queue, running, reserved }.boxed()
+    KeepAlives { call, requests: requests.fuse(), queue, running, reserved, successes: 0, overtake: None }
+        .boxed()
 }
 
 struct KeepAlives {
     call: Call,
     requests: Fuse<Messages<LeaseKeepAliveRequest>>,
     queue: RenewalQueue<Result<LeaseKeepAliveResponse>>,
-    running: FuturesUnordered<BoxFuture<'static, (i64, Result<LeaseKeepAliveResponse>)>>,
+    running: FuturesUnordered<BoxFuture<'static, Renewal>>,
     /// One for each further [`BLOCK`].
     reserved: Vec<Reserved>,
+    /// Number of renewals that have succeeded.
+    successes: u64,
+    /// Runs while answers wait behind a running renewal.
+    overtake: Option<Pin<Box<Sleep>>>,
 }
 
 impl KeepAlives {
@@ -55,8 +77,37 @@ impl KeepAlives {
     }
 
     fn start(&mut self, id: i64) {
-        let call = self.call.clone();
-        self.running.push(Box::pin(async move { (id, lease::renew(&call, id).await) }));
+        let (call, successes_before) = (self.call.clone(), self.successes);
+        self.running.push(Box::pin(async move {
+            Renewal { id, successes_before, answer: lease::renew(&call, id).await }
+        }));
+    }
+
+    fn finish(&mut self, Renewal { id, successes_before, answer }: Renewal) {
+        // An error ends the stream, so that the client tries another member. That would only harm the other
+        // leases if this member has renewed some of them meanwhile.
+        let is_unavailable = answer.as_ref().is_err_and(|status| status.code() == Code::Unavailable);
+        let tries_again = is_unavailable && self.successes > successes_before;
+        self.successes += u64::from(answer.is_ok());
+        if tries_again || self.queue.finish(id, answer) {
+            self.start(id);
+        }
+    }
+
+    /// Returns the next answer in order, or one that has waited for [`IN_ORDER_FOR`].
+    fn next_answer(&mut self, context: &mut Context<'_>) -> Option<Result<LeaseKeepAliveResponse>> {
+        let in_order = self.queue.pop();
+        if in_order.is_some() || !self.queue.has_answers() {
+            self.overtake = None;
+            return in_order;
+        }
+        if self.overtake.get_or_insert_with(|| Box::pin(sleep(IN_ORDER_FOR))).poll_unpin(context).is_pending()
+        {
+            return None;
+        }
+        self.overtake = None;
+        self.queue.let_answers_overtake();
+        self.queue.pop()
     }
 }
 
@@ -74,12 +125,10 @@ impl Stream for KeepAlives {
                 self.start(request.id);
             }
         }
-        while let Poll::Ready(Some((id, answer))) = self.running.poll_next_unpin(context) {
-            if self.queue.finish(id, answer) {
-                self.start(id);
-            }
+        while let Poll::Ready(Some(renewal)) = self.running.poll_next_unpin(context) {
+            self.finish(renewal);
         }
-        match self.queue.pop() {
+        match self.next_answer(context) {
             None if !self.requests.is_done() || !self.running.is_empty() => Poll::Pending,
             answer => Poll::Ready(answer),
         }
