@@ -179,6 +179,9 @@ pub struct Ping {
     /// This leader may have answered keep-alives that are not committed yet.
     #[prost(bool, tag = "6")]
     pub open_promises: bool,
+    /// The entries or writes of the sender do not reach the receiver; see `replica::peers::stalls`.
+    #[prost(bool, tag = "7")]
+    pub data_stalls: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoundTrip {

@@ -1,10 +1,12 @@
 """Real clients while links between members are cut. benches/network has the slow networks."""
 
 import contextlib
+import functools
 import time
 
 import gateway
 from checking import BRIDGE, check, eventually, expect, expect_equal
+from checks_sick import repeating
 from hosts import Hosts
 from programs import start
 from v3_clients import COUNTER, increment_with_v2, printed, start_clients
@@ -93,6 +95,34 @@ def one_link(ctx):
         ctx.wait_healthy(site.members)
         gateway.put(follower, "/key", "v")
     expect("reaches more of the members: handing the leadership over" in leader.output(), "the log has the reason")
+
+
+@check("network-large-packets-of-the-leader-are-lost", needs=[BRIDGE])
+def wrong_mtu(ctx):
+    """Heartbeats still pass. A large write blocks the leader's entries, or the forwarded writes of its followers."""
+    site = Site(ctx)
+    for is_forwarded in (False, True):
+        ctx.wait_healthy(site.members, timeout=60)
+        leader = ctx.leader(site.members)
+        others = site.others(leader)
+        with contextlib.ExitStack() as rules:
+            for member, senders in ((leader, others), *((other, [leader]) for other in others)):
+                rules.enter_context(site.firewall(member, f"ip saddr {{ {', '.join(s.host for s in senders)} }} meta length > 1400"))
+            with repeating(1, *(functools.partial(put_large, writer) for writer in (others if is_forwarded else [leader]))):
+                ctx.leader(others, timeout=30)
+            eventually(lambda member=others[0]: can_put_large(member), 20, "a large write succeeds")
+            eventually(lambda member=leader: not member.healthy(), 20, "the former leader fails its health check")
+        expect("check the MTU" in leader.output(), "the log has the reason")
+
+
+def put_large(member):
+    return gateway.attempt(member, "kv/put", {"key": gateway.b64("/large"), "value": gateway.b64("v" * 4000)})
+
+
+def can_put_large(member):
+    with contextlib.suppress(OSError):
+        return put_large(member).status == 200
+    return False
 
 
 @check("network-without-hand-overs", needs=[BRIDGE])

@@ -70,6 +70,7 @@ impl Replica {
     pub(super) fn may_campaign(&self) -> bool {
         elections::may_campaign(&self.node, &self.log, &self.participant)
             && !self.membership.is_own_removal_committed()
+            && !self.elections.abstains(&self.node)
     }
 
     /// Transfers leadership to the best follower if this member leads.

@@ -64,6 +64,7 @@ impl Replica {
             was_slow: self.placement.was_slow(now),
             leads_term: if self.lessor().is_some() { self.node.status().term } else { 0 },
             open_promises: self.ttl.witness().has_open_promises(),
+            ..Ping::default()
         };
         self.peers.ping(&self.node, &mut self.effects, &mut self.rng, &ping);
     }

@@ -3,17 +3,20 @@
 use crate::proto::peer::signal::Kind;
 use crate::replica::core::Replica;
 use crate::replica::elections;
-use crate::replica::handover::Measurements;
+use crate::replica::handover::placement::HandoverReason;
+use crate::replica::handover::{self, Measurements};
 use crate::replica::leader::Leader;
 use crate::replica::log::latency::DiskHealth;
 use crate::replica::peers::disk_reports::OwnDisk;
+use crate::replica::replication;
 use raft::StateRole;
 use std::time::Duration;
 
 impl Replica {
     pub(super) fn tick(&mut self, now: Duration) {
-        // Raft's tick comes first, because it may end this member's term as the leader.
+        // These two come first, because they may end this member's term as the leader.
         self.tick_raft(now);
+        self.resign_if_stalled(now);
         self.update_status(now);
         if let Some(leader) = &mut self.leader {
             leader.changes().tick(&self.node, now);
@@ -22,6 +25,7 @@ impl Replica {
 
         // The measurements, and the decisions that follow from them.
         self.peers.tick(&self.node, self.log.disk());
+        self.tick_stalls(now);
         self.requests.tick_windows(&self.node, &self.peers, now);
         self.tick_survey();
         self.tick_disks(now);
@@ -53,6 +57,29 @@ impl Replica {
         } else {
             elections::tick_without_campaign(&mut self.node, &self.participant);
         }
+    }
+
+    fn resign_if_stalled(&mut self, now: Duration) {
+        if let Some(successor) = handover::resign_if_stalled(&mut self.node, &self.peers, &mut self.effects) {
+            self.effects.handed_over = Some((successor, HandoverReason::Stall));
+            self.elections.abstain(&self.node);
+            self.placement.on_too_slow(now, self.node.config().election_timeout());
+        }
+    }
+
+    /// Watches whether the entries of this leader, or the writes of this follower, get through.
+    fn tick_stalls(&mut self, now: Duration) {
+        let waiting = if self.leader.is_some() {
+            replication::awaited_followers(&self.node, &self.peers, &self.admission)
+        } else if self.log.disk().is_unreliable(now) {
+            // The writes may wait for the disks instead.
+            Vec::new()
+        } else {
+            Vec::from_iter(
+                self.requests.write_progress().map(|progress| (self.node.status().leader, progress)),
+            )
+        };
+        self.peers.tick_stalls(&self.node, waiting);
     }
 
     /// Watches the space and the speed of the disks, and reports those of this member.

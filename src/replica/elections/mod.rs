@@ -19,6 +19,10 @@ use rand_chacha::ChaCha8Rng;
 /// election timeout. Pre-vote makes this harmless if there is a leader.
 const EARLY_CAMPAIGN_TICKS: u32 = 4;
 
+/// After it has resigned, a member leaves this many election timeouts to the others. That is enough for an
+/// election with a split vote.
+const ABSTAIN_TIMEOUTS: u64 = 5;
+
 /// The timers that make this member campaign.
 #[derive(Debug)]
 pub(crate) struct Elections {
@@ -28,6 +32,8 @@ pub(crate) struct Elections {
     drawn_for: (u64, StateRole, u64),
     /// Ticks until the early campaign, see [`EARLY_CAMPAIGN_TICKS`].
     early: Option<u32>,
+    /// See [`ABSTAIN_TIMEOUTS`]; in ticks.
+    abstain_until: u64,
     failover: Failover,
 }
 
@@ -40,11 +46,26 @@ impl Elections {
             node.raw_mut().campaign()?;
         }
         let drawn_for = (u64::MAX, StateRole::Follower, 0);
-        Ok(Self { timeout: node.config().election_ticks, drawn_for, early, failover: Failover::default() })
+        Ok(Self {
+            timeout: node.config().election_ticks,
+            drawn_for,
+            early,
+            abstain_until: 0,
+            failover: Failover::default(),
+        })
     }
 
     pub(crate) fn failover(&mut self) -> &mut Failover {
         &mut self.failover
+    }
+
+    /// This member has resigned. It has the longest log, and would win the next election.
+    pub(crate) fn abstain(&mut self, node: &RaftNode) {
+        self.abstain_until = node.ticks() + ABSTAIN_TIMEOUTS * node.election_ticks();
+    }
+
+    pub(crate) fn abstains(&self, node: &RaftNode) -> bool {
+        node.ticks() < self.abstain_until
     }
 
     /// Advances raft's timers, which may start a campaign or send heartbeats.

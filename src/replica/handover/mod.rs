@@ -19,19 +19,24 @@
 //! stays, unless it becomes clearly worse than it was then.
 //!
 //! A hand-over is Raft's transfer of the leadership, so a wrong estimate costs only an election.
+//!
+//! A leader whose links to a quorum carry no data cannot transfer its log. It resigns instead
+//! ([`resign_if_stalled`]).
 
 pub(crate) mod placement;
 mod races;
 mod transfer;
 
 use crate::replica::admission::Admission;
+use crate::replica::effects::Effects;
 use crate::replica::handover::placement::{Choice, HandoverReason, Placement, advantage};
 use crate::replica::handover::races::Races;
 use crate::replica::handover::transfer::best_successor;
 use crate::replica::log::latency::DiskLatency;
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
-use raft::ProgressState;
+use raft::eraftpb::{Message, MessageType};
+use raft::{ProgressState, StateRole};
 use std::time::Duration;
 
 /// Number of election timeouts between two attempts to transfer leadership to a member with space.
@@ -213,6 +218,31 @@ impl Handover {
         self.evidence = (self.evidence + step).min(needed);
         (self.evidence == needed).then_some(verdict)
     }
+}
+
+/// Steps down if this leader cannot replicate to a quorum, although the other voters are one. Returns the
+/// follower that campaigns in its place.
+///
+/// That follower may lack entries of this leader. The election decides whether it has all committed ones.
+pub(crate) fn resign_if_stalled(node: &mut RaftNode, peers: &Peers, effects: &mut Effects) -> Option<u64> {
+    if node.raft().state != StateRole::Leader || peers.replicates_to_quorum(node) {
+        return None;
+    }
+    // Without another quorum, this leader at least answers reads and keep-alives.
+    if !node.has_quorum_of(|id| id != node.id() && peers.is_recently_active(node, id)) {
+        return None;
+    }
+
+    let successor = best_successor(node, peers, |_| true)?;
+    effects.send_message(Message {
+        msg_type: MessageType::MsgTimeoutNow,
+        from: node.id(),
+        to: successor,
+        term: node.raft().term,
+        ..Message::default()
+    });
+    node.become_leaderless();
+    Some(successor)
 }
 
 fn is_sending_snapshot(node: &RaftNode, peers: &Peers) -> bool {

@@ -25,6 +25,8 @@ pub enum HandoverReason {
     Reach,
     /// Its network is slow, or it gets too little processor time.
     RoundTrip,
+    /// Heartbeats pass its links, but entries or writes do not.
+    Stall,
 }
 
 impl fmt::Display for HandoverReason {
@@ -33,6 +35,7 @@ impl fmt::Display for HandoverReason {
             Self::Disk => "the other members have much faster disks",
             Self::Reach => "another member reaches more of the members",
             Self::RoundTrip => "another member gets answers from a quorum much sooner",
+            Self::Stall => "large packets between this member and the others seem to be lost; check the MTU",
         })
     }
 }

@@ -8,6 +8,7 @@
 //! - If it is the leader, a majority of the voters has answered within the last election timeout.
 //! - If it is not, it has applied everything that the leader had committed at some moment within the
 //!   last election timeout. The leader reports its commit index with each heartbeat.
+//! - Entries and writes get through to that majority, or to and from the leader (`peers::stalls`).
 //!
 //! [`RaftStatus::healthy`](crate::replica::RaftStatus) also needs a disk that has not stalled, and reads
 //! that do not starve.
@@ -50,10 +51,10 @@ impl Health {
         }
         if raft.state == StateRole::Leader {
             // Before its first entry is committed, a leader serves no reads.
-            return node.state().applied.term == raft.term
-                && node.has_quorum_of(|id| peers.is_recently_active(node, id));
+            return node.state().applied.term == raft.term && peers.replicates_to_quorum(node);
         }
         self.catch_up.is_current(node.ticks(), node.election_ticks())
+            && !peers.is_stalled(node, raft.leader_id)
     }
 
     pub(crate) fn reads_starve(&self) -> bool {

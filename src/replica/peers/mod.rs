@@ -1,10 +1,11 @@
 //! What this member knows about the others: which of them it reaches, how fast, and how their disks work.
 //!
-//! `links` has the measurements, `disk_reports` what followers say about their disks, and `validate`
-//! the checks of their messages.
+//! `links` has the measurements, `stalls` finds links that carry no data, `disk_reports` has what followers
+//! say about their disks, and `validate` checks their messages.
 
 pub(crate) mod disk_reports;
 pub(crate) mod links;
+mod stalls;
 pub(crate) mod validate;
 
 use crate::proto::peer::Ping;
@@ -14,6 +15,7 @@ use crate::replica::log::latency::DiskLatency;
 use crate::replica::node::RaftNode;
 use crate::replica::peers::disk_reports::DiskReports;
 use crate::replica::peers::links::{Links, PING_TICKS_MAX};
+use crate::replica::peers::stalls::Stalls;
 use crate::replica::state::members::MEMBERS_MAX;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
@@ -34,6 +36,7 @@ pub(crate) struct Peers {
     /// The tick of the next ping.
     next_ping: u64,
     disk_reports: DiskReports,
+    stalls: Stalls,
 }
 
 impl Peers {
@@ -44,6 +47,7 @@ impl Peers {
             links: Links::new(node.id(), node.election_ticks()),
             next_ping: 0,
             disk_reports: DiskReports::default(),
+            stalls: Stalls::default(),
         }
     }
 
@@ -53,6 +57,7 @@ impl Peers {
 
     pub(crate) fn on_unreachable(&mut self, peer: u64) {
         self.connected.remove(&peer);
+        self.stalls.on_connection_broken(peer);
     }
 
     pub(crate) fn is_connected(&self, peer: u64) -> bool {
@@ -73,6 +78,16 @@ impl Peers {
     pub(crate) fn is_recently_active(&self, node: &RaftNode, member: u64) -> bool {
         member == node.id()
             || self.silent_ticks(node, member).is_some_and(|ticks| ticks <= node.election_ticks())
+    }
+
+    /// Whether the link to a peer carries no data in one direction, see `stalls`.
+    pub(crate) fn is_stalled(&self, node: &RaftNode, peer: u64) -> bool {
+        self.stalls.contains(node, peer) || self.links.report(peer).is_some_and(|ping| ping.data_stalls)
+    }
+
+    /// Whether this leader can commit entries, as far as the network is concerned.
+    pub(crate) fn replicates_to_quorum(&self, node: &RaftNode) -> bool {
+        node.has_quorum_of(|id| self.is_recently_active(node, id) && !self.is_stalled(node, id))
     }
 
     /// Whether a follower is active, and has nearly the whole log of this leader.
@@ -104,6 +119,11 @@ impl Peers {
         self.links.tick(node.ticks(), disk.recent_write(), &self.last_heard);
     }
 
+    /// See [`Stalls::tick`].
+    pub(crate) fn tick_stalls(&mut self, node: &RaftNode, waiting: Vec<(u64, u64)>) {
+        self.stalls.tick(node, &self.links, waiting);
+    }
+
     /// The leader pings with each heartbeat. The others do it less often, and at random, so that they
     /// do not miss a regular pause.
     pub(crate) fn is_ping_due(&self, node: &RaftNode) -> bool {
@@ -116,7 +136,8 @@ impl Peers {
         for peer in node.state().members.keys().copied().filter(|id| *id != node.id()) {
             let ends = [node.id(), peer];
             if ends.contains(&node.status().leader) || ends.iter().all(|id| node.is_voter(*id)) {
-                effects.send_signal(peer, Kind::Ping(ping.clone()));
+                let data_stalls = self.stalls.contains(node, peer);
+                effects.send_signal(peer, Kind::Ping(Ping { data_stalls, ..ping.clone() }));
             }
         }
     }

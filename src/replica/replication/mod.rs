@@ -8,6 +8,7 @@ mod commit_broadcast;
 mod probes;
 
 use crate::proto::peer::LeaderStatus;
+use crate::replica::admission::Admission;
 use crate::replica::effects::Effects;
 use crate::replica::log::position::LogPosition;
 use crate::replica::node::RaftNode;
@@ -155,4 +156,14 @@ pub(crate) fn resume_after_report(node: &mut RaftNode, follower: u64, report: &L
     if was_paused {
         raft.send_append(follower);
     }
+}
+
+/// The followers for which entries of this leader wait, each with its last acknowledged index. A follower
+/// that waits for a snapshot or for its disk is not among them, because its link is not the cause.
+pub(crate) fn awaited_followers(node: &RaftNode, peers: &Peers, admission: &Admission) -> Vec<(u64, u64)> {
+    let awaited = node.raft().prs().iter().filter(|(id, progress)| {
+        let has_disk_problem = peers.disk_reports().is_slow(**id) || admission.is_peer_low(**id);
+        progress.matched < node.last_index() && progress.state != ProgressState::Snapshot && !has_disk_problem
+    });
+    awaited.map(|(id, progress)| (*id, progress.matched)).collect()
 }

@@ -182,6 +182,11 @@ impl Requests {
         }
     }
 
+    /// See [`Pending::progress`].
+    pub(crate) fn write_progress(&self) -> Option<u64> {
+        self.pending.progress()
+    }
+
     /// When the oldest unanswered read arrived.
     pub(crate) fn oldest_read(&self, node: &RaftNode) -> Option<Duration> {
         self.reads.first_deadline().map(|deadline| deadline.saturating_sub(node.config().request_timeout))

@@ -180,6 +180,12 @@ impl Pending {
         self.lanes[LaneId::Announcements as usize].window.tick(now, period);
     }
 
+    /// While ordinary writes are under way, returns a number that changes whenever one is answered.
+    pub(crate) fn progress(&self) -> Option<u64> {
+        let lane = &self.lanes[LaneId::Ordinary as usize];
+        (lane.bytes_under_way > 0).then(|| lane.window.completed_bytes())
+    }
+
     /// Returns the lowest pending number. All writes below it were answered or failed.
     fn floor(&self) -> u64 {
         self.writes.first_key_value().map_or(self.next_number, |(number, _)| *number)
