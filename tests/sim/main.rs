@@ -165,7 +165,7 @@ fn a_sick_member_harms_no_client() {
 
 #[test]
 fn a_slow_or_partly_broken_network_stops_no_client() {
-    run_seeds((SEEDS / 10).max(15), "SIM_NETWORK=1 ", |seed| {
+    run_seeds((SEEDS / 10).max(20), "SIM_NETWORK=1 ", |seed| {
         Options::from_seed(seed).with_slow_network(seed)
     });
 }

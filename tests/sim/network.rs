@@ -9,7 +9,7 @@ use crate::coverage::Coverage;
 use crate::options::Options;
 use bytes::Bytes;
 use partition::Shape;
-use path::Path;
+use path::{Passage, Path};
 use quorate::internals::proto::command::{Batch, request::Body};
 use quorate::internals::proto::peer::Report;
 use quorate::internals::replica::{Outgoing, State};
@@ -106,8 +106,15 @@ impl Network {
             let frames = frames.chain([(data, false), (urgent, true)]).filter(|(frame, _)| !frame.is_empty());
             let timed: Vec<_> =
                 frames.map(|(frame, is_urgent)| (path.send(now, &frame, is_urgent), frame)).collect();
-            for (at, frame) in timed {
-                self.put(at, Packet { from, to, wire: Wire::Frame(frame) });
+            for (passage, frame) in timed {
+                match passage {
+                    Passage::ArrivesAt(at) => self.put(at, Packet { from, to, wire: Wire::Frame(frame) }),
+                    Passage::StallsUntil(at) => {
+                        self.put(at, Packet { from: to, to: from, wire: Wire::Unreachable });
+                        self.put(at + 1, Packet { from: to, to: from, wire: Wire::Connected });
+                    }
+                    Passage::Blocked => {}
+                }
             }
             return;
         }

@@ -13,6 +13,7 @@ mod operator;
 mod phases;
 mod sickness;
 mod slow_network;
+mod stalls;
 mod v3;
 
 use crate::bugs::Bug;

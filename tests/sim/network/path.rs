@@ -9,11 +9,27 @@ const ROUTER_MICROS: u64 = 100_000;
 /// Approximate size of a message without its entries.
 const MESSAGE_BYTES: usize = 40;
 
+/// The transport closes a connection that has answered no ping for this long.
+const PING_TIMEOUT_MS: u64 = 5_000;
+
+/// What happens to a frame.
+pub enum Passage {
+    ArrivesAt(u64),
+    /// The frame is too large for the link, and blocks its connection until the sender closes it then.
+    StallsUntil(u64),
+    /// An earlier frame blocks the connection.
+    Blocked,
+}
+
 #[derive(Default)]
 pub struct Path {
     pub delay_ms: u64,
     /// 0 is unlimited.
     pub bytes_per_ms: u64,
+    /// Larger frames never arrive, as with a wrong MTU.
+    pub frame_bytes_max: Option<usize>,
+    /// Until when each connection is blocked.
+    blocked_until: [u64; 2],
     /// When the link has sent everything, in microseconds.
     free_at: u64,
     /// When the last packet arrives on the connection for data, and on the urgent one.
@@ -21,16 +37,23 @@ pub struct Path {
 }
 
 impl Path {
-    /// Returns when a frame arrives.
-    pub fn send(&mut self, now: u64, frame: &Outgoing, is_urgent: bool) -> u64 {
-        let bytes = size(frame) as u64;
-        let takes = (bytes * 1_000).checked_div(self.bytes_per_ms).unwrap_or(0);
+    pub fn send(&mut self, now: u64, frame: &Outgoing, is_urgent: bool) -> Passage {
+        let (bytes, blocked_until) = (size(frame), &mut self.blocked_until[usize::from(is_urgent)]);
+        if now < *blocked_until {
+            return Passage::Blocked;
+        }
+        if self.frame_bytes_max.is_some_and(|max| bytes > max) {
+            *blocked_until = now + PING_TIMEOUT_MS;
+            return Passage::StallsUntil(*blocked_until);
+        }
+
+        let takes = (bytes as u64 * 1_000).checked_div(self.bytes_per_ms).unwrap_or(0);
         self.free_at = self.free_at.max(now * 1_000) + takes;
         let sent =
             if is_urgent { self.free_at.min(now * 1_000 + ROUTER_MICROS + takes) } else { self.free_at };
         let arrival = &mut self.arrivals[usize::from(is_urgent)];
         *arrival = (sent / 1_000 + self.delay_ms).max(*arrival);
-        *arrival
+        Passage::ArrivesAt(*arrival)
     }
 }
 

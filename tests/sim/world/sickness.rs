@@ -105,6 +105,8 @@ impl World {
         self.end_renewals();
         self.live_for(2 * TTL_MS);
         self.dead_service_expires_despite_slow_disks();
+        self.short_lease_outlasts_hanging_disks();
+        self.promise_needs_no_word_from_a_dead_member();
         self.promise_outlasts_crashes();
     }
 
@@ -129,6 +131,40 @@ impl World {
         self.live_for(RECOVERY_MS);
     }
 
+    /// Only promises keep this lease. The clock runs past the deadline that the applied state shows.
+    fn short_lease_outlasts_hanging_disks(&mut self) {
+        let (id, at) = (LEASE + 3, self.rng.random_range(0..self.members.len()));
+        self.time_of(at, |token| write_v3(token, v3::Command::Grant { id, ttl: 2 }));
+        for round in 0..16 {
+            if round == 6 {
+                (0..self.members.len()).for_each(|other| _ = self.hang(other));
+            }
+            self.live_for(660);
+            self.expect_keep_alive(at, id, 2);
+        }
+        self.live_for(RECOVERY_MS);
+    }
+
+    /// The others have restarted since that member died, so they have never heard which program it runs.
+    fn promise_needs_no_word_from_a_dead_member(&mut self) {
+        let id = LEASE + 4;
+        self.time_of(1, |token| write_v3(token, v3::Command::Grant { id, ttl: 15 }));
+        for at in 0..self.members.len() {
+            self.stop(at, self.now + if at == 0 { 15_000 } else { 500 }, false);
+        }
+        self.live_for(5_000);
+        (1..self.members.len()).for_each(|at| _ = self.hang(at));
+        self.expect_keep_alive(1, id, 15);
+        self.live_for(HANG_MS + RECOVERY_MS);
+    }
+
+    fn expect_keep_alive(&mut self, at: usize, id: i64, ttl: i64) {
+        let sent = self.invariants.ttl.now();
+        let took = self.time_of(at, |token| write_v3(token, v3::Command::KeepAlive(id)));
+        assert!(took <= 1_200, "a keep-alive took {took} ms");
+        self.invariants.leases.renewed(id, sent, ttl);
+    }
+
     /// A keep-alive is answered while all disks hang. Then the leader and any others lose their memory.
     fn promise_outlasts_crashes(&mut self) {
         let (id, at) = (LEASE + 2, self.rng.random_range(0..self.members.len()));
@@ -141,10 +177,7 @@ impl World {
                 self.members[other].holds_until = end;
             }
         }
-        let sent = self.invariants.ttl.now();
-        let took = self.time_of(at, |token| write_v3(token, v3::Command::KeepAlive(id)));
-        assert!(took <= 1_200, "a keep-alive took {took} ms");
-        self.invariants.leases.renewed(id, sent, 15);
+        self.expect_keep_alive(at, id, 15);
         for other in 0..self.members.len() {
             if self.members[other].leads() || self.rng.random_range(0..2) == 0 {
                 self.stop(other, self.now + 500, true);

@@ -20,7 +20,7 @@ const THIN_BYTES_PER_MS: u64 = 500;
 
 impl World {
     pub fn run_slow_network(&mut self, scenario: u64) {
-        let scenarios: [fn(&mut Self, usize, usize); 15] = [
+        let scenarios: [fn(&mut Self, usize, usize); 20] = [
             Self::many_leases,
             Self::all_are_far,
             |world, leader, follower| world.links_are_full(leader, follower),
@@ -36,6 +36,11 @@ impl World {
             Self::only_a_slow_disk_reaches_all,
             |world, leader, follower| world.announcements_fill_the_links(leader, follower),
             |world, leader, _| world.announcements_fill_the_links(leader, leader),
+            Self::short_lease_on_full_links,
+            Self::leader_loses_large_packets,
+            Self::large_writes_do_not_reach_the_leader,
+            Self::follower_loses_large_packets,
+            Self::only_quorum_loses_large_packets,
         ];
         self.set_all_links(2, 0);
         self.begin_renewals();
@@ -46,6 +51,7 @@ impl World {
         assert!(!self.has_lease(ABANDONED_LEASE), "an abandoned lease has not expired");
         self.end_renewals();
         self.set_all_links(2, 0);
+        (0..self.members.len()).for_each(|at| self.limit_frames(at, None));
     }
 
     fn many_leases(&mut self, _: usize, follower: usize) {
@@ -233,6 +239,47 @@ impl World {
         assert_eq!(self.leader(), leader);
     }
 
+    /// Large writes make each commit take seconds. A client that renews a lease of 2 s must keep it, and must
+    /// not delay the expiry of a lease of 10 s that nobody renews.
+    fn short_lease_on_full_links(&mut self, leader: usize, follower: usize) {
+        const SHORT_MS: u64 = 2_000;
+        const DEAD_LEASE: i64 = PINNED_LEASE + 1;
+        // No key with a TTL may remain, because its refresh would need a commit.
+        self.end_renewals();
+        self.clients.stop();
+        self.v3.stop();
+        self.live_for(15_000);
+        let at = if self.rng.random_range(0..2) == 0 { leader } else { follower };
+        self.time_of(at, |token| write_v3(token, v3::Command::Grant { id: PINNED_LEASE, ttl: 2 }));
+        for _ in 0..6 {
+            self.renew_in_time(at, SHORT_MS);
+        }
+
+        self.time_of(leader, |token| write_v3(token, v3::Command::Grant { id: DEAD_LEASE, ttl: 10 }));
+        let granted = self.now;
+        self.set_all_links(40, THIN_BYTES_PER_MS);
+        self.clients.queue_ms = 5_000;
+        let mut writes = [(); 2].map(|()| self.write_sized(leader, 1 << 20, None));
+        while self.has_lease(DEAD_LEASE) {
+            assert!(self.now < granted + 20_000, "a lease of 10 s has not expired");
+            self.renew_in_time(at, SHORT_MS);
+            for token in &mut writes {
+                if self.patients.answers.remove(token).is_some() {
+                    *token = self.write_sized(leader, 1 << 20, None);
+                }
+            }
+        }
+    }
+
+    /// Waits for a third of the TTL, and renews the lease. Its client gives up after the whole TTL.
+    fn renew_in_time(&mut self, at: usize, ttl_ms: u64) {
+        self.live_for(ttl_ms / 3);
+        let sent = self.invariants.ttl.now();
+        let took = self.time_of(at, |token| write_v3(token, v3::Command::KeepAlive(PINNED_LEASE)));
+        assert!(ttl_ms / 3 + took < ttl_ms, "a keep-alive took {took} ms");
+        self.invariants.leases.renewed(PINNED_LEASE, sent, ttl_ms.cast_signed() / 1_000);
+    }
+
     /// Cuts one direction or both.
     fn cut_link(&mut self, one: usize, other: usize) {
         let (one, other) = (self.members[one].id, self.members[other].id);
@@ -258,7 +305,7 @@ impl World {
         self.write_sized(at, VALUE_BYTES as usize, None)
     }
 
-    fn write_sized(&mut self, at: usize, bytes: usize, ttl: Option<u64>) -> Token {
+    pub(super) fn write_sized(&mut self, at: usize, bytes: usize, ttl: Option<u64>) -> Token {
         let mut value = format!("{:x}", self.rng.random::<u64>()).into_bytes();
         value.resize(bytes, b'v');
         let value = Bytes::from(value);
@@ -267,7 +314,7 @@ impl World {
         self.request(at, |token| Input::Write { token, command })
     }
 
-    fn leader(&self) -> usize {
+    pub(super) fn leader(&self) -> usize {
         self.members.iter().position(Member::leads).expect("there is a leader")
     }
 
