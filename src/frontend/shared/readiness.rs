@@ -22,8 +22,8 @@ pub(crate) fn readiness(app: &App, status: &Status) -> Vec<Check> {
         }
         None => "this member has not heard from a leader since it started".to_owned(),
     };
-    let behind = "this member has not caught up with the leader, has no vote yet, cannot reach a majority, or gets no \
-                  answer to its reads";
+    let behind = "this member has not caught up with the leader, has no vote yet, cannot reach a majority, gets no \
+                  answer to its reads, or loses large packets";
     let no_space = if has_alarm(Alarm::DiskFull) {
         Some("the disk of this member is full; free some space")
     } else if has_alarm(Alarm::Quota) {
