@@ -5,12 +5,14 @@ use super::error::Error;
 use super::operations::{Depth, Lookup, Read};
 use super::types::{Event, Node};
 use super::view::View;
-use super::view::update::{CONFIRM_INTERVAL, Change, Source, Step, Steps, follow};
+use super::view::update::{CONFIRM_INTERVAL, Change, FRESH, Source, Step, Steps, follow};
 use super::{local, remote};
 use crate::store::Key;
-use crate::v2_client::Polled;
+use crate::v2_client::{Polled, Watcher};
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
+use std::time::Duration;
 use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
 
 impl Client {
     /// Returns a live view of the keys below a directory, which need not exist yet.
@@ -68,17 +70,11 @@ impl Source for Directory {
             }
             Connection::Http(client) => {
                 let watcher = client.watcher_from(&self.path, true, after.saturating_add(1));
-                let events = stream::try_unfold(watcher, move |mut watcher| async move {
-                    let next = match watcher
-                        .next_within(interval)
-                        .await
-                        .map_err(|error| Error::from_http(error, false))?
-                    {
-                        Polled::Event(event) => Next::Event(remote::convert_event(*event)?),
-                        Polled::NothingUpTo(index) => Next::NothingUpTo(index),
-                    };
-                    Ok(Some((next, watcher)))
-                });
+                let events =
+                    stream::try_unfold((watcher, Instant::now()), move |(mut watcher, heard)| async move {
+                        let next = poll(&mut watcher, interval, heard).await?;
+                        Ok(Some((next, (watcher, Instant::now()))))
+                    });
                 events.boxed()
             }
         };
@@ -90,6 +86,23 @@ impl Source for Directory {
 enum Next {
     Event(Event),
     NothingUpTo(u64),
+}
+
+/// Waits for an event for about `interval`. The previous response was `heard` at this time.
+///
+/// Each poll is a new request, which can reach a member that was wiped. The end of the old member
+/// breaks a poll, unless its machine is gone or this process is paused. So silence is an error too.
+async fn poll(watcher: &mut Watcher, interval: Duration, heard: Instant) -> Result<Next, Error> {
+    let deadline = heard + FRESH;
+    match timeout_at(deadline, watcher.next_within(interval)).await {
+        Ok(polled) if Instant::now() < deadline => {
+            match polled.map_err(|error| Error::from_http(error, false))? {
+                Polled::Event(event) => Ok(Next::Event(remote::convert_event(*event)?)),
+                Polled::NothingUpTo(index) => Ok(Next::NothingUpTo(index)),
+            }
+        }
+        _ => Err(Error::Unavailable("the member was silent".to_owned())),
+    }
 }
 
 fn step(dir: &Key, next: Next) -> Step<Node> {

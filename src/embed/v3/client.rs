@@ -63,6 +63,14 @@ impl Client {
         }
     }
 
+    /// Counts the connections so far. While the number stays the same, all new calls use the same one.
+    pub(super) fn connections(&self) -> u64 {
+        match &self.0 {
+            Transport::Member(..) => 0,
+            Transport::Grpc(remote) => remote.connections(),
+        }
+    }
+
     /// Returns the first response, and the later ones.
     pub(super) async fn start(&self, call: &Call) -> Result<(Bytes, Messages), Error> {
         match &self.0 {

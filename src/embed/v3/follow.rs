@@ -1,13 +1,19 @@
 //! A live view of a range.
+//!
+//! A cluster that was wiped has the same IDs as before, and counts the same revisions again. So no
+//! response proves that it continues the history that a view shows. Only a connection does, because
+//! it ends with its member. A view uses one connection and one watch for each list of its keys.
 
 use super::client::Client;
 use super::keys::Keys;
+use super::lease::RETRY;
 use super::types::{Event, KeyValue};
 use crate::embed::error::Error;
 use crate::embed::view::update::{Change, Source, Step, Steps, follow};
 use crate::embed::view::{Snapshot, View};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
 
 /// The pages of a list grow towards this size, in bytes. Each must arrive within the client's timeout.
@@ -31,7 +37,7 @@ impl Client {
     /// # Errors
     /// The first read failed.
     pub async fn follow(&self, keys: impl Into<Keys>) -> Result<View<KeyValue>, Error> {
-        follow(self.local(), Followed { client: self.clone(), keys: keys.into() }).await
+        follow(self.local(), Followed::new(self, keys.into())).await
     }
 }
 
@@ -46,13 +52,25 @@ impl Snapshot<KeyValue> {
 struct Followed {
     client: Client,
     keys: Keys,
+    /// [`Client::connections`] when the keys were listed.
+    connection: AtomicU64,
 }
 
-impl Source for Followed {
-    type Item = KeyValue;
+impl Followed {
+    fn new(client: &Client, keys: Keys) -> Self {
+        Self { client: client.clone(), keys, connection: AtomicU64::new(0) }
+    }
 
-    async fn list(&self) -> Result<Step<KeyValue>, Error> {
-        let mut pages = self.client.range(self.keys.clone()).pages(FIRST_PAGE_KEYS);
+    async fn revision(&self) -> Result<u64, Error> {
+        Ok(self.client.range(&self.keys.key).count_only().await?.revision.cast_unsigned())
+    }
+
+    async fn read_pages(&self, first_page_keys: usize) -> Result<Step<KeyValue>, Error> {
+        // The first call may open the connection.
+        self.revision().await?;
+        self.connection.store(self.client.connections(), Ordering::Relaxed);
+
+        let mut pages = self.client.range(self.keys.clone()).pages(first_page_keys);
         let mut all = Step { changes: Vec::new(), position: 0 };
         while let Some(page) = pages.next().await? {
             let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
@@ -60,17 +78,48 @@ impl Source for Followed {
             all.changes.extend(page.kvs.into_iter().map(put));
             all.position = page.revision.cast_unsigned();
         }
+        self.check_connection()?;
         Ok(all)
     }
 
+    /// Fails if a response may have come over another connection than the list.
+    fn check_connection(&self) -> Result<(), Error> {
+        if self.client.connections() == self.connection.load(Ordering::Relaxed) {
+            Ok(())
+        } else {
+            Err(Error::EventsLost("the client has a new connection".to_owned()))
+        }
+    }
+}
+
+impl Source for Followed {
+    type Item = KeyValue;
+
+    async fn list(&self) -> Result<Step<KeyValue>, Error> {
+        let mut first_page_keys = FIRST_PAGE_KEYS;
+        loop {
+            match self.read_pages(first_page_keys).await {
+                // A compaction has come between two pages. If that goes on, one page gets all keys.
+                Err(Error::Compacted) => first_page_keys = first_page_keys.saturating_mul(4),
+                Err(Error::EventsLost(_)) => tokio::time::sleep(RETRY).await,
+                listed => return listed,
+            }
+        }
+    }
+
     async fn position(&self) -> Result<u64, Error> {
-        Ok(self.client.range(&self.keys.key).count_only().await?.revision.cast_unsigned())
+        let revision = self.revision().await?;
+        self.check_connection()?;
+        Ok(revision)
     }
 
     async fn steps(&self, after: u64, asked: watch::Receiver<()>) -> Result<Steps<KeyValue>, Error> {
         let mut request = self.client.watch(self.keys.clone()).after(after.cast_signed());
         request.progress = Some(asked);
-        let steps = request.await?.batches.map_ok(|(events, revision)| Step {
+        request.resumes = self.client.is_embedded();
+        let watch = request.await?;
+        self.check_connection()?;
+        let steps = watch.batches.map_ok(|(events, revision)| Step {
             changes: events.into_iter().map(change).collect(),
             position: revision.cast_unsigned(),
         });

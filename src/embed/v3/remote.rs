@@ -8,6 +8,7 @@ use crate::v3_client::{
     Call, Credentials, Failure, Kind, Link, Messages, Session, connector, decode, origin,
 };
 use bytes::Bytes;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -27,6 +28,8 @@ pub(super) struct Remote {
     tls: OnceLock<Result<TlsConnector, String>>,
     /// Locked while a call connects, so that the others share its connection.
     current: Mutex<Current>,
+    /// How many links were opened.
+    connections: AtomicU64,
     session: Session,
 }
 
@@ -47,8 +50,13 @@ impl Remote {
             follower: std::sync::Mutex::default(),
             tls: OnceLock::new(),
             current: Mutex::default(),
+            connections: AtomicU64::new(0),
             session: Session::new(credentials.unwrap_or_default()),
         }
+    }
+
+    pub(super) fn connections(&self) -> u64 {
+        self.connections.load(Ordering::SeqCst)
     }
 
     /// Sends a call to one member after the other. Returns the first response, and the later ones.
@@ -102,6 +110,7 @@ impl Remote {
         let tls = (endpoint.scheme() == "https").then(|| self.tls()).transpose()?;
         let silent = |_| Error::Unavailable(format!("{} does not respond", origin(endpoint)));
         let link = timeout(self.settings.timeouts().0, Link::open(endpoint, tls)).await.map_err(silent)??;
+        self.connections.fetch_add(1, Ordering::SeqCst);
         Ok(Arc::clone(current.link.insert(Arc::new(link))))
     }
 

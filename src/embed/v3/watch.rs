@@ -33,6 +33,7 @@ impl Client {
             after: None,
             with_previous: false,
             progress: None,
+            resumes: true,
         }
     }
 }
@@ -47,6 +48,8 @@ pub struct WatchRequest {
     with_previous: bool,
     /// See [`Call::progress`].
     pub(super) progress: Option<tokio::sync::watch::Receiver<()>>,
+    /// Whether a new call continues the watch when its call has ended.
+    pub(super) resumes: bool,
 }
 
 impl WatchRequest {
@@ -139,6 +142,9 @@ impl Source {
                 {
                     return Err(call::error(&status, false));
                 }
+                _ if !self.request.resumes => {
+                    return Err(Error::Unavailable("the watch has ended".to_owned()));
+                }
                 // A change of the users also ends a watch. The new call shows whether the right is lost.
                 _ => {
                     events.clear();
@@ -168,6 +174,8 @@ impl Source {
 /// If a member fails or loses its quorum, the watch continues at another one, and waits while there is none.
 /// It ends after an error. After [`Error::EventsLost`], the program reads the keys again and starts a new
 /// watch. The watch of an embedded member ends with [`Error::Unavailable`] when the member stops.
+///
+/// A watch cannot tell if the cluster was replaced by an empty one meanwhile. A [view](Client::follow) can.
 pub struct Watch {
     /// Events, and the revision up to which they are complete.
     pub(super) batches: BoxStream<'static, Result<(Vec<Event>, i64), Error>>,

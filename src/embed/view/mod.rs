@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep_until};
 /// and by `follow` of the v3 client.
 ///
 /// The view continues through compactions, elections and outages, and keeps its last keys meanwhile.
-/// Clones are cheap, and the task ends with the last one.
+/// After it has lost contact with its member, it reads all keys again, because the cluster may have been
+/// replaced. Clones are cheap, and the task ends with the last one.
 #[derive(Clone, Debug)]
 pub struct View<T> {
     state: watch::Receiver<State<T>>,

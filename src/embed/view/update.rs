@@ -2,6 +2,9 @@
 //!
 //! A silent watch looks like keys that do not change. So the task regularly reads the newest position
 //! (an index or a revision) with a quorum, and the watch must report that it has reached it.
+//!
+//! A position says nothing if the cluster was wiped and has counted as far again. So a source fails
+//! when it may have lost contact with its member, instead of continuing at the same position.
 
 use super::{Snapshot, State, View};
 use crate::embed::error::Error;
@@ -19,7 +22,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 pub(crate) const CONFIRM_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a confirmation counts on a fast network. An ordinary election takes less.
-const FRESH: Duration = Duration::from_secs(3);
+pub(crate) const FRESH: Duration = Duration::from_secs(3);
 
 /// Pause before the keys are listed again. It varies, because many views fail together.
 const PAUSE_MS: std::ops::Range<u64> = 100..500;
@@ -176,6 +179,7 @@ impl<S: Source> Updater<S> {
             };
             let took = sent.elapsed();
             if newest < known {
+                self.state.send_modify(|state| state.fresh_until = sent);
                 return Err(Error::EventsLost("the cluster was replaced".to_owned()));
             }
             while *reached.borrow() < newest {

@@ -4,6 +4,7 @@ mod alike;
 mod alone;
 mod lifecycle;
 mod outages;
+mod views;
 
 use quorate::{Config, Server, View};
 use std::path::Path;
