@@ -5,7 +5,7 @@ use super::error::Error;
 use super::operations::{Depth, Lookup, Read};
 use super::types::{Event, Node};
 use super::view::View;
-use super::view::update::{CONFIRM_INTERVAL, Change, FRESH, Source, Step, Steps, follow};
+use super::view::update::{CONFIRM_INTERVAL, Change, FRESH, Freshness, Source, Step, Steps, follow};
 use super::{local, remote};
 use crate::store::Key;
 use crate::v2_client::{Polled, Watcher};
@@ -24,9 +24,20 @@ impl Client {
     /// them together, and also keeps up with more changes over a slow network.
     ///
     /// # Errors
-    /// The first read failed.
+    /// The first read failed. It needs a quorum; see [`follow_allow_stale`](Self::follow_allow_stale).
     pub async fn follow(&self, dir: impl Into<String>) -> Result<View<Node>, Error> {
-        follow(self.local(), Directory { client: self.clone(), path: dir.into() }).await
+        follow(self.local(), Directory { client: self.clone(), path: dir.into() }, Freshness::Confirmed).await
+    }
+
+    /// Like [`follow`](Self::follow), but also starts without a quorum.
+    ///
+    /// The view begins with the keys of one member, which may be old. It [is stale](View::is_stale) until a
+    /// quorum has confirmed it.
+    ///
+    /// # Errors
+    /// No member could be read.
+    pub async fn follow_allow_stale(&self, dir: impl Into<String>) -> Result<View<Node>, Error> {
+        follow(self.local(), Directory { client: self.clone(), path: dir.into() }, Freshness::Stale).await
     }
 }
 
@@ -38,8 +49,9 @@ struct Directory {
 impl Source for Directory {
     type Item = Node;
 
-    async fn list(&self) -> Result<Step<Node>, Error> {
-        Ok(match self.client.look_up(&self.path, false, Depth::Descendants).await? {
+    async fn list(&self, freshness: Freshness) -> Result<Step<Node>, Error> {
+        let is_stale = freshness == Freshness::Stale;
+        Ok(match self.client.look_up(&self.path, is_stale, Depth::Descendants).await? {
             Lookup::Found(Read { node, nodes, index }) => {
                 let keys = nodes.into_iter().chain([node]).filter(|node| !node.dir);
                 Step { changes: keys.map(put).collect(), position: index }

@@ -7,9 +7,10 @@
 use super::client::Client;
 use super::keys::Keys;
 use super::lease::RETRY;
+use super::requests::Range;
 use super::types::{Event, KeyValue};
 use crate::embed::error::Error;
-use crate::embed::view::update::{Change, Source, Step, Steps, follow};
+use crate::embed::view::update::{Change, Freshness, Source, Step, Steps, follow};
 use crate::embed::view::{Snapshot, View};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -35,9 +36,22 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// The first read failed.
+    /// The first read failed. It needs a quorum; see [`follow_allow_stale`](Self::follow_allow_stale).
     pub async fn follow(&self, keys: impl Into<Keys>) -> Result<View<KeyValue>, Error> {
-        follow(self.local(), Followed::new(self, keys.into())).await
+        follow(self.local(), Followed::new(self, keys.into()), Freshness::Confirmed).await
+    }
+
+    /// Like [`follow`](Self::follow), but also starts without a quorum.
+    ///
+    /// The view begins with the keys of one member, which may be old. It [is stale](View::is_stale) until a
+    /// quorum has confirmed it. So a service that restarts during an outage still knows the addresses that
+    /// its embedded member has stored. Do not wait for [`Server::ready`](crate::Server::ready) first, because
+    /// that needs a quorum.
+    ///
+    /// # Errors
+    /// No member could be read, or the member is new and has no keys yet.
+    pub async fn follow_allow_stale(&self, keys: impl Into<Keys>) -> Result<View<KeyValue>, Error> {
+        follow(self.local(), Followed::new(self, keys.into()), Freshness::Stale).await
     }
 }
 
@@ -61,16 +75,27 @@ impl Followed {
         Self { client: client.clone(), keys, connection: AtomicU64::new(0) }
     }
 
-    async fn revision(&self) -> Result<u64, Error> {
-        Ok(self.client.range(&self.keys.key).count_only().await?.revision.cast_unsigned())
+    fn range(&self, keys: impl Into<Keys>, freshness: Freshness) -> Range {
+        match freshness {
+            Freshness::Confirmed => self.client.range(keys),
+            Freshness::Stale => self.client.range(keys).allow_stale(),
+        }
     }
 
-    async fn read_pages(&self, first_page_keys: usize) -> Result<Step<KeyValue>, Error> {
+    async fn revision(&self, freshness: Freshness) -> Result<u64, Error> {
+        Ok(self.range(&self.keys.key, freshness).count_only().await?.revision.cast_unsigned())
+    }
+
+    async fn read_pages(
+        &self,
+        first_page_keys: usize,
+        freshness: Freshness,
+    ) -> Result<Step<KeyValue>, Error> {
         // The first call may open the connection.
-        self.revision().await?;
+        self.revision(freshness).await?;
         self.connection.store(self.client.connections(), Ordering::Relaxed);
 
-        let mut pages = self.client.range(self.keys.clone()).pages(first_page_keys);
+        let mut pages = self.range(self.keys.clone(), freshness).pages(first_page_keys);
         let mut all = Step { changes: Vec::new(), position: 0 };
         while let Some(page) = pages.next().await? {
             let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
@@ -95,10 +120,10 @@ impl Followed {
 impl Source for Followed {
     type Item = KeyValue;
 
-    async fn list(&self) -> Result<Step<KeyValue>, Error> {
+    async fn list(&self, freshness: Freshness) -> Result<Step<KeyValue>, Error> {
         let mut first_page_keys = FIRST_PAGE_KEYS;
         loop {
-            match self.read_pages(first_page_keys).await {
+            match self.read_pages(first_page_keys, freshness).await {
                 // A compaction has come between two pages. If that goes on, one page gets all keys.
                 Err(Error::Compacted) => first_page_keys = first_page_keys.saturating_mul(4),
                 Err(Error::EventsLost(_)) => tokio::time::sleep(RETRY).await,
@@ -108,7 +133,7 @@ impl Source for Followed {
     }
 
     async fn position(&self) -> Result<u64, Error> {
-        let revision = self.revision().await?;
+        let revision = self.revision(Freshness::Confirmed).await?;
         self.check_connection()?;
         Ok(revision)
     }

@@ -27,12 +27,21 @@ pub(crate) const FRESH: Duration = Duration::from_secs(3);
 /// Pause before the keys are listed again. It varies, because many views fail together.
 const PAUSE_MS: std::ops::Range<u64> = 100..500;
 
+/// How a view reads its keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Freshness {
+    /// With a quorum.
+    Confirmed,
+    /// From the state of one member.
+    Stale,
+}
+
 /// The keys of one API.
 pub(crate) trait Source: Send + Sync + 'static {
     type Item: Clone + Send + Sync + 'static;
 
-    /// Reads all keys with a quorum.
-    fn list(&self) -> impl Future<Output = Result<Step<Self::Item>, Error>> + Send;
+    /// Reads all keys.
+    fn list(&self, freshness: Freshness) -> impl Future<Output = Result<Step<Self::Item>, Error>> + Send;
 
     /// Reads the newest position with a quorum.
     fn position(&self) -> impl Future<Output = Result<u64, Error>> + Send;
@@ -85,11 +94,12 @@ impl<T: Clone> Snapshot<T> {
 pub(in crate::embed) async fn follow<S: Source>(
     member: Option<Local>,
     source: S,
+    first_list: Freshness,
 ) -> Result<View<S::Item>, Error> {
     let (sender, state) =
         watch::channel(State { snapshot: empty(), version: 0, fresh_until: Instant::now(), end: None });
     let updater = Updater { source, state: sender };
-    let took = until_stopped(member.clone(), Box::pin(updater.list())).await?;
+    let took = until_stopped(member.clone(), Box::pin(updater.list(first_list))).await?;
     let seen = {
         let state = state.borrow();
         (state.version, state.is_stale())
@@ -127,16 +137,18 @@ impl<S: Source> Updater<S> {
             }
             tracing::debug!(%error, "a view reads its keys again");
             sleep(Duration::from_millis(rand::random_range(PAUSE_MS))).await;
-            listed = self.list().await;
+            listed = self.list(Freshness::Confirmed).await;
         }
     }
 
     /// Replaces the keys, and returns how long that took.
-    async fn list(&self) -> Result<Duration, Error> {
+    async fn list(&self, freshness: Freshness) -> Result<Duration, Error> {
         let sent = Instant::now();
-        let snapshot = empty().after(self.source.list().await?).await;
+        let snapshot = empty().after(self.source.list(freshness).await?).await;
         self.publish(snapshot, true);
-        self.confirmed(sent, sent.elapsed());
+        if freshness == Freshness::Confirmed {
+            self.confirmed(sent, sent.elapsed());
+        }
         Ok(sent.elapsed())
     }
 
@@ -168,10 +180,12 @@ impl<S: Source> Updater<S> {
         mut reached: watch::Receiver<u64>,
         patience: Duration,
     ) -> Result<Infallible, Error> {
-        let mut sent = Instant::now();
+        let is_stale = self.state.borrow().is_stale();
+        let mut due = if is_stale { Instant::now() } else { Instant::now() + CONFIRM_INTERVAL };
         loop {
-            sleep_until(sent + CONFIRM_INTERVAL).await;
-            sent = Instant::now();
+            sleep_until(due).await;
+            let sent = Instant::now();
+            due = sent + CONFIRM_INTERVAL;
             let known = *reached.borrow();
             let newest = match self.source.position().await {
                 Err(error) if error.may_pass() => continue,

@@ -1,10 +1,13 @@
 //! Views of a cluster that is replaced, compacted, or without a quorum.
 
-use super::{config, soon, start, until};
+use super::{config, eventually, soon, start, until};
+use crate::support::cluster::configs;
 use crate::support::http::Request;
 use crate::support::single::{Product, Single};
-use quorate::Client;
+use futures_util::FutureExt as _;
+use futures_util::future::join_all;
 use quorate::v3::Keys;
+use quorate::{Client, Server};
 use std::time::Duration;
 
 #[tokio::test]
@@ -46,11 +49,39 @@ async fn a_view_starts_although_compactions_come_between_its_pages() {
     let view = soon(async {
         loop {
             // Each poll gets at most one page.
-            if let Some(view) = futures_util::FutureExt::now_or_never(&mut following) {
+            if let Some(view) = (&mut following).now_or_never() {
                 return view.unwrap();
             }
             v3.compact(v3.put("/other", "").await.unwrap().revision).await.unwrap();
         }
     });
     assert_eq!(view.await.current().len(), 100);
+}
+
+#[tokio::test]
+async fn a_view_can_start_stale_after_a_restart_without_a_quorum() {
+    let dir = tempfile::tempdir().unwrap();
+    let configs = configs(dir.path(), 2);
+    let servers = join_all(configs.iter().cloned().map(start)).await;
+    eventually(async || servers[0].client().v3().put("/s/old", "").await.is_ok()).await;
+    for server in servers.into_iter().rev() {
+        server.shutdown().await.unwrap();
+    }
+
+    let alone = Server::start(configs[0].clone()).await.unwrap();
+    let mut views = Vec::new();
+    for client in [alone.client(), Client::new(alone.client_urls()).unwrap()] {
+        let v2 = client.follow_allow_stale("/s").await.unwrap();
+        let v3 = client.v3().follow_allow_stale(Keys::prefix("/s/")).await.unwrap();
+        assert!(v2.is_stale() && v2.current().get("/s/old").is_some());
+        assert!(v3.is_stale() && v3.current().get("/s/old").is_some());
+        views.push((v2, v3));
+    }
+
+    let second = start(configs[1].clone()).await;
+    eventually(async || second.client().v3().put("/s/new", "").await.is_ok()).await;
+    for (v2, v3) in &mut views {
+        until(v2, |view| !view.is_stale() && view.current().len() == 2).await;
+        until(v3, |view| !view.is_stale() && view.current().len() == 2).await;
+    }
 }
