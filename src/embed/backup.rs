@@ -5,15 +5,32 @@ use super::error::Error;
 use crate::member::Consistency;
 use crate::transfer::backup::{BackupError, BackupFile, Source};
 use futures_util::TryStreamExt as _;
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
+use std::sync::{Arc, PoisonError, Weak};
 use tokio::runtime::Handle;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// Backups with the same path share a temporary file, and a cancelled one may still be writing it.
-static WRITER: Mutex<()> = Mutex::const_new(());
+static WRITERS: std::sync::Mutex<BTreeMap<PathBuf, Weak<Mutex<()>>>> = std::sync::Mutex::new(BTreeMap::new());
+
+/// Returns the lock of a file, however its directory is spelled.
+fn writer_of(path: &Path) -> Arc<Mutex<()>> {
+    let resolve = || {
+        let path = std::path::absolute(path).ok()?;
+        Some(path.parent()?.canonicalize().ok()?.join(path.file_name()?))
+    };
+    let path = resolve().unwrap_or_else(|| path.to_owned());
+
+    let mut writers = WRITERS.lock().unwrap_or_else(PoisonError::into_inner);
+    writers.retain(|_, writer| writer.strong_count() > 0);
+    let writer = writers.get(&path).and_then(Weak::upgrade).unwrap_or_default();
+    writers.insert(path, Arc::downgrade(&writer));
+    writer
+}
 
 impl Client {
     /// Saves all keys of both APIs to a file, for [`Config::restore`](crate::Config::restore()).
@@ -34,7 +51,7 @@ impl Client {
 
     /// Blocks its thread while it writes.
     async fn save(&self, path: &Path) -> Result<(), Error> {
-        let _writer = WRITER.lock().await;
+        let _writer = writer_of(path).lock_owned().await;
         let mut file = BackupFile::create(path).map_err(failed)?;
         match self.connection() {
             Connection::Member(member) => {

@@ -1,6 +1,6 @@
 //! Views, registrations and locks while members fail.
 
-use super::{eventually, soon, start, until};
+use super::{LONG, config, eventually, soon, start, until};
 use crate::support::cluster::configs;
 use crate::support::single::{Product, Single};
 use futures_util::future::join_all;
@@ -85,4 +85,26 @@ async fn views_outlast_a_compaction_a_frozen_member_and_a_wiped_cluster() {
     server.restart();
     eventually(async || client.set("/s/other", "").await.is_ok()).await;
     expect("/s/other", false).await;
+}
+
+#[tokio::test]
+async fn a_backup_from_a_silent_member_holds_up_only_its_own_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = start(config(dir.path())).await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let patient = Client::builder().timeout(LONG).total_timeout(LONG).follow_members(false);
+    let silent = patient.build([format!("http://{}", listener.local_addr().unwrap())]).unwrap();
+    let file = dir.path().join("first");
+    let stuck = tokio::spawn(async move { silent.backup(file).await });
+    let _connection = soon(listener.accept()).await.unwrap();
+
+    let client = server.client();
+    let mut same_file = Box::pin(client.backup(dir.path().join("data/../first")));
+    tokio::select! {
+        _ = &mut same_file => panic!("two backups write the same file"),
+        other = soon(client.backup(dir.path().join("second"))) => other.unwrap(),
+    }
+    assert!(!stuck.is_finished() && !dir.path().join("first").exists());
+    stuck.abort();
+    soon(same_file).await.unwrap();
 }
