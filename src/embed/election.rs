@@ -172,7 +172,8 @@ impl Leadership {
     /// Ends the leadership, so that another process can be elected at once.
     ///
     /// # Errors
-    /// The key could not be deleted, and expires after its time to live.
+    /// The key could not be deleted now. During an outage, a task keeps trying while the program runs.
+    /// Otherwise, the key expires after its time to live.
     pub async fn resign(self) -> Result<(), Error> {
         self.keeper.release().await
     }
@@ -193,5 +194,5 @@ async fn hold(
     stop.run_until_cancelled(renew).await;
     // The key must stay until the program has stopped its work.
     stop.cancelled().await;
-    lease.release().await
+    lease.give_up().await
 }

@@ -75,7 +75,8 @@ impl KeepAlive {
     /// Deletes the key, unless somebody else has written it since.
     ///
     /// # Errors
-    /// The key could not be deleted, and expires after its time to live.
+    /// The key could not be deleted now. During an outage, a task keeps trying while the program runs.
+    /// Otherwise, the key expires after its time to live.
     pub async fn stop(self) -> Result<(), Error> {
         self.0.release().await
     }
@@ -90,7 +91,7 @@ async fn keep(
     loop {
         tokio::select! {
             () = tokio::time::sleep_until(next) => {}
-            () = stop.cancelled() => return registration.deregister().await,
+            () = stop.cancelled() => return registration.give_up().await,
         }
         next = registration.register().await.unwrap_or_else(|error| {
             tracing::warn!(key = registration.key(), %error, "could not renew the key, trying again");

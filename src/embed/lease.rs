@@ -3,6 +3,7 @@
 use super::client::Client;
 use super::error::Error;
 use super::operations::{Condition, Write};
+use super::release::release;
 use super::types::Node;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -25,7 +26,7 @@ pub(crate) enum Lost {
 ///
 /// This process recognizes its key even if a renewal was applied without a response: each owner creates
 /// the key anew, with another `created_index`, and somebody who only updates it changes the value.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Lease {
     client: Client,
     key: String,
@@ -142,6 +143,16 @@ impl Lease {
             return Ok(node.modified_index);
         }
         Err(Error::NotFound(format!("{} of this process", self.key)))
+    }
+
+    /// Like [`Self::release`]. After an outage, a task deletes the key; see [`release`].
+    pub(super) async fn give_up(self) -> Result<(), Error> {
+        let (member, ttl) = (self.client.local(), self.ttl);
+        let attempt = move || {
+            let lease = self.clone();
+            async move { lease.release().await }
+        };
+        release(member, ttl, attempt).await
     }
 
     /// Deletes the key, unless it belongs to another process.

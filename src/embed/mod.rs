@@ -18,6 +18,7 @@ mod local;
 mod members;
 mod operations;
 mod registration;
+mod release;
 mod remote;
 mod requests;
 mod tasks;

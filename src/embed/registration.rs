@@ -84,6 +84,15 @@ impl Registration {
         Ok(())
     }
 
+    /// Like [`Self::deregister`]. After an outage, a task deletes the key if this instance has certainly
+    /// written it. Otherwise, the task could take the key of a later instance for its own.
+    pub(super) async fn give_up(mut self) -> Result<(), Error> {
+        match self.state {
+            State::Owner(lease) => lease.give_up().await,
+            _ => self.deregister().await,
+        }
+    }
+
     fn lease(&self, node: Node, sent: Instant) -> Lease {
         Lease::new(self.client.clone(), node, self.ttl, sent)
     }

@@ -4,6 +4,7 @@ use super::call::{self, LEASE};
 use super::client::Client;
 use super::types::{Lease, LeaseId};
 use crate::embed::error::Error;
+use crate::embed::release::release;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::v3_client::Kind;
 use bytes::Bytes;
@@ -103,14 +104,20 @@ impl Client {
         revoked.await.map(drop)
     }
 
-    /// Revokes a lease, if there is one. Unlike most writes, this is safe to repeat.
+    /// Revokes a lease, if there is one. After an outage, a task does that; see [`release`].
     pub(super) async fn give_up(&self, lease: Option<Lease>) -> Result<(), Error> {
         let Some(lease) = lease else { return Ok(()) };
-        let revoked = match self.revoke(lease.id).await {
-            Err(Error::MaybeApplied(_)) => self.revoke(lease.id).await,
-            revoked => revoked,
+        let client = self.clone();
+        let attempt = move || {
+            let client = client.clone();
+            async move {
+                match client.revoke(lease.id).await {
+                    Err(Error::NotFound(_)) => Ok(()),
+                    revoked => revoked,
+                }
+            }
         };
-        if matches!(revoked, Err(Error::NotFound(_))) { Ok(()) } else { revoked }
+        release(self.local(), lease.ttl, attempt).await
     }
 
     async fn read_lease(&self, lease: LeaseId, keys: bool) -> Result<pb::LeaseTimeToLiveResponse, Error> {

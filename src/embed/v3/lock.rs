@@ -110,7 +110,8 @@ impl Lock {
     /// Passes the lock to the next process.
     ///
     /// # Errors
-    /// The key could not be deleted, and expires after its time to live.
+    /// The key could not be deleted now. During an outage, a task keeps trying while the program runs.
+    /// Otherwise, the key expires after its time to live.
     pub async fn release(self) -> Result<(), Error> {
         self.leadership.resign().await
     }

@@ -108,3 +108,24 @@ async fn a_backup_from_a_silent_member_holds_up_only_its_own_file() {
     stuck.abort();
     soon(same_file).await.unwrap();
 }
+
+#[tokio::test]
+async fn keys_that_were_released_during_an_outage_are_deleted_after_it() {
+    let mut server = Single::start(Product::Quorate, &[]);
+    let v2 = Client::new([&server.client_url]).unwrap();
+    let v3 = v2.v3();
+    let (old_service, leadership, service, lock, dropped) = tokio::try_join!(
+        v2.keep_alive("/a", "", LONG),
+        v2.campaign("/b", "", LONG),
+        v3.register("/c", "", LONG),
+        v3.lock("/d", LONG),
+        v3.lock("/e", LONG)
+    )
+    .unwrap();
+    server.process.kill();
+    drop(dropped);
+    let released = tokio::join!(old_service.stop(), leadership.resign(), service.stop(), lock.release());
+    assert!(matches!(released, (Err(_), Err(_), Err(_), Err(_))), "{released:?}");
+    server.restart();
+    eventually(async || v3.range(Keys::all()).await.is_ok_and(|found| found.kvs.is_empty())).await;
+}
