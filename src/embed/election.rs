@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::error::Error;
-use super::keeper::Keeper;
+use super::keeper::{Keeper, Stop};
 use super::lease::Lease;
 use super::operations::{Depth, renewable};
 use std::time::Duration;
@@ -63,7 +63,7 @@ impl Client {
         };
         let (client, key, name) = (self.clone(), key.into(), name.into());
         let keeper = Keeper::start(self.local(), |elected, stop| async move {
-            let Some(lease) = client.elect(&key, &name, renewable(ttl), retry, &stop).await? else {
+            let Some(lease) = client.elect(&key, &name, renewable(ttl), retry, &stop.requested).await? else {
                 return Ok(());
             };
             let (sender, valid_until) = watch::channel(Some(lease.valid_until()));
@@ -163,7 +163,8 @@ impl Leadership {
     ///
     /// If the key cannot be renewed, this returns a third of the TTL before it expires. Stop the work in
     /// that time, and then drop the leadership. If somebody deletes or replaces the key, this returns at
-    /// once, and another process may be the leader already.
+    /// once, and another process may be the leader already. It also returns when the embedded member begins
+    /// to [shut down](crate::Server::shutdown).
     pub async fn lost(&self) {
         // An error means that the task has ended.
         let _ = self.valid_until.clone().wait_for(Option::is_none).await;
@@ -179,20 +180,19 @@ impl Leadership {
     }
 }
 
-/// Renews the leadership until it is lost. Deletes the key at `stop`.
+/// Renews the leadership until it is lost. Deletes the key when the program drops it.
 async fn hold(
     mut lease: Lease,
     valid_until: watch::Sender<Option<Instant>>,
-    stop: &CancellationToken,
+    stop: &Stop,
 ) -> Result<(), Error> {
     let renew = async {
         while lease.renew_when_due().await.is_ok() {
             valid_until.send_replace(Some(lease.valid_until()));
         }
-        valid_until.send_replace(None);
     };
-    stop.run_until_cancelled(renew).await;
-    // The key must stay until the program has stopped its work.
-    stop.cancelled().await;
+    stop.requested.run_until_cancelled(renew).await;
+    valid_until.send_replace(None);
+    stop.dropped.cancelled().await;
     lease.give_up().await
 }

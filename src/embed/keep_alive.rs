@@ -56,7 +56,7 @@ impl Client {
         let keeper = Keeper::start(self.local(), |registered, stop| async move {
             let next = registration.register().await?;
             _ = registered.send(());
-            keep(registration, next, &stop).await
+            keep(registration, next, &stop.requested).await
         });
         Ok(KeepAlive(keeper.await?.0))
     }
@@ -66,7 +66,8 @@ impl Client {
 ///
 /// When this is dropped, a task deletes the key, unless somebody else has written it since. Use
 /// [`KeepAlive::stop`] to wait for that, for example at the end of the program.
-/// [`Server::shutdown`](crate::Server::shutdown) also waits for it.
+/// [`Server::shutdown`](crate::Server::shutdown) deletes the keys of its embedded client, also if they
+/// were not dropped.
 #[derive(Debug)]
 #[must_use = "the key is deleted when this is dropped"]
 pub struct KeepAlive(pub(super) Keeper);

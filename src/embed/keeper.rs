@@ -1,71 +1,78 @@
 //! The task behind a registration, a leadership or a lock.
 //!
 //! One task acquires, keeps and releases. So it also releases what it acquires after the program has
-//! dropped its future.
+//! dropped its future. The shutdown of an embedded member stops these tasks, and waits for them.
 
 use super::error::Error;
 use super::local::{Local, until_stopped};
-use crate::server::Releases;
-use tokio::sync::{oneshot, watch};
+use crate::member::{ServerError, StopCause};
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{Instrument as _, Span};
 
 /// Dropping this lets the task release.
 #[derive(Debug)]
 pub(super) struct Keeper {
-    stop: Stop,
+    guard: DropGuard,
     task: JoinHandle<Result<(), Error>>,
 }
 
-#[derive(Debug)]
-struct Stop {
-    token: CancellationToken,
-    /// For an embedded member: its count of releases, and the way to leave one with the task.
-    release: Option<(Releases, oneshot::Sender<watch::Receiver<()>>)>,
-}
-
-impl Drop for Stop {
-    fn drop(&mut self) {
-        // The release must count now, because the task may not run before the shutdown.
-        if let Some((releases, task)) = self.release.take() {
-            _ = task.send(releases.subscribe());
-        }
-        self.token.cancel();
-    }
+/// Tells the task when to end.
+#[derive(Clone)]
+pub(super) struct Stop {
+    /// The program has dropped the [`Keeper`], or the embedded member shuts down.
+    pub(super) requested: CancellationToken,
+    /// The program has dropped the [`Keeper`]. The key of an owner must stay until then, because the
+    /// program may still be working.
+    pub(super) dropped: CancellationToken,
 }
 
 impl Keeper {
-    /// Starts `work`, and waits until it sends what it has acquired. It must release that when its
-    /// token is cancelled.
+    /// Starts `work`, and waits until it sends what it has acquired. It must release that at its [`Stop`].
     pub(super) async fn start<T, F>(
         member: Option<Local>,
-        work: impl FnOnce(oneshot::Sender<T>, CancellationToken) -> F,
+        work: impl FnOnce(oneshot::Sender<T>, Stop) -> F,
     ) -> Result<(Self, T), Error>
     where
         F: Future<Output = Result<(), Error>> + Send + 'static,
     {
+        // The shutdown waits until this receiver is dropped.
+        let shutdown = member.as_ref().map(|member| member.releases.subscribe());
+        if shutdown.as_ref().is_some_and(|has_begun| *has_begun.borrow()) {
+            return Err(member
+                .and_then(|member| member.handle.end())
+                .map_or_else(shutting_down, Error::Stopped));
+        }
+
+        let dropped = CancellationToken::new();
+        let stop = Stop { requested: dropped.child_token(), dropped: dropped.clone() };
         let (sender, acquired) = oneshot::channel();
-        let (to_task, release) = oneshot::channel();
-        let stop = Stop {
-            token: CancellationToken::new(),
-            release: member.as_ref().map(|member| (member.releases.clone(), to_task)),
-        };
         let span = member.as_ref().map_or_else(Span::none, |member| member.span.clone());
-        let work = until_stopped(member, Box::pin(work(sender, stop.token.clone())));
+        let work = until_stopped(member, Box::pin(work(sender, stop.clone()))).instrument(span);
         let task = tokio::spawn(async move {
-            let _release = release;
-            work.instrument(span).await
+            let Some(mut shutdown) = shutdown else { return work.await };
+            let mut work = std::pin::pin!(work);
+            tokio::select! {
+                ended = &mut work => return ended,
+                _ = shutdown.wait_for(|has_begun| *has_begun) => stop.requested.cancel(),
+            }
+            work.await
         });
-        let keeper = Self { stop, task };
+
+        let keeper = Self { guard: dropped.drop_guard(), task };
         match acquired.await {
             Ok(acquired) => Ok((keeper, acquired)),
-            Err(_) => Err(keeper.release().await.expect_err("only an error ends the work before its stop")),
+            Err(_) => Err(keeper.release().await.err().unwrap_or_else(shutting_down)),
         }
     }
 
     pub(super) async fn release(self) -> Result<(), Error> {
-        drop(self.stop);
+        drop(self.guard);
         self.task.await.map_err(|error| Error::of_task(&error))?
     }
+}
+
+fn shutting_down() -> Error {
+    Error::Stopped(ServerError::new(StopCause::Shutdown, "the member is shutting down"))
 }

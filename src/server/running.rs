@@ -115,9 +115,9 @@ pub struct Server {
     pub(crate) v3: frontend::InProcess,
 }
 
-/// Counts the keys and leases that the program has given up, but that are not deleted yet. Each has
-/// a receiver.
-pub(crate) type Releases = watch::Sender<()>;
+/// Whether the shutdown has begun. Each registration, candidate and lock of the program has a receiver
+/// until its key is deleted.
+pub(crate) type Releases = watch::Sender<bool>;
 
 impl Server {
     /// The URLs that clients in other processes use to reach this member.
@@ -176,15 +176,23 @@ impl Server {
     /// Stops the member: transfers leadership, finishes the requests in flight, ends the watches,
     /// and closes the files.
     ///
-    /// It first completes the releases of registrations, leaderships and locks that were dropped, and
-    /// gives them three election timeouts, but at least 3 s. It waits for a disk that hangs; dropping
-    /// the future ends that wait.
+    /// First, it cleans up after [`Server::client`], and waits for that for three election timeouts,
+    /// but at least 3 s:
+    ///
+    /// - It deletes the registrations.
+    /// - Calls that wait for a lock or a leadership leave their queue, and fail.
+    /// - Locks and leaderships that are held report that they are [lost](crate::Leadership::lost). Each is
+    ///   released when the program drops it, because only the program knows when its work has stopped.
+    ///   Otherwise, the next owner waits for the TTL. So stop the work, drop the lock, and then shut down.
+    ///
+    /// It waits for a disk that hangs; dropping the future ends that wait.
     ///
     /// # Errors
     /// The error that had already stopped the member.
     pub async fn shutdown(mut self) -> Result<(), ServerError> {
+        self.releases.send_replace(true);
         if tokio::time::timeout(self.transfer_timeout * 3, self.releases.closed()).await.is_err() {
-            tracing::warn!(parent: &self.span, "could not release some keys in time; they will expire");
+            tracing::warn!(parent: &self.span, "some locks are still held, or could not be released; they will expire");
         }
         self.transfer_leadership().await;
         self.stop_http.send_replace(true);

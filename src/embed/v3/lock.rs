@@ -50,11 +50,12 @@ impl Client {
     ) -> Result<Lock, Error> {
         let (queue, value) = (Queue::new(self, name.as_ref()), Bytes::copy_from_slice(value.as_ref()));
         let keeper = Keeper::start(self.local(), |elected, stop| async move {
-            let mut candidate = Candidate { queue, value, ttl: renewable(ttl), lease: None };
-            let outcome = stop.run_until_cancelled(Box::pin(candidate.run(elected))).await.unwrap_or(Ok(()));
-            if outcome.is_ok() {
-                // After a loss, the key must stay until the program has stopped its work.
-                stop.cancelled().await;
+            let mut candidate =
+                Candidate { queue, value, ttl: renewable(ttl), lease: None, is_elected: false };
+            let run = Box::pin(candidate.run(elected));
+            let outcome = stop.requested.run_until_cancelled(run).await.unwrap_or(Ok(()));
+            if candidate.is_elected {
+                stop.dropped.cancelled().await;
             }
             outcome.and(candidate.queue.client.give_up(candidate.lease).await)
         });
@@ -125,6 +126,7 @@ struct Candidate {
     value: Bytes,
     ttl: Duration,
     lease: Option<Lease>,
+    is_elected: bool,
 }
 
 impl Candidate {
@@ -133,7 +135,7 @@ impl Candidate {
         loop {
             let (lease, sent) = self.grant().await?;
             let (sender, mut valid_until) = watch::channel(Some(sent + lease.ttl));
-            let mut renewals = Box::pin(self.renew(lease, sent, &sender));
+            let mut renewals = Box::pin(renew(&self.queue.client, lease, sent, &sender));
             // The owner needs a third of the TTL to stop its work.
             let deadline = |end: &Option<Instant>| end.map_or(sent, |end| end - lease.ttl / 3);
             let turn = async {
@@ -149,6 +151,7 @@ impl Candidate {
                 Err(Error::NotFound(_)) => continue, // at the end of the queue
                 turn => turn?,
             };
+            self.is_elected = true;
             _ = elected.send((place.clone(), valid_until.clone()));
             let overdue = async {
                 loop {
@@ -183,25 +186,26 @@ impl Candidate {
             }
         }
     }
+}
 
-    async fn renew(
-        &self,
-        lease: Lease,
-        granted: Instant,
-        valid_until: &watch::Sender<Option<Instant>>,
-    ) -> Result<Infallible, Error> {
-        let mut next = granted + lease.ttl / 3;
-        loop {
-            sleep_until(next).await;
-            let sent = Instant::now();
-            next = match self.queue.client.renew(lease.id).await {
-                Ok(ttl) => {
-                    valid_until.send_replace(Some(sent + ttl.min(lease.ttl)));
-                    sent + lease.ttl / 3
-                }
-                Err(error) if error.may_pass() => sent + RETRY,
-                Err(error) => return Err(error),
-            };
-        }
+/// Renews a lease until it has ended.
+async fn renew(
+    client: &Client,
+    lease: Lease,
+    granted: Instant,
+    valid_until: &watch::Sender<Option<Instant>>,
+) -> Result<Infallible, Error> {
+    let mut next = granted + lease.ttl / 3;
+    loop {
+        sleep_until(next).await;
+        let sent = Instant::now();
+        next = match client.renew(lease.id).await {
+            Ok(ttl) => {
+                valid_until.send_replace(Some(sent + ttl.min(lease.ttl)));
+                sent + lease.ttl / 3
+            }
+            Err(error) if error.may_pass() => sent + RETRY,
+            Err(error) => return Err(error),
+        };
     }
 }

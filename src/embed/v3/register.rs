@@ -45,7 +45,7 @@ impl Client {
                 }
             };
             // A write that is still on its way fails without the lease.
-            let kept: Result<(), Error> = stop.run_until_cancelled(keep).await.unwrap_or(Ok(()));
+            let kept: Result<(), Error> = stop.requested.run_until_cancelled(keep).await.unwrap_or(Ok(()));
             kept.and(service.client.give_up(service.lease).await)
         });
         Ok(KeepAlive(keeper.await?.0))

@@ -54,6 +54,35 @@ async fn a_shutdown_completes_the_releases_of_dropped_guards_and_futures() {
     }
 }
 
+#[tokio::test]
+async fn a_shutdown_deletes_registrations_and_candidates_and_waits_for_owners() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut settings = config(dir.path()).without_client_port();
+    // The shutdown waits three times as long.
+    settings.election_timeout = Duration::from_secs(5);
+    let server = start(settings.clone()).await;
+    let (v2, v3) = (server.client(), server.client().v3());
+    let keys = async |v3: &quorate::v3::Client| v3.range(Keys::all()).await.unwrap().kvs;
+    let _services = tokio::try_join!(v2.keep_alive("/a", "", LONG), v3.register("/b", "", LONG)).unwrap();
+    let (leadership, lock) = tokio::try_join!(v2.campaign("/c", "", LONG), v3.lock("/d", LONG)).unwrap();
+
+    let shutdown = async {
+        eventually(async || keys(&v3).await.len() == 5).await;
+        server.shutdown().await.unwrap();
+    };
+    let program = async {
+        let waited = v3.lock("/d", LONG).await;
+        assert!(matches!(waited, Err(Error::Stopped(_))), "{waited:?}");
+        tokio::join!(leadership.lost(), lock.lost());
+        eventually(async || keys(&v3).await.len() == 2).await;
+        assert!(v3.txn().when(lock.is_owner()).await.unwrap().succeeded && v2.get("/c").await.is_ok());
+        assert!(matches!(v3.register("/e", "", LONG).await, Err(Error::Stopped(_))));
+        drop((leadership, lock));
+    };
+    soon(async { tokio::join!(shutdown, program) }).await;
+    assert_eq!(keys(&start(settings).await.client().v3()).await, []);
+}
+
 /// Lets the member end while all kinds of calls wait.
 pub async fn expect_end(client: &Client, cause: StopCause, end: impl Future<Output = ()>) {
     let v3 = client.v3();
