@@ -2,7 +2,7 @@
 
 use super::client::Client;
 use super::lease::RETRY;
-use super::queue::{Place, Queue};
+use super::queue::{IfTaken, Place, Queue};
 use super::txn::Compare;
 use super::types::{KeyValue, Lease};
 use crate::embed::election::Leadership;
@@ -13,7 +13,10 @@ use bytes::Bytes;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+
+/// How long [`Client::try_lock`] waits for the cluster. An election takes much less.
+const TRY_TIME: Duration = Duration::from_secs(15);
 
 impl Client {
     /// Waits until this process has the lock with this name. Processes get it in the order of their calls.
@@ -40,6 +43,32 @@ impl Client {
         self.campaign(name, "", ttl).await
     }
 
+    /// Takes the [`lock`](Self::lock) if it is free. Returns `None` if another process has it or waits for it.
+    ///
+    /// ```
+    /// # async fn clean_up() {}
+    /// # async fn example(v3: quorate::v3::Client) -> Result<(), quorate::Error> {
+    /// // Each instance calls this, and one does the work.
+    /// if let Some(lock) = v3.try_lock("/locks/cleanup", std::time::Duration::from_secs(30)).await? {
+    ///     tokio::select! {
+    ///         () = clean_up() => lock.release().await?,
+    ///         () = lock.lost() => println!("another instance may do the work now"),
+    ///     }
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As for [`lock`](Self::lock), but an outage ends the call with [`Error::NoQuorum`] after 15 seconds.
+    pub async fn try_lock(&self, name: impl AsRef<[u8]>, ttl: Duration) -> Result<Option<Lock>, Error> {
+        match timeout(TRY_TIME, self.acquire(name.as_ref(), b"", ttl, IfTaken::Fail)).await {
+            Ok(Err(Error::AlreadyExists(_))) => Ok(None),
+            Ok(acquired) => acquired.map(Some),
+            Err(_) => Err(Error::NoQuorum("request timed out".to_owned())),
+        }
+    }
+
     /// Waits until this process is elected. An election is a [`lock`](Self::lock) whose owner has a value,
     /// such as its address. Others read that with [`leader`](Self::leader).
     pub async fn campaign(
@@ -48,10 +77,20 @@ impl Client {
         value: impl AsRef<[u8]>,
         ttl: Duration,
     ) -> Result<Lock, Error> {
-        let (queue, value) = (Queue::new(self, name.as_ref()), Bytes::copy_from_slice(value.as_ref()));
+        self.acquire(name.as_ref(), value.as_ref(), ttl, IfTaken::Wait).await
+    }
+
+    async fn acquire(
+        &self,
+        name: &[u8],
+        value: &[u8],
+        ttl: Duration,
+        if_taken: IfTaken,
+    ) -> Result<Lock, Error> {
+        let (queue, value) = (Queue::new(self, name), Bytes::copy_from_slice(value));
         let keeper = Keeper::start(self.local(), |elected, stop| async move {
             let mut candidate =
-                Candidate { queue, value, ttl: renewable(ttl), lease: None, is_elected: false };
+                Candidate { queue, value, ttl: renewable(ttl), if_taken, lease: None, is_elected: false };
             let run = Box::pin(candidate.run(elected));
             let outcome = stop.requested.run_until_cancelled(run).await.unwrap_or(Ok(()));
             if candidate.is_elected {
@@ -72,7 +111,7 @@ impl Client {
     }
 }
 
-/// A lock or a leadership of this process. Created by [`Client::lock`] and [`Client::campaign`].
+/// A lock or a leadership of this process. Created by [`Client::lock`], [`Client::try_lock`] and [`Client::campaign`].
 ///
 /// A task renews it. When this is dropped, the task releases it.
 #[derive(Debug)]
@@ -125,6 +164,7 @@ struct Candidate {
     queue: Queue,
     value: Bytes,
     ttl: Duration,
+    if_taken: IfTaken,
     lease: Option<Lease>,
     is_elected: bool,
 }
@@ -139,7 +179,7 @@ impl Candidate {
             // The owner needs a third of the TTL to stop its work.
             let deadline = |end: &Option<Instant>| end.map_or(sent, |end| end - lease.ttl / 3);
             let turn = async {
-                let place = self.queue.wait_for_turn(lease, &self.value).await?;
+                let place = self.queue.wait_for_turn(lease, &self.value, self.if_taken).await?;
                 _ = valid_until.wait_for(|end| Instant::now() < deadline(end)).await;
                 Ok(place)
             };

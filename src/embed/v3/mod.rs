@@ -39,7 +39,7 @@
 //! | write | [`Client::put`], [`Client::delete`], [`Client::txn`] |
 //! | let keys end with their program | [`Client::grant`], [`Client::keep_alive`] |
 //! | register a service, and find others | [`Client::register`], [`Client::follow`] |
-//! | take turns, elect a leader | [`Client::lock`], [`Client::campaign`] |
+//! | take turns, elect a leader | [`Client::lock`], [`Client::try_lock`], [`Client::campaign`] |
 //! | follow changes | [`Client::watch`] |
 //! | drop old revisions | [`Client::compact`] |
 //!

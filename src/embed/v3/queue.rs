@@ -24,6 +24,23 @@ pub(super) struct Queue {
     prefix: Bytes,
 }
 
+/// What a candidate does if another process is ahead of it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IfTaken {
+    Wait,
+    /// Fails with [`Error::AlreadyExists`].
+    Fail,
+}
+
+impl IfTaken {
+    fn may_wait(self) -> Result<(), Error> {
+        match self {
+            Self::Wait => Ok(()),
+            Self::Fail => Err(Error::AlreadyExists("the lock".to_owned())),
+        }
+    }
+}
+
 /// The key of this process.
 #[derive(Clone, Debug)]
 pub(super) struct Place {
@@ -56,7 +73,12 @@ impl Queue {
     /// Enters the queue, and waits until no older key is left.
     ///
     /// Fails with [`Error::NotFound`] if the lease or the key has ended.
-    pub(super) async fn wait_for_turn(&self, lease: Lease, value: &[u8]) -> Result<Place, Error> {
+    pub(super) async fn wait_for_turn(
+        &self,
+        lease: Lease,
+        value: &[u8],
+        if_taken: IfTaken,
+    ) -> Result<Place, Error> {
         let v3 = &self.client;
         let key = Bytes::from([&self.prefix, format!("{:x}", lease.id.0).as_bytes()].concat());
         let put = v3.put(&key, value).lease(lease.id);
@@ -70,6 +92,7 @@ impl Queue {
         loop {
             let seen = self.read_at(&place, &older).await?;
             let Some(predecessor) = found(&seen) else { return Ok(place) };
+            if_taken.may_wait()?;
             self.wait_for_change(&predecessor.key, seen.revision).await;
         }
     }

@@ -16,6 +16,7 @@ async fn as_etcd(client: &Client) -> Result<(), Error> {
     soon(follow_transactions(&v3)).await?;
     soon(stay_registered(&v3)).await?;
     soon(take_turns(&v3)).await?;
+    soon(try_locks(&v3)).await?;
     soon(use_extreme_ttls(client)).await
 }
 
@@ -134,6 +135,18 @@ async fn take_turns(v3: &v3::Client) -> Result<(), Error> {
     owner.lost().await;
     assert!(!owner.is_held() && v3.txn().when(next.is_owner()).await?.succeeded);
     next.release().await
+}
+
+async fn try_locks(v3: &v3::Client) -> Result<(), Error> {
+    let attempts = futures_util::future::try_join_all((0..5).map(|_| v3.try_lock("job", LONG))).await?;
+    let [owner] = <[_; 1]>::try_from(attempts.into_iter().flatten().collect::<Vec<_>>()).unwrap();
+    assert_eq!(v3.range(Keys::prefix("job/")).await?.count, 1, "the others have left the queue");
+    assert!(owner.is_held() && v3.try_lock("job", LONG).await?.is_none());
+    owner.release().await?;
+
+    // A key with the name of the lock is no owner.
+    v3.put("/data", "1").await?;
+    v3.try_lock("/data", LONG).await?.unwrap().release().await
 }
 
 async fn use_extreme_ttls(client: &Client) -> Result<(), Error> {
