@@ -66,7 +66,7 @@ impl Source for Directory {
     }
 
     /// Reports the position at intervals, without being asked.
-    async fn steps(&self, after: u64, _: watch::Receiver<()>) -> Result<Steps<Node>, Error> {
+    async fn steps(&self, after: u64, listed: Instant, _: watch::Receiver<()>) -> Result<Steps<Node>, Error> {
         let interval = CONFIRM_INTERVAL / 2;
         let events = match self.client.connection() {
             Connection::Member(member) => {
@@ -82,11 +82,10 @@ impl Source for Directory {
             }
             Connection::Http(client) => {
                 let watcher = client.watcher_from(&self.path, true, after.saturating_add(1));
-                let events =
-                    stream::try_unfold((watcher, Instant::now()), move |(mut watcher, heard)| async move {
-                        let next = poll(&mut watcher, interval, heard).await?;
-                        Ok(Some((next, (watcher, Instant::now()))))
-                    });
+                let events = stream::try_unfold((watcher, listed), move |(mut watcher, heard)| async move {
+                    let next = poll(&mut watcher, interval, heard).await?;
+                    Ok(Some((next, (watcher, Instant::now()))))
+                });
                 events.boxed()
             }
         };

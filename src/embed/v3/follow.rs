@@ -16,6 +16,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
 
 /// The pages of a list grow towards this size, in bytes. Each must arrive within the client's timeout.
 const PAGE_BYTES: usize = 1 << 20;
@@ -126,7 +127,7 @@ impl Source for Followed {
             match self.read_pages(first_page_keys, freshness).await {
                 // A compaction has come between two pages. If that goes on, one page gets all keys.
                 Err(Error::Compacted) => first_page_keys = first_page_keys.saturating_mul(4),
-                Err(Error::EventsLost(_)) => tokio::time::sleep(RETRY).await,
+                Err(Error::EventsLost(_)) => sleep(RETRY).await,
                 listed => return listed,
             }
         }
@@ -138,7 +139,12 @@ impl Source for Followed {
         Ok(revision)
     }
 
-    async fn steps(&self, after: u64, asked: watch::Receiver<()>) -> Result<Steps<KeyValue>, Error> {
+    async fn steps(
+        &self,
+        after: u64,
+        _: Instant,
+        asked: watch::Receiver<()>,
+    ) -> Result<Steps<KeyValue>, Error> {
         let mut request = self.client.watch(self.keys.clone()).after(after.cast_signed());
         request.progress = Some(asked);
         request.resumes = self.client.is_embedded();

@@ -46,10 +46,12 @@ pub(crate) trait Source: Send + Sync + 'static {
     /// Reads the newest position with a quorum.
     fn position(&self) -> impl Future<Output = Result<u64, Error>> + Send;
 
-    /// Watches the keys. Soon after each change of `asked`, a step reports the position.
+    /// Watches the keys, which were `listed` at this time. Soon after each change of `asked`, a step
+    /// reports the position.
     fn steps(
         &self,
         after: u64,
+        listed: Instant,
         asked: watch::Receiver<()>,
     ) -> impl Future<Output = Result<Steps<Self::Item>, Error>> + Send;
 }
@@ -99,14 +101,14 @@ pub(in crate::embed) async fn follow<S: Source>(
     let (sender, state) =
         watch::channel(State { snapshot: empty(), version: 0, fresh_until: Instant::now(), end: None });
     let updater = Updater { source, state: sender };
-    let took = until_stopped(member.clone(), Box::pin(updater.list(first_list))).await?;
+    let listed = until_stopped(member.clone(), Box::pin(updater.list(first_list))).await?;
     let seen = {
         let state = state.borrow();
         (state.version, state.is_stale())
     };
     tokio::spawn(async move {
         tokio::select! {
-            Err(end) = until_stopped(member, Box::pin(updater.run(took))) => {
+            Err(end) = until_stopped(member, Box::pin(updater.run(listed))) => {
                 updater.state.send_modify(|state| state.end = Some(end));
             }
             () = updater.state.closed() => {}
@@ -119,17 +121,23 @@ fn empty<T>() -> Snapshot<T> {
     Snapshot { keys: imbl::OrdMap::new(), position: 0 }
 }
 
+/// When a list has ended, and how long it took.
+struct Listed {
+    at: Instant,
+    took: Duration,
+}
+
 struct Updater<S: Source> {
     source: S,
     state: watch::Sender<State<S::Item>>,
 }
 
 impl<S: Source> Updater<S> {
-    async fn run(&self, first_list_took: Duration) -> Result<Infallible, Error> {
-        let mut listed = Ok(first_list_took);
+    async fn run(&self, first_list: Listed) -> Result<Infallible, Error> {
+        let mut listed = Ok(first_list);
         loop {
             let Err(error) = match listed {
-                Ok(took) => self.watch(took).await,
+                Ok(listed) => self.watch(listed).await,
                 Err(error) => Err(error),
             };
             if !error.may_pass() && !matches!(error, Error::EventsLost(_) | Error::Compacted) {
@@ -141,23 +149,23 @@ impl<S: Source> Updater<S> {
         }
     }
 
-    /// Replaces the keys, and returns how long that took.
-    async fn list(&self, freshness: Freshness) -> Result<Duration, Error> {
+    /// Replaces the keys.
+    async fn list(&self, freshness: Freshness) -> Result<Listed, Error> {
         let sent = Instant::now();
         let snapshot = empty().after(self.source.list(freshness).await?).await;
         self.publish(snapshot, true);
         if freshness == Freshness::Confirmed {
             self.confirmed(sent, sent.elapsed());
         }
-        Ok(sent.elapsed())
+        Ok(Listed { at: Instant::now(), took: sent.elapsed() })
     }
 
-    async fn watch(&self, list_took: Duration) -> Result<Infallible, Error> {
+    async fn watch(&self, listed: Listed) -> Result<Infallible, Error> {
         let (ask, asked) = watch::channel(());
         let mut snapshot = self.state.borrow().snapshot.clone();
         let (position, reached) = watch::channel(snapshot.position);
         let apply = async move {
-            let mut steps = self.source.steps(snapshot.position, asked).await?;
+            let mut steps = self.source.steps(snapshot.position, listed.at, asked).await?;
             while let Some(step) = steps.try_next().await? {
                 let has_changes = !step.changes.is_empty();
                 snapshot = snapshot.after(step).await;
@@ -167,7 +175,7 @@ impl<S: Source> Updater<S> {
             Err(Error::Unavailable("the watch has ended".to_owned()))
         };
         // A new list is worth its cost only if the watch is much further behind.
-        let patience = FRESH + (list_took * 2).min(FRESH * 20);
+        let patience = FRESH + (listed.took * 2).min(FRESH * 20);
         tokio::select! {
             failed = apply => failed,
             failed = self.confirm(&ask, reached, patience) => failed,

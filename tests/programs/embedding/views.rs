@@ -8,18 +8,21 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use quorate::v3::Keys;
 use quorate::{Client, Server};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 #[tokio::test]
 async fn views_notice_a_wiped_cluster_that_has_reached_or_passed_their_position() {
     for keys in [&["/s/a"][..], &["/s/a", "/s/b"]] {
         let mut server = Single::start(Product::Quorate, &[]);
         let client = Client::new([&server.client_url]).unwrap();
-        client.set("/s/gone", "").await.unwrap();
         let mut v2 = client.follow("/s").await.unwrap();
         let mut v3 = client.v3().follow(Keys::prefix("/s/")).await.unwrap();
+        client.set("/s/gone", "").await.unwrap();
+        until(&mut v2, |view| !view.current().is_empty()).await;
+        until(&mut v3, |view| !view.current().is_empty()).await;
 
         // Nothing is awaited here, so the views cannot see the lower positions in between.
+        let paused = Instant::now();
         server.process.kill();
         std::fs::remove_dir_all(&server.data_dir).unwrap();
         server.restart();
@@ -27,7 +30,7 @@ async fn views_notice_a_wiped_cluster_that_has_reached_or_passed_their_position(
             let put = Request::new("PUT", format!("/v2/keys{key}?value=1"));
             assert_eq!(server.connect().request(&put).unwrap().status, 201);
         }
-        while !v2.is_stale() || !v3.is_stale() {
+        while paused.elapsed() < Duration::from_secs(3) || !v2.is_stale() || !v3.is_stale() {
             std::thread::sleep(Duration::from_millis(50));
         }
 
