@@ -5,6 +5,7 @@ use super::error::Error;
 use super::keeper::{Keeper, Stop};
 use super::lease::Lease;
 use super::operations::{Depth, renewable};
+use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -12,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 /// Time until the next attempt after an error.
 const RETRY: Duration = Duration::from_millis(100);
-/// Time between two attempts of a user who may write the key, but not read it.
+/// Time between two attempts if no event tells when the key is free.
 const POLL: Duration = Duration::from_secs(1);
 
 impl Client {
@@ -21,6 +22,13 @@ impl Client {
     /// The key contains `name` while this process is the leader, so others can find the leader with
     /// [`Client::get`]. If the process crashes, another one is elected after `ttl`, which is at
     /// least 300 ms. The candidates have no order; those of the v3 client have one.
+    ///
+    /// # Candidates that use v3
+    ///
+    /// In Quorate, this election and `campaign` or `lock` of the v3 client exclude each other if the name is
+    /// a clean path, such as `/leader`. With a name such as `leader` or `/leader/`, in an etcd, or beside the
+    /// package `concurrency` of etcd's client for Go, **each API can have its own leader**. With the feature
+    /// `v3`, this process then logs a warning. The tokens of the two APIs cannot be compared.
     ///
     /// # Errors
     /// No member can be reached, or the key cannot be written. The call continues if the cluster only
@@ -68,7 +76,8 @@ impl Client {
             };
             let (sender, valid_until) = watch::channel(Some(lease.valid_until()));
             _ = elected.send((lease.created_index(), valid_until));
-            hold(lease, sender, &stop).await
+            let rival = Box::pin(client.warn_of_v3_rival(&key, |warning| tracing::warn!("{warning}")));
+            hold(lease, sender, rival, &stop).await
         });
         let (keeper, (token, valid_until)) = keeper.await?;
         Ok(Leadership { token, valid_until, keeper })
@@ -116,7 +125,11 @@ impl Client {
     async fn wait_for_removal(&self, key: &str, ttl: Duration) -> Result<(), Error> {
         loop {
             match self.read(key, false, Depth::Node).await {
-                Ok(read) => drop(self.next_change(key, read.index, Instant::now() + ttl).await),
+                Ok(read) => {
+                    // The directory of a v3 lock disappears without an event.
+                    let patience = if read.node.dir { POLL } else { ttl };
+                    self.next_change(key, read.index, Instant::now() + patience).await;
+                }
                 Err(Error::NotFound(_)) => return Ok(()),
                 Err(Error::PermissionDenied(_)) => {
                     tokio::time::sleep(POLL).await;
@@ -184,6 +197,7 @@ impl Leadership {
 async fn hold(
     mut lease: Lease,
     valid_until: watch::Sender<Option<Instant>>,
+    rival: impl Future<Output = Infallible>,
     stop: &Stop,
 ) -> Result<(), Error> {
     let renew = async {
@@ -191,7 +205,11 @@ async fn hold(
             valid_until.send_replace(Some(lease.valid_until()));
         }
     };
-    stop.requested.run_until_cancelled(renew).await;
+    tokio::select! {
+        () = stop.requested.cancelled() => {}
+        () = renew => {}
+        never = rival => match never {},
+    }
     valid_until.send_replace(None);
     stop.dropped.cancelled().await;
     lease.give_up().await

@@ -21,6 +21,7 @@ mod registration;
 mod release;
 mod remote;
 mod requests;
+mod rival;
 mod tasks;
 mod types;
 #[cfg(feature = "v3")]

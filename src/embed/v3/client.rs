@@ -3,7 +3,8 @@
 use super::call;
 use super::remote::Remote;
 use crate::embed::error::Error;
-use crate::embed::local::Local;
+use crate::embed::local::{self, Local};
+use crate::embed::operations::{Depth, Lookup};
 use crate::embed::tasks::read_ahead;
 use crate::frontend::InProcess;
 use crate::v2_client;
@@ -61,6 +62,20 @@ impl Client {
             Transport::Member(member, _) => Some(member.clone()),
             Transport::Grpc(_) => None,
         }
+    }
+
+    /// Whether the v2 API shows this key with a TTL. The v3 API does not show the TTLs of v2.
+    ///
+    /// An error means no, because the cluster may have no v2 API.
+    pub(super) async fn has_v2_ttl(&self, key: &[u8]) -> bool {
+        let Ok(key) = str::from_utf8(key) else { return false };
+        let found = match &self.0 {
+            Transport::Member(member, _) => local::read(&member.handle, key, false, Depth::Node).await,
+            Transport::Grpc(remote) => {
+                crate::embed::remote::read(&remote.settings, key, false, Depth::Node).await
+            }
+        };
+        matches!(found, Ok(Lookup::Found(read)) if read.node.ttl.is_some())
     }
 
     /// Counts the connections so far. While the number stays the same, all new calls use the same one.

@@ -23,7 +23,8 @@ impl Client {
     ///
     /// If the owner crashes, the next one follows after `ttl`. Drop the future to leave the queue; it
     /// gets its turn even if nobody polls it. The lock uses the keys below `NAME/`, as `etcdctl lock` and
-    /// the package `concurrency` of etcd's client for Go do, so these exclude each other.
+    /// the package `concurrency` of etcd's client for Go do, so these exclude each other. Store nothing else
+    /// there: a key such as `NAME/state` counts as an owner, and blocks the lock.
     ///
     /// ```
     /// # async fn example(v3: quorate::v3::Client) -> Result<(), quorate::Error> {
@@ -35,6 +36,14 @@ impl Client {
     /// lock.release().await
     /// # }
     /// ```
+    ///
+    /// # Candidates that use v2
+    ///
+    /// In Quorate, this lock excludes [`campaign`](crate::Client::campaign) of the v2 client and the commands
+    /// `quorate v2 lock` and `elect` if the name is a clean path, such as `/locks/report`. For that, it also
+    /// waits while the key `NAME` has a TTL of v2, if the user may read that key. With a name such as `report`
+    /// or `/report/`, or in an etcd, **each API can have its own owner**; the v2 owner then logs a warning.
+    /// The tokens of the two APIs cannot be compared.
     ///
     /// # Errors
     /// No member can be reached at first, or the keys are forbidden. Later, the call waits through
@@ -71,6 +80,8 @@ impl Client {
 
     /// Waits until this process is elected. An election is a [`lock`](Self::lock) whose owner has a value,
     /// such as its address. Others read that with [`leader`](Self::leader).
+    ///
+    /// It excludes a v2 election [only for some names](Self::lock#candidates-that-use-v2).
     pub async fn campaign(
         &self,
         name: impl AsRef<[u8]>,
@@ -106,6 +117,7 @@ impl Client {
     /// Returns the key and the value of the process that is elected under this name.
     ///
     /// In a [view](Self::follow) of the prefix `NAME/`, that is the key with the lowest `create_revision`.
+    /// The leader of a v2 election does not count: it has the key `NAME`.
     pub async fn leader(&self, name: impl AsRef<[u8]>) -> Result<Option<KeyValue>, Error> {
         Queue::new(self, name.as_ref()).owner().await
     }

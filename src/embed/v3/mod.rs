@@ -54,7 +54,7 @@ mod follow;
 mod keys;
 mod lease;
 mod lock;
-mod queue;
+pub(super) mod queue;
 mod register;
 mod remote;
 mod requests;

@@ -2,15 +2,19 @@
 //!
 //! As with etcd's client for Go, each process has the key `NAME/LEASE`, and the oldest key is the
 //! owner. The others watch only their predecessor. All requests here are safe to repeat.
+//!
+//! The leader of a v2 election has the key `NAME` itself, with a TTL. A process enters the queue only
+//! while there is no such key. Its own key then makes `NAME` a directory, which keeps v2 candidates out.
 
 use super::client::Client;
 use super::keys::Keys;
 use super::lease::RETRY;
 use super::requests::Range;
 use super::txn::{Compare, Is};
-use super::types::{KeyValue, Lease, OpResult, TxnResult};
+use super::types::{KeyValue, Lease, LeaseId, OpResult, TxnResult};
 use crate::embed::error::Error;
 use crate::proto::v3::etcdserverpb::range_request::{SortOrder, SortTarget};
+use crate::store::Key;
 use bytes::Bytes;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -19,7 +23,7 @@ use tokio::time::{sleep, timeout};
 /// A watch ends after this time, because its member may be frozen or cut off.
 const WATCH_TIME: Duration = Duration::from_secs(5);
 
-pub(super) struct Queue {
+pub(in crate::embed) struct Queue {
     pub(super) client: Client,
     prefix: Bytes,
 }
@@ -55,7 +59,7 @@ impl Place {
 }
 
 impl Queue {
-    pub(super) fn new(client: &Client, name: &[u8]) -> Self {
+    pub(in crate::embed) fn new(client: &Client, name: &[u8]) -> Self {
         Self { client: client.clone(), prefix: [name, b"/"].concat().into() }
     }
 
@@ -79,22 +83,81 @@ impl Queue {
         value: &[u8],
         if_taken: IfTaken,
     ) -> Result<Place, Error> {
-        let v3 = &self.client;
-        let key = Bytes::from([&self.prefix, format!("{:x}", lease.id.0).as_bytes()].concat());
-        let put = v3.put(&key, value).lease(lease.id);
-        let enter = v3.txn().when(Compare::absent(&key)).then(put).otherwise(v3.range(&key));
-        let entered = insist(|| enter.clone()).await?;
-        let create_revision = found(&entered).map_or(entered.revision, |own| own.create_revision);
-        let place = Place { key, create_revision };
-
+        let place = self.enter(lease, value, if_taken).await?;
         let mut older = self.first_by_age(SortOrder::Descend).keys_only();
-        older.request.max_create_revision = create_revision - 1;
+        older.request.max_create_revision = place.create_revision - 1;
         loop {
             let seen = self.read_at(&place, &older).await?;
             let Some(predecessor) = found(&seen) else { return Ok(place) };
             if_taken.may_wait()?;
             self.wait_for_change(&predecessor.key, seen.revision).await;
         }
+    }
+
+    async fn enter(&self, lease: Lease, value: &[u8], if_taken: IfTaken) -> Result<Place, Error> {
+        let (v3, key) = (&self.client, self.key_of(lease.id));
+        let put = v3.put(&key, value).lease(lease.id);
+        loop {
+            let mut enter = v3.txn().when(Compare::absent(&key)).then(put.clone()).otherwise(v3.range(&key));
+            if let Some(no_new_leader) = self.wait_for_v2_leader(if_taken).await? {
+                enter = enter.when(no_new_leader);
+            }
+            let entered = insist(|| enter.clone()).await?;
+            if entered.succeeded {
+                return Ok(Place { key, create_revision: entered.revision });
+            }
+            // An earlier attempt was applied without a response.
+            if let Some(own) = found(&entered) {
+                return Ok(Place { key, create_revision: own.create_revision });
+            }
+        }
+    }
+
+    fn key_of(&self, lease: LeaseId) -> Bytes {
+        [&self.prefix, format!("{:x}", lease.0).as_bytes()].concat().into()
+    }
+
+    /// Waits until no v2 election with this name has a leader. Returns the condition that this is still
+    /// true, or `None` if the name is no path of v2, or the user may not read it.
+    async fn wait_for_v2_leader(&self, if_taken: IfTaken) -> Result<Option<Compare>, Error> {
+        let name = &self.prefix[..self.prefix.len() - 1];
+        if !Key::is_clean(name) {
+            return Ok(None);
+        }
+        // The `mod_revision` of the leader's key. Renewals do not change it.
+        let mut leader = None;
+        loop {
+            let seen = match insist(|| self.client.range(name)).await {
+                Err(Error::PermissionDenied(_)) => return Ok(None),
+                seen => seen?,
+            };
+            let Some(kv) = seen.kvs.first() else { return Ok(Some(Compare::absent(name))) };
+            // Programs also name a lock after the key that it protects.
+            let is_leader =
+                leader == Some(kv.mod_revision) || (kv.lease.is_none() && self.client.has_v2_ttl(name).await);
+            if !is_leader {
+                return Ok(Some(Compare::create_revision(name, Is::Equal(kv.create_revision))));
+            }
+            leader = Some(kv.mod_revision);
+            if_taken.may_wait()?;
+            self.wait_for_change(name, seen.revision).await;
+        }
+    }
+
+    /// Waits until some process is in the queue, and returns its key.
+    pub(in crate::embed) async fn wait_for_any_place(&self) -> Result<Bytes, Error> {
+        let is_place = |kv: &KeyValue| kv.lease.is_some_and(|lease| kv.key == self.key_of(lease));
+        let newest = self.first_by_age(SortOrder::Descend).await?;
+        if let Some(kv) = newest.kvs.into_iter().find(is_place) {
+            return Ok(kv.key);
+        }
+        let mut changes = self.client.watch(Keys::prefix(&self.prefix)).after(newest.revision).await?;
+        while let Some(change) = changes.next().await.transpose()? {
+            if is_place(&change.kv) {
+                return Ok(change.kv.key);
+            }
+        }
+        Err(Error::Unavailable("the watch has ended".to_owned()))
     }
 
     /// Fails with [`Error::NotFound`] when the key is gone.

@@ -160,7 +160,24 @@ async fn use_extreme_ttls(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
+async fn take_turns_with_v2(v2: &Client) -> Result<(), Error> {
+    let (v3, moment) = (v2.v3(), Duration::from_millis(300));
+    let first = v2.campaign("/leader", "v2", LONG).await?;
+    assert!(v3.try_lock("/leader", LONG).await?.is_none());
+    let mut second = Box::pin(v3.campaign("/leader", "v3", LONG));
+    assert!(tokio::time::timeout(moment, &mut second).await.is_err());
+    assert_eq!(v3.leader("/leader").await?, None);
+    first.resign().await?;
+
+    let second = second.await?;
+    let mut third = Box::pin(v2.campaign("/leader", "v2", LONG));
+    assert!(tokio::time::timeout(moment, &mut third).await.is_err());
+    second.release().await?;
+    third.await?.resign().await
+}
+
 async fn as_quorate(client: &Client) -> Result<(), Error> {
+    take_turns_with_v2(client).await?;
     let invalid = |result: Result<(), Error>| assert!(matches!(result, Err(Error::Invalid(_))), "{result:?}");
     invalid(client.set("/large", "x".repeat(1_600_000)).await.map(drop));
     invalid(client.set("/large", "%".repeat(600_000)).await.map(drop));

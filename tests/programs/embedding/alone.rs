@@ -1,12 +1,12 @@
 //! Tests that need a process of their own: for a faulty disk, or to see its global state.
 
 use super::lifecycle::expect_end;
-use super::{config, eventually, soon, start};
+use super::{LONG, config, eventually, soon, start};
 use crate::support::process::free_port;
 use futures_util::FutureExt as _;
 use quorate::{Error, Server, StopCause};
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -61,12 +61,31 @@ async fn a_failed_disk_is_visible_and_spares_the_host() {
     assert!(server.client().get("/a").await.is_ok());
 }
 
+/// Writes the log of the whole process to a file.
+fn log_to(file: &Path) {
+    let lines = tracing_subscriber::fmt().with_writer(std::sync::Mutex::new(fs::File::create(file).unwrap()));
+    tracing::subscriber::set_global_default(lines.finish()).unwrap();
+}
+
+#[tokio::test]
+async fn a_v2_leader_warns_of_a_v3_owner_with_its_name() {
+    let Some(file) = in_own_process("a_v2_leader_warns_of_a_v3_owner_with_its_name") else { return };
+    let log = file.with_file_name("log");
+    log_to(&log);
+    let server = start(config(file.parent().unwrap())).await;
+    let (v2, v3) = (server.client(), server.client().v3());
+    let _before = (v3.lock("a", LONG).await.unwrap(), v2.campaign("a", "", LONG).await.unwrap());
+    let _after = (v2.campaign("/b/", "", LONG).await.unwrap(), v3.lock("/b/", LONG).await.unwrap());
+    for warning in [" a has two owners", " /b/ has two owners"] {
+        eventually(async || fs::read_to_string(&log).unwrap().contains(warning)).await;
+    }
+}
+
 #[tokio::test]
 async fn members_name_themselves_and_install_no_provider() {
     let Some(file) = in_own_process("members_name_themselves_and_install_no_provider") else { return };
     let log = file.with_file_name("log");
-    let lines = tracing_subscriber::fmt().with_writer(std::sync::Mutex::new(fs::File::create(&log).unwrap()));
-    tracing::subscriber::set_global_default(lines.finish()).unwrap();
+    log_to(&log);
     let mut settings = config(&file.with_file_name("first"));
     settings.snapshot_count = 2;
     let first = start(settings).await;
