@@ -59,6 +59,35 @@ def same_meaning(ctx):
     expect_equal(succeed(ctx, *edition, "get", "/s").stdout, "/s\n1\n", "the output without the variable")
 
 
+@check("commands-of-both-apis-share-a-lock")
+def share_a_lock(ctx):
+    [member] = ctx.static_cluster(size=1)
+    v2, v3 = ([ctx.programs["quorate"], tool, "--endpoints", member.url] for tool in ("v2", "ctl"))
+    lock, elect = ["lock", "{}"], ["elect", "{}", "me"]
+
+    def own(tool, command, name):
+        return start(ctx, f"owner{len(ctx.members)}", *tool, *(word.format(name) for word in command))
+
+    # With a clean path, each kind waits for each other kind.
+    pairs = [(v2, old, v3, new) for old in (lock, elect) for new in (lock, elect)]
+    pairs += [(*pair[2:], *pair[:2]) for pair in pairs]
+    owners = [own(*pair[:2], f"/clean/{at}") for at, pair in enumerate(pairs)]
+    eventually(lambda: all(owner.output() for owner in owners), 60, "the first candidates are the owners")
+    waiters = [own(*pair[2:], f"/clean/{at}") for at, pair in enumerate(pairs)]
+    time.sleep(2)
+    for pair, owner, waiter in zip(pairs, owners, waiters, strict=True):
+        expect_equal((waiter.alive, waiter.output()), (True, ""), f"the second candidate of {pair}")
+        owner.stop()
+        eventually(waiter.output, 20, f"the second candidate of {pair} is the owner")
+        waiter.stop()
+        expect("Warning" not in owner.output() + waiter.output(), f"a needless warning: {pair}")
+
+    # Other names have their keys in different places.
+    for command, name in [(lock, "a"), (lock, "/b/"), (lock, "//c"), (lock, "/d/./e"), (elect, "f")]:
+        old, _ = own(v2, command, name), own(v3, command, name)
+        eventually(lambda old=old, name=name: f"Warning: {name} has two owners" in old.output(), 20, f"a warning for {name}")
+
+
 @check("commands-connect-alike", modes=("tls", "users"))
 def connect_alike(ctx):
     [member] = ctx.static_cluster(size=1)

@@ -13,6 +13,9 @@
 //!
 //! So only the call that created the key withdraws an owner, and only if the key is unchanged. Another
 //! call changes the key before it reports success, unless it knows that the creator has succeeded.
+//!
+//! The leader of a v2 election has the key `NAME` itself, with a TTL. A client enters the queue only
+//! while there is no such key. Its own key then makes `NAME` a directory, which keeps v2 candidates out.
 
 use super::{lease, render};
 use crate::auth::Access;
@@ -22,12 +25,13 @@ use crate::frontend::v3::error::Result;
 use crate::member::long_work::Work;
 use crate::member::{BackendError, Consistency, View};
 use crate::proto::v3::etcdserverpb::LeaseGrantRequest;
-use crate::store::Node;
 use crate::store::v3::{
     Applied, Command, Compare, Error, KeyRange, Op, OpResult, Put, Range, Relation, Target, Txn,
 };
+use crate::store::{Key, Node};
 use bytes::Bytes;
 use std::sync::Arc;
+use tokio::task::JoinHandle;
 use tonic::{Code, Status};
 
 /// The TTL for a client without a lease, in seconds, as in etcd.
@@ -113,17 +117,51 @@ impl Queue {
 
     /// Enters the queue. If this future is dropped, the key is withdrawn after its write.
     async fn join(&self, call: &Call, lease: i64, value: Option<Bytes>) -> Result<Waiter> {
-        // During an outage, the call waits here, where it can end without any effect.
-        call.read(Consistency::Linearizable, &|permit| self.allows_read(permit)).await?;
-        let (queue, call) = (self.clone(), call.clone());
-        let entering = tokio::spawn(async move {
-            let (place, origin) = queue.enter(&call, lease, value).await?;
-            Ok(Waiter { call, queue, place, origin, withdraws: true })
-        });
-        entering.await.map_err(|_| BackendError::Stopped)?
+        loop {
+            // During an outage, the call waits here, where it can end without any effect.
+            let no_new_leader = self.wait_for_v2_leader(call).await?;
+            let (queue, call, value) = (self.clone(), call.clone(), value.clone());
+            let entering: JoinHandle<Result<_>> = tokio::spawn(async move {
+                let entered = queue.enter(&call, lease, value, no_new_leader).await?;
+                Ok(entered.map(|(place, origin)| Waiter { call, queue, place, origin, withdraws: true }))
+            });
+            if let Some(waiter) = entering.await.map_err(|_| BackendError::Stopped)?? {
+                return Ok(waiter);
+            }
+        }
     }
 
-    async fn enter(&self, call: &Call, lease: i64, value: Option<Bytes>) -> Result<(Place, Origin)> {
+    /// Waits until no v2 election with this name has a leader. Returns the condition that this is still
+    /// true, or `None` if the name is no path of v2.
+    async fn wait_for_v2_leader(&self, call: &Call) -> Result<Option<Compare>> {
+        let (_, mut permit) =
+            call.read(Consistency::Linearizable, &|permit| self.allows_read(permit)).await?;
+        let name = self.keys.start().strip_suffix(b"/").filter(|name| Key::is_clean(name));
+        let Some(name) = name.map(Bytes::copy_from_slice) else { return Ok(None) };
+        let keys = KeyRange::single(name.clone());
+        loop {
+            let mut changes = call.app.member.watch_v3();
+            let view = self.read_again(call, &mut permit, Consistency::Local).await?;
+            // Programs also name a lock after the key that it protects.
+            let node = view.store.pair(&name);
+            if node.is_none_or(|node| node.is_leased() || node.deadline().is_none()) {
+                let target = Target::Create(node.map_or(0, Node::create_revision));
+                return Ok(Some(Compare { keys, relation: Relation::Equal, target }));
+            }
+            changes.add(&view.store, 0, keys.clone(), 0);
+            drop(view);
+            changes.next().await.ok_or(BackendError::Stopped)?;
+        }
+    }
+
+    /// Writes the key of the client. Returns `None` if the `condition` is false.
+    async fn enter(
+        &self,
+        call: &Call,
+        lease: i64,
+        value: Option<Bytes>,
+        condition: Option<Compare>,
+    ) -> Result<Option<(Place, Origin)>> {
         let id = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
         let key = Bytes::from([self.keys.start(), id.as_bytes()].concat());
         let keys = KeyRange::single(key.clone());
@@ -137,18 +175,21 @@ impl Queue {
             Op::Put(Put { key: key.clone(), value: value.unwrap_or_default(), lease, ..Put::default() });
         let get = Op::Range(Range { keys, ..Range::default() });
         let txn = Txn { compare: vec![is_present], success: vec![get.clone()], failure: vec![put, get] };
+        let txn =
+            Txn { compare: Vec::from_iter(condition), success: vec![Op::Txn(txn)], failure: Vec::new() };
         let is_allowed =
             |permit: &Permit| self.allows_read(permit) && permit.allows_range(Access::Write, &key, b"");
         let applied = call.write(Command::Txn(txn), &is_allowed).await?;
-        let Some(OpResult::Range(found)) = applied.txn.results.last() else { return Err(render::mismatch()) };
+        let Some(OpResult::Txn(entered)) = applied.txn.results.last() else { return Ok(None) };
+        let Some(OpResult::Range(found)) = entered.results.last() else { return Err(render::mismatch()) };
         let node = found.pairs.first().ok_or_else(render::mismatch)?;
         let create_revision = node.create_revision();
-        let origin = match (node.mod_revision() == create_revision, applied.txn.succeeded) {
+        let origin = match (node.mod_revision() == create_revision, entered.succeeded) {
             (true, false) => Origin::Created,
             (true, true) => Origin::Found,
             (false, _) => Origin::Changed,
         };
-        Ok((Place { key, create_revision, lease }, origin))
+        Ok(Some((Place { key, create_revision, lease }, origin)))
     }
 
     /// Protects a key from the withdrawal of its creator. Returns a revision at which the client was the

@@ -25,7 +25,8 @@ const ELECTION_TTL: i64 = 60;
 const NOTES: &str = "\
 Without PROGRAM, lock prints its key and holds the lock until it gets a signal. PROGRAM gets the key in \
 ETCD_LOCK_KEY, and a fencing token in ETCD_LOCK_REV. The lock is held until all processes of PROGRAM have \
-ended. They are stopped if the lease is lost.";
+ended. They are stopped if the lease is lost. This lock excludes 'quorate v2 lock' and 'quorate v2 elect' only \
+if NAME is a clean path, such as /locks/job.";
 
 pub(super) const LOCK: Command =
     Command::new("lock NAME [-- PROGRAM...]", 1..=MANY, "Wait for a lock, and hold it", |context| {

@@ -1,6 +1,6 @@
 //! `elect`: keeps this process the leader of an election.
 
-use super::hold::{hold, release};
+use super::hold::{hold, release, warn_of_rival};
 use super::retry::{RETRY, TTL, connect, report_retry, ttl};
 use super::signals::{Signals, interrupted};
 use crate::embed::{Client, Error, Lease};
@@ -54,7 +54,7 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     if command.is_empty() {
         context.print(&creation(&lease, value, ttl))?;
     }
-    hold(lease, command, &mut signals).await
+    hold(lease, command, &mut signals, warn_of_rival(&client, key)).await
 }
 
 /// Describes the new key as `mk` would.

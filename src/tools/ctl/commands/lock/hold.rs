@@ -2,9 +2,10 @@
 
 use super::held_command::HeldCommand;
 use super::signals::Signals;
-use crate::embed::{Lease, Lost};
+use crate::embed::{Client, Lease, Lost};
 use crate::text::printable;
 use crate::tools::ctl::failure::{Failure, SERVER_ERROR, print_stderr};
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 /// Time between SIGTERM and SIGKILL if the key is gone.
@@ -13,18 +14,36 @@ const GRACE: Duration = Duration::from_secs(1);
 const KILL_MARGIN: Duration = Duration::from_millis(200);
 
 /// Runs the command until it ends or the lease is lost. Without a command, waits for a signal. Then deletes
-/// the key.
-pub(super) async fn hold(mut lease: Lease, command: &[String], signals: &mut Signals) -> Result<(), Failure> {
-    let outcome = if command.is_empty() {
-        tokio::select! {
-            lost = lease.keep() => Err(Failure::error(SERVER_ERROR, describe(&lease, &lost))),
-            _ = signals.recv() => Ok(()),
+/// the key. Meanwhile, `rival` runs; see [`warn_of_rival`].
+pub(super) async fn hold(
+    mut lease: Lease,
+    command: &[String],
+    signals: &mut Signals,
+    rival: impl Future<Output = Infallible>,
+) -> Result<(), Failure> {
+    let held = async {
+        if command.is_empty() {
+            tokio::select! {
+                lost = lease.keep() => Err(Failure::error(SERVER_ERROR, describe(&lease, &lost))),
+                _ = signals.recv() => Ok(()),
+            }
+        } else {
+            run(&mut lease, command, signals).await
         }
-    } else {
-        run(&mut lease, command, signals).await
+    };
+    let outcome = tokio::select! {
+        outcome = held => outcome,
+        never = Box::pin(rival) => match never {},
     };
     release(&lease).await;
     outcome
+}
+
+/// Prints a warning if a v3 client takes the lock with this name too.
+pub(super) async fn warn_of_rival(client: &Client, name: &str) -> Infallible {
+    client
+        .warn_of_v3_rival(name, |warning| print_stderr(format_args!("Warning: {}", printable(&warning))))
+        .await
 }
 
 async fn run(lease: &mut Lease, command: &[String], signals: &mut Signals) -> Result<(), Failure> {

@@ -2,10 +2,11 @@
 //!
 //! The lock is a directory with in-order keys, one for each waiting process. The oldest key has the lock.
 
-use super::hold::{hold, release};
+use super::hold::{hold, release, warn_of_rival};
 use super::retry::{KEY_NOT_FOUND, TTL, connect, retry, ttl};
 use super::signals::{SIGNALED, Signals, interrupted};
 use crate::embed::{self, Lease};
+use crate::store::Key;
 use crate::text::printable;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::failure::{BAD_ARGS, Failure, print_stderr};
@@ -57,7 +58,14 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
             if command.is_empty() {
                 writeln!(std::io::stdout(), "{}", terminal::key(lease.key()))?;
             }
-            hold(lease, command, &mut signals).await
+            let rival = async {
+                // With a clean path, v3 clients wait in the same directory.
+                if Key::is_clean(dir.as_bytes()) {
+                    return std::future::pending().await;
+                }
+                warn_of_rival(&queue.library(), dir).await
+            };
+            hold(lease, command, &mut signals, rival).await
         }
         (acquired, Some(lease)) => {
             release(&lease).await;
