@@ -32,10 +32,10 @@
 //! | --- | --- |
 //! | start one member, or three in one process | [`Server`] |
 //! | read, write, compare and swap | [`Client::get`], [`Client::set`], [`Set::if_index`](request::Set::if_index) |
-//! | register a service and find others | [`Client::keep_alive`], [`Client::follow`] |
-//! | elect a leader | [`Client::campaign`] |
+//! | register a service and find others | [`v3::Client::register`], [`v3::Client::follow`] |
+//! | elect a leader | [`v3::Client::campaign`] |
 //! | use the v3 API: bytes, ranges, transactions, leases | [`v3`] |
-//! | take a fair lock | [`v3::Client::lock`] |
+//! | take a fair lock | [`v3::Client::lock`], [`v3::Client::try_lock`] |
 //! | check health, serve metrics | [`Server::health`], [`Server::metrics`] |
 //! | back up and restore | [`Client::backup`], [`Config::restore()`] |
 //! | add and remove members | [`Client::add_member`] |
@@ -45,9 +45,46 @@
 //!
 //! # A complete service
 //!
+//! This program needs [the feature `v3`](#features).
+//!
 //! ```no_run
 #![doc = include_str!("embed/examples/service.rs")]
 //! ```
+//!
+//! # The life of a service
+//!
+//! 1. **Start.** [`Server::start`] opens the data and the ports. [`Server::ready`] waits for a quorum.
+//! 2. **Register.** [`v3::Client::register`] keeps the address of the instance in a key, which expires
+//!    if the instance dies.
+//! 3. **Look up.** [`v3::Client::follow`] keeps a copy of all addresses, and says when it is stale. To
+//!    start during an outage, call [`v3::Client::follow_allow_stale`] before you wait for a quorum.
+//! 4. **Elect.** [`v3::Client::campaign`] returns in one instance. Stop its work when
+//!    [`v3::Lock::lost`] returns.
+//! 5. **Scale.** An instance that comes after the founders is a standby: it has all keys, but no vote.
+//!    To join by a discovery URL, it needs a running founder with a client port, which the program above
+//!    does not open. **Nothing replaces a voter that is gone.** Call [`Client::promote_member`] for a
+//!    standby, and then [`Client::remove_member`], before the next voter fails.
+//! 6. **Upgrade.** Restart one instance at a time with the new version of the crate. Then call
+//!    [`Client::finish_upgrade`].
+//! 7. **Stop.** End the work that needs a lock, drop the lock, and call [`Server::shutdown`].
+//!
+//! # Where v2 and v3 differ
+//!
+//! [`Client`] has the calls of the v2 API, and [`Client::v3`] returns those of v3. Prefer v3 in a new
+//! program: it has transactions, fair locks, and views that never show half of a transaction. Both use
+//! the same keys, but some calls with one name have different meanings:
+//!
+//! | call | v2 | v3 |
+//! | --- | --- | --- |
+//! | any key | It is cleaned: `a`, `/a/` and `//a` all mean `/a`. | These are different keys. |
+//! | `get`, `delete` of a missing key | [`Error::NotFound`] | `Ok(None)`; `Ok` with no deleted key |
+//! | `follow("/s/")`, `watch("/s/")` | All keys in the directory `/s`. | Only the key `/s/`. Pass [`v3::Keys::prefix`] for the keys below it. |
+//! | `keep_alive` | [Writes a key](Client::keep_alive) and keeps it. | [Renews a lease](v3::Client::keep_alive). [`register`](v3::Client::register) keeps a key. |
+//! | `leader` | [The member](Client::leader) that leads the cluster. | [The process](v3::Client::leader) that has won an election. |
+//! | `campaign("/l", ..)` | The leader has the key `/l`, and ends with [`resign`](Leadership::resign). | Each candidate has a key below `/l/`, and ends with [`release`](v3::Lock::release). Any other key there, such as `/l/state`, blocks the election. |
+//! | positions and fencing tokens | An index. | A revision. Never compare it with an index. |
+//!
+//! A v2 and a v3 election exclude each other [only for some names](v3::Client::lock#candidates-that-use-v2).
 //!
 //! # Inside your program
 //!
@@ -77,7 +114,7 @@
 //! The default features are for the programs `quorate` and `etcdctl`. Other programs compile faster without them:
 //!
 //! ```toml
-//! quorate = { version = "0.4", default-features = false }
+//! quorate = { version = "0.4", default-features = false, features = ["v3"] }
 //! ```
 //!
 //! - `server` contains the command line, the log and other parts that only the two programs need.

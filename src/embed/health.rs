@@ -8,7 +8,7 @@ impl Server {
     ///
     /// # Errors
     /// - [`Error::Stopped`]: it never will again.
-    /// - [`Error::NoQuorum`]: it has no leader, is cut off, is behind, or has no vote.
+    /// - [`Error::NoQuorum`]: it has no leader, is cut off, or is behind. A standby that keeps up is healthy.
     /// - [`Error::NoSpace`]: only reads and deletes work.
     /// - [`Error::Unavailable`]: another problem, such as a disk that hangs.
     pub fn health(&self) -> Result<(), Error> {

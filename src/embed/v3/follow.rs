@@ -26,6 +26,8 @@ impl Client {
     /// Returns a live view of some keys, which need not exist yet. It shows only whole revisions, so
     /// never a part of a transaction.
     ///
+    /// A text such as `"/services/"` means one key, and not a directory as in v2. Use [`Keys::prefix`].
+    ///
     /// ```
     /// # async fn example(v3: quorate::v3::Client) -> Result<(), quorate::Error> {
     /// let mut web = v3.follow(quorate::v3::Keys::prefix("/services/web/")).await?;
