@@ -5,7 +5,7 @@ use super::ctl_v3;
 use super::launchers::{self, Program};
 use super::tool::{self, Tool, usage, with_text};
 use super::{
-    archive, backup, cert, changes, check, ctl, demo, gateway, import, limit, manual, member, restore,
+    archive, backup, cert, changes, check, cli, ctl, demo, gateway, import, limit, manual, member, restore,
     status, swap, undo, utl,
 };
 use crate::server::config::suggestion;
@@ -107,7 +107,7 @@ pub fn run(mut args: Vec<OsString>) -> ExitCode {
         (Some(Program::Etcdctl), _) => ctl::run_as_edition(args),
         (Some(Program::Etcdutl), _) => utl::run(args),
         (None, None) => member::run(args, false, &head()),
-        (None, Some(ctl::commands::lock::supervisor::NAME)) => ctl::run_only_v2(args),
+        (None, Some(cli::supervisor::NAME)) => ctl::run_only_v2(args),
         (None, Some("help")) => run([&args[1..], &["--help".into()]].concat()),
         (None, Some(name)) => match COMMANDS.iter().find(|command| command.name() == name) {
             // The flags of a member have one dash.

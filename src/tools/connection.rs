@@ -3,7 +3,7 @@
 //! etcd's tools for v2 and v3 spell them differently. Each spelling is a flag, and a variable such as
 //! `ETCDCTL_CA_FILE` for `--ca-file`. An empty one counts as missing.
 
-use super::ctl::password;
+use super::cli::password;
 use crate::v2_client::{Client, Error};
 use crate::{tls, typed};
 use clap::{Arg, ArgAction, ArgMatches, Command};

@@ -9,6 +9,7 @@ mod backup_output;
 pub mod cert;
 mod changes;
 pub mod check;
+mod cli;
 mod commands;
 mod connection;
 pub mod ctl;

@@ -1,9 +1,9 @@
 //! The specification of a command, and the context that it runs in.
 
 use super::connect::{self, Environment};
-use super::failure::{BAD_ARGS, Failure};
-use super::flags::{Flag, Parsed};
 use super::output;
+use crate::tools::cli::failure::{BAD_ARGS, Failure};
+use crate::tools::cli::flags::{Flag, Parsed};
 use crate::v2_client::{Client, Response};
 use futures_util::future::LocalBoxFuture;
 use std::io::Read as _;

@@ -1,10 +1,10 @@
 //! The global options, and the client that they configure.
 
-use super::failure::{BAD_ARGS, BAD_CONNECTION, Failure, SERVER_ERROR, print_stderr};
-use super::flags::{Flag, Kind, Parsed};
-use super::password;
 use crate::discovery::dns;
 use crate::tls::{self, TlsError};
+use crate::tools::cli::failure::{BAD_ARGS, BAD_CONNECTION, Failure, SERVER_ERROR, print_stderr};
+use crate::tools::cli::flags::{Flag, Kind, Parsed};
+use crate::tools::cli::password;
 use crate::tools::connection::{CA, CERT, Given, KEY, LOCAL_TLS_ENDPOINTS, SETTINGS};
 use crate::v2_client::{Client, Error, TracedRequest, go_text};
 use std::time::Duration;
@@ -237,8 +237,8 @@ fn unusable(error: TlsError) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use super::super::flags::parse_global;
     use super::*;
+    use crate::tools::cli::flags::parse_global;
 
     fn chosen(args: &[&str], env: &[(&str, &str)]) -> Vec<String> {
         let args: Vec<String> = args.iter().map(|&arg| arg.to_owned()).collect();

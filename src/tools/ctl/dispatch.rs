@@ -3,9 +3,9 @@
 use super::command::{Action, Command, Context};
 use super::commands::COMMANDS;
 use super::connect::{Environment, all_spellings};
-use super::failure::{BAD_ARGS, Failure, UNKNOWN_COMMAND, print_stderr};
-use super::flags::{Parsed, parse_command, parse_global};
 use super::{help, manual};
+use crate::tools::cli::failure::{BAD_ARGS, Failure, UNKNOWN_COMMAND, print_stderr};
+use crate::tools::cli::flags::{Parsed, parse_command, parse_global};
 
 /// The command runs all the same, because many machines set this variable for all programs.
 const IGNORED_VERSION: &str =

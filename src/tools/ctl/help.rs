@@ -3,8 +3,8 @@
 use super::command::{Action, Command};
 use super::commands::COMMANDS;
 use super::connect::GLOBAL_FLAGS;
-use super::failure::Failure;
-use super::flags::{Flag, Kind};
+use crate::tools::cli::failure::Failure;
+use crate::tools::cli::flags::{Flag, Kind};
 use std::fmt::Write as _;
 use std::io::Write as _;
 

@@ -3,11 +3,11 @@
 use super::command::{Action, Command};
 use super::commands::COMMANDS;
 use super::connect::GLOBAL_FLAGS;
-use super::failure::{BAD_ARGS, Failure};
-use super::flags::{Flag, Kind};
 use super::help;
+use crate::tools::cli::failure::{BAD_ARGS, Failure};
+use crate::tools::cli::flags::describe_flag;
 use crate::tools::manual;
-use clap::{Arg, ArgAction};
+use clap::Arg;
 
 const NOTES: &str = "\
 Global options must be before the command. Each of these variables sets the option with its name: ETCDCTL_ENDPOINTS, \
@@ -55,19 +55,4 @@ fn describe_command(command: &Command) -> clap::Command {
             if command.arguments.is_empty() { described } else { described.arg(arguments) }
         }
     }
-}
-
-pub(crate) fn describe_flag(flag: &Flag) -> Arg {
-    let arg = flag.names.iter().fold(Arg::new(flag.names[0]), |arg, name| match name.chars().next() {
-        Some(letter) if name.len() == 1 => arg.short(letter),
-        _ if arg.get_long().is_none() => arg.long(name),
-        _ => arg.visible_alias(name),
-    });
-    let arg = match flag.kind {
-        Kind::Bool => arg.action(ArgAction::SetTrue),
-        _ => arg.value_name("value"),
-    };
-    let default =
-        if flag.default.is_empty() { String::new() } else { format!(" (default: {})", flag.default) };
-    arg.help(format!("{}{default}", flag.help))
 }

@@ -5,25 +5,22 @@
 //! and the exit codes.
 //!
 //! `dispatch` parses a command line and runs one of the `commands`. `v3` passes on those that only
-//! the tool for the v3 API knows. That tool also uses the public modules here.
+//! the tool for the v3 API knows.
 
 mod command;
-pub(super) mod commands;
+mod commands;
 mod connect;
 mod dispatch;
-pub(super) mod failure;
-pub(super) mod flags;
 mod help;
 pub(super) mod manual;
 mod output;
-pub(super) mod password;
 #[cfg(test)]
 mod reference_tests;
-pub(super) mod terminal;
 #[cfg(feature = "v3")]
 mod v3;
 
-use failure::{BAD_ARGS, Failure};
+use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};
+use crate::tools::cli::terminal;
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -65,7 +62,7 @@ fn run_either(args: Vec<OsString>, default_endpoints: &str) -> ExitCode {
     {
         let pass_on = |args| super::ctl_v3::run_for_v2(args, default_endpoints);
         let note = |flag: &str| {
-            failure::print_stderr(format_args!(
+            print_stderr(format_args!(
                 "Note: {flag} has no effect after an argument. For the v3 API, write it before the arguments"
             ));
         };

@@ -1,8 +1,8 @@
 //! The three output formats. In a pipe or a file, the output is identical to that of etcd's tool.
 
-use super::failure::print_stderr;
-use super::terminal;
 use crate::text::is_unprintable;
+use crate::tools::cli::failure::print_stderr;
+use crate::tools::cli::terminal;
 use crate::v2_client::{Node, Response};
 use serde::Serialize;
 use serde_json::ser::{CharEscape, CompactFormatter, Formatter};

@@ -3,8 +3,8 @@
 use super::command::{Action, Command};
 use super::commands::COMMANDS;
 use super::connect::GLOBAL_FLAGS;
-use super::flags::{Flag, Kind};
 use super::help::{MORE_COMMANDS, dashes};
+use crate::tools::cli::flags::{Flag, Kind};
 
 const MARKER: &str = "<!-- The rest is generated: UPDATE_DOCS=1 cargo test --lib etcdctl_page -->\n";
 

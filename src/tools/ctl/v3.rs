@@ -5,7 +5,7 @@
 use super::command::{Action, Command};
 use super::commands::COMMANDS;
 use super::connect::GLOBAL_FLAGS;
-use super::flags::{parse_command, parse_global};
+use crate::tools::cli::flags::{parse_command, parse_global};
 use crate::tools::ctl_v3::{Recognized, recognize};
 use std::ffi::OsString;
 

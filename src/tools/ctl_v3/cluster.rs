@@ -6,7 +6,7 @@
 use super::error::{BAD_CONNECTION, Error, FAILED, Result};
 use super::methods::{AUTHENTICATE, Method, Reply};
 use super::settings::{COMMAND_TIMEOUT, Endpoint, Settings};
-use crate::tools::ctl::failure::print_stderr;
+use crate::tools::cli::failure::print_stderr;
 use crate::v3_client::{Call, Credentials, Failure, Kind, Link, Messages, Session};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, select_ok};

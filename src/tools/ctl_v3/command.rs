@@ -6,7 +6,7 @@ use super::line::Line;
 use super::methods::{Method, Reply};
 use super::printer::Printer;
 use super::settings::{self, Defaults, Settings};
-use crate::tools::ctl::flags::Flag;
+use crate::tools::cli::flags::Flag;
 use futures_util::future::LocalBoxFuture;
 use std::ffi::OsString;
 use std::ops::RangeInclusive;

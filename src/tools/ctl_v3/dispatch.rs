@@ -7,9 +7,9 @@ use super::help;
 use super::line::Line;
 use super::printer::Printer;
 use super::settings::{Defaults, GLOBAL_FLAGS, read_variables};
-use crate::tools::ctl::commands::lock::supervisor;
-use crate::tools::ctl::failure::print_stderr;
-use crate::tools::ctl::flags::{Flag, Kind};
+use crate::tools::cli::failure::print_stderr;
+use crate::tools::cli::flags::{Flag, Kind};
+use crate::tools::cli::supervisor;
 use std::ffi::OsString;
 
 const HELP: &[Flag] = &[Flag::bool(&["help", "h"], "")];

@@ -1,6 +1,6 @@
 //! A failed command: its exit code and its message.
 
-use crate::tools::ctl::failure::Failure;
+use crate::tools::cli::failure::Failure;
 use std::fmt::Display;
 use tonic::{Code, Status};
 

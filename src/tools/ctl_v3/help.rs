@@ -3,8 +3,8 @@
 use super::command::{Action, Command};
 use super::commands::ROOT;
 use super::error::{Error, Result};
-use crate::tools::ctl::failure::Failure;
-use crate::tools::ctl::manual::describe_flag;
+use crate::tools::cli::failure::Failure;
+use crate::tools::cli::flags::describe_flag;
 use clap::Arg;
 use std::io::Write as _;
 

@@ -3,9 +3,9 @@
 //! As in etcd's tool, flags may be anywhere, and a boolean flag takes a value only after `=`.
 
 use super::error::{Error, FAILED, Result};
+use crate::tools::cli::flags::describe_flag;
+use crate::tools::cli::flags::{Flag, Kind, Parsed};
 use crate::tools::connection::other_spellings;
-use crate::tools::ctl::flags::{Flag, Kind, Parsed};
-use crate::tools::ctl::manual::describe_flag;
 use bytes::Bytes;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgAction, value_parser};

@@ -19,7 +19,7 @@ mod methods;
 mod printer;
 mod settings;
 
-use crate::tools::ctl::failure::print_stderr;
+use crate::tools::cli::failure::print_stderr;
 use settings::Defaults;
 use std::ffi::OsString;
 use std::process::ExitCode;

@@ -6,8 +6,8 @@ use super::methods::Reply;
 use super::{go, json};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::mvccpb::KeyValue;
-use crate::tools::ctl::failure::Failure;
-use crate::tools::ctl::terminal;
+use crate::tools::cli::failure::Failure;
+use crate::tools::cli::terminal;
 use std::fmt::Display;
 use std::io::Write as _;
 

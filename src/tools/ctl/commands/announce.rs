@@ -6,9 +6,9 @@
 
 use crate::embed::{Client, Registration};
 use crate::text::printable;
+use crate::tools::cli::failure::{BAD_ARGS, Failure, SERVER_ERROR, print_stderr};
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::{BAD_ARGS, Failure, SERVER_ERROR, print_stderr};
-use crate::tools::ctl::flags::Flag;
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::io;
 use std::process::Stdio;

@@ -6,10 +6,10 @@
 
 use crate::text::printable;
 use crate::tools::backup;
+use crate::tools::cli::failure::{BAD_ARGS, Failure};
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::connect::DEFAULT_ENDPOINTS;
-use crate::tools::ctl::failure::{BAD_ARGS, Failure};
-use crate::tools::ctl::flags::Flag;
 use std::path::Path;
 
 const FLAGS: &[Flag] = &[

@@ -2,9 +2,9 @@
 //! of them are one cluster.
 
 use crate::text::printable;
+use crate::tools::cli::failure::{Failure, NOT_HEALTHY, SERVER_ERROR};
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::{Failure, NOT_HEALTHY, SERVER_ERROR};
-use crate::tools::ctl::flags::Flag;
 use crate::v2_client::{Client, Error, Member};
 use serde::Deserialize;
 use std::collections::BTreeSet;

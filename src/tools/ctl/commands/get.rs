@@ -1,9 +1,9 @@
 //! `get`: prints the value of a key.
 
+use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};
+use crate::tools::cli::flags::Flag;
+use crate::tools::cli::terminal;
 use crate::tools::ctl::command::{Command, Context, QUORUM};
-use crate::tools::ctl::failure::{BAD_ARGS, Failure, print_stderr};
-use crate::tools::ctl::flags::Flag;
-use crate::tools::ctl::terminal;
 use crate::v2_client::{Client, Error, GetOptions, Node, Response};
 
 pub(super) const COMMAND: Command =

@@ -1,9 +1,9 @@
 //! `ls`: lists the keys in a directory, one full key per line, each directory before its contents.
 
+use crate::tools::cli::failure::Failure;
+use crate::tools::cli::flags::Flag;
+use crate::tools::cli::terminal;
 use crate::tools::ctl::command::{Command, Context, QUORUM};
-use crate::tools::ctl::failure::Failure;
-use crate::tools::ctl::flags::Flag;
-use crate::tools::ctl::terminal;
 use crate::v2_client::{GetOptions, Node};
 use std::io::{self, BufWriter, Write};
 

@@ -1,8 +1,8 @@
 //! `member list`, `add`, `remove`, `update`, `promote` and `ok-to-stop`. As in etcd's tool, their errors are
 //! printed without `Error:`.
 
+use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::{BAD_ARGS, Failure, print_stderr};
 use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 

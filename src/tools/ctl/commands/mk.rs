@@ -1,9 +1,9 @@
 //! `mk`: creates a key that must not exist. With `--in-order`, the server chooses the name, and
 //! names sort in the order of creation.
 
+use crate::tools::cli::failure::Failure;
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::command::{Command, Context, TTL};
-use crate::tools::ctl::failure::Failure;
-use crate::tools::ctl::flags::Flag;
 
 pub(super) const COMMAND: Command =
     Command::new("mk", "make a new key with a given value", "<key> <value>", |context| {

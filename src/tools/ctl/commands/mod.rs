@@ -6,7 +6,7 @@ mod backup;
 mod cluster_health;
 mod dir;
 mod get;
-pub(crate) mod lock;
+mod lock;
 mod ls;
 mod member;
 mod mk;
@@ -15,7 +15,7 @@ mod set;
 mod top;
 mod tree;
 mod update;
-pub(crate) mod upgrade;
+mod upgrade;
 mod watch;
 
 use super::command::Command;
@@ -39,7 +39,7 @@ pub(super) const COMMANDS: &[Command] = &[
     announce::COMMAND,
     lock::mutex::COMMAND,
     lock::elect::COMMAND,
-    lock::supervisor::COMMAND,
+    lock::SUPERVISE,
     member::COMMAND,
     top::COMMAND,
     upgrade::COMMAND,

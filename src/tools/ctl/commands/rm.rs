@@ -1,8 +1,8 @@
 //! `rm`: removes a key; with `--dir` or `--recursive`, also a directory.
 
+use crate::tools::cli::failure::Failure;
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::Failure;
-use crate::tools::ctl::flags::Flag;
 use crate::v2_client::DeleteOptions;
 
 pub(super) const COMMAND: Command =

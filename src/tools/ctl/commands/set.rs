@@ -1,9 +1,9 @@
 //! `set`: sets the value of a key, unconditionally or only if the key has the expected value or
 //! index.
 
+use crate::tools::cli::failure::Failure;
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::command::{Command, Context, TTL};
-use crate::tools::ctl::failure::Failure;
-use crate::tools::ctl::flags::Flag;
 use crate::v2_client::SetOptions;
 
 pub(super) const COMMAND: Command =

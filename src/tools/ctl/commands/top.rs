@@ -1,9 +1,9 @@
 //! `top`: shows what the members are doing.
 
 use crate::text::printable;
+use crate::tools::cli::failure::{BAD_ARGS, Failure};
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::{BAD_ARGS, Failure};
-use crate::tools::ctl::flags::Flag;
 use crate::v2_client::{Client, Error, Member};
 use futures_util::future::join_all;
 use serde::Deserialize;

@@ -1,9 +1,9 @@
 //! `tree`: draws the keys below a directory.
 
 use crate::text::printable;
+use crate::tools::cli::failure::Failure;
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::command::{Command, Context, QUORUM};
-use crate::tools::ctl::failure::Failure;
-use crate::tools::ctl::flags::Flag;
 use crate::v2_client::{GetOptions, Node};
 use std::fmt::Write as _;
 use std::io::{self, BufWriter, Write};

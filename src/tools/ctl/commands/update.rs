@@ -1,7 +1,7 @@
 //! `update`: sets the value of a key that must exist.
 
+use crate::tools::cli::failure::Failure;
 use crate::tools::ctl::command::{Command, Context, TTL};
-use crate::tools::ctl::failure::Failure;
 
 pub(super) const COMMAND: Command =
     Command::new("update", "update an existing key with a given value", "<key> <value>", |context| {

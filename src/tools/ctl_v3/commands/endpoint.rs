@@ -1,8 +1,8 @@
 //! `endpoint`: asks each endpoint about itself.
 
 use crate::proto::v3::etcdserverpb as pb;
-use crate::tools::ctl::failure::print_stderr;
-use crate::tools::ctl::flags::Flag;
+use crate::tools::cli::failure::print_stderr;
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl_v3::cluster::Cluster;
 use crate::tools::ctl_v3::command::{Command, Context, MANY};
 use crate::tools::ctl_v3::error::{BAD_CONNECTION, Error, FAILED, Result};

@@ -1,7 +1,7 @@
 //! `lease`, and the renewal of the leases of `lock` and `elect`.
 
 use crate::proto::v3::etcdserverpb as pb;
-use crate::tools::ctl::flags::Flag;
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl_v3::cluster::{Cluster, PAUSE};
 use crate::tools::ctl_v3::command::{Command, Context, MANY};
 use crate::tools::ctl_v3::error::{BAD_CONNECTION, Error, Result};

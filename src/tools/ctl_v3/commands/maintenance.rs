@@ -3,8 +3,8 @@
 use super::endpoint;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::alarm_request::AlarmAction;
-use crate::tools::ctl::failure::print_stderr;
-use crate::tools::ctl::flags::Flag;
+use crate::tools::cli::failure::print_stderr;
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl_v3::command::{Command, Context, MANY};
 use crate::tools::ctl_v3::error::{Error, FAILED, Result};
 use crate::tools::ctl_v3::go;

@@ -2,7 +2,7 @@
 
 use super::keys;
 use crate::proto::v3::etcdserverpb as pb;
-use crate::tools::ctl::flags::Flag;
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl_v3::command::{Command, Context, MANY};
 use crate::tools::ctl_v3::error::{Error, Result};
 use crate::tools::ctl_v3::go;

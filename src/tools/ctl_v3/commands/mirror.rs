@@ -5,7 +5,7 @@ use crate::embed::v3::Keys;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::request_op::Request;
 use crate::proto::v3::mvccpb::{Event, KeyValue, event::EventType};
-use crate::tools::ctl::flags::{Flag, Parsed};
+use crate::tools::cli::flags::{Flag, Parsed};
 use crate::tools::ctl_v3::cluster::Cluster;
 use crate::tools::ctl_v3::command::{Command, Context};
 use crate::tools::ctl_v3::error::{Error, FAILED, Result};

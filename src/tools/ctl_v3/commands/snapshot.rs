@@ -1,7 +1,7 @@
 //! `snapshot save`. The file gets its name when it is complete, verified and durable.
 
 use crate::proto::v3::etcdserverpb as pb;
-use crate::tools::ctl::commands::lock::signals::Signals;
+use crate::tools::cli::signals::Signals;
 use crate::tools::ctl_v3::cluster::Cluster;
 use crate::tools::ctl_v3::command::{Command, Context};
 use crate::tools::ctl_v3::error::{Error, INTERRUPTED, Result};

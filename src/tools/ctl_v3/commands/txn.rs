@@ -5,7 +5,7 @@ use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use crate::proto::v3::etcdserverpb::request_op::Request;
 use crate::proto::v3::etcdserverpb::response_op::Response;
-use crate::tools::ctl::flags::Flag;
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl_v3::command::{Command, Context};
 use crate::tools::ctl_v3::error::{BAD_INPUT, Error, Result};
 use crate::tools::ctl_v3::line::Line;

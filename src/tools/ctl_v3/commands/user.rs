@@ -2,8 +2,8 @@
 
 use super::role;
 use crate::proto::v3::{authpb, etcdserverpb as pb};
-use crate::tools::ctl::flags::Flag;
-use crate::tools::ctl::password;
+use crate::tools::cli::flags::Flag;
+use crate::tools::cli::password;
 use crate::tools::ctl_v3::command::{Command, Context};
 use crate::tools::ctl_v3::error::{Error, Result};
 use crate::tools::ctl_v3::methods;

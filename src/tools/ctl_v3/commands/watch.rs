@@ -3,8 +3,8 @@
 use super::keys;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::mvccpb::Event;
-use crate::tools::ctl::failure::print_stderr;
-use crate::tools::ctl::flags::Flag;
+use crate::tools::cli::failure::print_stderr;
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl_v3::cluster::{Cluster, PAUSE};
 use crate::tools::ctl_v3::command::{Command, Context, MANY};
 use crate::tools::ctl_v3::error::{BAD_CONNECTION, BAD_INPUT, Error, FAILED, INTERRUPTED, Result};

@@ -4,9 +4,9 @@
 pub(super) mod role;
 pub(super) mod user;
 
+use crate::tools::cli::failure::{BAD_ARGS, Failure};
 use crate::tools::ctl::command::{Command, Context};
 use crate::tools::ctl::connect;
-use crate::tools::ctl::failure::{BAD_ARGS, Failure};
 use crate::v2_client::{Client, Error};
 use std::io::{self, Write as _};
 

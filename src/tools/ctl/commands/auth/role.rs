@@ -1,10 +1,10 @@
 //! `role add`, `get`, `list`, `remove`, `grant` and `revoke`.
 
 use super::{client, failure, no_arguments, report};
+use crate::tools::cli::failure::Failure;
+use crate::tools::cli::flags::Flag;
+use crate::tools::cli::terminal;
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::Failure;
-use crate::tools::ctl::flags::Flag;
-use crate::tools::ctl::terminal;
 use crate::v2_client::Role;
 use std::io::{self, Write as _};
 

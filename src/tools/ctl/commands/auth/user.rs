@@ -1,11 +1,11 @@
 //! `user add`, `get`, `list`, `remove`, `grant`, `revoke` and `passwd`.
 
 use super::{client, failure, no_arguments, report};
+use crate::tools::cli::failure::{Failure, print_stderr};
+use crate::tools::cli::flags::Flag;
+use crate::tools::cli::password;
+use crate::tools::cli::terminal;
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::{Failure, print_stderr};
-use crate::tools::ctl::flags::Flag;
-use crate::tools::ctl::password;
-use crate::tools::ctl::terminal;
 use std::io::{self, Write as _};
 
 pub(in crate::tools::ctl::commands) const COMMAND: Command =

@@ -1,7 +1,7 @@
 //! `mkdir`: creates a directory that must not exist.
 
+use crate::tools::cli::failure::Failure;
 use crate::tools::ctl::command::{Command, Context, TTL};
-use crate::tools::ctl::failure::Failure;
 
 pub(in crate::tools::ctl) const COMMAND: Command =
     Command::new("mkdir", "make a new directory", "<key>", |context| Box::pin(run(context))).flags(&[TTL]);

@@ -1,7 +1,7 @@
 //! `rmdir`: removes an empty directory or a key.
 
+use crate::tools::cli::failure::Failure;
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::Failure;
 use crate::v2_client::DeleteOptions;
 
 pub(in crate::tools::ctl) const COMMAND: Command = Command::new(

@@ -1,8 +1,8 @@
 //! `setdir`: creates a directory, and replaces an existing key. If the directory exists, the server
 //! returns error 102. The help text is from etcd, and is wrong about this.
 
+use crate::tools::cli::failure::Failure;
 use crate::tools::ctl::command::{Command, Context, TTL};
-use crate::tools::ctl::failure::Failure;
 use crate::v2_client::SetOptions;
 
 pub(in crate::tools::ctl) const COMMAND: Command = Command::new(

@@ -1,7 +1,7 @@
 //! `updatedir`: sets the TTL of a directory that must exist.
 
+use crate::tools::cli::failure::Failure;
 use crate::tools::ctl::command::{Command, Context, TTL};
-use crate::tools::ctl::failure::Failure;
 use crate::v2_client::SetOptions;
 
 pub(in crate::tools::ctl) const COMMAND: Command =

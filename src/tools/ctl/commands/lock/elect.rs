@@ -2,10 +2,10 @@
 
 use super::hold::{hold, release, warn_of_rival};
 use super::retry::{RETRY, TTL, connect, report_retry, ttl};
-use super::signals::{Signals, interrupted};
 use crate::embed::{Client, Error, Lease};
+use crate::tools::cli::failure::{BAD_ARGS, Failure, SERVER_ERROR};
+use crate::tools::cli::signals::{Signals, interrupted};
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::{BAD_ARGS, Failure, SERVER_ERROR};
 use crate::v2_client::{Node, Response};
 use std::time::{Duration, SystemTime};
 use tokio_util::sync::CancellationToken;

@@ -1,10 +1,10 @@
 //! Runs a command while this process owns a key.
 
-use super::held_command::HeldCommand;
-use super::signals::Signals;
 use crate::embed::{Client, Lease, Lost};
 use crate::text::printable;
-use crate::tools::ctl::failure::{Failure, SERVER_ERROR, print_stderr};
+use crate::tools::cli::failure::{Failure, SERVER_ERROR, print_stderr};
+use crate::tools::cli::held_command::HeldCommand;
+use crate::tools::cli::signals::Signals;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 

@@ -5,11 +5,16 @@
 //! This fails if the process is suspended for longer than the TTL, or if somebody deletes the key. For these
 //! cases, the command gets a fencing token: the `createdIndex` of the key, which increases with each owner.
 
-mod descendants;
 pub(super) mod elect;
-pub(crate) mod held_command;
 mod hold;
 pub(super) mod mutex;
 mod retry;
-pub(crate) mod signals;
-pub(crate) mod supervisor;
+
+use crate::tools::cli::supervisor::{NAME, supervise};
+use crate::tools::ctl::command::Command;
+
+pub(super) const SUPERVISE: Command =
+    Command::new(NAME, "used by lock and elect", "<pid> -- <command> [args...]", |context| {
+        Box::pin(supervise(&context.command.args))
+    })
+    .hidden();

@@ -4,14 +4,14 @@
 
 use super::hold::{hold, release, warn_of_rival};
 use super::retry::{KEY_NOT_FOUND, TTL, connect, retry, ttl};
-use super::signals::{SIGNALED, Signals, interrupted};
 use crate::embed::{self, Lease};
 use crate::store::Key;
 use crate::text::printable;
+use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};
+use crate::tools::cli::flags::{Flag, Kind};
+use crate::tools::cli::signals::{SIGNALED, Signals, interrupted};
+use crate::tools::cli::terminal;
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::{BAD_ARGS, Failure, print_stderr};
-use crate::tools::ctl::flags::{Flag, Kind};
-use crate::tools::ctl::terminal;
 use crate::v2_client::{Client, DeleteOptions, Error, GetOptions, Response};
 use std::io::Write as _;
 use std::time::{Duration, Instant};

@@ -1,9 +1,9 @@
 //! The connection to the cluster, and repeated attempts.
 
 use crate::text::printable;
+use crate::tools::cli::failure::{BAD_ARGS, BAD_CONNECTION, Failure, print_stderr};
+use crate::tools::cli::flags::Flag;
 use crate::tools::ctl::command::Context;
-use crate::tools::ctl::failure::{BAD_ARGS, BAD_CONNECTION, Failure, print_stderr};
-use crate::tools::ctl::flags::Flag;
 use crate::v2_client::{Client, Error};
 use std::time::Duration;
 

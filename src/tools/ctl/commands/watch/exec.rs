@@ -4,10 +4,10 @@
 //! the watch ends, the running commands are killed.
 
 use super::{AFTER_INDEX, watch_options};
+use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};
+use crate::tools::cli::flags::{Flag, Parsed};
+use crate::tools::cli::terminal;
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::{BAD_ARGS, Failure, print_stderr};
-use crate::tools::ctl::flags::{Flag, Parsed};
-use crate::tools::ctl::terminal;
 use crate::v2_client::{Response, Watcher};
 use std::io;
 use std::process::Stdio;
@@ -114,7 +114,7 @@ fn spawn(command: &[String], event: &Response) -> Result<Child, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tools::ctl::flags::parse_command;
+    use crate::tools::cli::flags::parse_command;
 
     #[test]
     fn the_key_is_before_the_dashes_or_the_last_argument() {

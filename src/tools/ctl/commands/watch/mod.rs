@@ -3,10 +3,10 @@
 
 pub(super) mod exec;
 
+use crate::tools::cli::failure::Failure;
+use crate::tools::cli::flags::Flag;
+use crate::tools::cli::terminal;
 use crate::tools::ctl::command::{Command, Context};
-use crate::tools::ctl::failure::Failure;
-use crate::tools::ctl::flags::Flag;
-use crate::tools::ctl::terminal;
 use crate::v2_client::{WatchOptions, Watcher};
 use std::io::Write as _;
 

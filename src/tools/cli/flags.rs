@@ -13,6 +13,7 @@
 //! cannot be configured to follow all of them.
 
 use crate::typed;
+use clap::{Arg, ArgAction};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -80,11 +81,11 @@ enum Value {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Parsed {
     values: BTreeMap<&'static str, Value>,
-    pub(super) args: Vec<String>,
+    pub(crate) args: Vec<String>,
     /// The number of arguments before `--`, if `--` was given.
-    pub(super) args_before_dashes: Option<usize>,
+    pub(crate) args_before_dashes: Option<usize>,
     /// Whether `-h` or `--help` was given.
-    pub(super) help: bool,
+    pub(crate) help: bool,
 }
 
 impl Parsed {
@@ -126,12 +127,12 @@ impl Parsed {
 
     /// The value of an index. As in etcd's tool, a negative number wraps to an index that never
     /// exists.
-    pub(super) fn index(&self, name: &str) -> u64 {
+    pub(crate) fn index(&self, name: &str) -> u64 {
         self.int(name).cast_unsigned()
     }
 
     /// The value of `--ttl` in seconds. As in etcd's tool, zero and negative numbers mean no TTL.
-    pub(super) fn ttl(&self) -> Option<u64> {
+    pub(crate) fn ttl(&self) -> Option<u64> {
         u64::try_from(self.int("ttl")).ok().filter(|&ttl| ttl > 0)
     }
 
@@ -160,12 +161,12 @@ impl Parsed {
 }
 
 /// Parses the global flags. The first of the returned arguments is the command.
-pub(super) fn parse_global(flags: &[Flag], args: &[String]) -> Result<Parsed, String> {
+pub(crate) fn parse_global(flags: &[Flag], args: &[String]) -> Result<Parsed, String> {
     parse(flags, args, false)
 }
 
 /// Parses the flags and arguments after the command's name.
-pub(super) fn parse_command(flags: &[Flag], args: &[String]) -> Result<Parsed, String> {
+pub(crate) fn parse_command(flags: &[Flag], args: &[String]) -> Result<Parsed, String> {
     parse(flags, args, true)
 }
 
@@ -252,6 +253,22 @@ fn parse_int(text: &str) -> Result<i64, &'static str> {
     }
     let sign = if negative { "-" } else { "" };
     i64::from_str_radix(&format!("{sign}{digits}"), radix).map_err(|_| "value out of range")
+}
+
+/// Describes a flag for manual pages and completions.
+pub(crate) fn describe_flag(flag: &Flag) -> Arg {
+    let arg = flag.names.iter().fold(Arg::new(flag.names[0]), |arg, name| match name.chars().next() {
+        Some(letter) if name.len() == 1 => arg.short(letter),
+        _ if arg.get_long().is_none() => arg.long(name),
+        _ => arg.visible_alias(name),
+    });
+    let arg = match flag.kind {
+        Kind::Bool => arg.action(ArgAction::SetTrue),
+        _ => arg.value_name("value"),
+    };
+    let default =
+        if flag.default.is_empty() { String::new() } else { format!(" (default: {})", flag.default) };
+    arg.help(format!("{}{default}", flag.help))
 }
 
 #[cfg(test)]

@@ -4,9 +4,8 @@
 //! the key then expires soon.
 
 use super::descendants;
+use super::failure::{BAD_ARGS, Failure, print_stderr};
 use super::signals::{SIGNALED, Signals};
-use crate::tools::ctl::command::Command;
-use crate::tools::ctl::failure::{BAD_ARGS, Failure, print_stderr};
 use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
 use std::fs::File;
 use std::io;
@@ -22,12 +21,6 @@ const NOT_EXECUTABLE: u8 = 126;
 const NOTE_DELAY: Duration = Duration::from_secs(2);
 
 pub(crate) const NAME: &str = "supervise";
-
-pub(in crate::tools::ctl::commands) const COMMAND: Command =
-    Command::new(NAME, "used by lock and elect", "<pid> -- <command> [args...]", |context| {
-        Box::pin(supervise(&context.command.args))
-    })
-    .hidden();
 
 /// `args` are the ID of the parent, and the command.
 pub(crate) async fn supervise(args: &[String]) -> Result<(), Failure> {

@@ -4,8 +4,8 @@
 //! is also true if this process is killed, so there is another process between this one and the command: see
 //! `supervisor`.
 
+use super::failure::{BAD_ARGS, print_stderr};
 use super::{descendants, supervisor};
-use crate::tools::ctl::failure::{BAD_ARGS, print_stderr};
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsString;
 use std::io;

@@ -6,14 +6,14 @@ use std::fmt::Write as _;
 use std::io::Write as _;
 
 /// Wrong arguments, or a failure of the tool itself.
-pub(super) const BAD_ARGS: u8 = 1;
+pub(crate) const BAD_ARGS: u8 = 1;
 /// No endpoint answered the request for the members.
-pub(super) const BAD_CONNECTION: u8 = 2;
-pub(super) const UNKNOWN_COMMAND: u8 = 3;
+pub(crate) const BAD_CONNECTION: u8 = 2;
+pub(crate) const UNKNOWN_COMMAND: u8 = 3;
 /// The cluster returned an error, or no endpoint answered the command's request.
-pub(super) const SERVER_ERROR: u8 = 4;
+pub(crate) const SERVER_ERROR: u8 = 4;
 /// At least one member is not healthy.
-pub(super) const NOT_HEALTHY: u8 = 5;
+pub(crate) const NOT_HEALTHY: u8 = 5;
 
 /// Prints a line to stderr. Unlike `eprintln`, it does not panic if stderr is closed.
 pub(crate) fn print_stderr(text: impl std::fmt::Display) {
@@ -29,17 +29,17 @@ pub(crate) struct Failure {
 
 impl Failure {
     /// Prints `TEXT`.
-    pub(super) fn plain(exit_code: u8, text: impl std::fmt::Display) -> Self {
+    pub(crate) fn plain(exit_code: u8, text: impl std::fmt::Display) -> Self {
         Self { exit_code, stderr: format!("{text}\n") }
     }
 
     /// Prints `Error:  TEXT`, with two spaces.
-    pub(super) fn error(exit_code: u8, text: impl std::fmt::Display) -> Self {
+    pub(crate) fn error(exit_code: u8, text: impl std::fmt::Display) -> Self {
         Self::plain(exit_code, format_args!("Error:  {text}"))
     }
 
     /// Prints `Error:  ERROR` and a line for each endpoint that failed.
-    pub(super) fn client(exit_code: u8, error: &Error) -> Self {
+    pub(crate) fn client(exit_code: u8, error: &Error) -> Self {
         if let Error::Api(error) = error {
             return Self::error(exit_code, terminal::message_line(&error.to_string()));
         }
@@ -54,7 +54,7 @@ impl Failure {
     }
 
     /// Prints nothing.
-    pub(super) fn silent(exit_code: u8) -> Self {
+    pub(crate) fn silent(exit_code: u8) -> Self {
         Self { exit_code, stderr: String::new() }
     }
 }

@@ -22,12 +22,12 @@ pub(crate) fn value(text: &str) -> Cow<'_, str> {
 }
 
 /// Prepares a message for stderr. It keeps its lines and tabs.
-pub(super) fn message(text: &str) -> Cow<'_, str> {
+pub(crate) fn message(text: &str) -> Cow<'_, str> {
     if io::stderr().is_terminal() { printable_lines(text).into() } else { text.into() }
 }
 
 /// Prepares text with a key for stderr. On a terminal, it stays on one line.
-pub(super) fn message_line(text: &str) -> Cow<'_, str> {
+pub(crate) fn message_line(text: &str) -> Cow<'_, str> {
     if io::stderr().is_terminal() { printable(text) } else { text.into() }
 }
 

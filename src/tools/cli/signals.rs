@@ -1,6 +1,6 @@
 //! The signals that end this process or are passed on to its command.
 
-use crate::tools::ctl::failure::Failure;
+use super::failure::Failure;
 use rustix::process::Signal;
 use std::future::poll_fn;
 use std::io;
@@ -18,10 +18,10 @@ const FORWARDED: [Signal; 6] =
 const LAST_RESPONSE: Duration = Duration::from_secs(3);
 
 /// Exit codes after a signal are this and its number, as in shells.
-pub(super) const SIGNALED: u8 = 128;
+pub(crate) const SIGNALED: u8 = 128;
 
 /// Reports a signal that arrived before the command was started.
-pub(super) fn interrupted(signal: Signal) -> Failure {
+pub(crate) fn interrupted(signal: Signal) -> Failure {
     Failure::silent(SIGNALED.saturating_add(u8::try_from(signal.as_raw()).unwrap_or(0)))
 }
 
@@ -36,7 +36,7 @@ impl Signals {
 
     /// Runs an attempt to get a key. A signal cancels `give_up`, and is returned too. The attempt then has a
     /// moment to finish a running write, so that the caller can delete the key.
-    pub(super) async fn attempt<T>(
+    pub(crate) async fn attempt<T>(
         &mut self,
         attempt: impl Future<Output = T>,
         give_up: &CancellationToken,

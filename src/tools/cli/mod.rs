@@ -1,0 +1,11 @@
+//! What `quorate v2` and `quorate ctl` share: flags, errors, the terminal, and the processes of a lock.
+
+mod descendants;
+pub(super) mod failure;
+pub(super) mod flags;
+pub(super) mod held_command;
+pub(super) mod password;
+pub(super) mod signals;
+pub(super) mod supervisor;
+pub(super) mod terminal;
+pub(super) mod upgrade;
