@@ -1,5 +1,5 @@
-//! The command-line client. See [`quorate::internals::tools::ctl`].
+//! The command-line client. See [`quorate::internals::tools::etcdctl`].
 
 fn main() -> std::process::ExitCode {
-    quorate::internals::tools::ctl::run(std::env::args_os().skip(1).collect())
+    quorate::internals::tools::etcdctl::run(std::env::args_os().skip(1).collect())
 }

@@ -5,8 +5,8 @@ use super::ctl_v3;
 use super::launchers::{self, Program};
 use super::tool::{self, Tool, usage, with_text};
 use super::{
-    archive, backup, cert, changes, check, cli, ctl, demo, gateway, import, limit, manual, member, restore,
-    status, swap, undo, utl,
+    archive, backup, cert, changes, check, cli, ctl, demo, etcdctl, gateway, import, limit, manual, member,
+    restore, status, swap, undo, utl,
 };
 use crate::server::config::suggestion;
 use std::ffi::OsString;
@@ -104,7 +104,7 @@ pub fn run(mut args: Vec<OsString>) -> ExitCode {
     match (program, first.as_deref().filter(|word| !word.starts_with('-'))) {
         (Some(Program::Etcd), Some("gateway")) => tool::run::<gateway::Args>(args.split_off(1)),
         (Some(Program::Etcd), _) => member::run(args, true, ETCD3_HEAD),
-        (Some(Program::Etcdctl), _) => ctl::run_as_edition(args),
+        (Some(Program::Etcdctl), _) => etcdctl::run_as_edition(args),
         (Some(Program::Etcdutl), _) => utl::run(args),
         (None, None) => member::run(args, false, &head()),
         (None, Some(cli::supervisor::NAME)) => ctl::run_only_v2(args),

@@ -12,10 +12,11 @@ pub mod check;
 mod cli;
 mod commands;
 mod connection;
-pub mod ctl;
+mod ctl;
 #[cfg(feature = "v3")]
 mod ctl_v3;
 mod demo;
+pub mod etcdctl;
 mod gateway;
 mod import;
 mod launchers;

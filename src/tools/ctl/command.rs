@@ -18,7 +18,7 @@ pub(super) type Run = for<'a> fn(&'a Context<'a>) -> LocalBoxFuture<'a, Result<(
 
 /// What a command does.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Action {
+pub(crate) enum Action {
     Run(Run),
     /// Runs one of these subcommands.
     Group(&'static [Command]),
@@ -26,15 +26,15 @@ pub(super) enum Action {
 
 /// A command: its name, its help text, its flags and its action.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Command {
+pub(crate) struct Command {
     /// One word. For a subcommand, without the name of its group.
-    pub(super) name: &'static str,
+    pub(crate) name: &'static str,
     pub(super) summary: &'static str,
     /// The arguments in the usage line.
     pub(super) arguments: &'static str,
     pub(super) description: &'static str,
-    pub(super) flags: &'static [Flag],
-    pub(super) action: Action,
+    pub(crate) flags: &'static [Flag],
+    pub(crate) action: Action,
     pub(super) is_hidden: bool,
 }
 
@@ -80,7 +80,7 @@ impl Command {
 }
 
 /// The parsed command line and the environment of a running command.
-pub(super) struct Context<'a> {
+pub(crate) struct Context<'a> {
     pub(super) globals: &'a Parsed,
     /// The command's own flags and arguments.
     pub(super) command: Parsed,

@@ -10,18 +10,18 @@ use crate::v2_client::{Client, Error, TracedRequest, go_text};
 use std::time::Duration;
 
 /// Looks up an environment variable.
-pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub(crate) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The port of Quorate and etcd 0.4, then the port of etcd 2 and 3.
-pub(super) const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:4001,http://127.0.0.1:2379";
+pub(crate) const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:4001,http://127.0.0.1:2379";
 /// The order of etcd's tool.
-pub(super) const EDITION_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
+pub(crate) const EDITION_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 /// Default of `--timeout`.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Default of `--total-timeout`.
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) const GLOBAL_FLAGS: &[Flag] = &[
+pub(crate) const GLOBAL_FLAGS: &[Flag] = &[
     Flag::bool(&["debug"], "output cURL commands which can be used to reproduce the request"),
     Flag::bool(&["no-sync"], "don't synchronize cluster information before sending request"),
     Flag::text(&["output", "o"], "output response in the given format (simple, extended or json)")

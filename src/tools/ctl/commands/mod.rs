@@ -20,7 +20,7 @@ mod watch;
 
 use super::command::Command;
 
-pub(super) const COMMANDS: &[Command] = &[
+pub(crate) const COMMANDS: &[Command] = &[
     backup::COMMAND,
     cluster_health::COMMAND,
     mk::COMMAND,

@@ -1,11 +1,11 @@
 //! Decides which command lines are passed on to the tool for the v3 API.
 //!
-//! A command line that this tool accepts stays here, even if the v3 tool accepts it too.
+//! A command line that the v2 tool accepts stays there, even if the v3 tool accepts it too.
 
-use super::command::{Action, Command};
-use super::commands::COMMANDS;
-use super::connect::GLOBAL_FLAGS;
 use crate::tools::cli::flags::{parse_command, parse_global};
+use crate::tools::ctl::command::{Action, Command};
+use crate::tools::ctl::commands::COMMANDS;
+use crate::tools::ctl::connect::GLOBAL_FLAGS;
 use crate::tools::ctl_v3::{Recognized, recognize};
 use std::ffi::OsString;
 
@@ -13,7 +13,7 @@ use std::ffi::OsString;
 pub(super) enum Api {
     V2,
     V3,
-    /// The line has this flag of the v3 tool after an argument, where this tool has always ignored it.
+    /// The line has this flag of the v3 tool after an argument, where the v2 tool has always ignored it.
     V2Ignoring(String),
     /// `get KEY --prefix`. It has always printed the value of `KEY`, if there is one.
     V3UnlessFound(String),
@@ -48,7 +48,7 @@ pub(super) fn choose(words: &[OsString]) -> Api {
     let Some(first) = flags.first().filter(|_| !parsed.help) else { return Api::V2 };
     let first = first.split('=').next().unwrap_or_default().to_owned();
     if_valid(match (name.as_str(), command.name) {
-        // This tool would take the flag for the URL, and fail.
+        // The v2 tool would take the flag for the URL, and fail.
         ("member", "add" | "update") if parsed.args[1..].first().is_some_and(|url| url.starts_with('-')) => {
             Api::V3
         }
