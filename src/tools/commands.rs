@@ -5,8 +5,8 @@ use super::ctl_v3;
 use super::launchers::{self, Program};
 use super::tool::{self, Tool, usage, with_text};
 use super::{
-    archive, backup, cert, changes, check, cli, ctl, demo, etcdctl, gateway, import, limit, manual, member,
-    restore, status, swap, undo, utl,
+    archive, backup, cert, changes, check, cli, demo, etcdctl, gateway, import, limit, manual, member,
+    restore, status, swap, undo, utl, v2,
 };
 use crate::server::config::suggestion;
 use std::ffi::OsString;
@@ -37,8 +37,8 @@ const COMMANDS: &[Command] = &[
     Command {
         usage: "v2 COMMAND",
         summary: "set, ls, announce and more, with the v2 API",
-        describe: ctl::manual::describe,
-        run: ctl::run_only_v2,
+        describe: v2::manual::describe,
+        run: v2::run_only_v2,
     },
     Command {
         usage: "config [FLAGS]",
@@ -107,7 +107,7 @@ pub fn run(mut args: Vec<OsString>) -> ExitCode {
         (Some(Program::Etcdctl), _) => etcdctl::run_as_edition(args),
         (Some(Program::Etcdutl), _) => utl::run(args),
         (None, None) => member::run(args, false, &head()),
-        (None, Some(cli::supervisor::NAME)) => ctl::run_only_v2(args),
+        (None, Some(cli::supervisor::NAME)) => v2::run_only_v2(args),
         (None, Some("help")) => run([&args[1..], &["--help".into()]].concat()),
         (None, Some(name)) => match COMMANDS.iter().find(|command| command.name() == name) {
             // The flags of a member have one dash.

@@ -12,7 +12,6 @@ pub mod check;
 mod cli;
 mod commands;
 mod connection;
-mod ctl;
 #[cfg(feature = "v3")]
 mod ctl_v3;
 mod demo;
@@ -30,5 +29,6 @@ mod swap;
 mod tool;
 mod undo;
 mod utl;
+mod v2;
 
 pub use commands::run;

@@ -6,7 +6,7 @@ mod choice;
 
 #[cfg(feature = "v3")]
 use super::cli::failure::print_stderr;
-use super::ctl::{connect, finish, run_v2};
+use super::v2::{connect, finish, run_v2};
 use std::ffi::OsString;
 use std::process::ExitCode;
 

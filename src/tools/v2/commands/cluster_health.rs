@@ -1,0 +1,176 @@
+//! `cluster-health`: checks the health of every member at its announced client URLs, and that all
+//! of them are one cluster.
+
+use crate::text::printable;
+use crate::tools::cli::failure::{Failure, NOT_HEALTHY, SERVER_ERROR};
+use crate::tools::cli::flags::Flag;
+use crate::tools::v2::command::{Command, Context};
+use crate::v2_client::{Client, Error, Member};
+use serde::Deserialize;
+use std::collections::BTreeSet;
+use std::io::{self, Write as _};
+use std::time::Duration;
+
+/// Time between two checks with `--forever`.
+const INTERVAL: Duration = Duration::from_secs(10);
+
+/// How long members must disagree. After an election or a change of the members, they do so for a moment.
+const DISAGREEMENT: Duration = Duration::from_secs(2);
+
+pub(super) const COMMAND: Command =
+    Command::new("cluster-health", "check the health of the etcd cluster", "", |context| {
+        Box::pin(run(context))
+    })
+    .flags(&[Flag::bool(&["forever", "f"], "forever check the health every 10 second until CTRL+C")]);
+
+async fn run(context: &Context<'_>) -> Result<(), Failure> {
+    let client = context.unsynced_client().await?;
+    let members = match client.members().await {
+        Ok(members) => members,
+        Err(error) => {
+            writeln!(io::stdout(), "cluster may be unhealthy: failed to list members")?;
+            return Err(Failure::client(SERVER_ERROR, &error));
+        }
+    };
+    if !context.command.bool("forever") {
+        let healthy = check(&client, &members).await?;
+        return if healthy { Ok(()) } else { Err(Failure::silent(NOT_HEALTHY)) };
+    }
+    tokio::select! {
+        outcome = check_forever(&client, &members) => outcome,
+        _ = tokio::signal::ctrl_c() => Ok(()),
+    }
+}
+
+async fn check_forever(client: &Client, members: &[Member]) -> Result<(), Failure> {
+    loop {
+        check(client, members).await?;
+        writeln!(io::stdout(), "\nnext check after 10 second...\n")?;
+        tokio::time::sleep(INTERVAL).await;
+    }
+}
+
+/// Checks all members and prints the results. Returns whether all are healthy.
+async fn check(client: &Client, members: &[Member]) -> Result<bool, Failure> {
+    let (mut healthy, mut answering) = (0, Vec::new());
+    for member in members {
+        if let Some((url, is_healthy)) = check_member(client, member).await? {
+            healthy += usize::from(is_healthy);
+            answering.push(url.to_owned());
+        }
+    }
+    // The member that was asked for the list may know nothing of the other endpoints.
+    let is_listed = |url: &String| members.iter().any(|member| member.client_urls.contains(url));
+    answering.extend(client.endpoints().into_iter().filter(|url| !is_listed(url)));
+    if is_split(client, &answering).await? {
+        writeln!(
+            io::stdout(),
+            "cluster is split: there seem to be two clusters, see SPLIT in deploy/repair.md"
+        )?;
+        return Ok(false);
+    }
+    let state = match healthy {
+        all if all == members.len() => "healthy",
+        0 => "unavailable",
+        _ => "degraded",
+    };
+    writeln!(io::stdout(), "cluster is {state}")?;
+    Ok(healthy == members.len())
+}
+
+/// Checks one member. Returns the first of its URLs that answers, and whether the member is healthy.
+async fn check_member<'a>(client: &Client, member: &'a Member) -> io::Result<Option<(&'a str, bool)>> {
+    let mut out = io::stdout();
+    let Member { id, client_urls, .. } = member;
+    if client_urls.is_empty() {
+        writeln!(out, "member {id} is unreachable: no available published client urls")?;
+        return Ok(None);
+    }
+    for url in client_urls {
+        let shown = printable(url);
+        match client.health(url).await {
+            Ok(true) => {
+                writeln!(out, "member {id} is healthy: got healthy result from {shown}")?;
+                return Ok(Some((url, true)));
+            }
+            Ok(false) => {
+                writeln!(out, "member {id} is unhealthy: got unhealthy result from {shown}")?;
+                return Ok(Some((url, false)));
+            }
+            Err(error) => {
+                let reason = reason(&shown, &error);
+                writeln!(out, "failed to check the health of member {id} on {shown}: {reason}")?;
+            }
+        }
+    }
+    writeln!(out, "member {id} is unreachable: [{}] are all unreachable", printable(&client_urls.join(" ")))?;
+    Ok(None)
+}
+
+fn reason(url: &str, error: &Error) -> String {
+    match error {
+        Error::Cluster(failures) => match failures.as_slice() {
+            [failure] => format!("Get \"{url}/health\": {failure}"),
+            _ => error.to_string(),
+        },
+        Error::InvalidResponse { reason, .. } => reason.clone(),
+        other => other.to_string(),
+    }
+}
+
+/// The cluster as one endpoint sees it.
+#[derive(PartialEq)]
+struct View<'a> {
+    url: &'a str,
+    has_alarm: bool,
+    /// The ids of the leader and of all members. `None` unless the member is healthy, because its
+    /// knowledge may be old then.
+    cluster: Option<(String, BTreeSet<String>)>,
+}
+
+/// Returns whether the endpoints belong to different clusters or report so, and prints the evidence.
+async fn is_split(client: &Client, urls: &[String]) -> io::Result<bool> {
+    let look = || futures_util::future::join_all(urls.iter().map(|url| view(client, url)));
+    let views = look().await;
+    let mut disagree = differ(views.iter());
+    if disagree {
+        tokio::time::sleep(DISAGREEMENT).await;
+        disagree = differ(look().await.iter().filter(|view| views.contains(view)));
+    }
+    for View { url, has_alarm, cluster } in &views {
+        if let Some((leader, members)) = cluster.as_ref().filter(|_| disagree) {
+            let members = members.iter().map(String::as_str).collect::<Vec<_>>().join(" ");
+            let line = format!("{url} has the leader {leader} and the members [{members}]");
+            writeln!(io::stdout(), "{}", printable(&line))?;
+        }
+        if *has_alarm {
+            writeln!(io::stdout(), "{} has the alarm SPLIT", printable(url))?;
+        }
+    }
+    Ok(disagree || views.iter().any(|view| view.has_alarm))
+}
+
+fn differ<'a>(views: impl Iterator<Item = &'a View<'a>>) -> bool {
+    views.filter_map(|view| view.cluster.as_ref()).collect::<BTreeSet<_>>().len() > 1
+}
+
+async fn view<'a>(client: &Client, url: &'a str) -> View<'a> {
+    let health: serde_json::Value = client.json_at(url, "/health").await.unwrap_or_default();
+    let has_alarm = health["reason"].as_str().is_some_and(|reason| reason.contains("SPLIT"));
+    let cluster = if health["health"] == "true" { cluster_at(client, url).await } else { None };
+    View { url, has_alarm, cluster }
+}
+
+async fn cluster_at(client: &Client, url: &str) -> Option<(String, BTreeSet<String>)> {
+    #[derive(Deserialize)]
+    struct Id {
+        id: String,
+    }
+    #[derive(Deserialize)]
+    struct List {
+        members: Vec<Id>,
+    }
+    let leader: Id = client.json_at(url, "/v2/members/leader").await?;
+    let list: List = client.json_at(url, "/v2/members").await?;
+    Some((leader.id, list.members.into_iter().map(|member| member.id).collect()))
+}
