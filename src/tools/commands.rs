@@ -1,7 +1,7 @@
 //! The commands of the program `quorate`.
 
 #[cfg(feature = "v3")]
-use super::ctl_v3;
+use super::ctl;
 use super::launchers::{self, Program};
 use super::tool::{self, Tool, usage, with_text};
 use super::{
@@ -31,8 +31,8 @@ const COMMANDS: &[Command] = &[
     Command {
         usage: "ctl COMMAND",
         summary: "put, get, watch and more, with the v3 API",
-        describe: ctl_v3::command,
-        run: |args| ctl_v3::run(args, "127.0.0.1:4001"),
+        describe: ctl::command,
+        run: |args| ctl::run(args, "127.0.0.1:4001"),
     },
     Command {
         usage: "v2 COMMAND",

@@ -13,7 +13,7 @@ mod cli;
 mod commands;
 mod connection;
 #[cfg(feature = "v3")]
-mod ctl_v3;
+mod ctl;
 mod demo;
 pub mod etcdctl;
 mod gateway;

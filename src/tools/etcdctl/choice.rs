@@ -3,7 +3,7 @@
 //! A command line that the v2 tool accepts stays there, even if the v3 tool accepts it too.
 
 use crate::tools::cli::flags::{parse_command, parse_global};
-use crate::tools::ctl_v3::{Recognized, recognize};
+use crate::tools::ctl::{Recognized, recognize};
 use crate::tools::v2::command::{Action, Command};
 use crate::tools::v2::commands::COMMANDS;
 use crate::tools::v2::connect::GLOBAL_FLAGS;

@@ -23,7 +23,7 @@ pub fn run(args: Vec<OsString>) -> ExitCode {
 pub(super) fn run_as_edition(args: Vec<OsString>) -> ExitCode {
     #[cfg(feature = "v3")]
     if std::env::var_os("ETCDCTL_API").is_none_or(|api| api != "2") {
-        return super::ctl_v3::run(args, "127.0.0.1:2379");
+        return super::ctl::run(args, "127.0.0.1:2379");
     }
     run_either(args, connect::EDITION_ENDPOINTS)
 }
@@ -38,7 +38,7 @@ fn run_either(args: Vec<OsString>, default_endpoints: &str) -> ExitCode {
     let env = &|name: &str| std::env::var(name).ok().or_else(|| default(name));
     #[cfg(feature = "v3")]
     {
-        let pass_on = |args| super::ctl_v3::run_for_v2(args, default_endpoints);
+        let pass_on = |args| super::ctl::run_for_v2(args, default_endpoints);
         let note = |flag: &str| {
             print_stderr(format_args!(
                 "Note: {flag} has no effect after an argument. For the v3 API, write it before the arguments"

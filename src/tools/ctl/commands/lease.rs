@@ -2,12 +2,12 @@
 
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::cli::flags::Flag;
-use crate::tools::ctl_v3::cluster::{Cluster, PAUSE};
-use crate::tools::ctl_v3::command::{Command, Context, MANY};
-use crate::tools::ctl_v3::error::{BAD_CONNECTION, Error, Result};
-use crate::tools::ctl_v3::methods::{self, LEASE_KEEP_ALIVE, Reply};
-use crate::tools::ctl_v3::printer::{Format, Printer};
-use crate::tools::ctl_v3::{go, json};
+use crate::tools::ctl::cluster::{Cluster, PAUSE};
+use crate::tools::ctl::command::{Command, Context, MANY};
+use crate::tools::ctl::error::{BAD_CONNECTION, Error, Result};
+use crate::tools::ctl::methods::{self, LEASE_KEEP_ALIVE, Reply};
+use crate::tools::ctl::printer::{Format, Printer};
+use crate::tools::ctl::{go, json};
 use crate::v3_client::Call;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};

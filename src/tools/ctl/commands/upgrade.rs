@@ -1,9 +1,9 @@
 //! `upgrade status` and `upgrade finish`. The v3 API has no such calls, so they use the HTTP client.
 
 use crate::tools::cli::upgrade::{describe, describe_finished};
-use crate::tools::ctl_v3::command::{Command, Context};
-use crate::tools::ctl_v3::error::{Error, FAILED, Result};
-use crate::tools::ctl_v3::settings::COMMAND_TIMEOUT;
+use crate::tools::ctl::command::{Command, Context};
+use crate::tools::ctl::error::{Error, FAILED, Result};
+use crate::tools::ctl::settings::COMMAND_TIMEOUT;
 use crate::v2_client::Client;
 use crate::v3_client::Credentials;
 

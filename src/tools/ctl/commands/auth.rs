@@ -1,9 +1,9 @@
 //! `auth`: switches authentication on and off.
 
 use crate::proto::v3::etcdserverpb as pb;
-use crate::tools::ctl_v3::command::{Command, Context};
-use crate::tools::ctl_v3::error::Result;
-use crate::tools::ctl_v3::methods;
+use crate::tools::ctl::command::{Command, Context};
+use crate::tools::ctl::error::Result;
+use crate::tools::ctl::methods;
 
 pub(super) const COMMAND: Command = Command::group("auth", "Switch authentication on or off", COMMANDS);
 

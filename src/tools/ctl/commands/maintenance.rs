@@ -5,10 +5,10 @@ use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::alarm_request::AlarmAction;
 use crate::tools::cli::failure::print_stderr;
 use crate::tools::cli::flags::Flag;
-use crate::tools::ctl_v3::command::{Command, Context, MANY};
-use crate::tools::ctl_v3::error::{Error, FAILED, Result};
-use crate::tools::ctl_v3::go;
-use crate::tools::ctl_v3::methods::{self, Reply};
+use crate::tools::ctl::command::{Command, Context, MANY};
+use crate::tools::ctl::error::{Error, FAILED, Result};
+use crate::tools::ctl::go;
+use crate::tools::ctl::methods::{self, Reply};
 use std::time::Instant;
 
 pub(super) const ALARM: Command =

@@ -3,11 +3,11 @@
 use super::keys;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::cli::flags::Flag;
-use crate::tools::ctl_v3::command::{Command, Context, MANY};
-use crate::tools::ctl_v3::error::{Error, Result};
-use crate::tools::ctl_v3::go;
-use crate::tools::ctl_v3::methods::{self, Reply};
-use crate::tools::ctl_v3::printer::Format;
+use crate::tools::ctl::command::{Command, Context, MANY};
+use crate::tools::ctl::error::{Error, Result};
+use crate::tools::ctl::go;
+use crate::tools::ctl::methods::{self, Reply};
+use crate::tools::ctl::printer::Format;
 
 const PEER_URLS: Flag = Flag::text(&["peer-urls"], "The URLs for other members, separated by commas");
 

@@ -2,10 +2,10 @@
 
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::cli::signals::Signals;
-use crate::tools::ctl_v3::cluster::Cluster;
-use crate::tools::ctl_v3::command::{Command, Context};
-use crate::tools::ctl_v3::error::{Error, INTERRUPTED, Result};
-use crate::tools::ctl_v3::methods::SNAPSHOT;
+use crate::tools::ctl::cluster::Cluster;
+use crate::tools::ctl::command::{Command, Context};
+use crate::tools::ctl::error::{Error, INTERRUPTED, Result};
+use crate::tools::ctl::methods::SNAPSHOT;
 use crate::transfer::progress::Progress;
 use crate::v3_client::{self, Call};
 use futures_util::{StreamExt as _, stream};

@@ -6,10 +6,10 @@ use crate::proto::v3::etcdserverpb::compare::{CompareResult, CompareTarget, Targ
 use crate::proto::v3::etcdserverpb::request_op::Request;
 use crate::proto::v3::etcdserverpb::response_op::Response;
 use crate::tools::cli::flags::Flag;
-use crate::tools::ctl_v3::command::{Command, Context};
-use crate::tools::ctl_v3::error::{BAD_INPUT, Error, Result};
-use crate::tools::ctl_v3::line::Line;
-use crate::tools::ctl_v3::{go, methods};
+use crate::tools::ctl::command::{Command, Context};
+use crate::tools::ctl::error::{BAD_INPUT, Error, Result};
+use crate::tools::ctl::line::Line;
+use crate::tools::ctl::{go, methods};
 use std::io::{BufRead as _, Read as _};
 
 const NOTES: &str = "\

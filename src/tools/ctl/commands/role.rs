@@ -5,11 +5,11 @@ use crate::embed::v3::Keys;
 use crate::proto::v3::authpb::Permission;
 use crate::proto::v3::authpb::permission::Type;
 use crate::proto::v3::etcdserverpb as pb;
-use crate::tools::ctl_v3::cluster::Cluster;
-use crate::tools::ctl_v3::command::{Command, Context, MANY};
-use crate::tools::ctl_v3::error::{Error, Result};
-use crate::tools::ctl_v3::printer::{Format, Printer};
-use crate::tools::ctl_v3::{go, methods};
+use crate::tools::ctl::cluster::Cluster;
+use crate::tools::ctl::command::{Command, Context, MANY};
+use crate::tools::ctl::error::{Error, Result};
+use crate::tools::ctl::printer::{Format, Printer};
+use crate::tools::ctl::{go, methods};
 use bytes::Bytes;
 
 pub(super) const COMMAND: Command = Command::group("role", "Manage roles", COMMANDS);

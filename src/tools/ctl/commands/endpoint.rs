@@ -3,12 +3,12 @@
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::cli::failure::print_stderr;
 use crate::tools::cli::flags::Flag;
-use crate::tools::ctl_v3::cluster::Cluster;
-use crate::tools::ctl_v3::command::{Command, Context, MANY};
-use crate::tools::ctl_v3::error::{BAD_CONNECTION, Error, FAILED, Result};
-use crate::tools::ctl_v3::methods::{self, Method, Reply};
-use crate::tools::ctl_v3::printer::{Format, Printer};
-use crate::tools::ctl_v3::{go, json};
+use crate::tools::ctl::cluster::Cluster;
+use crate::tools::ctl::command::{Command, Context, MANY};
+use crate::tools::ctl::error::{BAD_CONNECTION, Error, FAILED, Result};
+use crate::tools::ctl::methods::{self, Method, Reply};
+use crate::tools::ctl::printer::{Format, Printer};
+use crate::tools::ctl::{go, json};
 use futures_util::future::join_all;
 use std::time::Instant;
 

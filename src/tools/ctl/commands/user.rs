@@ -4,9 +4,9 @@ use super::role;
 use crate::proto::v3::{authpb, etcdserverpb as pb};
 use crate::tools::cli::flags::Flag;
 use crate::tools::cli::password;
-use crate::tools::ctl_v3::command::{Command, Context};
-use crate::tools::ctl_v3::error::{Error, Result};
-use crate::tools::ctl_v3::methods;
+use crate::tools::ctl::command::{Command, Context};
+use crate::tools::ctl::error::{Error, Result};
+use crate::tools::ctl::methods;
 
 const INTERACTIVE: Flag =
     Flag::bool(&["interactive"], "With =false, the password is the first word of stdin").or("true");
