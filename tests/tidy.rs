@@ -343,6 +343,27 @@ fn only_the_folder_core_sees_all_parts_of_the_replica() {
 }
 
 #[test]
+fn the_tools_for_the_two_apis_do_not_import_each_other() {
+    let src = root().join("src");
+    for (own, forbidden) in [("v2", ["ctl", "etcdctl"]), ("ctl", ["v2", "etcdctl"]), ("cli", ["v2", "ctl"])] {
+        let files = source_files(&format!("tools/{own}"));
+        assert!(!files.is_empty(), "tools/{own} has moved");
+        for path in files {
+            for used in imports(&src, &path) {
+                let is_forbidden =
+                    forbidden.iter().any(|name| used.starts_with(src.join("tools").join(name)));
+                assert!(
+                    !is_forbidden,
+                    "{} imports {}: share it in tools/cli",
+                    path.display(),
+                    used.display()
+                );
+            }
+        }
+    }
+}
+
+#[test]
 fn requests_for_keys_pass_the_gate() {
     for (call, callers) in [
         (".read_for_client(", &["shared/gate/paths.rs"][..]),

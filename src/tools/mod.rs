@@ -2,6 +2,9 @@
 //!
 //! `commands` has the table of commands. `connection` has the settings with which all of them reach a
 //! cluster. `manual` creates the manual pages and completions.
+//!
+//! A module has the name of its command. `v2` and `ctl` are the clients of the two APIs, and do not import
+//! each other: `cli` has what they share, and `etcdctl` chooses between them.
 
 mod archive;
 mod backup;
