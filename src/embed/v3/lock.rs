@@ -81,7 +81,7 @@ impl Client {
     /// Waits until this process is elected. An election is a [`lock`](Self::lock) whose owner has a value,
     /// such as its address. Others read that with [`leader`](Self::leader).
     ///
-    /// It excludes a v2 election [only for some names](Self::lock#candidates-that-use-v2).
+    /// It excludes a v2 election [only for some names](Self::lock).
     pub async fn campaign(
         &self,
         name: impl AsRef<[u8]>,
