@@ -8,6 +8,7 @@ use super::peer_routes;
 use super::running::{DRAIN_TIMEOUT, Releases, Server};
 use super::start::bootstrap;
 use super::start::listen::{listen, listen_on_sockets};
+use super::start::member::RecoveredMember;
 use super::start::restore::restore_in_place;
 use super::start::saved_data::etcd_log_to_take_over;
 #[cfg(feature = "server")]
@@ -15,20 +16,17 @@ use super::start::takeover;
 use super::tls::TlsPorts;
 use super::wiring::StartedMember;
 use crate::frontend;
-use crate::limits::LogLimit;
 use crate::member::core::thread::{CoreRuntime, register_listeners};
 use crate::member::handle::Handle;
-use crate::member::peers::clocks::ClockComparison;
-use crate::member::peers::inbox::MemberInbox;
-use crate::replica::COMMAND_VERSION;
 use crate::storage::DataDir;
-use crate::tls::Listener;
+use crate::tls::{Listener, TlsPort};
 use crate::transfer::migration;
-use crate::transport::{MemberKey, PeerIdentity, Transport, TransportConfig};
+use crate::transport::{Transport, TransportConfig};
 use axum::Router;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tracing::Instrument as _;
@@ -41,6 +39,187 @@ const SLOW_CALL: Duration = Duration::from_millis(300);
 
 /// Replaces longer times, which would overflow an `Instant`.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
+
+impl Server {
+    /// Starts a member, and blocks this thread while it reads the disk.
+    ///
+    /// `phase` gets a description of what the member does or waits for. It is empty until the member
+    /// listens for clients. After a failure, `http` still has tasks, which keep the ports open.
+    pub(super) async fn launch(
+        mut config: Config,
+        warnings: Vec<String>,
+        phase: watch::Sender<String>,
+        http: &mut JoinSet<()>,
+    ) -> Result<Self, StartError> {
+        let tls = check(&mut config, warnings).await?;
+
+        // Listen first: a port in use is the most common mistake, and must be noticed before the
+        // member registers at the discovery service.
+        let ports = Ports::open(&mut config, &tls).await?;
+        phase.send_replace("reading the data directory".to_owned());
+
+        // A directory in use must fail the start before it serves clients. That of an etcd stays unchanged for now.
+        let takes_over = etcd_log_to_take_over(&config).is_some();
+        let locked = if takes_over { None } else { Some(lock_data_dir(&config)?) };
+        let (core_runtime, core) = CoreRuntime::new().map_err(StartError::Thread)?;
+
+        // The rest of the start may wait for long, so the client port answers health checks already.
+        let serve_config = frontend::ServeConfig {
+            metrics_addresses: ports.metrics_addresses,
+            optional_tls_addresses: ports.optional_tls_addresses,
+            takes_over,
+            core_runtime: Some(core.clone()),
+            ..serve_config(&config, &tls)
+        };
+        let handle = Handle::starting(phase.subscribe(), bootstrap::is_founding(&config));
+        #[cfg(feature = "v3")]
+        let v3 = frontend::InProcess::new(handle.clone(), &serve_config);
+        let front = frontend::Front::new(handle.clone(), serve_config);
+        let mut tasks = Tasks { set: http, stop: watch::Sender::new(false) };
+        tasks.spawn(front.serve(ports.clients, ports.client_sockets, tasks.stopped()));
+        tasks.spawn_until_stopped(tls.clone().follow_files());
+
+        let (data_dir, member) = open_data(&config, locked, &ports.peers, &tls, &phase, &mut tasks).await?;
+        let routes = Router::new();
+        #[cfg(feature = "server")]
+        let routes = routes.merge(takeover::routes(&data_dir, handle.clone())?);
+        let started = StartedMember::start(&config, member, &data_dir, core_runtime, &handle)?;
+
+        // The connections to the other members run on the core thread, beside the driver.
+        let routes = routes.merge(peer_routes::routes(handle.clone()));
+        let transport = {
+            let _core = core.enter();
+            let listeners = register_listeners(ports.peers).map_err(StartError::Thread)?;
+            let transport_config = transport_config(&config, &tls);
+            Transport::start(started.identity, listeners, Arc::new(started.inbox), routes, transport_config)
+        };
+        started.peers.start(transport);
+        started.peers.set_hints(addresses::initial_cluster(&config, &handle.summary().members));
+
+        // These tasks may need a leader, so the start does not wait for them.
+        let announced = tasks.announce(&config, &handle);
+        tasks.spawn_until_stopped(migration::copy_from_etcd(handle.clone(), config.client_tls.clone()));
+        tasks.close_ports_after_end(&handle);
+        let client_urls = config.advertise_client_urls.clone();
+        let transfer_timeout = config.election_timeout.max(TRANSFER_TIMEOUT_MIN);
+        let (peers, driver) = (started.peers.clone(), started.driver.clone());
+        tasks.spawn(addresses::find_members(config, handle.clone(), peers, driver, tasks.stop.subscribe()));
+
+        Ok(Self {
+            handle,
+            client_urls,
+            announced,
+            driver: started.driver,
+            peers: started.peers,
+            linger: Some(started.linger),
+            http: std::mem::take(tasks.set),
+            front,
+            releases: Releases::default(),
+            span: tracing::Span::current(),
+            stop_http: tasks.stop,
+            threads: started.threads,
+            data_dir: Some(data_dir),
+            tls,
+            transfer_timeout,
+            #[cfg(feature = "v3")]
+            v3,
+        })
+    }
+}
+
+/// Finds the mistakes that need neither a port nor the data, and loads the certificates.
+async fn check(config: &mut Config, mut warnings: Vec<String>) -> Result<TlsPorts, StartError> {
+    // The warnings often explain the error, so they are logged first.
+    let checked = super::preflight::check(config, &mut warnings);
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
+    checked?;
+
+    let tls = TlsPorts::open(config)?;
+    if !bootstrap::has_data(config) {
+        Box::pin(super::start::strangers::check_listed(config, &tls)).await?;
+    }
+    Ok(tls)
+}
+
+/// The sockets on which a member listens.
+struct Ports {
+    /// Includes the listeners for metrics.
+    clients: Vec<Listener>,
+    client_sockets: Vec<(UnixListener, Option<Arc<TlsPort>>)>,
+    peers: Vec<Listener>,
+    /// The addresses in `clients` that are for metrics.
+    metrics_addresses: Vec<SocketAddr>,
+    /// The addresses in `clients` that serve both HTTP and HTTPS.
+    optional_tls_addresses: Vec<SocketAddr>,
+}
+
+impl Ports {
+    /// Also writes the ports that the system has chosen into `config`.
+    async fn open(config: &mut Config, tls: &TlsPorts) -> Result<Self, StartError> {
+        let (urls, client_tls) = (config.client_sockets(), tls.clients.as_ref());
+        let mut clients = listen(&urls, config.client_listen_fallback, client_tls, "clients").await?;
+        let client_sockets =
+            listen_on_sockets(&config.listen_client_sockets, client_tls, !urls.is_empty()).await?;
+        let bound = addresses_of(&clients).into_iter().zip(&urls);
+        let optional_tls_addresses =
+            bound.filter_map(|(address, url)| config.has_both_schemes(url).then_some(address)).collect();
+
+        let (urls, fallback) = (&config.listen_peer_urls, config.peer_listen_fallback);
+        let peers = listen(urls, fallback, tls.members.as_ref(), "peers").await?;
+        config.set_ports(&addresses_of(&clients), &addresses_of(&peers));
+
+        let metrics = listen(&config.listen_metrics_urls, false, client_tls, "metrics").await?;
+        let metrics_addresses = addresses_of(&metrics);
+        clients.extend(metrics);
+        Ok(Self { clients, client_sockets, peers, metrics_addresses, optional_tls_addresses })
+    }
+}
+
+fn lock_data_dir(config: &Config) -> Result<DataDir, StartError> {
+    Ok(DataDir::open_with_wal(&config.data_dir(), config.wal_dir.as_deref())?)
+}
+
+/// Takes over from an etcd, restores a backup, recovers the member's own data, or forms a cluster.
+#[cfg_attr(not(feature = "server"), allow(unused_variables, reason = "only the program takes over"))]
+async fn open_data(
+    config: &Config,
+    locked: Option<DataDir>,
+    peer_listeners: &[Listener],
+    tls: &TlsPorts,
+    phase: &watch::Sender<String>,
+    tasks: &mut Tasks<'_>,
+) -> Result<(Arc<DataDir>, RecoveredMember), StartError> {
+    #[cfg(feature = "server")]
+    let is_restart = crate::storage::has_member(&config.data_dir());
+    #[cfg(feature = "server")]
+    let taken = Box::pin(takeover::run(config, peer_listeners, tls, phase)).await?;
+    #[cfg(not(feature = "server"))]
+    let taken = None::<(_, _, ())>;
+
+    let (data_dir, member) = if let Some((data_dir, member, lock)) = taken {
+        // An etcd that was started before the takeover may still wait for the lock of its database.
+        tasks.spawn_until_stopped(hold(lock));
+        (data_dir, member)
+    } else {
+        let data_dir = locked.map_or_else(|| lock_data_dir(config), Ok)?;
+        let member = match restore_in_place(config, &data_dir)? {
+            Some(restored) => restored,
+            None => bootstrap::open(config, &data_dir, tls, phase).await?,
+        };
+        (data_dir, member)
+    };
+
+    #[cfg(feature = "server")]
+    keep_etcd_out(
+        config,
+        &data_dir,
+        is_restart && member.recovered.state.enabled_version < crate::replica::LIMITS_VERSION,
+    );
+    note_start(config, &data_dir)?;
+    Ok((Arc::new(data_dir), member))
+}
 
 /// Updates the small files of a member whose data is open.
 fn note_start(config: &Config, dir: &DataDir) -> Result<(), StartError> {
@@ -62,162 +241,61 @@ async fn hold(_lock: impl Send) {
     std::future::pending::<()>().await;
 }
 
-impl Server {
-    /// Starts a member, and blocks this thread while it reads the disk.
-    ///
-    /// `phase` gets a description of what the member does or waits for. It is empty until the member
-    /// listens for clients. After a failure, `http` still has tasks, which keep the ports open.
-    pub(super) async fn launch(
-        mut config: Config,
-        mut warnings: Vec<String>,
-        phase: watch::Sender<String>,
-        http: &mut JoinSet<()>,
-    ) -> Result<Self, StartError> {
-        let checked = super::preflight::check(&mut config, &mut warnings);
-        for warning in warnings {
-            tracing::warn!("{warning}");
-        }
-        checked?;
-        let tls = TlsPorts::open(&config)?;
-        if !bootstrap::has_data(&config) {
-            Box::pin(super::start::strangers::check_listed(&config, &tls)).await?;
-        }
-        // Listen first: a port in use is the most common mistake, and must be noticed before the
-        // member registers at the discovery service.
-        let (urls, fallback) = (config.client_sockets(), config.client_listen_fallback);
-        let mut client_listeners = listen(&urls, fallback, tls.clients.as_ref(), "clients").await?;
-        let sockets =
-            listen_on_sockets(&config.listen_client_sockets, tls.clients.as_ref(), !urls.is_empty()).await?;
-        let bound = addresses_of(&client_listeners).into_iter().zip(&urls);
-        let optional_tls_addresses =
-            bound.filter_map(|(address, url)| config.has_both_schemes(url).then_some(address)).collect();
-        let (urls, fallback) = (&config.listen_peer_urls, config.peer_listen_fallback);
-        let peer_listeners = listen(urls, fallback, tls.members.as_ref(), "peers").await?;
-        config.set_ports(&addresses_of(&client_listeners), &addresses_of(&peer_listeners));
-        let metrics_listeners =
-            listen(&config.listen_metrics_urls, false, tls.clients.as_ref(), "metrics").await?;
-        let metrics_addresses = addresses_of(&metrics_listeners);
-        client_listeners.extend(metrics_listeners);
-        let client_urls = config.advertise_client_urls.clone();
-        phase.send_replace("reading the data directory".to_owned());
-        // A directory in use must fail the start before it serves clients. That of an etcd stays unchanged for now.
-        let open = || DataDir::open_with_wal(&config.data_dir(), config.wal_dir.as_deref());
-        let locked = etcd_log_to_take_over(&config).is_none().then(open).transpose()?;
-        let core = CoreRuntime::new().map_err(StartError::Thread)?;
+/// The tasks of a member on the runtime of its program, and the signal that ends them.
+struct Tasks<'a> {
+    set: &'a mut JoinSet<()>,
+    stop: watch::Sender<bool>,
+}
 
-        let (stop_http, stopped) = watch::channel(false);
-        let serve_config = frontend::ServeConfig {
-            metrics_addresses,
-            optional_tls_addresses,
-            takes_over: locked.is_none(),
-            core_runtime: Some(core.1.clone()),
-            ..serve_config(&config, &tls)
-        };
-        let mut stop = stopped.clone();
-        let shutdown = async move {
+impl Tasks<'_> {
+    /// Completes when the member stops, or when its start has failed.
+    fn stopped(&self) -> impl Future<Output = ()> + use<> {
+        let mut stop = self.stop.subscribe();
+        async move {
             let _ = stop.wait_for(|stop| *stop).await;
-        };
-        let handle = Handle::starting(phase.subscribe(), bootstrap::is_founding(&config));
-        #[cfg(feature = "v3")]
-        let v3 = frontend::InProcess::new(handle.clone(), &serve_config);
-        let front = frontend::Front::new(handle.clone(), serve_config);
-        http.spawn(front.serve(client_listeners, sockets, shutdown).in_current_span());
-        http.spawn(until_stopped(tls.clone().follow_files(), stopped.clone()));
+        }
+    }
 
-        #[cfg(feature = "server")]
-        let is_restart = crate::storage::has_member(&config.data_dir());
-        #[cfg(feature = "server")]
-        let taken = Box::pin(takeover::run(&config, &peer_listeners, &tls, &phase)).await?;
-        #[cfg(not(feature = "server"))]
-        let taken = None::<(_, _, ())>;
-        let (data_dir, member) = if let Some((data_dir, member, lock)) = taken {
-            http.spawn(until_stopped(hold(lock), stopped.clone()));
-            (data_dir, member)
-        } else {
-            let data_dir = locked.map_or_else(open, Ok)?;
-            let member = match restore_in_place(&config, &data_dir)? {
-                Some(restored) => restored,
-                None => bootstrap::open(&config, &data_dir, &tls, &phase).await?,
-            };
-            (data_dir, member)
-        };
-        let data_dir = Arc::new(data_dir);
-        #[cfg(feature = "server")]
-        keep_etcd_out(
-            &config,
-            &data_dir,
-            is_restart && member.recovered.state.enabled_version < crate::replica::LIMITS_VERSION,
-        );
-        note_start(&config, &data_dir)?;
-        let routes = Router::new();
-        #[cfg(feature = "server")]
-        let routes = routes.merge(takeover::routes(&data_dir, handle.clone())?);
-        let started = StartedMember::start(&config, member, &data_dir, core, &handle)?;
-        let identity = PeerIdentity {
-            cluster_id: started.cluster_id,
-            member_id: started.member_id,
-            command_version: COMMAND_VERSION,
-            peer_urls: texts(&config.initial_advertise_peer_urls),
-            key: started.key,
-            process_key: MemberKey::random(),
-        };
-        let inbox = MemberInbox {
-            snapshots: started.snapshots,
-            driver: started.driver.clone(),
-            roster: Arc::clone(&started.roster),
-            received: started.peers.received(),
-            clocks: ClockComparison::default(),
-            replaced_log: LogLimit::new(1),
-        };
-        let routes = routes.merge(peer_routes::routes(handle.clone()));
-        let transport = {
-            let _core = started.core.enter();
-            let listeners = register_listeners(peer_listeners).map_err(StartError::Thread)?;
-            let mut transport_config = TransportConfig::new(tls.members.clone(), config.election_timeout);
-            transport_config.snapshot_bytes = transport_config.snapshot_bytes.max(memory::available(&config));
-            Transport::start(identity, listeners, Arc::new(inbox), routes, transport_config)
-        };
-        started.peers.start(transport);
-        started.peers.set_hints(addresses::initial_cluster(&config, &handle.summary().members));
-        let (announced_sender, announced) = watch::channel(false);
-        let (announcer, name, urls) = (handle.clone(), config.name.clone(), config.announced_client_urls());
-        let announce = async move {
-            announcer.announce(name, urls).await;
-            announced_sender.send_replace(true);
-        };
-        http.spawn(until_stopped(announce, stopped.clone()));
-        let copy = migration::copy_from_etcd(handle.clone(), config.client_tls.clone());
-        http.spawn(until_stopped(copy, stopped.clone()));
-        // Clients only leave a member whose port is closed. The request for the removal is still answered.
-        let (member, stop) = (handle.clone(), stop_http.clone());
-        let close_ports = async move {
+    /// Starts a task that follows the signal itself.
+    fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        self.set.spawn(task.in_current_span());
+    }
+
+    fn spawn_until_stopped(&mut self, task: impl Future<Output = ()> + Send + 'static) {
+        let stopped = self.stopped();
+        self.spawn(async move {
+            tokio::select! {
+                () = task => {}
+                () = stopped => {}
+            }
+        });
+    }
+
+    /// Announces the name and the client URLs. The result says whether the cluster has applied that.
+    fn announce(&mut self, config: &Config, handle: &Handle) -> watch::Receiver<bool> {
+        let (sender, announced) = watch::channel(false);
+        let (member, name, urls) = (handle.clone(), config.name.clone(), config.announced_client_urls());
+        self.spawn_until_stopped(async move {
+            member.announce(name, urls).await;
+            sender.send_replace(true);
+        });
+        announced
+    }
+
+    /// Clients only leave a member whose port is closed. The request for the removal is still answered.
+    fn close_ports_after_end(&mut self, handle: &Handle) {
+        let (member, stop) = (handle.clone(), self.stop.clone());
+        self.spawn_until_stopped(async move {
             member.ended().await;
             stop.send_replace(true);
-        };
-        http.spawn(until_stopped(close_ports, stopped.clone()));
-        let (peers, driver) = (started.peers.clone(), started.driver.clone());
-        let transfer_timeout = config.election_timeout.max(TRANSFER_TIMEOUT_MIN);
-        http.spawn(addresses::find_members(config, handle.clone(), peers, driver, stopped).in_current_span());
-        Ok(Self {
-            handle,
-            client_urls,
-            announced,
-            driver: started.driver,
-            peers: started.peers,
-            linger: Some(started.linger),
-            http: std::mem::take(http),
-            front,
-            releases: Releases::default(),
-            span: tracing::Span::current(),
-            stop_http,
-            threads: started.threads,
-            data_dir: Some(data_dir),
-            tls,
-            transfer_timeout,
-            #[cfg(feature = "v3")]
-            v3,
-        })
+        });
     }
+}
+
+fn transport_config(config: &Config, tls: &TlsPorts) -> TransportConfig {
+    let mut transport = TransportConfig::new(tls.members.clone(), config.election_timeout);
+    transport.snapshot_bytes = transport.snapshot_bytes.max(memory::available(config));
+    transport
 }
 
 fn serve_config(config: &Config, tls: &TlsPorts) -> frontend::ServeConfig {
@@ -261,20 +339,6 @@ fn serve_config(config: &Config, tls: &TlsPorts) -> frontend::ServeConfig {
 
 fn addresses_of(listeners: &[Listener]) -> Vec<SocketAddr> {
     listeners.iter().filter_map(|listener| listener.socket.local_addr().ok()).collect()
-}
-
-/// Runs a task until the member stops.
-fn until_stopped(
-    task: impl Future<Output = ()>,
-    mut stopped: watch::Receiver<bool>,
-) -> impl Future<Output = ()> {
-    let limited = async move {
-        tokio::select! {
-            () = task => {}
-            _ = stopped.wait_for(|stop| *stop) => {}
-        }
-    };
-    limited.in_current_span()
 }
 
 fn texts(urls: &[HttpUrl]) -> Vec<String> {

@@ -22,37 +22,38 @@ use crate::member::core::view::view_of;
 use crate::member::disk::background::BackgroundThread;
 use crate::member::disk::checkpoint_plan::{CheckpointPlan, CheckpointPolicy};
 use crate::member::disk::log_reader::{Convert, LogReader};
-use crate::member::disk::log_thread::LogThread;
+use crate::member::disk::log_thread::{DiskJob, LogThread};
 use crate::member::disk::monitor::{DiskMonitor, FreeSpace};
 use crate::member::handle::{Handle, Running, SharedLog};
+use crate::member::memory::MemoryBudget;
+use crate::member::peers::clocks::ClockComparison;
 use crate::member::peers::connections::Peers;
+use crate::member::peers::inbox::MemberInbox;
 use crate::member::peers::snapshots::{SnapshotReceiver, StateBuilder};
 use crate::member::stats::ServerStats;
-use crate::member::watch::{self, WatchDispatcher};
-use crate::replica::{CommandVersions, Replica, ReplicaConfig, Roster};
-use crate::storage::{DataDir, Identity, Storage};
-use crate::transport::MemberKey;
+use crate::member::watch::{self, AppliedBatch, WatchDispatcher};
+use crate::replica::{
+    COMMAND_VERSION, CommandVersions, LogRead, Recovered, Replica, ReplicaConfig, Roster, State,
+};
+use crate::storage::{Checkpoints, DataDir, Identity, Log, Storage};
+use crate::transport::{MemberKey, PeerIdentity};
 use arc_swap::ArcSwap;
-use crossbeam_channel::Receiver;
+use crossbeam_channel::{Receiver, Sender};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
-use tokio::runtime::Handle as RuntimeHandle;
 use tokio::sync::{mpsc, oneshot, watch as watch_channel};
 
 /// A member whose threads are running, but that has no sockets yet.
 pub(super) struct StartedMember {
-    pub(super) cluster_id: u64,
-    pub(super) member_id: u64,
-    pub(super) key: MemberKey,
+    /// How the transport introduces this member.
+    pub(super) identity: PeerIdentity,
+    /// Where the transport delivers what it receives.
+    pub(super) inbox: MemberInbox,
     pub(super) driver: mpsc::Sender<DriverInput>,
-    /// The runtime of the core thread.
-    pub(super) core: RuntimeHandle,
     /// See [`CoreRuntime::run`].
     pub(super) linger: oneshot::Sender<()>,
-    pub(super) roster: Arc<ArcSwap<Roster>>,
     pub(super) peers: Peers,
-    pub(super) snapshots: SnapshotReceiver,
     pub(super) threads: Vec<JoinHandle<()>>,
 }
 
@@ -63,166 +64,336 @@ const REFUSAL_LINES_PER_MINUTE: u32 = 10;
 const DISK_LINES_PER_MINUTE: u32 = 10;
 
 impl StartedMember {
+    /// Starts the threads, and lets `handle` pass requests to them.
     pub(super) fn start(
         config: &Config,
         member: RecoveredMember,
         data_dir: &Arc<DataDir>,
-        (runtime, core): (CoreRuntime, RuntimeHandle),
+        runtime: CoreRuntime,
         handle: &Handle,
     ) -> Result<Self, StartError> {
         let RecoveredMember { identity, mut storage, recovered, new_log_bytes } = member;
-        let clock = Arc::new(ClusterClock::new());
         let quota_bytes = quota_bytes(config, data_dir, recovered.state.store.memory_bytes())?;
-        let replica_config = replica_config(config, &identity, quota_bytes);
-        let plan = checkpoint_plan(config, &identity, &storage, new_log_bytes);
-        tracing::info!(
-            name = identity.name,
-            member = format_args!("{:x}", identity.member_id),
-            cluster = format_args!("{:x}", identity.cluster_id),
-            applied = recovered.state.applied.index,
-            log_entries = recovered.entries.len(),
-            "the member continues with this state"
-        );
-        let others = recovered.state.members.iter();
-        let others = others.filter(|(id, _)| **id != identity.member_id);
-        let peers = Peers::default();
-        // Must happen before the driver starts, because the driver updates the peers.
-        peers.set_peers(others.map(|(id, info)| (*id, info.peer_urls.clone())).collect());
-        let view = view_of(&recovered.state);
-        let roster = Arc::new(ArcSwap::from_pointee(recovered.state.roster()));
-        let mut replica = Replica::new(replica_config, recovered, clock.now())
-            .map_err(|error| StartError::Damaged(error.to_string()))?;
-        replica.set_disk_base(storage.log.summary().base);
-        if let Some(bytes) = quota_for_older_members(config, replica.state().store.memory_bytes()) {
-            replica.set_quota_for_older_members(bytes);
-        }
-        let status = Status {
-            id: identity.member_id,
-            name: identity.name.clone(),
-            cluster_id: identity.cluster_id,
-            ..Status::default()
-        };
-        let status = Arc::new(ArcSwap::from_pointee(KnownStatus { status, leader_since: Instant::now() }));
+        log_state(&identity, &recovered);
+        let (driver_ends, ends) = channels();
+        let shared = Shared::new(config, &identity, &recovered.state, quota_bytes, ends.driver);
+        let replica = new_replica(config, &identity, recovered, &storage, quota_bytes, &shared.clock)?;
+        let settings = driver_settings(config, &identity, &storage, new_log_bytes);
 
-        let (driver_sender, inputs) = mpsc::channel(input::QUEUE_MAX);
-        let (disk_sender, disk_jobs) = mpsc::unbounded_channel();
-        let (watch_sender, watch_batches) = crossbeam_channel::bounded(watch::BATCHES_MAX);
-        let (time_sender, saved_times) = crossbeam_channel::unbounded();
-        let (running, stopped) = crossbeam_channel::bounded(0);
-        let (linger_sender, linger) = oneshot::channel();
-        let (client_urls_sender, client_urls_known) = watch_channel::channel(false);
-
-        let requests = Arc::new(RequestQueue::new(driver_sender.clone()));
-        let published = Published::new(view, driver_sender.clone());
-        let watches = WatchDispatcher::new(Arc::clone(&published));
-        let (space, alarms) = (Arc::new(FreeSpace::default()), Arc::new(Alarms::default()));
-        let disk_monitor = DiskMonitor {
-            dirs: [data_dir.log_path(), data_dir.state_path()],
-            space: Arc::clone(&space),
-            reserve: config.disk_reserve_bytes,
-            alarms: Arc::clone(&alarms),
-            driver: driver_sender.clone(),
-            stopped: stopped.clone(),
-        };
+        // The reserve depends on the size of the disk, so the monitor measures once before it runs.
+        let disk_monitor = shared.disk_monitor(config, data_dir, ends.stopped.clone());
         disk_monitor.check();
         // Checkpoints and snapshots leave half of the reserve free for the log.
-        let log_reserve_bytes = space.reserve_bytes() / 2;
+        let log_reserve_bytes = shared.space.reserve_bytes() / 2;
         storage.checkpoints.set_reserve_bytes(log_reserve_bytes);
-        let limits = bootstrap::history_limits(config);
-        let memory = memory::budget(memory::available(config), limits.v3_bytes as u64);
-        let builder =
-            StateBuilder { driver: driver_sender.clone(), limits, published: Arc::clone(&published), memory };
-        let snapshots = SnapshotReceiver::new(data_dir, log_reserve_bytes, builder);
-        let checkpoints = Arc::new(storage.checkpoints);
-        let stats = Arc::new(ServerStats::new(quota_bytes, config.slow_request));
-        let (log, (log_reads, reads)) = (Arc::new(storage.log), crossbeam_channel::unbounded());
-        let convert =
-            (identity.format != Identity::FORMAT).then_some(keyless::convert_for_follower as Convert);
-        let log_reader = LogReader { log: Arc::clone(&log), convert, reads, driver: driver_sender.clone() };
-        let shared_log = SharedLog::new(&log);
-        let log_thread = LogThread {
-            log,
-            cleanup: BackgroundThread::default(),
-            checkpoints: Arc::clone(&checkpoints),
-            jobs: disk_jobs,
-            driver: driver_sender.clone(),
-            stats: Arc::clone(&stats),
-            space: Arc::clone(&space),
-            alarms: Arc::clone(&alarms),
-            slow_sync_log: LogLimit::new(1),
-            stopped,
-        };
-        let context = DriverContext {
-            inputs,
-            requests: RequestReceiver::new(Arc::clone(&requests)),
-            driver_sender: driver_sender.clone(),
-            disk: disk_sender,
-            log_reads,
-            watch_batches: watch_sender,
-            watches: Arc::clone(&watches),
-            peers: peers.clone(),
-            published: Arc::clone(&published),
-            status: Arc::clone(&status),
-            client_urls_known: client_urls_sender,
-            roster: Arc::clone(&roster),
-            clock: Arc::clone(&clock),
-            checkpoints,
-            stats: Arc::clone(&stats),
-            alarms: Arc::clone(&alarms),
-            refusal_log: LogLimit::new(REFUSAL_LINES_PER_MINUTE),
-            disk_log: LogLimit::new(DISK_LINES_PER_MINUTE),
-            data_dir: Arc::downgrade(data_dir),
-            space: Arc::clone(&space),
-            _running: running,
-            saved_times: time_sender,
-        };
-        let driver = Driver::new(
-            replica,
-            context,
-            Settings {
-                tick: config.heartbeat_interval,
-                checkpoints: plan,
-                memory,
-                retention: config.retention,
-            },
-        );
+        let snapshots = shared.snapshot_receiver(config, data_dir, log_reserve_bytes, settings.memory);
 
-        let (clock_dir, watch_thread) = (Arc::clone(data_dir), Arc::clone(&watches));
+        let (log, checkpoints) = (Arc::new(storage.log), Arc::new(storage.checkpoints));
+        let shared_log = SharedLog::new(&log);
+        let log_reader = shared.log_reader(&identity, &log, ends.log_reads);
+        let log_thread = shared.log_thread(log, &checkpoints, ends.disk_jobs, ends.stopped);
+        let context = shared.driver_context(driver_ends, checkpoints, data_dir);
+        let driver = Driver::new(replica, context, settings);
+
+        let (clock_dir, watches) = (Arc::clone(data_dir), Arc::clone(&shared.watches));
+        let (linger, linger_ended) = oneshot::channel();
         let threads = vec![
             spawn("log", move || log_thread.run())?,
             spawn("backlog", move || log_reader.run())?,
             spawn("space", move || disk_monitor.run())?,
-            spawn("clock", move || save_cluster_times(&clock_dir, &saved_times))?,
-            spawn("watches", move || watch_thread.run(&watch_batches))?,
-            spawn("core", move || runtime.run(driver, linger))?,
+            spawn("clock", move || save_cluster_times(&clock_dir, &ends.saved_times))?,
+            spawn("watches", move || watches.run(&ends.watch_batches))?,
+            spawn("core", move || runtime.run(driver, linger_ended))?,
         ];
-        handle.set_running(Running {
-            driver: driver_sender.clone(),
-            requests,
-            published,
-            status,
-            client_urls_known,
-            watches,
-            clock,
-            stats,
-            space,
-            alarms: Arc::clone(&alarms),
-            peers: peers.clone(),
-            slow_reads: SlowReads::new(config.slow_request),
-            log: shared_log,
-        });
+
+        handle.set_running(shared.for_handle(config, ends.client_urls_known, shared_log));
         Ok(Self {
-            cluster_id: identity.cluster_id,
-            member_id: identity.member_id,
-            key: MemberKey::new(&identity.key.0),
-            driver: driver_sender,
-            core,
-            linger: linger_sender,
-            roster,
-            peers,
-            snapshots,
+            identity: peer_identity(config, &identity),
+            inbox: shared.inbox(snapshots),
+            driver: shared.driver,
+            linger,
+            peers: shared.peers,
             threads,
         })
+    }
+}
+
+/// The driver's ends of its channels. [`DriverContext`] describes them.
+struct DriverEnds {
+    inputs: mpsc::Receiver<DriverInput>,
+    disk_jobs: mpsc::UnboundedSender<DiskJob>,
+    log_reads: Sender<LogRead>,
+    watch_batches: Sender<AppliedBatch>,
+    saved_times: Sender<(u64, u64)>,
+    client_urls_known: watch_channel::Sender<bool>,
+    running: Sender<()>,
+}
+
+/// The opposite ends. The other threads stop when the driver has dropped its ends.
+struct OtherEnds {
+    driver: mpsc::Sender<DriverInput>,
+    disk_jobs: mpsc::UnboundedReceiver<DiskJob>,
+    log_reads: Receiver<LogRead>,
+    watch_batches: Receiver<AppliedBatch>,
+    saved_times: Receiver<(u64, u64)>,
+    client_urls_known: watch_channel::Receiver<bool>,
+    stopped: Receiver<()>,
+}
+
+fn channels() -> (DriverEnds, OtherEnds) {
+    let inputs = mpsc::channel(input::QUEUE_MAX);
+    let disk_jobs = mpsc::unbounded_channel();
+    let log_reads = crossbeam_channel::unbounded();
+    let watch_batches = crossbeam_channel::bounded(watch::BATCHES_MAX);
+    let saved_times = crossbeam_channel::unbounded();
+    let client_urls_known = watch_channel::channel(false);
+    let (running, stopped) = crossbeam_channel::bounded(0);
+    let of_driver = DriverEnds {
+        inputs: inputs.1,
+        disk_jobs: disk_jobs.0,
+        log_reads: log_reads.0,
+        watch_batches: watch_batches.0,
+        saved_times: saved_times.0,
+        client_urls_known: client_urls_known.0,
+        running,
+    };
+    let of_others = OtherEnds {
+        driver: inputs.0,
+        disk_jobs: disk_jobs.1,
+        log_reads: log_reads.1,
+        watch_batches: watch_batches.1,
+        saved_times: saved_times.1,
+        client_urls_known: client_urls_known.1,
+        stopped,
+    };
+    (of_driver, of_others)
+}
+
+/// What several parts of a member use. Each method creates one of these parts.
+struct Shared {
+    driver: mpsc::Sender<DriverInput>,
+    requests: Arc<RequestQueue>,
+    published: Arc<Published>,
+    watches: Arc<WatchDispatcher>,
+    status: Arc<ArcSwap<KnownStatus>>,
+    roster: Arc<ArcSwap<Roster>>,
+    peers: Peers,
+    clock: Arc<ClusterClock>,
+    stats: Arc<ServerStats>,
+    space: Arc<FreeSpace>,
+    alarms: Arc<Alarms>,
+}
+
+impl Shared {
+    fn new(
+        config: &Config,
+        identity: &Identity,
+        state: &State,
+        quota_bytes: u64,
+        driver: mpsc::Sender<DriverInput>,
+    ) -> Self {
+        let published = Published::new(view_of(state), driver.clone());
+        Self {
+            requests: Arc::new(RequestQueue::new(driver.clone())),
+            driver,
+            watches: WatchDispatcher::new(Arc::clone(&published)),
+            published,
+            status: Arc::new(ArcSwap::from_pointee(first_status(identity))),
+            roster: Arc::new(ArcSwap::from_pointee(state.roster())),
+            peers: first_peers(identity, state),
+            clock: Arc::new(ClusterClock::new()),
+            stats: Arc::new(ServerStats::new(quota_bytes, config.slow_request)),
+            space: Arc::default(),
+            alarms: Arc::default(),
+        }
+    }
+
+    fn disk_monitor(&self, config: &Config, data_dir: &DataDir, stopped: Receiver<()>) -> DiskMonitor {
+        DiskMonitor {
+            dirs: [data_dir.log_path(), data_dir.state_path()],
+            space: Arc::clone(&self.space),
+            reserve: config.disk_reserve_bytes,
+            alarms: Arc::clone(&self.alarms),
+            driver: self.driver.clone(),
+            stopped,
+        }
+    }
+
+    fn snapshot_receiver(
+        &self,
+        config: &Config,
+        data_dir: &Arc<DataDir>,
+        reserve_bytes: u64,
+        memory: MemoryBudget,
+    ) -> SnapshotReceiver {
+        let builder = StateBuilder {
+            driver: self.driver.clone(),
+            limits: bootstrap::history_limits(config),
+            published: Arc::clone(&self.published),
+            memory,
+        };
+        SnapshotReceiver::new(data_dir, reserve_bytes, builder)
+    }
+
+    fn log_reader(&self, identity: &Identity, log: &Arc<Log>, reads: Receiver<LogRead>) -> LogReader {
+        let convert =
+            (identity.format != Identity::FORMAT).then_some(keyless::convert_for_follower as Convert);
+        LogReader { log: Arc::clone(log), convert, reads, driver: self.driver.clone() }
+    }
+
+    fn log_thread(
+        &self,
+        log: Arc<Log>,
+        checkpoints: &Arc<Checkpoints>,
+        jobs: mpsc::UnboundedReceiver<DiskJob>,
+        stopped: Receiver<()>,
+    ) -> LogThread {
+        LogThread {
+            log,
+            cleanup: BackgroundThread::default(),
+            checkpoints: Arc::clone(checkpoints),
+            jobs,
+            driver: self.driver.clone(),
+            stats: Arc::clone(&self.stats),
+            space: Arc::clone(&self.space),
+            alarms: Arc::clone(&self.alarms),
+            slow_sync_log: LogLimit::new(1),
+            stopped,
+        }
+    }
+
+    fn driver_context(
+        &self,
+        ends: DriverEnds,
+        checkpoints: Arc<Checkpoints>,
+        data_dir: &Arc<DataDir>,
+    ) -> DriverContext {
+        DriverContext {
+            inputs: ends.inputs,
+            requests: RequestReceiver::new(Arc::clone(&self.requests)),
+            driver_sender: self.driver.clone(),
+            disk: ends.disk_jobs,
+            log_reads: ends.log_reads,
+            watch_batches: ends.watch_batches,
+            watches: Arc::clone(&self.watches),
+            peers: self.peers.clone(),
+            published: Arc::clone(&self.published),
+            status: Arc::clone(&self.status),
+            client_urls_known: ends.client_urls_known,
+            roster: Arc::clone(&self.roster),
+            clock: Arc::clone(&self.clock),
+            checkpoints,
+            stats: Arc::clone(&self.stats),
+            alarms: Arc::clone(&self.alarms),
+            refusal_log: LogLimit::new(REFUSAL_LINES_PER_MINUTE),
+            disk_log: LogLimit::new(DISK_LINES_PER_MINUTE),
+            data_dir: Arc::downgrade(data_dir),
+            space: Arc::clone(&self.space),
+            _running: ends.running,
+            saved_times: ends.saved_times,
+        }
+    }
+
+    fn for_handle(
+        &self,
+        config: &Config,
+        client_urls_known: watch_channel::Receiver<bool>,
+        log: SharedLog,
+    ) -> Running {
+        Running {
+            driver: self.driver.clone(),
+            requests: Arc::clone(&self.requests),
+            published: Arc::clone(&self.published),
+            status: Arc::clone(&self.status),
+            client_urls_known,
+            watches: Arc::clone(&self.watches),
+            clock: Arc::clone(&self.clock),
+            stats: Arc::clone(&self.stats),
+            space: Arc::clone(&self.space),
+            alarms: Arc::clone(&self.alarms),
+            peers: self.peers.clone(),
+            slow_reads: SlowReads::new(config.slow_request),
+            log,
+        }
+    }
+
+    fn inbox(&self, snapshots: SnapshotReceiver) -> MemberInbox {
+        MemberInbox {
+            snapshots,
+            driver: self.driver.clone(),
+            roster: Arc::clone(&self.roster),
+            received: self.peers.received(),
+            clocks: ClockComparison::default(),
+            replaced_log: LogLimit::new(1),
+        }
+    }
+}
+
+fn log_state(identity: &Identity, recovered: &Recovered) {
+    tracing::info!(
+        name = identity.name,
+        member = format_args!("{:x}", identity.member_id),
+        cluster = format_args!("{:x}", identity.cluster_id),
+        applied = recovered.state.applied.index,
+        log_entries = recovered.entries.len(),
+        "the member continues with this state"
+    );
+}
+
+fn first_status(identity: &Identity) -> KnownStatus {
+    let status = Status {
+        id: identity.member_id,
+        name: identity.name.clone(),
+        cluster_id: identity.cluster_id,
+        ..Status::default()
+    };
+    KnownStatus { status, leader_since: Instant::now() }
+}
+
+/// Must run before the driver starts, because it would overwrite the driver's updates of the peers.
+fn first_peers(identity: &Identity, state: &State) -> Peers {
+    let others = state.members.iter().filter(|(id, _)| **id != identity.member_id);
+    let peers = Peers::default();
+    peers.set_peers(others.map(|(id, info)| (*id, info.peer_urls.clone())).collect());
+    peers
+}
+
+fn peer_identity(config: &Config, identity: &Identity) -> PeerIdentity {
+    PeerIdentity {
+        cluster_id: identity.cluster_id,
+        member_id: identity.member_id,
+        command_version: COMMAND_VERSION,
+        peer_urls: config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect(),
+        key: MemberKey::new(&identity.key.0),
+        process_key: MemberKey::random(),
+    }
+}
+
+fn new_replica(
+    config: &Config,
+    identity: &Identity,
+    recovered: Recovered,
+    storage: &Storage,
+    quota_bytes: u64,
+    clock: &ClusterClock,
+) -> Result<Replica, StartError> {
+    let replica_config = replica_config(config, identity, quota_bytes);
+    let mut replica = Replica::new(replica_config, recovered, clock.now())
+        .map_err(|error| StartError::Damaged(error.to_string()))?;
+    replica.set_disk_base(storage.log.summary().base);
+    if let Some(bytes) = quota_for_older_members(config, replica.state().store.memory_bytes()) {
+        replica.set_quota_for_older_members(bytes);
+    }
+    Ok(replica)
+}
+
+fn driver_settings(config: &Config, identity: &Identity, storage: &Storage, new_log_bytes: u64) -> Settings {
+    let history_bytes = bootstrap::history_limits(config).v3_bytes as u64;
+    Settings {
+        tick: config.heartbeat_interval,
+        checkpoints: checkpoint_plan(config, identity, storage, new_log_bytes),
+        memory: memory::budget(memory::available(config), history_bytes),
+        retention: config.retention,
     }
 }
 
