@@ -1,5 +1,6 @@
 //! Logs problems of other members: once when one has lasted for a while, and once when it has ended.
 
+use crate::member::PeerTraffic;
 use crate::member::peers::connections::Peers;
 use crate::replica::Replica;
 use std::collections::BTreeMap;
@@ -59,6 +60,18 @@ impl Diagnosis {
             return;
         }
         self.checked_at = now;
+        self.check_lag(now, replica);
+
+        let traffic = peers.traffic().peers;
+        self.slow.retain(|id, _| traffic.contains_key(id));
+        self.one_way.retain(|id, _| traffic.contains_key(id));
+        for (id, peer) in traffic {
+            self.check_directions(now, id, &peer);
+            self.check_round_trip(now, tick, id, &peer);
+        }
+    }
+
+    fn check_lag(&mut self, now: Duration, replica: &Replica) {
         // Only the leader knows the progress of the others.
         let (progress, commit) = (replica.progress(), replica.status().commit);
         self.lagging.retain(|id, _| progress.contains_key(id));
@@ -77,30 +90,31 @@ impl Diagnosis {
                 tracing::info!(member, "the member has caught up with the log");
             }
         }
-        let traffic = peers.traffic().peers;
-        self.slow.retain(|id, _| traffic.contains_key(id));
-        self.one_way.retain(|id, _| traffic.contains_key(id));
-        for (id, peer) in traffic {
-            let is_one_way = peer.connected != peer.is_calling;
-            if self.one_way.entry(id).or_default().observe(now, is_one_way) && is_one_way {
-                tracing::warn!(
-                    member = format_args!("{id:x}"),
-                    missing = if peer.connected { "from it" } else { "to it" },
-                    "connections with a member work in only one direction: a firewall must allow both"
-                );
-            }
-            let is_slow = peer.connected && peer.latency.last > ROUND_TRIP_MAX.max(tick * 2);
-            let changed = self.slow.entry(id).or_default().observe(now, is_slow);
-            let member = format_args!("{id:x}");
-            if changed && is_slow {
-                tracing::warn!(
-                    member,
-                    round_trip_ms = peer.latency.last.as_millis() as u64,
-                    "messages to a member are slow: check the network to it, and whether its machine is overloaded"
-                );
-            } else if changed {
-                tracing::info!(member, "messages to the member are fast again");
-            }
+    }
+
+    fn check_directions(&mut self, now: Duration, id: u64, peer: &PeerTraffic) {
+        let is_one_way = peer.connected != peer.is_calling;
+        if self.one_way.entry(id).or_default().observe(now, is_one_way) && is_one_way {
+            tracing::warn!(
+                member = format_args!("{id:x}"),
+                missing = if peer.connected { "from it" } else { "to it" },
+                "connections with a member work in only one direction: a firewall must allow both"
+            );
+        }
+    }
+
+    fn check_round_trip(&mut self, now: Duration, tick: Duration, id: u64, peer: &PeerTraffic) {
+        let is_slow = peer.connected && peer.latency.last > ROUND_TRIP_MAX.max(tick * 2);
+        let changed = self.slow.entry(id).or_default().observe(now, is_slow);
+        let member = format_args!("{id:x}");
+        if changed && is_slow {
+            tracing::warn!(
+                member,
+                round_trip_ms = peer.latency.last.as_millis() as u64,
+                "messages to a member are slow: check the network to it, and whether its machine is overloaded"
+            );
+        } else if changed {
+            tracing::info!(member, "messages to the member are fast again");
         }
     }
 }

@@ -6,6 +6,7 @@
 //! The connections to the other members run on the same thread, as tasks of the same runtime. The
 //! driver yields to them between two batches.
 
+use super::change::{Change, ChangeReply};
 use super::context::{DriverContext, Settings};
 use super::diagnosis::Diagnosis;
 use super::input::DriverInput;
@@ -23,7 +24,9 @@ use crate::member::memory::{MemoryBudget, OldState, Usage};
 use crate::member::peers::participation;
 use crate::member::watch::AppliedBatch;
 use crate::member::{ServerError, StopCause};
-use crate::replica::{DroppedKeys, Effect, Input, Replica, SnapshotToSend, State, WakeThresholds};
+use crate::replica::{
+    DroppedKeys, Effect, Effects, Input, LogWrite, Replica, SnapshotToSend, State, WakeThresholds,
+};
 use crate::store::v3::{Command, Revision};
 use crate::store::{Action, ClusterTime, Outcome};
 use futures_util::FutureExt as _;
@@ -114,43 +117,25 @@ impl Driver {
         self.set_wall_clock();
         let mut wake_at = self.flush()?;
         loop {
-            let now = self.context.clock.now();
-            let until = wake_at.map_or(next_tick, |wake| wake.min(next_tick));
-            let can_sleep =
-                self.context.inputs.is_empty() && self.context.requests.try_park(self.wake_thresholds);
-            let first = if can_sleep {
-                // The channel cannot be closed: the driver holds a sender too.
-                timeout(until.saturating_sub(now), self.context.inputs.recv()).await.ok().flatten()
-            } else {
-                // Without this, the connections to the peers would starve under load.
-                tokio::task::yield_now().await;
-                self.context.inputs.try_recv().ok()
-            };
+            let first = self.wait_for_input(wake_at.map_or(next_tick, |wake| wake.min(next_tick))).await;
             let before = self.replica.status();
             let stop = self.take_batch(first)?;
+
+            // These are the moments at which the core sends requests again.
             let now = self.context.clock.now();
             let status = self.replica.status();
-            // These are the moments at which the core sends requests again.
             if now >= next_tick || (before.term, before.leader) != (status.term, status.leader) {
                 self.forget_abandoned(now);
             }
-            if now >= next_tick {
-                self.set_wall_clock();
-                self.replica.step(now, Input::Tick);
-                self.save_cluster_time(now);
-                self.context.stats.update(&self.replica);
-                if self.replica.has_keys() {
-                    self.short_history.check(&self.replica.state().store, self.replica.state().time);
-                }
-                self.diagnosis.check(now, self.tick, &self.replica, &self.context.peers);
 
-                if self.replica.has_lost_leader() {
-                    self.waiters.fail_impatient_reads();
-                }
+            if now >= next_tick {
+                self.on_tick(now);
                 // After a pause, missed ticks are skipped: the member could not hear its leader
                 // during the pause, so they must not count towards an election.
                 next_tick = now + self.tick;
             }
+
+            // A member that stops still sends what this batch has produced.
             if stop {
                 self.replica.step(now, Input::Stopping);
             }
@@ -159,6 +144,38 @@ impl Driver {
                 self.save_cluster_time(now);
                 return Ok(());
             }
+        }
+    }
+
+    /// Returns the next input. Returns `None` at the time `until`, or at once if enough requests wait.
+    async fn wait_for_input(&mut self, until: Duration) -> Option<DriverInput> {
+        let now = self.context.clock.now();
+        let can_sleep =
+            self.context.inputs.is_empty() && self.context.requests.try_park(self.wake_thresholds);
+        if can_sleep {
+            // The channel cannot be closed: the driver holds a sender too.
+            timeout(until.saturating_sub(now), self.context.inputs.recv()).await.ok().flatten()
+        } else {
+            // Without this, the connections to the peers would starve under load.
+            tokio::task::yield_now().await;
+            self.context.inputs.try_recv().ok()
+        }
+    }
+
+    /// Advances the timers of the replica, and does the periodic work of the member.
+    fn on_tick(&mut self, now: Duration) {
+        self.set_wall_clock();
+        self.replica.step(now, Input::Tick);
+        self.save_cluster_time(now);
+
+        self.context.stats.update(&self.replica);
+        if self.replica.has_keys() {
+            self.short_history.check(&self.replica.state().store, self.replica.state().time);
+        }
+        self.diagnosis.check(now, self.tick, &self.replica, &self.context.peers);
+
+        if self.replica.has_lost_leader() {
+            self.waiters.fail_impatient_reads();
         }
     }
 
@@ -193,6 +210,7 @@ impl Driver {
         Ok(stop)
     }
 
+    /// Steps the replica with a request. The client waits under a token, which the reply repeats.
     fn take_request(&mut self, now: Duration, taken: Instant, request: Request) {
         let input = match request {
             Request::Write { command, auth_revision, user, submitted, reply } => {
@@ -227,26 +245,7 @@ impl Driver {
     /// Returns whether to stop.
     fn take_input(&mut self, now: Duration, input: DriverInput) -> Result<bool, ServerError> {
         match input {
-            DriverInput::Replica(input) => {
-                if let Input::Reports { reports, .. } = &input {
-                    self.unanswered_surveys.note(!reports.is_empty(), &self.replica);
-                }
-                if let Input::Connected { .. } = input {
-                    self.forget_abandoned(now);
-                }
-                if let Input::DiskSpace { low: short } = input {
-                    self.checkpoint_plan.set_low_space(short);
-                }
-                if let Input::SnapshotSent { peer, .. } = &input {
-                    self.snapshot_states.remove(peer);
-                }
-                let is_snapshot = matches!(input, Input::Snapshot { .. });
-                self.replica.step(now, input);
-                if is_snapshot && self.replica.awaits_snapshot() {
-                    let text = "it has dropped its keys for a snapshot that it cannot use; start it again";
-                    return Err(ServerError::new(StopCause::Internal, text));
-                }
-            }
+            DriverInput::Replica(input) => self.take_replica_input(now, input)?,
             DriverInput::DropKeys { message, head, reply } => {
                 drop(reply.send(self.drop_keys(&message, &head)));
             }
@@ -256,15 +255,7 @@ impl Driver {
                 drop(reply.send(self.replica.has_keys().then(|| self.replica.state().clone())));
             }
             DriverInput::ReadView { reply } => self.publisher.add_reader(reply),
-            DriverInput::Change { change, reply } => {
-                let waiter = Waiter::Change(reply);
-                let token = if change.is_lasting() {
-                    self.waiters.add_lasting(waiter)
-                } else {
-                    self.waiters.add(waiter)
-                };
-                self.replica.step(now, change.into_input(token));
-            }
+            DriverInput::Change { change, reply } => self.take_change(now, change, reply),
             DriverInput::CheckpointDone { upto } => {
                 self.checkpoint_state = None;
                 self.checkpoint_plan.on_done(now);
@@ -278,6 +269,34 @@ impl Driver {
             DriverInput::Stop => return Ok(true),
         }
         Ok(false)
+    }
+
+    fn take_replica_input(&mut self, now: Duration, input: Input) -> Result<(), ServerError> {
+        // Some inputs also concern the driver.
+        match &input {
+            Input::Reports { reports, .. } => {
+                self.unanswered_surveys.note(!reports.is_empty(), &self.replica);
+            }
+            Input::Connected { .. } => self.forget_abandoned(now),
+            Input::DiskSpace { low } => self.checkpoint_plan.set_low_space(*low),
+            Input::SnapshotSent { peer, .. } => _ = self.snapshot_states.remove(peer),
+            _ => {}
+        }
+
+        let is_snapshot = matches!(input, Input::Snapshot { .. });
+        self.replica.step(now, input);
+        if is_snapshot && self.replica.awaits_snapshot() {
+            let text = "it has dropped its keys for a snapshot that it cannot use; start it again";
+            return Err(ServerError::new(StopCause::Internal, text));
+        }
+        Ok(())
+    }
+
+    fn take_change(&mut self, now: Duration, change: Change, reply: ChangeReply) {
+        let waiter = Waiter::Change(reply);
+        let token =
+            if change.is_lasting() { self.waiters.add_lasting(waiter) } else { self.waiters.add(waiter) };
+        self.replica.step(now, change.into_input(token));
     }
 
     fn drop_keys(&mut self, message: &Message, head: &State) -> DroppedKeys {
@@ -307,6 +326,8 @@ impl Driver {
                 "slowing down writes: the keys that they replace during a checkpoint need too much memory"
             );
         }
+
+        // A snapshot cannot hold up writes, so it is aborted instead.
         if !self.replica.status().leads {
             self.snapshot_states.clear();
         }
@@ -328,25 +349,22 @@ impl Driver {
     /// stepped again, even without an input.
     fn flush(&mut self) -> Result<Option<Duration>, ServerError> {
         let now = self.context.clock.now();
+        // The flush applies entries. Old copies of the state decide whether it may, and what it costs.
         let held_until = self.limit_old_states(now);
         self.publisher.reclaim_view(&self.context);
         let mut effects = self
             .replica
             .flush(now)
             .map_err(|error| ServerError::new(StopCause::Internal, error.to_string()))?;
+
         let revisions = std::mem::take(&mut effects.revisions);
         self.context.stats.count_changes(&revisions);
         let wake_at = effects.wake_at.into_iter().chain(held_until).min();
-        if let Some((to, reason)) = effects.handed_over {
-            let to = format_args!("{to:x}");
-            tracing::warn!(to, "{reason}: handing the leadership over");
-        }
         self.wake_thresholds = effects.wake_thresholds;
-        self.context.clock.set_offset(self.replica.clock_offset_micros());
-        self.context.clock.on_driver_ran(now, self.replica.last_leader_contact());
-        self.context.alarms.set_cut_off(self.replica.is_cut_off());
-        let expired = effects.events().iter().filter(|o| o.event.action == Action::Expire).count();
-        publisher::update_status(&self.replica, &self.context, expired as u64);
+        // Before the replies, so that their clients find the clock and the status up to date.
+        self.publish_status(now, &effects);
+
+        // The watch thread must learn of a gap even if no further event follows.
         if self.watch_batch_dropped {
             self.notify_watchers(Vec::new(), false);
         }
@@ -357,6 +375,8 @@ impl Driver {
             }
         });
         result?;
+
+        // These steps need the state that the effects have published.
         self.publisher.answer_readers(&self.replica, &self.context);
         if self.replica.has_keys() {
             self.notify_range_watchers(revisions);
@@ -365,16 +385,23 @@ impl Driver {
         Ok(wake_at)
     }
 
+    /// Tells the other threads about the clock, the leader and the health of this member.
+    fn publish_status(&self, now: Duration, effects: &Effects) {
+        if let Some((to, reason)) = effects.handed_over {
+            let to = format_args!("{to:x}");
+            tracing::warn!(to, "{reason}: handing the leadership over");
+        }
+        self.context.clock.set_offset(self.replica.clock_offset_micros());
+        self.context.clock.on_driver_ran(now, self.replica.last_leader_contact());
+        self.context.alarms.set_cut_off(self.replica.is_cut_off());
+        let expired = effects.events().iter().filter(|o| o.event.action == Action::Expire).count();
+        publisher::update_status(&self.replica, &self.context, expired as u64);
+    }
+
     fn execute(&mut self, effect: Effect) -> Result<(), ServerError> {
         match effect {
             Effect::Send { to, outgoing } => self.context.peers.send(to, outgoing),
-            Effect::Write(write) => {
-                crash_point!("write.sent");
-                self.checkpoint_plan.on_write(write.entries.iter().map(|e| e.data.len() as u64 + 64).sum());
-                if self.context.disk.send(DiskJob::Write(write)).is_err() {
-                    return Err(self.log_thread_error());
-                }
-            }
+            Effect::Write(write) => self.write_to_log(write)?,
             Effect::Publish => self.publisher.publish(&self.replica, &self.context),
             Effect::Participation(change) => {
                 participation::on_change(&change, self.replica.state().applied, &self.context)?;
@@ -388,20 +415,31 @@ impl Driver {
                 let view = || self.publisher.view(&self.replica, &self.context);
                 self.waiters.answer(reply, &self.replica, view);
             }
-            Effect::SendSnapshot(SnapshotToSend { to, message, state }) => {
-                tracing::info!(
-                    to = format_args!("{to:x}"),
-                    index = state.applied.index,
-                    "a member needs log entries that were compacted: sending it the whole state"
-                );
-                crash_point!("snapshot.begun");
-                self.snapshot_states.insert(to, OldState::new(Usage::of(&state.store), self.memory));
-                self.context.peers.send_snapshot(to, &message, *state);
-            }
+            Effect::SendSnapshot(snapshot) => self.send_snapshot(snapshot),
             Effect::ReadLog(read) => drop(self.context.log_reads.send(read)),
             Effect::Compact(upto) => drop(self.context.disk.send(DiskJob::Compact(upto))),
         }
         Ok(())
+    }
+
+    fn write_to_log(&mut self, write: LogWrite) -> Result<(), ServerError> {
+        crash_point!("write.sent");
+        self.checkpoint_plan.on_write(write.entries.iter().map(|e| e.data.len() as u64 + 64).sum());
+        if self.context.disk.send(DiskJob::Write(write)).is_err() {
+            return Err(self.log_thread_error());
+        }
+        Ok(())
+    }
+
+    fn send_snapshot(&mut self, SnapshotToSend { to, message, state }: SnapshotToSend) {
+        tracing::info!(
+            to = format_args!("{to:x}"),
+            index = state.applied.index,
+            "a member needs log entries that were compacted: sending it the whole state"
+        );
+        crash_point!("snapshot.begun");
+        self.snapshot_states.insert(to, OldState::new(Usage::of(&state.store), self.memory));
+        self.context.peers.send_snapshot(to, &message, *state);
     }
 
     /// Passes events to the watch thread, if there may be a watcher for them. If its queue is full,

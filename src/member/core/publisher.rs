@@ -6,7 +6,7 @@ use super::waiters::ReadReply;
 use crate::logging::set_names;
 use crate::member::alarms::{log_raised, log_refusal};
 use crate::member::{Alarm, BackendError, Member, Status, Summary, View};
-use crate::replica::{DiskHealth, LowSpace, MemberInfo, RaftStatus, Replica, Roster};
+use crate::replica::{DiskHealth, LowSpace, MemberInfo, RaftStatus, Replica, Roster, State};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -70,7 +70,29 @@ impl Publisher {
 
     /// Publishes the state, and updates the transport if the members have changed.
     pub(crate) fn publish(&mut self, replica: &Replica, context: &DriverContext) {
-        let (state, roster) = (replica.state(), replica.roster());
+        // A member that has dropped its keys still needs its peers, which send it the snapshot.
+        self.publish_roster(replica.roster(), context);
+        if !replica.has_keys() {
+            return;
+        }
+
+        let state = replica.state();
+        self.update_members(state);
+        let summary = summary_of(state, replica.status().term, Arc::clone(&self.members));
+        let before = std::mem::replace(&mut self.summary, Arc::new(summary));
+        log_raised(&before.raised_alarms, &self.summary.raised_alarms);
+        let view = Arc::new(View { store: state.store.clone(), summary: Arc::clone(&self.summary) });
+        context.published.publish(Arc::clone(&view));
+        self.view = Some(view);
+
+        let own = state.members.get(&context.status.load().status.id);
+        // A member without a client port announces no URLs.
+        let is_announced = own.is_some_and(|own| !own.client_urls.is_empty() || own.command_version != 0);
+        // Only now, because the clients that wait for it read the published state.
+        context.client_urls_known.send_if_modified(|known| is_announced && !std::mem::replace(known, true));
+    }
+
+    fn publish_roster(&mut self, roster: Roster, context: &DriverContext) {
         let same_roster = self.roster.as_ref().is_some_and(|known| {
             Arc::ptr_eq(&known.members, &roster.members)
                 && Arc::ptr_eq(&known.introduced, &roster.introduced)
@@ -86,9 +108,10 @@ impl Publisher {
             context.peers.set_peers(others);
             self.roster = Some(roster);
         }
-        if !replica.has_keys() {
-            return;
-        }
+    }
+
+    /// Computes the list of members again if it has changed, and logs the changes.
+    fn update_members(&mut self, state: &State) {
         if !self.member_infos.as_ref().is_some_and(|known| Arc::ptr_eq(known, &state.members)) {
             let infos = Arc::clone(&state.members);
             log_members(self.member_infos.as_deref(), &infos);
@@ -97,18 +120,6 @@ impl Publisher {
             set_names(self.members.values().map(|member| (member.id, &*member.name)));
             self.member_infos = Some(infos);
         }
-        let own = state.members.get(&context.status.load().status.id);
-        // A member without a client port announces no URLs.
-        let is_announced = own.is_some_and(|own| !own.client_urls.is_empty() || own.command_version != 0);
-        let term = replica.status().term;
-        let members = Arc::clone(&self.members);
-        let before = std::mem::replace(&mut self.summary, Arc::new(summary_of(state, term, members)));
-        log_raised(&before.raised_alarms, &self.summary.raised_alarms);
-        let view = Arc::new(View { store: state.store.clone(), summary: Arc::clone(&self.summary) });
-        context.published.publish(Arc::clone(&view));
-        self.view = Some(view);
-        // Only now, because the clients that wait for it read the published state.
-        context.client_urls_known.send_if_modified(|known| is_announced && !std::mem::replace(known, true));
     }
 }
 
@@ -119,6 +130,8 @@ pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired:
     let applied = replica.state().applied.index;
     let known = context.status.load();
     let before = &known.status;
+
+    // This runs after every batch, and many batches change nothing.
     let leader_changed = (before.term, before.leader) != (now.term, now.leader);
     let health_changed =
         (before.healthy, before.can_stop, before.disk) != (now.healthy, now.can_stop, now.disk);
@@ -130,6 +143,7 @@ pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired:
     if !leader_changed && !health_changed && !refusal_changed && !progress && expired == 0 {
         return;
     }
+
     // At the quota, each expiry and each new key may change it.
     if refusal_changed && context.refusal_log.allows() {
         log_refusal(&now);
@@ -143,9 +157,12 @@ pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired:
             context.stats.leader_changes.fetch_add(1, Ordering::Relaxed);
         }
     }
+
+    // The next leader sends its own snapshots.
     if before.leader == before.id && !now.leads {
         context.peers.stop_snapshots();
     }
+
     let leader_since = if leader_changed { Instant::now() } else { known.leader_since };
     let status = Status {
         leader: now.leader,

@@ -62,6 +62,22 @@ struct Waiting {
 }
 
 impl Waiting {
+    fn push(&mut self, request: Request) {
+        match &request {
+            Request::Read { .. } => self.count.reads += 1,
+            Request::WriteV3 { write, .. } => match write.command {
+                v3::Command::KeepAlive(_) => self.count.renewals += 1,
+                _ => self.count.writes += 1 + write.bytes() / BYTES_PER_WRITE,
+            },
+            Request::Write { command, .. } => {
+                let count = &mut self.count;
+                let kind = if is_renewal(command) { &mut count.renewals } else { &mut count.writes };
+                *kind += 1 + command.value().map_or(0, |value| value.len() / BYTES_PER_WRITE);
+            }
+        }
+        self.requests.push(request);
+    }
+
     /// Whether the number of requests of any kind has reached its threshold.
     fn reaches(&self, thresholds: &WakeThresholds) -> bool {
         let WakeThresholds { reads, renewals, writes } = self.count;
@@ -92,19 +108,9 @@ impl RequestQueue {
         if waiting.requests.len() >= QUEUE_MAX {
             return Err(BackendError::Overloaded);
         }
-        match &request {
-            Request::Read { .. } => waiting.count.reads += 1,
-            Request::WriteV3 { write, .. } => match write.command {
-                v3::Command::KeepAlive(_) => waiting.count.renewals += 1,
-                _ => waiting.count.writes += 1 + write.bytes() / BYTES_PER_WRITE,
-            },
-            Request::Write { command, .. } => {
-                let count = &mut waiting.count;
-                let kind = if is_renewal(command) { &mut count.renewals } else { &mut count.writes };
-                *kind += 1 + command.value().map_or(0, |value| value.len() / BYTES_PER_WRITE);
-            }
-        }
-        waiting.requests.push(request);
+
+        waiting.push(request);
+        // Only the request that reaches a threshold wakes the driver, and it releases the lock first.
         let wake = waiting.wake_thresholds.as_ref().is_some_and(|thresholds| waiting.reaches(thresholds));
         if wake {
             waiting.wake_thresholds = None;

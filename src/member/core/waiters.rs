@@ -107,14 +107,16 @@ impl Waiters {
                 let result = result.map(|(id, info)| member(id, &info, learners.contains(&id)));
                 self.answer_change(token, Changed::Members(result));
             }
-            Reply::Failed { token, reason } => {
-                if let Some(waiter) = self.by_token.remove(&token) {
-                    if let Waiter::Write(_, timing) | Waiter::WriteV3(_, timing) = &waiter {
-                        self.slow_writes.end(timing);
-                    }
-                    waiter.fail(error_of(reason));
-                }
+            Reply::Failed { token, reason } => self.fail(token, error_of(reason)),
+        }
+    }
+
+    fn fail(&mut self, token: Token, error: BackendError) {
+        if let Some(waiter) = self.by_token.remove(&token) {
+            if let Waiter::Write(_, timing) | Waiter::WriteV3(_, timing) = &waiter {
+                self.slow_writes.end(timing);
             }
+            waiter.fail(error);
         }
     }
 
