@@ -1,7 +1,7 @@
 //! Writes checkpoints in the background.
 
 use super::background::BackgroundThread;
-use super::checkpoint_plan::Pace;
+use super::checkpoint_plan::CheckpointPriority;
 use crate::member::core::input::DriverInput;
 use crate::member::progress::Progress;
 use crate::member::stats::ServerStats;
@@ -46,13 +46,13 @@ pub(crate) fn write_in_background(
     state: State,
     driver: mpsc::Sender<DriverInput>,
     stats: Arc<ServerStats>,
-    pace: Pace,
+    priority: CheckpointPriority,
     may_pause: Receiver<()>,
 ) -> BackgroundThread {
     let work = move || {
         let at = state.applied;
         let started = Instant::now();
-        if pace == Pace::Gentle {
+        if priority == CheckpointPriority::Gentle {
             crate::system::lower_thread_priority();
         }
         let progress = Progress::start("writing a checkpoint", "keys");

@@ -53,7 +53,7 @@ impl CheckpointPolicy {
 
 /// How much of the processor a checkpoint takes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Pace {
+pub(crate) enum CheckpointPriority {
     /// It has a low priority, and pauses until it [is late](CheckpointPlan::is_late).
     Gentle,
     /// The log grows too fast for that.
@@ -63,7 +63,7 @@ pub(crate) enum Pace {
 /// A checkpoint that is being written.
 #[derive(Clone, Copy, Debug)]
 struct Running {
-    pace: Pace,
+    priority: CheckpointPriority,
     state_bytes: u64,
     bytes_limit: u64,
     /// `last_index` and `bytes_since` before it started.
@@ -110,9 +110,14 @@ impl CheckpointPlan {
         self.bytes_since += bytes;
     }
 
-    /// Returns a pace if a checkpoint of this state is due. The caller must then write it and report
+    /// Returns a priority if a checkpoint of this state is due. The caller must then write it and report
     /// the result. `free_bytes` is the free space of the disk.
-    pub(crate) fn begin_if_due(&mut self, state: &State, free_bytes: u64, now: Duration) -> Option<Pace> {
+    pub(crate) fn begin_if_due(
+        &mut self,
+        state: &State,
+        free_bytes: u64,
+        now: Duration,
+    ) -> Option<CheckpointPriority> {
         let state_bytes = state.store.byte_count() + state.store.revisions().memory_bytes();
         self.begin_for_size(state, state_bytes, free_bytes, now)
     }
@@ -123,7 +128,7 @@ impl CheckpointPlan {
         state_bytes: u64,
         free_bytes: u64,
         now: Duration,
-    ) -> Option<Pace> {
+    ) -> Option<CheckpointPriority> {
         let entries = state.applied.index.saturating_sub(self.last_index);
         let bytes_limit = self.policy.bytes_limit(state_bytes, free_bytes);
         let due = entries >= self.staggered(state, self.policy.entries_limit(state_bytes))
@@ -135,20 +140,22 @@ impl CheckpointPlan {
         let log_seconds = now.saturating_sub(self.last_begin.unwrap_or_default()).as_secs_f64();
         let gentle_seconds = self.gentle_seconds_per_byte * state_bytes as f64;
         let would_be_overtaken = self.bytes_since as f64 * gentle_seconds > bytes_limit as f64 * log_seconds;
-        let pace = if would_be_overtaken { Pace::Urgent } else { Pace::Gentle };
+        let priority =
+            if would_be_overtaken { CheckpointPriority::Urgent } else { CheckpointPriority::Gentle };
         self.running =
-            Some(Running { pace, state_bytes, bytes_limit, before: (self.last_index, self.bytes_since) });
+            Some(Running { priority, state_bytes, bytes_limit, before: (self.last_index, self.bytes_since) });
         (self.last_begin, self.last_index, self.bytes_since) = (Some(now), state.applied.index, 0);
         if self.low_space {
             self.not_before = now + PAUSE;
         }
-        Some(pace)
+        Some(priority)
     }
 
     /// Whether the running checkpoint must not pause, because half of the log until the next one is written.
     pub(crate) fn is_late(&self) -> bool {
-        self.running
-            .is_some_and(|running| running.pace == Pace::Urgent || self.bytes_since > running.bytes_limit / 2)
+        self.running.is_some_and(|running| {
+            running.priority == CheckpointPriority::Urgent || self.bytes_since > running.bytes_limit / 2
+        })
     }
 
     /// Reduces the limit for the first checkpoint: with n voters, by 1/n for each voter with a
@@ -168,7 +175,7 @@ impl CheckpointPlan {
 
     /// The running checkpoint is on disk.
     pub(crate) fn on_done(&mut self, now: Duration) {
-        if let Some(Running { pace: Pace::Gentle, state_bytes, .. }) = self.running.take() {
+        if let Some(Running { priority: CheckpointPriority::Gentle, state_bytes, .. }) = self.running.take() {
             let took = now.saturating_sub(self.last_begin.unwrap_or_default());
             // A small checkpoint mostly waits for its fsyncs, which says nothing about a large one.
             self.gentle_seconds_per_byte =
@@ -227,9 +234,9 @@ mod tests {
             let now = Duration::from_secs(*second);
             state.applied.index += entries;
             plan.on_write(bytes);
-            let pace = plan.begin_for_size(&state, state_bytes, u64::MAX, now);
+            let priority = plan.begin_for_size(&state, state_bytes, u64::MAX, now);
             plan.on_done(now);
-            pace.is_some()
+            priority.is_some()
         };
         (1..=seconds).filter(is_due).count() as u64 * state_bytes
     }
@@ -272,18 +279,26 @@ mod tests {
     fn a_checkpoint_yields_to_clients_only_while_the_log_leaves_it_time() {
         let mut plan = CheckpointPlan::new(DEFAULT, 1, 0, 0);
         // Each takes 40 s, and the next one is due after 600 MiB.
-        for (begin, expected) in
-            [(100, Pace::Gentle), (200, Pace::Gentle), (241, Pace::Urgent), (400, Pace::Gentle)]
-        {
-            plan.on_write(if expected == Pace::Urgent { 700 } else { 600 } * MIB);
-            let pace = plan.begin_for_size(&state(begin), 1000 * MIB, u64::MAX, Duration::from_secs(begin));
-            assert_eq!((pace, plan.is_late()), (Some(expected), expected == Pace::Urgent), "at {begin} s");
+        for (begin, expected) in [
+            (100, CheckpointPriority::Gentle),
+            (200, CheckpointPriority::Gentle),
+            (241, CheckpointPriority::Urgent),
+            (400, CheckpointPriority::Gentle),
+        ] {
+            plan.on_write(if expected == CheckpointPriority::Urgent { 700 } else { 600 } * MIB);
+            let priority =
+                plan.begin_for_size(&state(begin), 1000 * MIB, u64::MAX, Duration::from_secs(begin));
+            assert_eq!(
+                (priority, plan.is_late()),
+                (Some(expected), expected == CheckpointPriority::Urgent),
+                "at {begin} s"
+            );
             plan.on_done(Duration::from_secs(begin + 40));
         }
         plan.on_write(600 * MIB);
         assert_eq!(
             plan.begin_for_size(&state(900), 1000 * MIB, u64::MAX, Duration::from_secs(900)),
-            Some(Pace::Gentle)
+            Some(CheckpointPriority::Gentle)
         );
         plan.on_write(301 * MIB);
         assert!(plan.is_late());
