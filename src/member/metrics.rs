@@ -65,24 +65,9 @@ impl Metrics {
         first_bound: f64,
         samples: impl IntoIterator<Item = (Labels<'a>, DurationCounts)>,
     ) {
-        let samples = samples.into_iter().map(|(labels, DurationCounts { buckets, sum })| {
-            let (mut histogram, mut total, mut bound) = (Histogram::new(), 0, first_bound);
-            let mut bounded = Vec::with_capacity(buckets.len());
-            for (at, count) in buckets.iter().enumerate() {
-                total += count;
-                if at + 1 < buckets.len() {
-                    let mut bucket = Bucket::new();
-                    bucket.set_upper_bound(bound);
-                    bucket.set_cumulative_count(total);
-                    bounded.push(bucket);
-                    bound *= 2.0;
-                }
-            }
-            histogram.set_bucket(bounded.into());
-            histogram.set_sample_count(total);
-            histogram.set_sample_sum(sum.as_secs_f64());
+        let samples = samples.into_iter().map(|(labels, counts)| {
             let mut metric = metric(labels);
-            metric.set_histogram(histogram);
+            metric.set_histogram(histogram(&counts, first_bound));
             metric
         });
         self.add(MetricType::HISTOGRAM, name, help, samples.collect());
@@ -107,6 +92,26 @@ impl Metrics {
     pub fn encode(&self) -> Result<String, String> {
         TextEncoder::new().encode_to_string(&self.0).map_err(|error| error.to_string())
     }
+}
+
+/// Prometheus counts cumulatively. Its last bucket, which has no bound, is the total count.
+fn histogram(DurationCounts { buckets, sum }: &DurationCounts, first_bound: f64) -> Histogram {
+    let (mut histogram, mut total, mut bound) = (Histogram::new(), 0, first_bound);
+    let mut bounded = Vec::with_capacity(buckets.len());
+    for (at, count) in buckets.iter().enumerate() {
+        total += count;
+        if at + 1 < buckets.len() {
+            let mut bucket = Bucket::new();
+            bucket.set_upper_bound(bound);
+            bucket.set_cumulative_count(total);
+            bounded.push(bucket);
+            bound *= 2.0;
+        }
+    }
+    histogram.set_bucket(bounded.into());
+    histogram.set_sample_count(total);
+    histogram.set_sample_sum(sum.as_secs_f64());
+    histogram
 }
 
 fn metric(labels: Labels<'_>) -> Metric {

@@ -66,7 +66,14 @@ impl ServerStats {
     }
 
     pub(crate) fn write_metrics(&self, metrics: &mut Metrics) {
-        let load = |value: &AtomicU64| value.load(Ordering::Relaxed) as f64;
+        self.write_disk_durations(metrics);
+        self.write_consensus(metrics);
+        self.write_memory(metrics);
+        self.write_revisions(metrics);
+        self.write_lag(metrics);
+    }
+
+    fn write_disk_durations(&self, metrics: &mut Metrics) {
         for (name, help, durations) in [
             ("etcd_disk_wal_fsync_duration_seconds", "Duration of fsyncs of the log.", &self.log_syncs),
             (
@@ -82,6 +89,9 @@ impl ServerStats {
         ] {
             metrics.histograms(name, help, Durations::FIRST_BOUND, [(vec![], durations.counts())]);
         }
+    }
+
+    fn write_consensus(&self, metrics: &mut Metrics) {
         metrics.counter(
             "etcd_server_leader_changes_seen_total",
             "How often this member saw a new leader.",
@@ -92,6 +102,9 @@ impl ServerStats {
             "Writes of clients of this member that are not applied yet.",
             load(&self.pending_writes),
         );
+    }
+
+    fn write_memory(&self, metrics: &mut Metrics) {
         metrics.gauge(
             "etcd_mvcc_db_total_size_in_bytes",
             "Memory that the keys need, as the quota counts it.",
@@ -103,6 +116,9 @@ impl ServerStats {
             "Maximum memory for the keys; missing if there is no limit.",
             (self.quota_bytes > 0).then(|| (vec![], self.quota_bytes as f64)),
         );
+    }
+
+    fn write_revisions(&self, metrics: &mut Metrics) {
         for (name, help, value) in [
             ("etcd_mvcc_put_total", "Keys written in the revisions that this member applied.", &self.puts),
             ("etcd_mvcc_delete_total", "Keys deleted in these revisions.", &self.deletes),
@@ -120,6 +136,9 @@ impl ServerStats {
             "Time from the oldest revision that this member keeps to the last log entry.",
             load(&self.v3_history_ms) / 1000.0,
         );
+    }
+
+    fn write_lag(&self, metrics: &mut Metrics) {
         let lag = self.lag.lock().unwrap_or_else(PoisonError::into_inner).clone();
         metrics.gauges(
             "quorate_follower_lag_entries",
@@ -127,6 +146,10 @@ impl ServerStats {
             lag.into_iter().map(|(id, entries)| (vec![("To", format!("{id:x}"))], entries as f64)),
         );
     }
+}
+
+fn load(value: &AtomicU64) -> f64 {
+    value.load(Ordering::Relaxed) as f64
 }
 
 /// Writes the numbers of revisions, keys, leases and watches of the v3 API.

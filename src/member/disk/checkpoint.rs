@@ -6,7 +6,7 @@ use crate::member::core::input::DriverInput;
 use crate::member::progress::Progress;
 use crate::member::stats::ServerStats;
 use crate::replica::{Input, State};
-use crate::storage::Checkpoints;
+use crate::storage::{Checkpoints, StorageError};
 use crossbeam_channel::Receiver;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -58,6 +58,7 @@ pub(crate) fn write_in_background(
         let progress = Progress::start("writing a checkpoint", "keys");
         let records = state.into_records().inspect(|record| progress.count(record));
         let records = Throttled { records, resumed: started, may_pause };
+
         // sled panics on some errors of the disk. The incomplete checkpoint is never used.
         let save = std::panic::AssertUnwindSafe(|| {
             // The log before the remaining checkpoint must not take disk space while the next one is written.
@@ -66,27 +67,38 @@ pub(crate) fn write_in_background(
             }
             checkpoints.save(at, records)
         });
-        let result = match std::panic::catch_unwind(save) {
-            Ok(Ok(())) => {
-                stats.checkpoints.record(started.elapsed());
-                let took_ms = started.elapsed().as_millis() as u64;
-                tracing::info!(index = at.index, took_ms, "wrote a checkpoint");
-                crash_point!("checkpoint.done");
-                DriverInput::CheckpointDone { upto: checkpoints.oldest_kept().unwrap_or_default() }
-            }
-            // The log still contains all entries, so the member can continue and retry later.
-            Ok(Err(error)) => {
-                tracing::error!(%error, "could not write a checkpoint; the log is kept instead");
-                DriverInput::CheckpointFailed
-            }
-            Err(_) => {
-                tracing::error!("writing a checkpoint panicked; the log is kept instead");
-                DriverInput::CheckpointFailed
-            }
-        };
-        let _ = driver.blocking_send(result);
+        let saved = std::panic::catch_unwind(save);
+        let _ = driver.blocking_send(report(saved, at.index, started, &checkpoints, &stats));
     };
     BackgroundThread::spawn("checkpoint", work)
+}
+
+/// Logs how a checkpoint has ended, and returns the input for the driver.
+fn report(
+    saved: std::thread::Result<Result<(), StorageError>>,
+    index: u64,
+    started: Instant,
+    checkpoints: &Checkpoints,
+    stats: &ServerStats,
+) -> DriverInput {
+    match saved {
+        Ok(Ok(())) => {
+            stats.checkpoints.record(started.elapsed());
+            let took_ms = started.elapsed().as_millis() as u64;
+            tracing::info!(index, took_ms, "wrote a checkpoint");
+            crash_point!("checkpoint.done");
+            DriverInput::CheckpointDone { upto: checkpoints.oldest_kept().unwrap_or_default() }
+        }
+        // The log still contains all entries, so the member can continue and retry later.
+        Ok(Err(error)) => {
+            tracing::error!(%error, "could not write a checkpoint; the log is kept instead");
+            DriverInput::CheckpointFailed
+        }
+        Err(_) => {
+            tracing::error!("writing a checkpoint panicked; the log is kept instead");
+            DriverInput::CheckpointFailed
+        }
+    }
 }
 
 #[cfg(test)]

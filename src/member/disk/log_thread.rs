@@ -138,6 +138,8 @@ impl LogThread {
                     return result;
                 }
             };
+
+            // One alarm covers all retries.
             if !full {
                 full = true;
                 self.alarms.full.store(true, Ordering::Relaxed);
@@ -147,16 +149,23 @@ impl LogThread {
                      serves reads and watches"
                 );
             }
-            let _ = self.driver.blocking_send(DriverInput::Replica(Input::DiskFull));
-            while self.stopped.recv_timeout(FULL_DISK_RETRY) == Err(RecvTimeoutError::Timeout) {
-                if disk_space(dir).map_or(true, |space| space.free > bytes + FULL_DISK_MARGIN) {
-                    break;
-                }
-                let _ = self.driver.blocking_send(DriverInput::Replica(Input::DiskFull));
-            }
+
+            self.wait_for_space(dir, bytes);
             if self.stopped.try_recv() == Err(TryRecvError::Disconnected) {
                 return Err(error);
             }
+        }
+    }
+
+    /// Returns when `bytes` may fit into `dir`, or when the member stops. Meanwhile it tells the
+    /// replica that the disk is full, so that the disk does not count as stalled.
+    fn wait_for_space(&self, dir: &Path, bytes: u64) {
+        let _ = self.driver.blocking_send(DriverInput::Replica(Input::DiskFull));
+        while self.stopped.recv_timeout(FULL_DISK_RETRY) == Err(RecvTimeoutError::Timeout) {
+            if disk_space(dir).map_or(true, |space| space.free > bytes + FULL_DISK_MARGIN) {
+                break;
+            }
+            let _ = self.driver.blocking_send(DriverInput::Replica(Input::DiskFull));
         }
     }
 

@@ -79,6 +79,36 @@ fn read(
     confirmation: Confirmation,
     with_passwords: bool,
 ) -> Result<Chunk, LogError> {
+    let (index, last) = readable_indexes(log, after, applied)?;
+    let (LogPosition { term, .. }, entries) =
+        if index == last { (log.position(index)?, Vec::new()) } else { log.entries_after(index, last)? };
+    let lineage = lineage_at(log, index, applied)?;
+
+    // The log may have been cut during these reads. Then the term says nothing about a divergence.
+    if index < log.summary().base.index {
+        return Err(LogError::Gone);
+    }
+    if after.is_some_and(|after| after.term != term) {
+        return Err(LogError::Diverged);
+    }
+
+    let is_complete = index + entries.len() as u64 == applied.raft_index;
+    let entries = entries.iter().map(|entry| LogEntry {
+        term: entry.term,
+        changes_members: entry.get_entry_type() != EntryType::EntryNormal,
+        data: if with_passwords { entry.data.clone() } else { without_passwords(entry) },
+    });
+    Ok(Chunk {
+        cluster_id: 0,
+        lineage: Some(lineage),
+        after: Some(Position { index, term }),
+        entries: entries.collect(),
+        confirmation: is_complete.then_some(confirmation),
+    })
+}
+
+/// Returns the index after which a chunk begins, and the last index that it may contain.
+fn readable_indexes(log: &Log, after: Option<Position>, applied: &Summary) -> Result<(u64, u64), LogError> {
     let on_disk = log.summary();
     let last = on_disk.last.index.min(applied.raft_index);
     let index = after.map_or(last, |after| after.index);
@@ -94,33 +124,15 @@ fn read(
     if on_disk.last.term < applied.raft_term || !(on_disk.base.index..=last).contains(&index) {
         return Err(LogError::Behind);
     }
-    let (LogPosition { term, .. }, entries) =
-        if index == last { (log.position(index)?, Vec::new()) } else { log.entries_after(index, last)? };
-    let lineage = Lineage {
+    Ok((index, last))
+}
+
+fn lineage_at(log: &Log, index: u64, applied: &Summary) -> Result<Lineage, LogError> {
+    Ok(Lineage {
         incarnations: applied.member_infos.iter().map(|(id, info)| (*id, info.incarnation)).collect(),
         revision: applied.revision,
         skipped_after: applied.skipped.0,
         skipped_until: applied.skipped.1,
         previous_wall_ms: log.entry(index)?.map_or(0, |entry| clocks_of(&entry).0),
-    };
-    // The log may have been cut since the summary.
-    if index < log.summary().base.index {
-        return Err(LogError::Gone);
-    }
-    if after.is_some_and(|after| after.term != term) {
-        return Err(LogError::Diverged);
-    }
-    let is_complete = index + entries.len() as u64 == applied.raft_index;
-    let entries = entries.iter().map(|entry| LogEntry {
-        term: entry.term,
-        changes_members: entry.get_entry_type() != EntryType::EntryNormal,
-        data: if with_passwords { entry.data.clone() } else { without_passwords(entry) },
-    });
-    Ok(Chunk {
-        cluster_id: 0,
-        lineage: Some(lineage),
-        after: Some(Position { index, term }),
-        entries: entries.collect(),
-        confirmation: is_complete.then_some(confirmation),
     })
 }

@@ -37,8 +37,12 @@ impl Handle {
 
     /// What a write carries as its user. The log has no names before the upgrade is finished.
     pub(crate) fn name_for_log(&self, user: Option<&str>) -> Bytes {
-        let user = user.filter(|_| self.summary().enabled_version >= ORIGINS_VERSION);
-        user.map(|user| Bytes::copy_from_slice(user.as_bytes())).unwrap_or_default()
+        match user {
+            Some(user) if self.summary().enabled_version >= ORIGINS_VERSION => {
+                Bytes::copy_from_slice(user.as_bytes())
+            }
+            _ => Bytes::new(),
+        }
     }
 
     async fn submit_write(

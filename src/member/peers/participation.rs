@@ -47,18 +47,42 @@ pub(crate) fn on_change(
     applied: LogPosition,
     context: &DriverContext,
 ) -> Result<(), ServerError> {
-    let alarms = &context.alarms;
     let suspended = matches!(change.now, Participation::Suspended(_));
-    alarms.suspended.store(suspended, Ordering::SeqCst);
-    let answers = describe_answers(change);
+    context.alarms.suspended.store(suspended, Ordering::SeqCst);
+    // A restart must not end a suspension; see `restore_objections`.
     if let Some(dir) = context.data_dir.upgrade() {
         notes::save_objectors(&dir, applied.index, &change.objectors);
     }
+
+    let answers = describe_answers(change);
     match change.now {
         Participation::Full => {
             tracing::warn!(answers, "this member takes part in its cluster again");
         }
-        Participation::Suspended(problem) if !change.objectors.is_empty() => tracing::error!(
+        Participation::Suspended(problem) => log_suspension(problem, change, &answers, applied),
+        Participation::Ended(Problem::Removed) => leave(&answers, context),
+        Participation::Ended(Problem::Replaced) => {
+            let id = context.status.load().status.id;
+            return Err(ServerError::new(StopCause::LostData, replaced_message(id)));
+        }
+        Participation::Ended(Problem::Diverged | Problem::Conflict) => {
+            stop_serving_diverged_state(&answers, applied, context);
+        }
+    }
+
+    // Watches end unless the member takes part, so that their clients go to another one.
+    let open = Some(change.now == Participation::Full);
+    let batch =
+        AppliedBatch { outcomes: Vec::new(), clock: context.clock.read(), gap: false, open, revisions: None };
+    // Blocks if the queue is full, but not for long: the watch thread never waits for a watcher.
+    let _ = context.watch_batches.send(batch);
+    Ok(())
+}
+
+/// Says why this member is suspended, and what its operator can do.
+fn log_suspension(problem: Problem, change: &ParticipationChange, answers: &str, applied: LogPosition) {
+    match problem {
+        _ if !change.objectors.is_empty() => tracing::error!(
             objectors = change.objectors.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(","),
             "this member is suspended, because members with older data report that {}. It does not vote or \
              serve clients, also after a restart. If their data is obsolete, as when `quorate swap back` has left \
@@ -68,46 +92,34 @@ pub(crate) fn on_change(
             describe(problem),
             applied.index
         ),
-        Participation::Suspended(Problem::Conflict) => tracing::error!(
+        Problem::Conflict => tracing::error!(
             answers,
             "this member is suspended, because too many voters have another history. It may have the only \
              copy of acknowledged writes: stop it, and save them with `quorate backup --data-dir`. Then replace \
              this member, or stop all others and start it with -force-new-cluster (deploy/repair.md)"
         ),
-        Participation::Suspended(problem) => tracing::error!(
+        _ => tracing::error!(
             answers,
             "this member is suspended, because other members report that {}. It keeps its data, but does \
              not vote or serve clients until a majority confirms this or a member contradicts it",
             describe(problem)
         ),
-        Participation::Ended(Problem::Removed) => {
-            crash_point!("leave.noticed");
-            alarms.removed.store(true, Ordering::SeqCst);
-            context.peers.set_peers(BTreeMap::new());
-            tracing::error!(
-                answers,
-                // The words of etcd, for which Bitnami's scripts wait.
-                error = "the member has been permanently removed from the cluster",
-                "this member was removed from its cluster, and stops. To let this machine join again, add it \
-                 with `quorate ctl member add`, and start it with an empty data directory and \
-                 -initial-cluster-state existing"
-            );
-            alarms.left.cancel();
-        }
-        Participation::Ended(Problem::Replaced) => {
-            let id = context.status.load().status.id;
-            return Err(ServerError::new(StopCause::LostData, replaced_message(id)));
-        }
-        Participation::Ended(Problem::Diverged | Problem::Conflict) => {
-            stop_serving_diverged_state(&answers, applied, context);
-        }
     }
-    let open = Some(change.now == Participation::Full);
-    let batch =
-        AppliedBatch { outcomes: Vec::new(), clock: context.clock.read(), gap: false, open, revisions: None };
-    // Blocks if the queue is full, but not for long: the watch thread never waits for a watcher.
-    let _ = context.watch_batches.send(batch);
-    Ok(())
+}
+
+fn leave(answers: &str, context: &DriverContext) {
+    crash_point!("leave.noticed");
+    context.alarms.removed.store(true, Ordering::SeqCst);
+    context.peers.set_peers(BTreeMap::new());
+    tracing::error!(
+        answers,
+        // The words of etcd, for which Bitnami's scripts wait.
+        error = "the member has been permanently removed from the cluster",
+        "this member was removed from its cluster, and stops. To let this machine join again, add it \
+         with `quorate ctl member add`, and start it with an empty data directory and \
+         -initial-cluster-state existing"
+    );
+    context.alarms.left.cancel();
 }
 
 /// Suspends a starting member if others objected to it before it stopped.

@@ -175,8 +175,10 @@ impl WatchDispatcher {
         if live.watchers.is_empty() {
             return;
         }
+
         let mut finished = Vec::new();
         for outcome in outcomes {
+            // All watchers share one event, and an event without a watcher is never created.
             let mut event = None;
             let watchers = &live.watchers;
             live.hub.for_each_match(outcome, |id| {
@@ -187,6 +189,8 @@ impl WatchDispatcher {
                     finished.push(id);
                 }
             });
+
+            // The hub cannot change while it is searched, so these watchers leave it only now.
             for id in finished.drain(..) {
                 live.hub.remove(id);
                 if let (Some(watcher), Some(event)) = (live.watchers.remove(&id), &event) {

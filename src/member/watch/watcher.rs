@@ -203,6 +203,7 @@ impl Watch {
                     // The queue overflowed, or the member stopped serving watches.
                     None => self.mode = Mode::History,
                 },
+                // The watcher reads the history in parts, and goes live when it has read all of it.
                 Mode::History => match self.read_history().await {
                     Scan::Found(event) => return Some(self.found(event)),
                     Scan::Stopped => self.finish(),
