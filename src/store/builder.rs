@@ -183,6 +183,29 @@ impl StoreBuilder {
     ///
     /// Returns a description of the invariant that the node breaks.
     pub fn add_node(&mut self, node: Node) -> Result<(), String> {
+        let is_child_of_last = self.check_next(&node)?;
+
+        // Nodes enter their tree in batches, and a batch belongs to one tree.
+        if self.pending.len() >= PENDING_MAX || self.pending.last().is_some_and(Node::is_flat) {
+            self.flush();
+        }
+
+        // Nested directories wait in the chain until the deepest one is known.
+        if !is_child_of_last || !node.is_dir() {
+            self.end_chain();
+        }
+        self.last = node.clone();
+        if node.is_dir() {
+            self.chain.push(node);
+        } else {
+            let node = self.reused(node);
+            self.pending.push(node);
+        }
+        Ok(())
+    }
+
+    /// Checks that a node may follow the last one. Returns whether the last one is its parent.
+    fn check_next(&self, node: &Node) -> Result<bool, String> {
         let (key, index) = (node.path(), self.index);
         let (order, common) = key::compare(node.key(), self.last.key());
         if order.is_le() {
@@ -197,27 +220,15 @@ impl StoreBuilder {
                 "node {key} was created at {created} and modified at {modified}, but the store is at {index}"
             ));
         }
-        self.check_fields(&node)?;
+        self.check_fields(node)?;
+
         // The nodes are in order, so the parent is the last node or one of the directories above it.
         let parent_len = node.key().len() - key.name().len() - 1;
         let is_child_of_last = parent_len == common && common == self.last.key().len();
         if !(parent_len < common || (is_child_of_last && self.last.is_dir())) {
             return Err(format!("the parent of node {key} is not a directory"));
         }
-        if self.pending.len() >= PENDING_MAX || self.pending.last().is_some_and(Node::is_flat) {
-            self.flush();
-        }
-        if !is_child_of_last || !node.is_dir() {
-            self.end_chain();
-        }
-        self.last = node.clone();
-        if node.is_dir() {
-            self.chain.push(node);
-        } else {
-            let node = self.reused(node);
-            self.pending.push(node);
-        }
-        Ok(())
+        Ok(is_child_of_last)
     }
 
     /// Returns the equal node of the older store, if there is one.

@@ -42,6 +42,7 @@ fn parts_from(tree: &Tree<ByKey>, start: &[u8]) -> Vec<Part> {
         Some(b'0'..) => return Vec::new(),
         _ => b"/".to_vec(),
     };
+
     let (mut parts, mut end) = (Vec::new(), END.to_vec());
     let mut len = 2;
     // Finds the directories that have `start` in their content or among their neighbours.
@@ -52,6 +53,8 @@ fn parts_from(tree: &Tree<ByKey>, start: &[u8]) -> Vec<Part> {
         if common < at {
             break;
         }
+
+        // In byte order, the content of this directory follows its neighbours, and the rest follows both.
         if next.is_dir() && next.key() == dir {
             let (after_content, after_neighbours) = neighbours(dir);
             parts.push((after_neighbours.clone(), end));
@@ -105,7 +108,8 @@ impl<'a> Cursor<'a> {
     fn has_neighbours(&mut self, dir: &[u8]) -> bool {
         let next_byte = |node: &Node| {
             let path = node.key();
-            path.get(dir.len()).copied().filter(|_| key::common_prefix_len(dir, path) == dir.len())
+            let byte = *path.get(dir.len())?;
+            (key::common_prefix_len(dir, path) == dir.len()).then_some(byte)
         };
         let is_outside = |node: &&Node| next_byte(node) != Some(b'/');
         let near = self.current.as_ref().map_or(&[][..], |(nodes, _)| nodes.rest_of_leaf());

@@ -31,8 +31,10 @@ impl Store {
             return None;
         }
         self.advance_to(node.modified().minus(1));
+
         let mut before_removal = None;
         if action.removes() {
+            // The watchers of keys below a removed directory must find out whether their key existed.
             if !self.nodes.is_empty_dir(node.key()) {
                 before_removal = Some(Box::new(self.clone()));
             }
@@ -43,10 +45,12 @@ impl Store {
             let modified = old.map_or(node.modified(), Node::modified);
             self.put_imported(&node.derive(Parts { modified, ..node.parts() }));
         }
+
         // Watchers need the real deadline.
         let shown = |node: &Node, has_value: bool| {
             let deadline = node.deadline().map(|ttl| time.plus(ttl.0));
-            node.derive(Parts { deadline, value: node.value().filter(|_| has_value), ..node.parts() })
+            let value = if has_value { node.value() } else { None };
+            node.derive(Parts { value, deadline, ..node.parts() })
         };
         let (node, prev_node) = (shown(node, !action.removes()), prev_node.map(|node| shown(node, true)));
         let outcome = self.record(action, node, prev_node, Timing::new(time, None, false));

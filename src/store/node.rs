@@ -160,6 +160,8 @@ impl Node {
 
     fn pack(parts: &Parts<'_>, known: Option<&Arc<Long>>) -> Self {
         let Parts { key, value, dir, deadline, created, modified, v3 } = *parts;
+
+        // Most nodes have small counters, no deadline and no lease. They store only what they need.
         let [create_revision, mod_revision, version] =
             [v3.create_revision, v3.mod_revision, v3.version].map(i64::cast_unsigned);
         let counters = [modified, mod_revision, created, create_revision, version];
@@ -184,6 +186,7 @@ impl Node {
         let (inline_value, long_value) = inline_or_long(value.unwrap_or_default(), INLINE_VALUE_MAX);
         let long = (long_key.len() + long_value.len() > 0).then(|| Long::new(long_key, long_value, known));
 
+        // Readers find the parts by these flags.
         let flag = |is_set: bool, flag: u16| if is_set { flag } else { 0 };
         let flags = flag(dir, DIR)
             | flag(created == 0 && !dir, FLAT)
@@ -198,6 +201,7 @@ impl Node {
         let key_len = u32::try_from(key.len()).expect("a key fits into a message");
         let head = Head { long, key_len, key_start: numbers.len() as u8, flags };
 
+        // The allocation is filled in place, because a buffer would cost a second one.
         let len = numbers.len() + inline_key.len() + inline_value.len();
         let mut node =
             Arc::from_header_and_iter(HeaderWithLength::new(head, len), std::iter::repeat_n(0, len));

@@ -68,20 +68,15 @@ impl RevisionsBuilder {
             return Err(format!("revision {revision} is out of order"));
         }
         self.time = time;
-        let after = match (self.earlier.get_mut(key), &before) {
-            (Some(earlier), _) => std::mem::replace(earlier, before.clone()),
-            (None, None) => present.pair(key).cloned(),
-            (None, Some(_)) => {
-                self.earlier.insert(key.into(), before.clone());
-                present.pair(key).filter(|node| !self.has_creation_of(node, revision)).cloned()
-            }
-        };
+
+        let after = self.undo(present, revision, key, before.as_ref());
         match (before, after) {
             (before, Some(after)) if after.mod_revision() == revision => {
                 self.finish_deletion();
                 self.changes.push(Change::Put { before, after });
             }
             (Some(before), None) => {
+                // One deletion has its keys in order, so a key out of order belongs to another one.
                 if self.deleted.last().is_some_and(|later| later.key() <= key) {
                     self.finish_deletion();
                 }
@@ -90,6 +85,19 @@ impl RevisionsBuilder {
             _ => return Err(format!("revision {revision} does not fit the later ones")),
         }
         Ok(())
+    }
+
+    /// Returns the node that a change has left at `key`, and notes that the key was `before` until then.
+    /// A checkpoint does not store that node, because the next change or the keyspace has it.
+    fn undo(&mut self, present: &Keyspace, revision: i64, key: &[u8], before: Option<&Node>) -> Option<Node> {
+        match (self.earlier.get_mut(key), before) {
+            (Some(earlier), _) => std::mem::replace(earlier, before.cloned()),
+            (None, None) => present.pair(key).cloned(),
+            (None, Some(_)) => {
+                self.earlier.insert(key.into(), before.cloned());
+                present.pair(key).filter(|node| !self.has_creation_of(node, revision)).cloned()
+            }
+        }
     }
 
     /// Whether the change that has created a present key was added, in `revision` or a later one.

@@ -50,6 +50,8 @@ impl AbbreviatedKeys {
         if stored > 0 && O::bytes(key).get(..stored) != Some(&self.prefix[..stored]) {
             return outside(O::compare(key, key_at(0)).0);
         }
+
+        // Only the slots with the same abbreviation can have the key.
         let number = O::abbreviate(key, self.skip);
         let mut low = self.numbers.partition_point(|other| *other < number);
         let mut high = low + self.numbers[low..].iter().take_while(|other| **other == number).count();
@@ -65,6 +67,8 @@ impl AbbreviatedKeys {
             }
             return Err(low);
         }
+
+        // These slots need their full keys, and each comparison may miss the cache.
         while low < high {
             let middle = usize::midpoint(low, high);
             let (order, common) = O::compare(key, key_at(middle));

@@ -119,6 +119,7 @@ impl<O: Order> Leaf<O> {
         runs: &mut Vec<Run>,
     ) -> Option<Self> {
         let slot = |key| self.find(key).unwrap_or_else(|slot| slot);
+        // `select` must get the nodes in descending order.
         let mut selected = [false; SLOTS];
         for slot in (start.map_or(0, slot)..end.map_or(self.nodes.len(), slot)).rev() {
             selected[slot] = select.as_mut().is_none_or(|select| select.node(&self.nodes[slot]));
@@ -127,6 +128,8 @@ impl<O: Order> Leaf<O> {
         if !selected.contains(&true) {
             return None;
         }
+
+        // A leaf that loses all its nodes becomes the run itself, which saves copying them.
         let part = |wanted: bool| {
             self.nodes
                 .iter()
@@ -154,12 +157,14 @@ impl<O: Order> Branch<O> {
         let last = end.map_or(self.children.len() - 1, |key| self.child_of(key));
         let mut changed: [Option<Page<O>>; SLOTS] = Default::default();
         for child in (first..=last).rev() {
-            let span = (start.filter(|_| child == first), end.filter(|_| child == last));
+            let span = (if child == first { start } else { None }, if child == last { end } else { None });
             changed[child] = self.children[child].without(span, select, runs);
         }
         if changed.iter().all(Option::is_none) {
             return None;
         }
+
+        // No page may be empty, so such a child goes together with its separator.
         let (mut separators, mut children) = (ArrayVec::new(), ArrayVec::new());
         for (child, (old, new)) in self.children.iter().zip(changed).enumerate() {
             let page = new.unwrap_or_else(|| old.clone());

@@ -89,6 +89,8 @@ impl Store {
         self.check_started()?;
         let mut planner = Planner::new(self, write.writable.as_deref(), write.readable);
         planner.puts_reserved = write.puts_reserved;
+
+        // Each command finds all its errors before its first change, because nothing is rolled back.
         let mut applied = Applied::default();
         match write.command {
             Command::Txn(ref txn) => {
@@ -102,10 +104,7 @@ impl Store {
             Command::Grant { id, .. } if self.lease(id).is_some() => return Err(Error::LeaseExists),
             Command::Grant { id, ttl } => {
                 applied.ttl = ttl.max(0);
-                self.renew(time, id, applied.ttl);
-                if let Some(user) = &self.revisions.origin.user {
-                    self.leases.set_owner(id, user);
-                }
+                self.grant(time, id, applied.ttl);
             }
             Command::KeepAlive(id) => {
                 applied.ttl = planner.check_lease(id)?;
@@ -137,6 +136,13 @@ impl Store {
         self.revisions.compact(revision, self.history.limits());
         self.digest = digest::after_numbers(self.digest, [revision]);
         Ok(())
+    }
+
+    fn grant(&mut self, time: ClusterTime, id: i64, ttl: i64) {
+        self.renew(time, id, ttl);
+        if let Some(user) = &self.revisions.origin.user {
+            self.leases.set_owner(id, user);
+        }
     }
 
     fn renew(&mut self, time: ClusterTime, id: i64, ttl: i64) {
@@ -245,6 +251,8 @@ impl<'a> Writer<'a> {
         let file = before.clone().filter(|node| !node.is_flat());
         let mut node = self.next_version(put, before.as_ref());
         let store = &mut *self.store;
+
+        // A key becomes a file if the tree has room for its path. Only files use an index of v2.
         let may_become_file = file.is_none() && !is_reserved(&put.key) && tree_key(put.key.clone()).is_some();
         let vacancy = may_become_file.then(|| store.nodes.vacancy(&put.key)).flatten();
         if file.is_some() || vacancy.is_some() {
@@ -254,6 +262,7 @@ impl<'a> Writer<'a> {
             store.nodes.remove_flat(&put.key);
             store.nodes.create_parents_after(existing, node.key, node.created, true);
         }
+
         let after = before.as_ref().map_or_else(|| Node::new(node), |before| before.derive(node));
         store.nodes.insert(after.clone());
         store.digest = digest::after_fields(store.digest, &node.v3);
@@ -270,9 +279,12 @@ impl<'a> Writer<'a> {
 
     /// The node after a put, without indexes.
     fn next_version<'p>(&self, put: &'p Put, before: Option<&'p Node>) -> Parts<'p> {
-        let value = before.filter(|_| put.ignore_value).and_then(Node::value).or(Some(&put.value));
-        let kept = before.filter(|_| put.ignore_lease);
-        let (lease, deadline) = kept.map_or((put.lease, None), |node| (node.lease(), node.deadline()));
+        let kept_value = if put.ignore_value { before.and_then(Node::value) } else { None };
+        let value = kept_value.or(Some(&put.value));
+        let (lease, deadline) = match before {
+            Some(before) if put.ignore_lease => (before.lease(), before.deadline()),
+            _ => (put.lease, None),
+        };
         let by_v3 = before.is_none_or(Node::is_by_v3);
         let v3 = Fields { lease, by_v3, ..self.store.next_fields(before) };
         Parts { key: &put.key, value, dir: false, deadline, created: 0, modified: 0, v3 }
@@ -325,7 +337,9 @@ impl<'a> Writer<'a> {
                 self.for_watchers.push(self.store.record_removed(self.time, node, action));
             }
         }
-        if let Some(last) = self.for_watchers.events.last_mut().filter(|_| removed.totals.files > 0) {
+        if removed.totals.files > 0
+            && let Some(last) = self.for_watchers.events.last_mut()
+        {
             last.removed = Some(Arc::new(removed));
         }
         Removed::from_sorted(pairs)
