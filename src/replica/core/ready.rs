@@ -72,7 +72,7 @@ impl Replica {
 
     fn apply_requests(&mut self, entry: &Entry, now: Duration) -> Result<(), FatalError> {
         let outcome = self.node.apply(entry)?;
-        // The first entry of a term is empty, and has no time.
+        // An empty entry, such as the first one of a term, has no time.
         if !entry.data.is_empty() {
             self.ttl.on_applied(&self.node, now);
         }

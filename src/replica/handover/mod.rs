@@ -68,6 +68,8 @@ struct Verdict {
 #[derive(Debug)]
 pub(crate) struct Handover {
     races: Races,
+    /// The commit index at the last tick.
+    committed: u64,
     /// The time in which another member was better placed, minus the time since then in which none was.
     evidence: Duration,
     /// When `evidence` was last updated.
@@ -86,6 +88,7 @@ impl Handover {
     pub(crate) fn new() -> Self {
         Self {
             races: Races::default(),
+            committed: 0,
             evidence: Duration::ZERO,
             observed: Duration::ZERO,
             last_full: None,
@@ -147,6 +150,7 @@ impl Handover {
         placement: &mut Placement,
         measured: Measurements,
     ) -> Option<(u64, HandoverReason)> {
+        let has_new_commit = std::mem::replace(&mut self.committed, node.committed()) < node.committed();
         if !node.config().hands_over || node.is_transferring() {
             return None;
         }
@@ -156,6 +160,12 @@ impl Handover {
         let of_network = self.judge_network(node, measured, choice);
         let Verdict { reason, mut candidates, is_urgent } =
             self.judge_disk(node, measured, choice).or(of_network)?;
+
+        // An idle follower does not notice that its disk hangs too. It could never finish its campaign.
+        if reason == HandoverReason::Disk && !has_new_commit {
+            probe_disks(node);
+            return None;
+        }
 
         // The next leader would begin a snapshot again.
         if !is_urgent && is_sending_snapshot(node, measured.peers) {
@@ -243,6 +253,14 @@ pub(crate) fn resign_if_stalled(node: &mut RaftNode, peers: &Peers, effects: &mu
     });
     node.become_leaderless();
     Some(successor)
+}
+
+/// Gives the followers an empty entry to write, unless they have work.
+fn probe_disks(node: &mut RaftNode) {
+    if node.committed() == node.last_index() {
+        // This fails if this leader is about to step down.
+        let _ = node.raw_mut().propose(Vec::new(), Vec::new());
+    }
 }
 
 fn is_sending_snapshot(node: &RaftNode, peers: &Peers) -> bool {
