@@ -152,7 +152,10 @@ impl ClientV3 {
             }
             Command::Compact(_) | Command::Revoke(_) => {}
         }
-        self.saw(request, applied.revision, invariants);
+        // As in etcd, the revision of a keep-alive may be old. The leader can answer it while its disk hangs.
+        if !matches!(command, Command::KeepAlive(_)) {
+            self.saw(request, applied.revision, invariants);
+        }
     }
 }
 

@@ -65,11 +65,9 @@ impl Lessor {
         assert!(entry.time_ms >= node.state().time.0, "cluster time never decreases along the log");
         self.shortest_ttl.on_proposed(entry, node.state());
         self.clock.on_proposed(node.last_index());
+        self.promises.on_proposed(node.last_index(), entry);
         if entry.batches.is_empty() {
             self.expiry_index = node.last_index();
-        }
-        if entry.expire_limit > 0 {
-            self.promises.on_expiry_proposed(ClusterTime(entry.time_ms));
         }
     }
 

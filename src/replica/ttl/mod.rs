@@ -61,6 +61,7 @@ mod leader_clock;
 pub(crate) mod lessor;
 mod promises;
 pub(crate) mod renewals;
+mod revocations;
 mod shortest_ttl;
 mod witness;
 

@@ -27,13 +27,14 @@
 //! start. No promise is made while a voter may run a program that does not know these rules.
 
 use crate::proto::command::request::Body;
-use crate::proto::command::{Batch, Request};
+use crate::proto::command::{Batch, Entry, Request};
 use crate::proto::peer::Renewed;
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
 use crate::replica::state::State;
 use crate::replica::state::version::ORIGINS_VERSION;
 use crate::replica::ttl::leader_clock::Reading;
+use crate::replica::ttl::revocations::Revocations;
 use crate::store::ClusterTime;
 use crate::store::v3::Lease;
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,12 +55,13 @@ struct LateKeepAlives {
     renewed_at: ClusterTime,
     /// The shortest TTL of their leases, in seconds.
     shortest_ttl: i64,
-    /// The commit index at their arrival. An answer must reflect it, as that of a read does.
+    /// The commit index at their arrival. An answer must reflect the `revocations` up to it.
     committed: u64,
     /// The entry with which the leader renews their leases.
     index: u64,
     /// Pings from this time on cover that entry. `None` until it is late.
     announced: Option<Duration>,
+    has_got_promises: bool,
 }
 
 impl LateKeepAlives {
@@ -96,6 +98,7 @@ pub(crate) struct Promises {
     /// and the TTL of a lease, because a client may grant a revoked id again with a shorter TTL.
     renewed_until: BTreeMap<(i64, i64), ClusterTime>,
     last_expiry: Expiry,
+    revocations: Revocations,
 }
 
 /// The last entry that expires keys and leases. All earlier ones are applied.
@@ -178,13 +181,18 @@ impl Promises {
             committed: node.committed(),
             index: node.last_index(),
             announced: None,
+            has_got_promises: false,
         });
     }
 
-    /// This leader has proposed an entry that expires what has a deadline before this time.
-    pub(super) fn on_expiry_proposed(&mut self, time: ClusterTime) {
-        self.renewed_until.retain(|_, deadline| *deadline >= time);
-        self.last_expiry = Expiry { time, renewed: self.renewed_until.keys().copied().collect() };
+    /// Notes how a new entry of this leader can end leases.
+    pub(super) fn on_proposed(&mut self, index: u64, entry: &Entry) {
+        self.revocations.on_proposed(index, entry);
+        if entry.expire_limit > 0 {
+            let time = ClusterTime(entry.time_ms);
+            self.renewed_until.retain(|_, deadline| *deadline >= time);
+            self.last_expiry = Expiry { time, renewed: self.renewed_until.keys().copied().collect() };
+        }
     }
 
     /// The time of the renewal and the TTL of the keep-alives that have no answer yet. Their clients send
@@ -201,6 +209,8 @@ impl Promises {
         let config = node.config();
         self.waiting.retain(|late| now < late.arrived + config.request_timeout);
         self.renewed_until.retain(|_, deadline| *deadline >= node.state().time);
+        self.revocations.on_applied(node.applied());
+
         let knows_rules = |id: &u64| *id == node.id() || peers.links().knows_signals(*id);
         if are_known_to_all(node.state()) || node.voters().iter().all(knows_rules) {
             for late in &mut self.waiting {
@@ -226,13 +236,16 @@ impl Promises {
                 answers.extend(late.answer(node.state(), |_| true));
                 continue;
             }
-            if node.applied() >= late.committed
-                && late.announced.is_some_and(|time| self.has_witnesses(node, time))
-            {
-                let is_safe = |lease: &Lease| lease.ttl <= PROMISED_TTL_MAX && self.last_expiry.spares(lease);
+            if !late.has_got_promises && late.announced.is_some_and(|time| self.has_witnesses(node, time)) {
+                let revoked = self.revocations.between(node.applied(), late.committed);
+                let is_safe = |lease: &Lease| {
+                    lease.ttl <= PROMISED_TTL_MAX
+                        && self.last_expiry.spares(lease)
+                        && !revoked.contains(lease.id)
+                };
                 answers.extend(late.answer(node.state(), is_safe));
                 // The remaining ones wait for the entry.
-                late.committed = late.index;
+                late.has_got_promises = true;
             }
             if !late.requests.is_empty() {
                 self.waiting.push(late);

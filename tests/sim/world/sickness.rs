@@ -137,6 +137,12 @@ impl World {
         self.time_of(at, |token| write_v3(token, v3::Command::Grant { id, ttl: 2 }));
         for round in 0..16 {
             if round == 6 {
+                // The others may commit one more entry, which the leader then cannot apply.
+                if self.rng.random_range(0..2) == 0 {
+                    let leader = self.leader();
+                    self.hang(leader);
+                    self.expect_write((leader + 1) % self.members.len(), 400);
+                }
                 (0..self.members.len()).for_each(|other| _ = self.hang(other));
             }
             self.live_for(660);
