@@ -13,6 +13,7 @@ use crate::frontend::http::response::{self, Response};
 use crate::frontend::http::route::{Rejection, Route, begins_with_token, route};
 use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::app::App;
+use crate::frontend::shared::grpc_status;
 use crate::frontend::shared::registry;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::v2::keys;
@@ -185,12 +186,14 @@ pub(super) async fn respond_to_call(
 ) -> hyper::Response<tonic::body::Body> {
     // As in etcd, `-host-whitelist` does not apply to other clients, which send any authority.
     if is_browser(request.headers()) && cross_site::refuse(app, &request, true).is_some() {
-        return Status::permission_denied("this web page may not use the API; see -cors").into_http();
+        return grpc_status::response(&Status::permission_denied(
+            "this web page may not use the API; see -cors",
+        ));
     }
     #[cfg(feature = "v3")]
     return v3::grpc::respond(app, request, connection).await;
     #[cfg(not(feature = "v3"))]
-    Status::unimplemented("this program has no v3 API").into_http()
+    grpc_status::response(&Status::unimplemented("this program has no v3 API"))
 }
 
 /// Serves a connection that has become a WebSocket.

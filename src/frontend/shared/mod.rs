@@ -8,7 +8,7 @@ pub(super) mod config;
 pub(crate) mod download;
 pub(super) mod gate;
 mod granted;
-mod grpc_status;
+pub(super) mod grpc_status;
 pub(super) mod new_tokens;
 pub(super) mod peer_urls;
 pub(super) mod rates;

@@ -44,6 +44,11 @@ macro_rules! methods {
                 _ => None,
             }
         }
+
+        /// Whether a service of this name, with its package, has a method.
+        pub(super) fn has_service(name: &str) -> bool {
+            [$($path),*].iter().any(|path| path.split('/').nth(1) == Some(name))
+        }
     };
 }
 

@@ -205,6 +205,11 @@ impl Stream {
         next.unwrap_or_else(|status| json!({"code": status.code() as i32, "message": status.message()}))
     }
 
+    /// Returns the head and the frames of the response, in place of its messages. The call goes on.
+    pub async fn raw(&mut self) -> hyper::Response<Incoming> {
+        tokio::time::timeout(TIMEOUT, &mut self.head).await.expect("a head").unwrap()
+    }
+
     async fn receive(&mut self) -> Result<Value, Status> {
         let broken = |error: hyper::Error| Status::from_error(error.into());
         if self.body.is_none() {

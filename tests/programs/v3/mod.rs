@@ -11,3 +11,4 @@ mod port;
 mod rust_client;
 mod streams;
 mod users;
+mod wire;

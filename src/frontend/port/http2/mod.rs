@@ -10,6 +10,7 @@
 mod authority;
 mod corked;
 mod frame;
+mod framing;
 mod pings;
 mod placement;
 mod request;
@@ -29,10 +30,12 @@ use crate::frontend::http::request_body::head_bytes;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::config::ServeConfig;
+use crate::frontend::shared::grpc_status;
 use crate::frontend::shared::state::{ConnectionState, Phase, ServerState};
 use crate::member::BackendError;
 use crate::tls::Socket;
 use corked::Corked;
+use framing::Framing;
 use h2::RecvStream;
 use h2::server::{Builder, SendResponse};
 use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE};
@@ -49,7 +52,6 @@ use tasks::{Spawner, Tasks};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tonic::Status;
 use tonic::body::Body;
 use unsent::{Message, Unsent};
 use window::Window;
@@ -58,7 +60,7 @@ use window::Window;
 pub(super) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n";
 
 /// A stream waits while the library has this much of it, in bytes. That fills one write of `corked`.
-const SEND_BUFFER_BYTES: usize = 4 * response::PIECE_BYTES;
+const SEND_BUFFER_BYTES: usize = 4 * framing::PIECE_BYTES;
 
 /// What an open stream needs besides its metadata, in bytes: its task and buffers.
 const STREAM_BYTES: usize = 16 << 10;
@@ -274,7 +276,8 @@ fn start_call(
     let response = Box::pin(futures_util::FutureExt::inspect(response, move |_| drop(memory)));
     spawner.spawn(stream.is_short, async move {
         let Streams { unsent, window, .. } = &*stream.streams;
-        let result = response::send(response, reply, unsent, || window.extend(&unread, unsent)).await;
+        let while_blocked = || window.extend(&unread, unsent);
+        let result = response::send(response, reply, Framing::GRPC, unsent, while_blocked).await;
         stream.end(result);
     });
 }
@@ -288,7 +291,7 @@ async fn respond(
     if is_admitted {
         dispatch::respond_to_call(&app, request, &state).await
     } else {
-        Status::from(BackendError::Overloaded).into_http()
+        grpc_status::response(&BackendError::Overloaded.into())
     }
 }
 

@@ -4,7 +4,7 @@
 //! as it asks for. So a stream asks for one piece of its message at a time. Otherwise, an event or a
 //! keep-alive would wait for megabytes of each large response on its connection.
 
-use super::frame::HEAD_BYTES;
+use super::framing::{Framing, PIECE_BYTES};
 use super::unsent::{Message, Unsent};
 use bytes::{Buf as _, Bytes};
 use h2::server::SendResponse;
@@ -17,11 +17,9 @@ use std::task::{Context, Poll, ready};
 use tonic::Status;
 use tonic::body::Body;
 
-/// Messages are joined up to this size, in bytes. For `h2`, each costs more than its encoding.
+/// Messages are joined up to this size, in bytes. They then share one entry in the memory for clients,
+/// and one request for the window.
 const JOINED_BYTES: usize = 16 << 10;
-
-/// Maximum size of a piece, in bytes. With the head of its frame, it fills one record of TLS.
-pub(super) const PIECE_BYTES: usize = (16 << 10) - HEAD_BYTES;
 
 /// Waits for a response and sends it. Drops it as soon as the client cancels the call.
 ///
@@ -29,6 +27,7 @@ pub(super) const PIECE_BYTES: usize = (16 << 10) - HEAD_BYTES;
 pub(super) async fn send<F: Future<Output = ()>>(
     response: impl Future<Output = Response<Body>> + Unpin,
     mut reply: SendResponse<Message>,
+    mut framing: Framing,
     unsent: &Unsent,
     while_blocked: impl Fn() -> F,
 ) -> Result<(), h2::Error> {
@@ -43,7 +42,7 @@ pub(super) async fn send<F: Future<Output = ()>>(
         if body.is_end_stream() {
             return Ok(());
         }
-        (stream, Parts { body, unsent, postponed: None })
+        (stream, Parts { body, unsent, framing, postponed: None })
     };
     loop {
         let next = poll_fn(|context| match stream.poll_reset(context)? {
@@ -53,25 +52,31 @@ pub(super) async fn send<F: Future<Output = ()>>(
         let mut message = match next.await? {
             Part::Messages(message) => message,
             Part::Trailers(trailers) => return stream.send_trailers(*trailers),
-            Part::End => return stream.send_data(unsent.add(Bytes::new()), true),
+            Part::End => return stream.send_data(unsent.add(Bytes::new(), 1), true),
             Part::Failure => {
                 stream.send_reset(Reason::INTERNAL_ERROR);
                 return Ok(());
             }
         };
+        let mut reserved = 0;
         loop {
-            // A reservation without a message would take the connection's window from other streams.
-            stream.reserve_capacity(message.remaining().clamp(1, PIECE_BYTES));
-            if stream.capacity() == 0 {
-                // Boxed, because each stream would have the size of this future.
-                let blocked = Box::pin(while_blocked());
-                tokio::select! {
-                    biased;
-                    result = poll_fn(|context| poll_window(&mut stream, context)) => result?,
-                    () = blocked => return Err(Reason::CANCEL.into()), // the library resets a dropped stream
+            let length = framing.cut(message.chunk());
+            if reserved < length {
+                // A reservation without a message would take the connection's window from other streams.
+                reserved = message.remaining().min(PIECE_BYTES);
+                stream.reserve_capacity(reserved);
+                if stream.capacity() == 0 {
+                    // Boxed, because each stream would have the size of this future.
+                    let blocked = Box::pin(while_blocked());
+                    tokio::select! {
+                        biased;
+                        result = poll_fn(|context| poll_window(&mut stream, context)) => result?,
+                        () = blocked => return Err(Reason::CANCEL.into()), // the library resets a dropped stream
+                    }
                 }
             }
-            let Some(piece) = message.take_piece(PIECE_BYTES) else { break };
+            let Some(piece) = message.take_piece(length) else { break };
+            reserved -= length;
             stream.send_data(piece, false)?;
         }
         let is_last = body.is_over();
@@ -103,6 +108,8 @@ enum Part {
 struct Parts<'a> {
     body: Body,
     unsent: &'a Unsent,
+    /// In its state between two parts.
+    framing: Framing,
     /// What the body returned after the last joined message.
     postponed: Option<Part>,
 }
@@ -126,7 +133,10 @@ impl Parts<'_> {
         let Some(frame) = next else { return Part::End };
         let Ok(frame) = frame else { return Part::Failure };
         match frame.into_data() {
-            Ok(bytes) => Part::Messages(self.unsent.add(bytes)),
+            Ok(bytes) => {
+                let frames = self.framing.count(&bytes);
+                Part::Messages(self.unsent.add(bytes, frames))
+            }
             Err(frame) => frame.into_trailers().map_or(Part::Failure, |map| Part::Trailers(Box::new(map))),
         }
     }

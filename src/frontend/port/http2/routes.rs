@@ -1,5 +1,6 @@
 //! Serves a stream that is no call of gRPC, with the handlers of HTTP/1.1.
 
+use super::framing::Framing;
 use super::request::RequestBody;
 use super::unsent::{Message, STALL, Unsent};
 use super::window::Window;
@@ -58,7 +59,7 @@ pub(super) async fn serve(
         tokio::time::sleep(app.config.write_stall_timeout).await;
     };
     {
-        let mut sending = pin!(response::send(response, reply, unsent, while_blocked));
+        let mut sending = pin!(response::send(response, reply, Framing::Bytes, unsent, while_blocked));
         tokio::select! {
             biased;
             result = sending.as_mut() => result?,

@@ -3,6 +3,7 @@
 //! A client can stop one stream and still read the socket, so the socket does not show what waits.
 //! Therefore, each message counts until the library has written and dropped it.
 
+use super::framing::PIECE_BYTES;
 use crate::frontend::shared::client_memory::{Charge, ClientMemory};
 use crate::member::shares::ClientId;
 use arc_swap::ArcSwap;
@@ -11,8 +12,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// What a waiting message needs besides its bytes.
-const OVERHEAD_BYTES: usize = 512;
+/// What a waiting message needs besides its bytes and frames.
+const OVERHEAD_BYTES: usize = 256;
+
+/// What the library needs for each frame that waits, in bytes.
+const FRAME_BYTES: usize = 256;
 
 /// A stream counts as stalled if one of its messages has waited for this long.
 pub(super) const STALL: Duration = Duration::from_secs(1);
@@ -31,8 +35,9 @@ pub(super) struct Unsent {
 pub(super) struct Message {
     bytes: Bytes,
     has_end: bool,
-    /// Each piece keeps the memory of the whole message.
-    whole: Arc<Whole>,
+    /// Keeps the memory of the whole message counted. Short pieces leave that to the last one, because
+    /// reporting their progress would cost more than sending them.
+    whole: Option<Arc<Whole>>,
 }
 
 struct Whole {
@@ -50,9 +55,10 @@ impl Unsent {
         self.memory.charge(self.client, bytes, &self.lost)
     }
 
-    pub(super) fn add(&self, bytes: Bytes) -> Message {
-        let charge = Mutex::new(self.charge(bytes.len() + OVERHEAD_BYTES));
-        let whole = Arc::new(Whole { charge, _period: self.period.load_full() });
+    /// Counts a message that will be sent in this number of frames.
+    pub(super) fn add(&self, bytes: Bytes, frames: usize) -> Message {
+        let charge = Mutex::new(self.charge(bytes.len() + OVERHEAD_BYTES + frames * FRAME_BYTES));
+        let whole = Some(Arc::new(Whole { charge, _period: self.period.load_full() }));
         self.added.notify_one();
         Message { bytes, has_end: true, whole }
     }
@@ -89,7 +95,7 @@ impl Message {
         (count < self.bytes.len()).then(|| Self {
             bytes: self.bytes.split_to(count),
             has_end: false,
-            whole: Arc::clone(&self.whole),
+            whole: if count < PIECE_BYTES { None } else { self.whole.clone() },
         })
     }
 }
@@ -105,8 +111,10 @@ impl Buf for Message {
 
     fn advance(&mut self, count: usize) {
         self.bytes.advance(count);
-        if !(self.has_end && self.bytes.is_empty()) {
-            self.whole.charge.lock().unwrap_or_else(PoisonError::into_inner).progress();
+        if let Some(whole) = &self.whole
+            && !(self.has_end && self.bytes.is_empty())
+        {
+            whole.charge.lock().unwrap_or_else(PoisonError::into_inner).progress();
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Serves a request of HTTP/2 as a gRPC call.
 //!
-//! tonic decodes the requests and encodes the status. The responses bypass its encoder, which copies
-//! each message on the thread of the connection, and keeps the largest buffer of a stream until its end.
+//! tonic decodes the requests. The responses bypass its encoder, which copies each message on the thread
+//! of the connection, and keeps the largest buffer of a stream until its end.
 
 mod gzip;
 mod reflection;
@@ -12,6 +12,7 @@ use super::invoke::invoke;
 use super::messages::Format;
 use super::methods;
 use crate::frontend::shared::app::App;
+use crate::frontend::shared::grpc_status;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::calls::CallType;
 use crate::member::long_work::Work;
@@ -20,7 +21,7 @@ use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use hyper::header::CONTENT_TYPE;
-use hyper::{HeaderMap, Request, Response};
+use hyper::{Request, Response};
 use requests::Requests;
 use std::sync::Arc;
 use tonic::Status;
@@ -38,7 +39,7 @@ pub(crate) async fn respond(
     }
     call(app, request, connection).await.unwrap_or_else(|status| {
         connection.affinity().note(Work::Local); // Raft does not slow down such a client
-        status.into_http()
+        grpc_status::response(&status)
     })
 }
 
@@ -61,8 +62,9 @@ async fn call(
         requests = gzip::decompress(requests, app, connection, is_stream);
     }
     let mut responses = invoke(app, &method, &head.headers, connection, Format::Grpc, requests).await?;
-    // The head of a stream is sent at once, because some clients wait for it before their first request.
-    let first = if method.waits { None } else { responses.try_next().await? };
+    // As in etcd, the head waits for the first message, so that an early error can take its place. But
+    // the client of a bidirectional stream may wait for the head before it sends its first request.
+    let first = if is_stream { None } else { responses.try_next().await? };
     let mut response = Response::new(with_status(stream::iter(first.map(Ok)).chain(responses)));
     response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
     Ok(response)
@@ -70,7 +72,11 @@ async fn call(
 
 fn unknown_method(path: &str) -> Status {
     let (service, method) = path.trim_start_matches('/').split_once('/').unwrap_or_default();
-    Status::unimplemented(format!("unknown method {method:.100} for service {service:.100}"))
+    Status::unimplemented(if methods::has_service(service) {
+        format!("unknown method {method:.100} for service {service}")
+    } else {
+        format!("unknown service {service:.100}")
+    })
 }
 
 /// A body with these messages, and with the status in its trailers.
@@ -82,7 +88,6 @@ fn with_status(messages: impl Stream<Item = Result<Bytes>> + Send + Unpin + 'sta
             Some(Err(status)) => status,
             None => Status::ok(""),
         };
-        let mut trailers = HeaderMap::new();
-        Some((status.add_header(&mut trailers).map(|()| Frame::trailers(trailers)), None))
+        Some((Result::Ok(Frame::trailers(grpc_status::trailers(&status))), None))
     })))
 }

@@ -1,9 +1,14 @@
 //! Describes the services to tools such as grpcurl.
 
+use crate::frontend::shared::grpc_status;
 use crate::proto::v3::DESCRIPTORS;
+use bytes::Bytes;
+use http_body_util::BodyExt as _;
+use hyper::body::Frame;
 use hyper::{Request, Response};
 use std::convert::Infallible;
 use std::sync::LazyLock;
+use tonic::Status;
 use tonic::body::Body;
 use tonic_reflection::server::Builder;
 use tower::ServiceExt as _;
@@ -40,5 +45,13 @@ pub(super) fn find(path: &str) -> Option<Service> {
 
 pub(super) async fn respond(service: Service, request: Request<Body>) -> Response<Body> {
     let Ok(response) = service.oneshot(request).await;
-    response
+    // tonic has written the status in its own way, in the head or in the trailers.
+    if let Some(status) = Status::from_header_map(response.headers()) {
+        return grpc_status::response(&status);
+    }
+    let rewrite = |frame: Frame<Bytes>| match frame.trailers_ref().and_then(Status::from_header_map) {
+        Some(status) => Frame::trailers(grpc_status::trailers(&status)),
+        None => frame,
+    };
+    response.map(|body| Body::new(body.map_frame(rewrite)))
 }

@@ -28,28 +28,42 @@ const RECORDED_SEEDS: [u64; 3] = [1001, 1002, 1003];
 /// A watch of the gateway is complete when it reports progress. etcd allows no shorter interval.
 const PROGRESS_FLAG: &str = "--watch-progress-notify-interval=100ms";
 
-async fn ask_etcd(seed: u64) -> Vec<Exchange> {
-    let programs = std::env::var("ETCD_V3_DIR").expect("ETCD_V3_DIR is the directory with etcd 3.7");
-    let dir = tempfile::tempdir().unwrap();
-    let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
-    let peer_url = format!("http://127.0.0.1:{}", free_port());
-    let mut command =
-        vec![format!("{programs}/etcd"), PROGRESS_FLAG.to_owned(), "--unsafe-no-fsync".to_owned()];
-    command.extend(flags(
-        "m1",
-        &dir.path().join("data"),
-        &format!("http://{address}"),
-        &peer_url,
-        &format!("m1={peer_url}"),
-    ));
-    let mut etcd = Process::new(command, dir.path().join("log"));
-    etcd.start().expect("etcd starts");
-    let deadline = Instant::now() + client::TIMEOUT;
-    while !Connection::new(address).get("/health").is_ok_and(|response| response.status == 200) {
-        assert!(etcd.is_running() && Instant::now() < deadline, "{}", etcd.log_tail());
-        tokio::time::sleep(Duration::from_millis(50)).await;
+/// A single etcd 3.7. It ends when it is dropped.
+pub struct Etcd {
+    pub address: SocketAddr,
+    _process: Process,
+    _dir: tempfile::TempDir,
+}
+
+impl Etcd {
+    pub async fn start() -> Self {
+        let programs = std::env::var("ETCD_V3_DIR").expect("ETCD_V3_DIR is the directory with etcd 3.7");
+        let dir = tempfile::tempdir().unwrap();
+        let address = SocketAddr::from(([127, 0, 0, 1], free_port()));
+        let peer_url = format!("http://127.0.0.1:{}", free_port());
+        let mut command =
+            vec![format!("{programs}/etcd"), PROGRESS_FLAG.to_owned(), "--unsafe-no-fsync".to_owned()];
+        command.extend(flags(
+            "m1",
+            &dir.path().join("data"),
+            &format!("http://{address}"),
+            &peer_url,
+            &format!("m1={peer_url}"),
+        ));
+        let mut etcd = Process::new(command, dir.path().join("log"));
+        etcd.start().expect("etcd starts");
+        let deadline = Instant::now() + client::TIMEOUT;
+        while !Connection::new(address).get("/health").is_ok_and(|response| response.status == 200) {
+            assert!(etcd.is_running() && Instant::now() < deadline, "{}", etcd.log_tail());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        Self { address, _process: etcd, _dir: dir }
     }
-    generate::run(Player::new(Client::connect(address).await), seed, REQUESTS_PER_SEED as usize).await
+}
+
+async fn ask_etcd(seed: u64) -> Vec<Exchange> {
+    let etcd = Etcd::start().await;
+    generate::run(Player::new(Client::connect(etcd.address).await), seed, REQUESTS_PER_SEED as usize).await
 }
 
 /// Sends the requests to Quorate. Returns a report about the first unexplained difference.
