@@ -1,6 +1,7 @@
 //! The service Maintenance, except for alarms and snapshots.
 
 use super::cluster::wait_until;
+use crate::auth::GUEST;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::gate;
 use crate::frontend::v3::call::Call;
@@ -13,7 +14,10 @@ use tonic::Status;
 use xxhash_rust::xxh3::Xxh3;
 
 pub(crate) async fn status(call: Call, _: pb::StatusRequest) -> Result<pb::StatusResponse> {
-    call.permit(Permit::is_user).await?;
+    // Some clients, such as RabbitMQ, ask before they log in. etcd 3.4 answers them, and etcd 3.7 does not.
+    if call.app.config.is_etcd3 {
+        call.permit(|permit| permit.is_user() || permit.auth.roles.contains_key(GUEST)).await?;
+    }
     let (status, summary) = (call.app.member.status(), call.app.member.summary());
     let problems =
         (status.leader == 0).then_some(BackendError::NoLeader).into_iter().chain(call.app.member.refusal());
