@@ -6,10 +6,12 @@ import dns.exception
 import dns.message
 import dns.query
 import dns.rcode
+import gateway
 from checking import ALL_MODES, PROCESSOR, check, eventually, expect, expect_equal
+from checks_edition import READY, call_as, enable_users, launchers, wait_for_line
 from cluster import free_port
-from programs import etcdctl, etcdctl_command, start
-from v3_clients import COUNTER, increment_with_v2, printed, start_clients
+from programs import etcdctl, etcdctl_command, start, v3_directory
+from v3_clients import COUNTER, increment_with_v2, printed, run_erlang_client, start_clients
 
 RECIPES = {"go": ["locked", "elected"], "java": ["locked"]}
 
@@ -66,6 +68,50 @@ def use_etcdctl(ctx, members):
     expect_equal(etcdctl(ctx, members, "get", "--prefix", "/ctl/"), "/ctl/b\n2\n", "the keys after the revocation")
     expect_equal(etcdctl(ctx, members, "lock", "/ctl/lock", "echo", "held"), "held\n", "the output of `lock`")
     expect_equal(etcdctl(ctx, members, "member", "list").count(", started,"), 3, "the listed members")
+
+
+ERLANG_RESULTS = """\
+burst 100
+past 1
+shared 2
+campaign won
+observe election_no_leader
+revoke "etcdserver: requested lease not found"
+lock "etcdserver: requested lease not found"
+"""
+
+
+def start_single(ctx, program):
+    member = ctx.member("m", *ctx.urls(), "--initial-cluster", "default=http://{peer}", "--bcrypt-cost=4", program=program)
+    wait_for_line(member.start(), READY)
+    return member
+
+
+def expect_erlang_results(ctx, member, *login):
+    done = run_erlang_client(ctx, member, *login)
+    expect_equal(done.stdout, ERLANG_RESULTS, f"the results of eetcd with {member.argv[0]} ({done.stderr})")
+
+
+@check("v3-erlang", timeout=240)
+def eetcd_works_as_with_etcd(ctx):
+    for program in (v3_directory() / "etcd", ctx.programs["quorate"]):
+        member = start_single(ctx, program)
+        expect_erlang_results(ctx, member)
+        member.kill()
+
+
+@check("v3-erlang-with-a-password", timeout=240)
+def eetcd_logs_in(ctx):
+    """eetcd asks for the status before it logs in. The edition answers only if there is a role `guest`."""
+    plain, edition = (start_single(ctx, program) for program in (ctx.programs["quorate"], launchers(ctx) / "etcd"))
+    enable_users(plain)
+    token = enable_users(edition)
+    expect_equal(gateway.attempt(edition, "maintenance/status", {}).status, 400, "the status without the role")
+    expect_equal(call_as(edition, token, "auth/role/add", {"name": "guest"}).status, 200, "adding the role")
+    for member in (plain, edition):
+        expect_erlang_results(ctx, member, "root", "secret")
+        everything = {"key": gateway.b64("\0"), "range_end": gateway.b64("\0")}
+        expect_equal(gateway.attempt(member, "kv/range", everything).status, 400, "a read without a user")
 
 
 @check("v3-coredns")

@@ -11,11 +11,26 @@ SOURCES = pathlib.Path(__file__).resolve().parents[1] / "clients/v3"
 COUNTER = "/app/counter"
 
 
+def java(name):
+    """The command line that runs a class."""
+    built = v3_directory()
+    return ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{built}/java:{built}/java/*", name]
+
+
+def run_erlang_client(ctx, member, *login):
+    """Returns the finished process."""
+    rabbitmq = v3_directory().parent / "rabbitmq"
+    # One scheduler that does not spin is enough, and leaves the processors to other checks.
+    env = {"ERL_LIBS": str(rabbitmq / "lib/rabbitmq/plugins"), "ERL_FLAGS": "+S 1 +sbwt none +sbwtdcpu none +sbwtdio none"}
+    env["ERL_CRASH_DUMP_SECONDS"] = "0"
+    return ctx.run(rabbitmq / "bin/escript", SOURCES / "erlang/main.escript", member.address, *login, env=env, timeout=100)
+
+
 def start_clients(ctx, members):
     built = v3_directory()
     commands = {
         "go": [built / "go-client"],
-        "java": ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{built}/java:{built}/java/*", "Main"],
+        "java": java("Main"),
         "node": ["node", SOURCES / "node/main.js"],
         "python": [sys.executable, SOURCES / "python/main.py"],
         "rust": [built / "rust/debug/v3-client"],
