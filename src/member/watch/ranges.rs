@@ -2,7 +2,7 @@
 
 use crate::store::Store;
 use crate::store::v3::{Batch, KeyRange, Next, Revision, Revisions, StreamId, WatchHub, WatchItem};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
@@ -107,6 +107,12 @@ impl WatchStream {
     /// See [`WatchHub::take_sharers`].
     pub fn take_sharers(&mut self, batch: &Batch) -> Vec<i64> {
         self.watches.lock().hub.take_sharers(self.id, batch)
+    }
+
+    /// See [`WatchHub::taken_revisions`].
+    #[must_use]
+    pub fn taken_revisions(&self) -> BTreeMap<i64, i64> {
+        self.watches.lock().hub.taken_revisions(self.id)
     }
 
     fn poll_next(&self, context: &Context<'_>) -> Poll<Option<WatchItem>> {

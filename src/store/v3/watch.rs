@@ -350,6 +350,22 @@ impl WatchHub {
         ids
     }
 
+    /// For each watch of a stream, the revision up to which its events have been taken.
+    #[must_use]
+    pub fn taken_revisions(&self, stream: StreamId) -> BTreeMap<i64, i64> {
+        let Some(found) = self.streams.get(&stream) else { return BTreeMap::new() };
+        let current = self.history.counters.current;
+        let queued_up_to = |watch: &Watch| if watch.is_behind { watch.next - 1 } else { current };
+        let mut taken: BTreeMap<_, _> =
+            found.watches.iter().map(|(id, watch)| (*id, queued_up_to(watch))).collect();
+        for (id, entry) in &found.queue {
+            if let (Entry::Live(revision, _), Some(taken)) = (entry, taken.get_mut(id)) {
+                *taken = (*taken).min(revision.number - 1);
+            }
+        }
+        taken
+    }
+
     /// Takes the next item of a stream.
     pub fn next(&mut self, stream: StreamId) -> Next {
         let Some(found) = self.streams.get_mut(&stream) else { return Next::Closed };

@@ -291,6 +291,14 @@ impl Run {
                 Next::Searching | Next::Idle | Next::Closed => {}
             }
         }
+        // A client that resumes after these revisions would miss nothing.
+        for (id, revision) in self.hub.taken_revisions(self.stream) {
+            if revision >= self.watches[&id].1 {
+                let watch = self.watches[&id].clone();
+                self.received(id, revision, &[]);
+                self.watches.insert(id, watch);
+            }
+        }
     }
 
     fn restart(&mut self) {
