@@ -3,6 +3,7 @@
 pub(super) mod access;
 pub(super) mod affinity;
 pub(super) mod app;
+mod back_off;
 pub(super) mod client_memory;
 pub(super) mod config;
 pub(crate) mod download;

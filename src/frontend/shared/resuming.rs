@@ -2,15 +2,21 @@
 //!
 //! Some libraries open a stream again after an error. Others pass the error to a program that may never
 //! watch again, so silence until the repair is better for them. The header `User-Agent` tells them apart.
+//!
+//! jetcd does both. Many programs start a further watch when it reports the error, and then get each
+//! event several times. jetcd may also resume one revision too early. So its streams stay open.
 
 use super::app::App;
+use super::state::ConnectionState;
 use hyper::HeaderMap;
 use hyper::header::USER_AGENT;
+use std::time::{Duration, Instant};
 
 const GO: &str = "grpc-go/";
+const OWN: &str = "quorate/";
 
-/// etcd's client for Go, jetcd, the Node package etcd3, and our own clients.
-const RESUMING_AGENTS: [&str; 4] = [GO, "grpc-java", "grpc-node-js/", "quorate/"];
+/// etcd's client for Go, the Node package etcd3, and our own clients.
+const RESUMING_AGENTS: [&str; 3] = [GO, "grpc-node-js/", OWN];
 
 /// Whether the library of a client opens a stream of keep-alives again that ends as unavailable.
 pub(crate) fn resumes_keep_alives(headers: &HeaderMap) -> bool {
@@ -24,15 +30,36 @@ pub(crate) fn resumes_watches(headers: &HeaderMap) -> bool {
     resumes_keep_alives(headers) && !is_go_with_password
 }
 
+/// Whether the client is one of our tools, or our crate. These resume a watch after every error.
+pub(crate) fn is_own_client(headers: &HeaderMap) -> bool {
+    has_agent(headers, OWN)
+}
+
 fn has_agent(headers: &HeaderMap, name: &str) -> bool {
     let agent = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
     agent.split(' ').any(|product| product.starts_with(name))
 }
 
-/// Waits until a stream should end. The delay paces clients that come back to this member.
+/// How long a member is cut off before it ends a stream. This paces clients that come back to it.
+fn delay(app: &App) -> Duration {
+    app.config.election_timeout / 2
+}
+
+/// Waits until a stream should end.
 pub(crate) fn cut_off(app: &App) -> impl Future<Output = ()> + Send + use<> {
-    let (member, delay) = (app.member.clone(), app.config.election_timeout / 2);
+    let (member, delay) = (app.member.clone(), delay(app));
     async move { member.cut_off_for(delay).await }
+}
+
+/// Like [`cut_off`], but takes twice as long each time that the client comes back on this connection.
+/// Such a client may know no other member, or all members may be cut off.
+pub(crate) async fn cut_off_with_back_off(app: &App, connection: &ConnectionState) {
+    let pause = connection.back_off().pause(Instant::now());
+    if !pause.is_zero() {
+        tokio::time::sleep(pause).await;
+    }
+    cut_off(app).await;
+    connection.back_off().record(Instant::now(), pause, delay(app));
 }
 
 /// Delays a watch whose client has seen more than this unhealthy member, which may soon send it away.
@@ -53,7 +80,8 @@ fn only_libraries_that_resume_are_sent_away() {
     for (agent, has_token, expected) in [
         ("kube-apiserver grpc-go/1.75.0", false, (true, true)),
         ("grpc-go/1.75.0", true, (false, true)),
-        ("grpc-java-netty/1.70.0", true, (true, true)),
+        ("grpc-node-js/1.14.0", true, (true, true)),
+        ("grpc-java-netty/1.70.0", false, (false, false)),
         ("grpc-python/1.70.0 grpc-c/45.0.0 (linux; chttp2)", false, (false, false)),
         ("tonic/0.14.0", false, (false, false)),
         ("Go-http-client/1.1", false, (false, false)),

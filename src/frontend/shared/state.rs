@@ -2,6 +2,7 @@
 
 use super::access::credentials::Credentials;
 use super::affinity::Affinity;
+use super::back_off::BackOff;
 use super::client_memory::{ClientMemory, Waits};
 use crate::member::shares::ClientId;
 use std::net::IpAddr;
@@ -78,6 +79,7 @@ struct Shared {
     request: Mutex<RunningRequest>,
     /// The credentials of the last request that had any.
     credentials: Mutex<Option<Arc<Credentials>>>,
+    back_off: BackOff,
 }
 
 impl ConnectionState {
@@ -110,6 +112,7 @@ impl ConnectionState {
             client,
             request,
             credentials,
+            back_off: BackOff::default(),
         }))
     }
 
@@ -131,6 +134,10 @@ impl ConnectionState {
 
     pub(crate) fn affinity(&self) -> &Affinity {
         &self.0.affinity
+    }
+
+    pub(super) fn back_off(&self) -> &BackOff {
+        &self.0.back_off
     }
 
     pub(crate) fn client_address(&self) -> IpAddr {

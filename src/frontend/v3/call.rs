@@ -1,6 +1,7 @@
 //! What a service knows about a call, and its access to the keys.
 
 use super::error::{self, Result};
+use super::interruption::Interruptions;
 use super::lease_rights;
 use super::messages::{Encoded, Format, Reply};
 use crate::frontend::shared::access::{Caller, Permit};
@@ -30,8 +31,7 @@ pub(crate) struct Call {
     pub(super) connection: ConnectionState,
     pub(super) observed: Arc<ObservedCall>,
     pub(super) format: Format,
-    /// Whether the call ends while this member is cut off, because its client continues elsewhere.
-    pub(super) resumes: bool,
+    pub(super) interruptions: Interruptions,
 }
 
 impl Call {

@@ -2,13 +2,14 @@
 
 use super::call::Call;
 use super::error::Result;
+use super::interruption::{Interruptions, WATCH};
 use super::messages::{Encoded, Format, Messages};
 use super::methods::Method;
 use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::app::App;
+use crate::frontend::shared::gate;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::calls::{CallType, ObservedCall};
-use crate::frontend::shared::{gate, resuming};
 use crate::member::BackendError;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -19,9 +20,6 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tonic::{Code, Status};
-
-/// A call with `hasleader` ends after this number of election timeouts without a leader, as in etcd.
-const LEADERLESS_TIMEOUTS: u32 = 3;
 
 /// Starts a call, and returns its responses. Dropping them cancels it.
 pub(super) async fn invoke(
@@ -39,9 +37,10 @@ pub(super) async fn invoke(
     {
         observed.name_user(user);
     }
-    let is_set = |name: &str| headers.get(name).is_some_and(|value| value == "true");
-    let needs_leader = is_set("hasleader") || is_set("grpc-metadata-hasleader");
-    admit(app, method, needs_leader).await.inspect_err(|status| observed.finish(status.code()))?;
+    let interruptions = Interruptions::of(method.path, headers);
+    admit(app, method, interruptions.needs_leader)
+        .await
+        .inspect_err(|status| observed.finish(status.code()))?;
     let requests = if matches!(method.kind, CallType::BidiStream) {
         at_rate(Arc::clone(app), caller.clone(), requests)
     } else if let Some(refusal) = gate::refuse_flood(app, &caller, gate::Cost::Request) {
@@ -52,22 +51,15 @@ pub(super) async fn invoke(
     };
 
     let timeout = headers.get("grpc-timeout").and_then(|value| parse_timeout(value.to_str().ok()?));
-    let resumes = match method.path {
-        "/etcdserverpb.Watch/Watch" => !needs_leader && resuming::resumes_watches(headers),
-        "/etcdserverpb.Lease/LeaseKeepAlive" => resuming::resumes_keep_alives(headers),
-        _ => false,
-    };
-    // Other calls end by themselves within the timeout for requests.
-    let interruption =
-        method.waits.then(|| interruption(Arc::clone(app), timeout, needs_leader, resumes).boxed());
     let call = Call {
         app: Arc::clone(app),
         caller,
         connection: connection.clone(),
         observed: Arc::clone(&observed),
         format,
-        resumes,
+        interruptions,
     };
+    let interruption = interruption(&call, method, timeout);
     let counter = Arc::clone(&observed);
     let requests = requests.inspect_ok(move |request| counter.received(request.len())).boxed();
     let messages = Some((method.run)(call, requests));
@@ -98,30 +90,27 @@ async fn admit(app: &App, method: &Method, needs_leader: bool) -> Result<()> {
     Ok(())
 }
 
-/// Waits for a reason to end a long call.
-async fn interruption(app: Arc<App>, timeout: Option<Duration>, needs_leader: bool, resumes: bool) -> Status {
-    let leaderless = app.config.election_timeout * LEADERLESS_TIMEOUTS;
-    tokio::select! {
-        () = app.shutdown.cancelled() => BackendError::Stopped.into(),
-        () = leader_lost(&app), if needs_leader => BackendError::NoLeader.into(),
-        // A member that can only receive still knows its leader.
-        () = app.member.cut_off_for(leaderless), if needs_leader => BackendError::NoLeader.into(),
-        // etcd's client would give a watch up after "no leader".
-        () = resuming::cut_off(&app), if resumes => {
-            Status::unavailable("etcdserver: this member is cut off from the cluster, ask another")
-        }
-        () = tokio::time::sleep(timeout.unwrap_or_default()), if timeout.is_some() => {
-            Status::deadline_exceeded("context deadline exceeded")
-        }
+/// Returns a future that waits for a reason to end a long call.
+fn interruption(
+    call: &Call,
+    method: &Method,
+    timeout: Option<Duration>,
+) -> Option<BoxFuture<'static, Status>> {
+    // Watches end themselves, because they first tell the client where to resume.
+    let ends_itself = method.path == WATCH;
+    // Calls that do not wait end within the timeout for requests.
+    if !method.waits || (ends_itself && timeout.is_none()) {
+        return None;
     }
-}
-
-async fn leader_lost(app: &App) {
-    let mut timeouts = 0;
-    while timeouts < LEADERLESS_TIMEOUTS {
-        tokio::time::sleep(app.config.election_timeout).await;
-        timeouts = if app.member.status().leader == 0 { timeouts + 1 } else { 0 };
-    }
+    let (app, connection, reasons) = (Arc::clone(&call.app), call.connection.clone(), call.interruptions);
+    Some(Box::pin(async move {
+        tokio::select! {
+            reason = reasons.wait(&app, &connection), if !ends_itself => reason.into(),
+            () = tokio::time::sleep(timeout.unwrap_or_default()), if timeout.is_some() => {
+                Status::deadline_exceeded("context deadline exceeded")
+            }
+        }
+    }))
 }
 
 /// Parses the header `grpc-timeout`: a number and a unit.

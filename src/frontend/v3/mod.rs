@@ -10,6 +10,7 @@ mod error;
 pub(crate) mod gateway;
 pub(crate) mod grpc;
 pub(crate) mod in_process;
+mod interruption;
 mod invoke;
 mod json;
 mod lease_rights;

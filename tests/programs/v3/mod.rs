@@ -4,6 +4,7 @@ mod bad_input;
 mod both_apis;
 pub mod client;
 mod conformance;
+mod ended_watches;
 mod locks;
 mod members;
 mod metrics;

@@ -1,6 +1,7 @@
 //! Users, roles and tokens, and what they hide.
 
 use super::client::{Client, b64, list, prefix, revision, start, with};
+use super::ended_watches::last_words;
 use super::members::connect;
 use crate::support::cluster::Cluster;
 use crate::support::http::Request;
@@ -139,6 +140,23 @@ async fn a_watch_stream_is_unavailable_when_it_needs_a_new_login() {
     }
     let refusal = ann.begin("Watch", json!({"create_request": prefix("/a/")})).next().await;
     assert!(refusal["cancel_reason"].as_str().unwrap().ends_with(INVALID_TOKEN), "{refusal}");
+}
+
+#[tokio::test]
+async fn a_watch_that_needs_a_new_login_resumes_before_the_event_that_it_has_not_got() {
+    let (_member, guest) = start(&[]).await;
+    let (root, ann) = set_up(&guest).await;
+    let mut stream = ann.watch(prefix("/a/")).await;
+    for key in ["/a/k", "/b"] {
+        stream.send(json!({"create_request": {"key": b64(key)}}));
+        assert_eq!(stream.next().await["created"], true);
+    }
+    root.put("/other", "1").await;
+    let compacted = root.put("/other", "2").await;
+    root.ok("Compact", json!({"revision": compacted})).await;
+    root.ok("UserChangePassword", json!({"name": "ann", "password": "pw"})).await;
+    let withheld = root.put("/a/k", "1").await;
+    assert_eq!(last_words(&mut stream).await.0, [(0, withheld - 1), (1, withheld - 1), (2, withheld)]);
 }
 
 #[tokio::test]

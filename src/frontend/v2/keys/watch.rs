@@ -156,7 +156,7 @@ fn stream_events(
             deadline,
             keep_alive: is_event_stream.then_some(app.config.keep_alive),
             trailer: trailer.then(|| Box::new(current_index) as Box<_>),
-            cut_off: resumes.then(|| Box::pin(resuming::cut_off(app)) as _),
+            cut_off: resumes.then(|| Box::pin(sent_away(app, seen)) as _),
         })
     });
     let body = WatchBody::new(watch, guard, format, extras, Arc::clone(&app.closing), count);
@@ -168,4 +168,16 @@ fn stream_events(
         response.headers_mut().insert(TRAILER, HeaderValue::from_static("X-Etcd-Index"));
     }
     response
+}
+
+/// Waits until the client should go to another member, where it will ask for the events after `seen`.
+/// If the history no longer has those, the watch stays, because it has missed nothing here.
+fn sent_away(app: &App, seen: u64) -> impl Future<Output = ()> + Send + use<> {
+    let (cut_off, member) = (resuming::cut_off(app), app.member.clone());
+    async move {
+        cut_off.await;
+        if seen.saturating_add(1) < member.summary().first_event_index {
+            std::future::pending::<()>().await;
+        }
+    }
 }

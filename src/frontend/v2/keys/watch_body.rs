@@ -7,7 +7,7 @@
 //! - after the timeout of the watch. The last line reports the timeout;
 //! - when the server shuts down. A stream ends normally. A watch for a single event is aborted, so
 //!   that the client does not interpret an empty response as an event;
-//! - in the same way when the member is cut off, if the client is known to resume;
+//! - in the same way when the member is cut off, if the client is known to resume and the history allows it;
 //! - if the watcher was too slow, or if the member skipped events because it installed a snapshot.
 //!   The last line of a stream is then error 401 or 400, and its `index` is the index of the last
 //!   event that was sent. A watch for a single event is aborted. The client continues with

@@ -25,6 +25,9 @@ use tonic::Code;
 
 pub(super) const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 
+/// The ID in the response to a request for progress.
+const WHOLE_STREAM: i64 = -1;
+
 const FLAGS: &[Flag] = &[
     keys::PREFIX,
     Flag::int(&["rev"], "Begin with the changes of this revision"),
@@ -134,7 +137,11 @@ pub(super) async fn follow(
             if !response.created {
                 let last = response.events.last().and_then(|event| event.kv.as_ref());
                 *next = last.map_or(revision, |pair| pair.mod_revision).saturating_add(1).max(*next);
-                receive(&reply, &response).await?;
+                // A member also reports the progress of a watch before it ends its stream.
+                let was_requested = request.progress_notify || response.watch_id == WHOLE_STREAM;
+                if was_requested || !response.events.is_empty() {
+                    receive(&reply, &response).await?;
+                }
             } else if *next == 0 {
                 *next = revision.saturating_add(1);
             }

@@ -53,6 +53,8 @@ pub(super) struct Delivery {
     /// The watch whose turn it is.
     pub(super) id: i64,
     later_ids: std::vec::IntoIter<i64>,
+    /// The revision of the last event that was rendered for this watch.
+    pub(super) last_revision: Option<i64>,
     /// Number of events in earlier fragments for this watch.
     sent: usize,
     /// A small response, for later watches with these options. Threads that render the same event
@@ -80,7 +82,16 @@ impl Delivery {
             }
         }
         let is_small = bytes <= SMALL_RESPONSE_BYTES;
-        Self { batch, is_small, bytes, id, later_ids: later_ids.into_iter(), sent: 0, reusable: None }
+        Self {
+            batch,
+            is_small,
+            bytes,
+            id,
+            later_ids: later_ids.into_iter(),
+            last_revision: None,
+            sent: 0,
+            reusable: None,
+        }
     }
 
     /// Whether the present watch has got a fragment.
@@ -88,14 +99,20 @@ impl Delivery {
         self.sent > 0
     }
 
+    /// The present watch, and those after it.
+    pub(super) fn waiting_ids(&self) -> impl Iterator<Item = i64> {
+        std::iter::once(self.id).chain(self.later_ids.as_slice().iter().copied())
+    }
+
     pub(super) fn for_next_watch(mut self) -> Option<Self> {
-        Some(Self { id: self.later_ids.next()?, sent: 0, ..self })
+        Some(Self { id: self.later_ids.next()?, last_revision: None, sent: 0, ..self })
     }
 
     /// Adds the next response for the present watch to `buffer`.
     pub(super) fn render(&mut self, call: &Call, options: Options, buffer: &mut Encoded) -> Result<Rendered> {
         if let Some((_, response)) = self.reusable.as_deref_mut().filter(|(known, _)| *known == options) {
             response.watch_id = self.id;
+            self.last_revision = last_revision(&response.events);
             return buffer.push(response, &call.format).map(|()| Rendered::Complete);
         }
         let bytes_max =
@@ -109,6 +126,7 @@ impl Delivery {
         }
         let is_whole = !fragment && !self.has_begun();
         self.sent += events.len();
+        self.last_revision = last_revision(&events);
         let response = WatchResponse { fragment, events, ..response(call, self.id, self.batch.revision) };
         buffer.push(&response, &call.format)?;
         if is_whole && self.later_ids.len() > 0 && buffer.bytes.len() < BUFFER_BYTES {
@@ -133,4 +151,8 @@ impl Delivery {
         }
         (events, false)
     }
+}
+
+fn last_revision(events: &[mvccpb::Event]) -> Option<i64> {
+    Some(events.last()?.kv.as_ref()?.mod_revision)
 }

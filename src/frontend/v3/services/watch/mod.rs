@@ -4,6 +4,7 @@
 //! answers them in their order, so progress cannot overtake an event.
 
 mod delivery;
+mod ending;
 
 use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
@@ -12,6 +13,7 @@ use crate::frontend::shared::resuming;
 use crate::frontend::shared::statistics::counters::WatcherCount;
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
+use crate::frontend::v3::interruption::Interruption;
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::frontend::v3::responder::memory_bytes;
 use crate::member::long_work::Work;
@@ -20,9 +22,12 @@ use crate::proto::v3::etcdserverpb::{self as pb, WatchResponse};
 use crate::store::v3::{Error, KeyRange, WatchItem};
 use bytes::Bytes;
 use delivery::{BUFFER_BYTES, Delivery, Options, Rendered, response};
+use ending::{Ending, Notify};
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use pb::watch_request::RequestUnion;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Interval, MissedTickBehavior};
 use tonic::{Code, Status};
@@ -38,12 +43,17 @@ const PROGRESS_INTERVAL_MAX: Duration = Duration::from_secs(365 * 24 * 3600);
 /// Estimated memory of a watch without its keys, here and in the member, in bytes.
 const WATCH_BYTES: usize = 1024;
 
+/// Completes when the member ends the stream.
+type Interrupted = BoxFuture<'static, Interruption>;
+
 pub(crate) fn watch(call: Call, requests: Messages<pb::WatchRequest>) -> Messages<Encoded> {
     let interval =
         call.app.config.watch_progress_interval.clamp(PROGRESS_INTERVAL_MIN, PROGRESS_INTERVAL_MAX);
     let mut progress_timer = tokio::time::interval(interval);
     progress_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     progress_timer.reset();
+    let (app, connection, reasons) = (Arc::clone(&call.app), call.connection.clone(), call.interruptions);
+    let interrupted: Interrupted = Box::pin(async move { reasons.wait(&app, &connection).await });
     let session = Box::new(Session {
         items: call.app.member.watch_v3(),
         call,
@@ -53,8 +63,12 @@ pub(crate) fn watch(call: Call, requests: Messages<pb::WatchRequest>) -> Message
         next_id: 0,
         progress_timer,
         unsent: None,
+        ending: None,
     });
-    stream::unfold(session, |mut session| async { Some((session.next().await, session)) }).boxed()
+    let responses = stream::unfold((session, interrupted), |(mut session, mut interrupted)| async {
+        Some((session.next(&mut interrupted).await, (session, interrupted)))
+    });
+    responses.boxed()
 }
 
 struct Session {
@@ -66,6 +80,8 @@ struct Session {
     progress_timer: Interval,
     /// Comes before all further items and requests.
     unsent: Option<Delivery>,
+    /// Replaces all further deliveries, items and requests.
+    ending: Option<Box<Ending>>,
 }
 
 struct Watch {
@@ -74,6 +90,8 @@ struct Watch {
     is_single: bool,
     /// Whether it got no event since the last tick of the progress timer.
     is_idle: bool,
+    /// The revision after which the client would resume.
+    told: i64,
     permit: Permit,
     _counted: (WatcherCount, Reserved),
 }
@@ -96,15 +114,23 @@ impl Watch {
 
 impl Session {
     /// Waits for a response. The further ones of a small delivery share its buffer.
-    async fn next(&mut self) -> Result<Encoded> {
+    async fn next(&mut self, interrupted: &mut Interrupted) -> Result<Encoded> {
         let mut buffer = Encoded::default();
         while buffer.bytes.len() < BUFFER_BYTES {
             tokio::task::coop::consume_budget().await;
             let may_wait = buffer.count == 0;
-            let response = match self.unsent.take_if(|next| next.is_small || may_wait) {
-                Some(delivery) => self.deliver(delivery, &mut buffer).await?,
-                None if may_wait => self.wait().await?,
-                None => break,
+            let response = if let Some(ending) = &mut self.ending {
+                match ending.next_response(&self.call) {
+                    None if may_wait => return Err(ending.status.clone()),
+                    None => break,
+                    response => response,
+                }
+            } else {
+                match self.unsent.take_if(|next| next.is_small || may_wait) {
+                    Some(delivery) => self.deliver(delivery, &mut buffer).await?,
+                    None if may_wait => self.wait_unless(interrupted).await?,
+                    None => break,
+                }
             };
             if let Some(response) = response {
                 buffer.push(&response, &self.call.format)?;
@@ -113,7 +139,27 @@ impl Session {
         Ok(buffer)
     }
 
-    /// Handles the next request, item or tick.
+    /// Runs only between deliveries. So no progress notification comes between the fragments of a
+    /// revision, where a client would take it for the last one.
+    async fn wait_unless(&mut self, interrupted: &mut Interrupted) -> Result<Option<WatchResponse>> {
+        let interruption = tokio::select! {
+            biased;
+            interruption = interrupted => interruption,
+            response = self.wait() => return response,
+        };
+        let notify = if interruption == Interruption::CutOff { Notify::All } else { Notify::Endangered };
+        self.end(interruption.into(), notify);
+        Ok(None)
+    }
+
+    /// Ends the stream with an error after which the client resumes its watches.
+    fn end(&mut self, status: Status, notify: Notify) {
+        let (taken, unsent) = (self.items.taken_revisions(), self.unsent.take());
+        let told = |id| self.watches.get(&id).map(|watch| watch.told);
+        self.ending = Some(Box::new(Ending::new(&self.call, status, notify, taken, unsent.as_ref(), told)));
+    }
+
+    /// Handles the next request, item or tick. If this is cancelled, it has changed no watch.
     async fn wait(&mut self) -> Result<Option<WatchResponse>> {
         Ok(tokio::select! {
             Some(request) = self.requests.next() => Box::pin(self.on_request(request?)).await?,
@@ -131,17 +177,20 @@ impl Session {
 
     async fn on_request(&mut self, request: pb::WatchRequest) -> Result<Option<WatchResponse>> {
         Ok(match request.request_union {
-            Some(RequestUnion::CreateRequest(request)) => Some(match self.create(&request).await {
-                Ok(response) => response,
+            Some(RequestUnion::CreateRequest(request)) => match self.create(&request).await {
+                Ok(response) => Some(response),
+                Err(status) if status.code() == Code::DataLoss => return Err(status),
                 // The client continues on another member.
-                Err(status) if matches!(status.code(), Code::Unavailable | Code::DataLoss) => {
-                    return Err(status);
+                Err(status) if status.code() == Code::Unavailable => {
+                    self.end(status, Notify::Endangered);
+                    None
                 }
                 Err(status) if status.code() == Code::Unauthenticated && !self.watches.is_empty() => {
-                    return Err(error::login_ended());
+                    self.end(error::login_ended(), Notify::Endangered);
+                    None
                 }
-                Err(status) => self.refusal(&reason(&status)),
-            }),
+                Err(status) => Some(self.refusal(&reason(&status))),
+            },
             Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id, String::new()),
             Some(RequestUnion::ProgressRequest(_)) => {
                 self.items.request_progress(None, self.call.app.member.summary().revision);
@@ -155,7 +204,7 @@ impl Session {
         if request.start_revision < 0 {
             return Ok(self.refusal(&Error::Compacted.to_string()));
         }
-        if self.call.resumes && self.watches.is_empty() {
+        if self.call.interruptions.resumes && self.watches.is_empty() {
             resuming::await_revision(&self.call.app, request.start_revision - 1).await;
         }
         // Copies, because slices would keep the whole buffer of the request.
@@ -176,7 +225,10 @@ impl Session {
         }
         let counted = (WatcherCount::new(&self.call.app.counters), memory);
         let options = Options::of(request, view.store.revisions().counters().compacted);
-        self.watches.insert(id, Watch { options, is_single, is_idle: true, permit, _counted: counted });
+        // Without a start, etcd's client for Go would resume at the revision of this response, not after it.
+        let told =
+            if request.start_revision == 0 { view.store.revision() } else { request.start_revision } - 1;
+        self.watches.insert(id, Watch { options, is_single, is_idle: true, told, permit, _counted: counted });
         Ok(WatchResponse { created: true, ..response(&self.call, id, view.store.revision()) })
     }
 
@@ -220,7 +272,14 @@ impl Session {
 
     fn on_item(&mut self, item: WatchItem) -> Option<WatchResponse> {
         match item {
-            WatchItem::Progress { id, revision } => Some(response(&self.call, id.unwrap_or(NO_ID), revision)),
+            WatchItem::Progress { id: Some(id), revision } => {
+                self.watches.get_mut(&id)?.told = revision;
+                Some(response(&self.call, id, revision))
+            }
+            WatchItem::Progress { id: None, revision } => {
+                self.watches.values_mut().for_each(|watch| watch.told = revision);
+                Some(response(&self.call, NO_ID, revision))
+            }
             WatchItem::Compacted { id, oldest } => self.cancel_as_compacted(id, oldest),
             WatchItem::Events { id, batch } => {
                 let has_others = self.watches.len() > 1;
@@ -244,7 +303,9 @@ impl Session {
         });
         let Some(watch) = watch else {
             if self.watches.get(&id).is_some_and(|watch| watch.needs_login(&self.call.app.member)) {
-                return Err(error::login_ended());
+                self.unsent = Some(delivery);
+                self.end(error::login_ended(), Notify::Endangered);
+                return Ok(None);
             }
             self.unsent = delivery.for_next_watch();
             return Ok(self.cancel(id, reason(&Error::PermissionDenied.into())));
@@ -262,6 +323,7 @@ impl Session {
             buffer.memory = (buffer.count > 0).then(|| Box::new(memory));
         }
         watch.is_idle &= rendered == Rendered::Nothing;
+        watch.told = delivery.last_revision.unwrap_or(watch.told);
         self.unsent = if rendered == Rendered::Fragment { Some(delivery) } else { delivery.for_next_watch() };
         Ok(if rendered == Rendered::TooLarge { self.cancel_as_compacted(id, revision + 1) } else { None })
     }

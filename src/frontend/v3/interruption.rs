@@ -1,0 +1,89 @@
+//! The reasons for which a member ends a long call: its shutdown, `hasleader`, and being cut off.
+
+use crate::frontend::shared::app::App;
+use crate::frontend::shared::resuming;
+use crate::frontend::shared::state::ConnectionState;
+use crate::member::BackendError;
+use hyper::HeaderMap;
+use tonic::Status;
+
+pub(super) const WATCH: &str = "/etcdserverpb.Watch/Watch";
+const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+
+/// A call with `hasleader` ends after this number of election timeouts without a leader, as in etcd.
+const LEADERLESS_TIMEOUTS: u32 = 3;
+
+/// Why a member ends a call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Interruption {
+    Shutdown,
+    NoLeader,
+    /// The client should continue at another member. etcd would leave the call open.
+    CutOff,
+}
+
+impl From<Interruption> for Status {
+    fn from(interruption: Interruption) -> Self {
+        match interruption {
+            Interruption::Shutdown => BackendError::Stopped.into(),
+            Interruption::NoLeader => BackendError::NoLeader.into(),
+            // etcd's client would give a watch up after "no leader".
+            Interruption::CutOff => {
+                Self::unavailable("etcdserver: this member is cut off from the cluster, ask another")
+            }
+        }
+    }
+}
+
+/// Which interruptions apply to a call.
+#[derive(Clone, Copy)]
+pub(super) struct Interruptions {
+    pub(super) needs_leader: bool,
+    /// Whether the call ends while this member is cut off, because its client continues elsewhere.
+    pub(super) resumes: bool,
+    /// See [`resuming::is_own_client`].
+    pub(super) is_own_client: bool,
+    is_watch: bool,
+}
+
+impl Interruptions {
+    pub(super) fn of(path: &str, headers: &HeaderMap) -> Self {
+        let is_set = |name: &str| headers.get(name).is_some_and(|value| value == "true");
+        let needs_leader = is_set("hasleader") || is_set("grpc-metadata-hasleader");
+        let resumes = match path {
+            WATCH => !needs_leader && resuming::resumes_watches(headers),
+            KEEP_ALIVE => resuming::resumes_keep_alives(headers),
+            _ => false,
+        };
+        let is_watch = path == WATCH;
+        Self { needs_leader, resumes, is_own_client: is_watch && resuming::is_own_client(headers), is_watch }
+    }
+
+    /// Waits for a reason to end the call.
+    pub(super) async fn wait(self, app: &App, connection: &ConnectionState) -> Interruption {
+        let leaderless = app.config.election_timeout * LEADERLESS_TIMEOUTS;
+        let cut_off = async {
+            if self.is_watch {
+                resuming::cut_off_with_back_off(app, connection).await;
+            } else {
+                // A keep-alive cannot succeed here, and its lease would end during a longer pause.
+                resuming::cut_off(app).await;
+            }
+        };
+        tokio::select! {
+            () = app.shutdown.cancelled() => Interruption::Shutdown,
+            () = leader_lost(app), if self.needs_leader => Interruption::NoLeader,
+            // A member that can only receive still knows its leader.
+            () = app.member.cut_off_for(leaderless), if self.needs_leader => Interruption::NoLeader,
+            () = cut_off, if self.resumes => Interruption::CutOff,
+        }
+    }
+}
+
+async fn leader_lost(app: &App) {
+    let mut timeouts = 0;
+    while timeouts < LEADERLESS_TIMEOUTS {
+        tokio::time::sleep(app.config.election_timeout).await;
+        timeouts = if app.member.status().leader == 0 { timeouts + 1 } else { 0 };
+    }
+}
