@@ -2,16 +2,22 @@
 
 import contextlib
 import functools
+import pathlib
+import re
 import time
 
 import gateway
 from checking import BRIDGE, check, eventually, expect, expect_equal
 from checks_sick import repeating
 from hosts import Hosts
-from programs import start
-from v3_clients import COUNTER, increment_with_v2, printed, start_clients
+from operating import metric, shell_settings
+from programs import etcdctl, etcdctl_command, start, v3_directory
+from v3_clients import COUNTER, increment_with_v2, java, printed, start_clients
 
+PAGE = pathlib.Path(__file__).resolve().parents[2] / "deploy/network.md"
 CUT_OFF = "cut off from the cluster"
+WATCHERS = "etcd_debugging_store_watchers"
+ENDED_WATCHES = 'grpc_server_handled_total{grpc_code="Unavailable",grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}'
 
 
 class Site:
@@ -46,6 +52,24 @@ class Site:
         return self.firewall(member, f"ip saddr {{ {', '.join(other.host for other in others)} }}")
 
 
+def expect_as_on_page(ctx, heading, member):
+    """Runs the command below a heading of network.md, until it prints the lines that the page shows."""
+
+    def general(line):
+        """Leaves out the names, roles, IDs, sizes and times."""
+        return re.sub(r"\b([mn]\d|leader|follower|[0-9a-f]{8,}|[\d.]+( \w?i?B)?)\b", "#", " ".join(line.split()))
+
+    command, shown = re.search(rf"## {heading}\n(?s:.*?)\n    \$ (.+)\n((?:    .+\n)+)", PAGE.read_text()).groups()
+    command = command.replace("http://10.0.0.2:4001", member.url)
+    beginnings = [general(line.removesuffix("...")) for line in shown.splitlines()]
+
+    def prints_them():
+        lines = ctx.run("sh", "-c", command, env=shell_settings(ctx) | {"ETCDCTL_ENDPOINTS": member.url}).stdout.splitlines()
+        return all(any(general(line).startswith(beginning) for line in lines) for beginning in beginnings)
+
+    eventually(prints_them, 40, f"`{command}` prints {beginnings}", interval=0.5)
+
+
 def expect_event(ctx, writer, watchers, when):
     value = increment_with_v2(ctx, writer)
     for client, word in watchers:
@@ -65,8 +89,8 @@ def watches_leave(ctx):
     for name, arguments in (("etcdctl", v2), ("real-etcdctl", v2), ("quorate", v3)):
         env = ctx.client_settings | {"ETCDCTL_API": "2"} if arguments is v2 else {}
         watchers.append((start(ctx, name, ctx.programs[name], *arguments, env=env), ""))
-    # With a password, the Go client would give up, so its watch stays.
-    names = ["java", "node", "etcdctl", "quorate"] + ([] if ctx.user else ["go"])
+    # jetcd would report an error, and the Go client with a password would give up. So their watches stay.
+    names = ["node", "etcdctl", "quorate"] + ([] if ctx.user else ["go"])
     moving = [(client, word) for client, word in watchers if client.name in names]
     expect_event(ctx, members[0], watchers, "at the start")
 
@@ -85,11 +109,52 @@ def watches_leave(ctx):
         expect_equal(events, list(range(len(events))), f"the events of {client.name}")
 
 
+@check("network-quiet-watches-survive-a-cut", timeout=240)
+def quiet_watches(ctx):
+    """Watches whose last event has left the history continue, and get no event twice."""
+    members = ctx.static_cluster(extra=["--history-events", "10"])
+    member, *others = sorted(members, key=lambda member: member.leads())
+    lease = etcdctl(ctx, [member], "lease", "grant", "600").split()[1]
+    etcdctl(ctx, [member], "put", "/lock/owner", "", "--lease", lease)
+    gateway.put(member, "/quiet", "0")
+    waiter = start(ctx, "lock", *etcdctl_command(ctx, [member]), "lock", "--ttl=600", "/lock", "echo", "locked")
+    eventually(lambda: len(gateway.pairs(member, "/lock/")) == 2, 30, "etcdctl waits for the lock")
+    # The last write before the watches begin is to their key. Some libraries would resume with it.
+    gateway.put(member, "/quiet", "1")
+    go = start(ctx, "go", v3_directory() / "go-client", "-watch", "/quiet", member.url)
+    own = start(ctx, "quorate", ctx.programs["quorate"], "ctl", "--endpoints", member.url, "watch", "/quiet")
+    own_v2 = start(ctx, "v2", ctx.programs["etcdctl"], "--no-sync", "--endpoints", member.url, "watch", "--forever", "/quiet")
+    jetcd = start(ctx, "jetcd", *java("Watcher"), member.url, "/quiet")
+    eventually(lambda: metric(member.url, WATCHERS) == 5, 90, "all clients watch", interval=0.2)
+    for number in range(20):
+        revision = gateway.put(member, "/other", str(number))["header"]["revision"]
+    gateway.call(member, "kv/compaction", {"revision": revision})
+
+    for other in others:
+        other.pause()
+    eventually(lambda: metric(member.url, ENDED_WATCHES), 60, "the member ends the first stream", interval=0.2)
+    time.sleep(4)
+    expect_as_on_page(ctx, "A member that is cut off", member)
+    for other in others:
+        other.resume()
+    ctx.wait_healthy(members)
+    gateway.put(member, "/quiet", "2")
+    for client, word in ((go, "event"), (own, ""), (own_v2, ""), (jetcd, "event")):
+        eventually(lambda c=client, w=word: printed(c, w), 60, f"{client.name} gets an event")
+        expect_equal(printed(client, word), [2], f"the events of {client.name}")
+    expect("error" not in jetcd.output(), f"the listener of jetcd got an error: {jetcd.output()}")
+    expect("progress" not in own.output(), f"`quorate ctl watch` prints progress without a request: {own.output()}")
+    expect(waiter.alive, f"etcdctl has stopped waiting for the lock: {waiter.output()}")
+    etcdctl(ctx, [member], "lease", "revoke", lease)
+    expect_equal((waiter.wait_for_exit(60), waiter.output()), (0, "locked\n"), "the end of `etcdctl lock`")
+
+
 @check("network-one-link", needs=[BRIDGE])
 def one_link(ctx):
     site = Site(ctx)
     leader = ctx.leader(site.members)
     follower, bridge = site.others(leader)
+    expect_as_on_page(ctx, "Zones and regions", leader)
     with site.cut(follower, [leader]):
         ctx.leader([bridge], timeout=20)
         ctx.wait_healthy(site.members)
@@ -145,6 +210,7 @@ def firewall(ctx):
         member.start()
         for each in site.members:
             eventually(lambda each=each: "in only one direction" in each.output(), 30, f"{each.name} names the firewall")
+        expect_as_on_page(ctx, "Firewalls", site.others(member)[0])
 
 
 @check("network-an-election-ends-nothing")

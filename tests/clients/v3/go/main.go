@@ -108,6 +108,7 @@ func main() {
 	puts := flag.Bool("put", false, "only put one key, again and again")
 	announced := flag.String("announce", "", "only keep this key alive")
 	resolved := flag.String("resolve", "", "only print the addresses that the gRPC resolver finds for this service")
+	watched := flag.String("watch", "", "only print the events of this key")
 	rejectOld := flag.Bool("reject-old", false, "only connect with RejectOldCluster, and read one key")
 	flag.Parse()
 	client := connect(*rejectOld)
@@ -120,6 +121,8 @@ func main() {
 		announce(client, *announced)
 	case *resolved != "":
 		resolve(client, *resolved)
+	case *watched != "":
+		watch(client, *watched)
 	default:
 		useRecipes(client)
 	}
@@ -133,7 +136,11 @@ func useRecipes(client *clientv3.Client) {
 	go repeat(func() error { return lock(session) })
 	go repeat(func() error { return lead(session) })
 	go repeat(func() error { return lead(rival) })
-	for response := range client.Watch(ctx, counter, clientv3.WithRev(1)) {
+	watch(client, counter, clientv3.WithRev(1))
+}
+
+func watch(client *clientv3.Client, key string, options ...clientv3.OpOption) {
+	for response := range client.Watch(ctx, key, options...) {
 		for _, event := range must(response.Events, response.Err()) {
 			fmt.Println("event", string(event.Kv.Value))
 		}
