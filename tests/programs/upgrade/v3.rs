@@ -4,7 +4,6 @@ use super::{recorded, tar};
 use crate::support::http::{Connection, Request};
 use crate::support::single::{Product, Single};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
-use quorate::internals::replica::COMMAND_VERSION;
 use serde_json::{Value, json};
 use std::fs;
 use std::path::Path;
@@ -87,7 +86,7 @@ fn record() {
         std::thread::sleep(Duration::from_millis(100));
     }
     write(connection, "/log", 3);
-    let archive = recorded().join(format!("v3/{COMMAND_VERSION}.tar.gz"));
+    let archive = recorded().join(concat!("v3/", env!("CARGO_PKG_VERSION"), ".tar.gz"));
     fs::create_dir_all(archive.parent().unwrap()).unwrap();
     fs::write(member.data_dir.join("responses.json"), responses(connection).to_string()).unwrap();
     member.process.kill();
