@@ -1,9 +1,12 @@
 //! Programs for released versions of the crate. If one no longer builds, change the crate, not the program.
 
 mod additions_0_2_0;
+mod additions_0_3_0;
+mod examples_0_3_0;
 mod examples_2e5577c;
 mod examples_8871b12;
 #[allow(deprecated)]
 mod examples_bbf44a1;
 #[allow(deprecated)]
 mod legacy;
+mod service_0_3_0;
