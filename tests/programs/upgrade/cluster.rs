@@ -3,9 +3,9 @@
 //! Each archive also contains the responses of its release. See `tests/recorded/README.md`.
 
 use super::cluster_v3::Client;
-use super::{CHECKPOINT, CREDENTIALS, PASSWORD, recorded, tar, v3};
+use super::{CHECKPOINT, CREDENTIALS, PASSWORD, recorded, samples, tar, v3};
 use crate::support::http::{Connection, Request, Response};
-use crate::support::process::{Process, flags};
+use crate::support::process::{ETCD_FLAGS, Process, flags};
 use crate::support::single::{Product, Single};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -140,6 +140,10 @@ fn comparable(response: Value) -> Value {
     }
 }
 
+fn random_network() -> String {
+    format!("127.{}.{}", rand::random_range(1..255), rand::random::<u8>())
+}
+
 /// Leaves a member that was killed, one that was stopped, and one that lags behind.
 #[test]
 #[ignore = "only for a release"]
@@ -147,7 +151,7 @@ fn record() {
     let variable = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
     let (program, name) =
         (variable("RECORD_PROGRAM", QUORATE), variable("RECORD_NAME", env!("CARGO_PKG_VERSION")));
-    let network = format!("127.{}.{}", rand::random_range(1..255), rand::random::<u8>());
+    let network = random_network();
     let mut cluster = Cluster::new(&program, &network, TempDir::new().unwrap());
     cluster.restart(&[0, 1, 2]);
     let last = write_history(&mut cluster);
@@ -297,6 +301,51 @@ fn check_backups(archive: &Path) {
         assert_eq!(member.connect().get(KEYS).unwrap().status, if has_users { 401 } else { 200 });
         if let Some(expected) = &v3_responses {
             assert_eq!(Client::login(member.address, "root").state(0), expected["state"], "{name}");
+        }
+    }
+}
+
+/// Leaves two members that have taken over from an etcd, and a third one with the outdated files of that etcd.
+#[test]
+#[ignore = "only for a release"]
+fn record_majority() {
+    let network = random_network();
+    let mut cluster = Cluster::new("etcd", &network, TempDir::new().unwrap());
+    cluster.members.iter_mut().for_each(|member| member.command.extend(ETCD_FLAGS.map(Into::into)));
+    cluster.restart(&[0, 1, 2]);
+    cluster.put("of_all", "value=etcd");
+    cluster.members[2].kill();
+    cluster.restart(&[0, 1]);
+    cluster.put("of_two", "value=etcd");
+    v3::call(&mut Connection::new(cluster.address(0)), "kv/put", &json!({"key": v3::encoded("/v3")}));
+
+    for member in &mut cluster.members {
+        member.kill();
+        member.command[0] = QUORATE.into();
+    }
+    cluster.restart(&[0, 1]);
+    cluster.put("later", "value=quorate");
+
+    fs::write(cluster.path("responses.json"), cluster.get(1, KEYS).to_string()).unwrap();
+    fs::write(cluster.path("network"), network).unwrap();
+    cluster.members.iter_mut().for_each(Process::kill);
+    let archive = recorded().join(concat!("majority/", env!("CARGO_PKG_VERSION"), ".tar.gz"));
+    fs::create_dir_all(archive.parent().unwrap()).unwrap();
+    tar(&["--create", "--gzip", "--sparse", "--owner=0", "--group=0"], &archive, cluster.dir.path());
+}
+
+/// The late member must follow the votes that the release has saved, and not found a cluster with its own data.
+#[test]
+fn the_last_member_joins_a_takeover_that_a_release_has_begun() {
+    for archive in samples("majority") {
+        let (mut cluster, keys) = Cluster::extract(&archive);
+        let names: Vec<_> =
+            keys["node"]["nodes"].as_array().unwrap().iter().map(|node| &node["key"]).collect();
+        assert_eq!(names, ["/later", "/of_all", "/of_two", "/v3"]);
+        assert!(cluster.path("m2/member/snap/db").exists());
+        cluster.restart(&[0, 1, 2]);
+        for at in 0..3 {
+            assert_eq!(cluster.get(at, KEYS), keys, "member {at} of {}", archive.display());
         }
     }
 }
