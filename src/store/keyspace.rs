@@ -342,15 +342,24 @@ impl Keyspace {
         all.take_while(|node| keys.ends_after(node.key()))
     }
 
-    /// The number of [`Self::pairs`]. Visits them only if they are below a hidden segment.
+    /// The number of [`Self::pairs`]. Visits them only if the range may show a hidden file, and has one.
     pub(super) fn count(&self, keys: &KeyRange) -> usize {
-        if keys.is_single() || keys.is_empty() || keys.may_show_hidden() {
+        if keys.is_single() || keys.is_empty() {
             return self.pairs(keys).count();
         }
-        let from = |key: &[u8]| {
-            byte_order::count_from(&self.nodes, key) + self.flat.len() - self.flat.rank(Some(key))
-        };
-        from(keys.start()) - keys.end().map_or(0, |end| from(end))
+        let visible = self.visible_from(keys.start()) - keys.end().map_or(0, |end| self.visible_from(end));
+        if keys.may_show_hidden() {
+            let totals = self.totals(keys);
+            if totals.files + totals.flat > visible {
+                return self.pairs(keys).count();
+            }
+        }
+        visible
+    }
+
+    /// The number of pairs that are not hidden, from `key` on.
+    fn visible_from(&self, key: &[u8]) -> usize {
+        byte_order::count_from(&self.nodes, key) + self.flat.len() - self.flat.rank(Some(key))
     }
 
     /// The number of pairs that are not hidden.

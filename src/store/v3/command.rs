@@ -95,7 +95,7 @@ impl Range {
             self.max_create_revision,
         ];
         let is_plain = self.sort_by == SortBy::Key && !self.descending && filters == [0; 4];
-        // Hidden keys are counted one by one.
+        // Hidden keys may be counted one by one. The limits of a transaction assume that they are.
         if is_plain && !self.keys.may_show_hidden() { count.min(self.pairs_max()) } else { count }
     }
 
