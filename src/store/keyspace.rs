@@ -337,9 +337,42 @@ impl Keyspace {
 
     /// The nodes that a search for [`Self::pairs`] visits. They include directories and hidden keys.
     pub(super) fn walk<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = &'a Node> {
-        let tree = byte_order::Cursor::new(&self.nodes, keys.start());
-        let all = byte_order::merge(tree, self.flat.range(Bound::Included(keys.start())));
+        self.walk_from(keys, keys.start())
+    }
+
+    fn walk_from<'a>(&'a self, keys: &'a KeyRange, start: &[u8]) -> impl Iterator<Item = &'a Node> + use<'a> {
+        let tree = byte_order::Cursor::new(&self.nodes, start);
+        let all = byte_order::merge(tree, self.flat.range(Bound::Included(start)));
         all.take_while(|node| keys.ends_after(node.key()))
+    }
+
+    /// The end of [`Self::pairs`]: at least the last `wanted` ones, and usually at most `spare` more.
+    ///
+    /// The tree of paths cannot be read backwards in byte order, but it can be counted. So this
+    /// searches for a name with enough pairs after it, one byte at a time.
+    pub(super) fn last_pairs<'a>(
+        &'a self,
+        keys: &'a KeyRange,
+        wanted: usize,
+        spare: usize,
+    ) -> impl Iterator<Item = &'a Node> {
+        /// Bounds the search among keys that have long parts in common.
+        const SEARCHED_BYTES_MAX: usize = 256;
+        let after_end = keys.end().map_or(0, |end| self.visible_from(end));
+        let count_from = |key: &[u8]| self.visible_from(key).saturating_sub(after_end);
+        let bytes: [u8; 256] = std::array::from_fn(|byte| byte as u8);
+
+        let mut start = keys.common_prefix().to_vec();
+        for _ in 0..SEARCHED_BYTES_MAX {
+            if count_from(&start) <= wanted.saturating_add(spare) {
+                break;
+            }
+            // The byte 0 always leaves enough pairs, because it drops at most `start` itself.
+            let leaves_enough = |byte: &u8| count_from(&[&start[..], &[*byte]].concat()) >= wanted;
+            let byte = bytes[bytes[1..].partition_point(leaves_enough)];
+            start.push(byte);
+        }
+        self.walk_from(keys, start.as_slice().max(&keys.start()[..])).filter(|node| keys.shows(node))
     }
 
     /// The number of [`Self::pairs`]. Visits them only if the range may show a hidden file, and has one.

@@ -88,15 +88,14 @@ impl Range {
 
     /// How many of the `count` keys in the range the read may have to visit.
     pub(super) fn visits(&self, count: usize) -> usize {
-        let filters = [
-            self.min_mod_revision,
-            self.max_mod_revision,
-            self.min_create_revision,
-            self.max_create_revision,
-        ];
-        let is_plain = self.sort_by == SortBy::Key && !self.descending && filters == [0; 4];
+        let is_plain = self.sort_by == SortBy::Key && !self.descending && !self.has_filters();
         // Hidden keys may be counted one by one. The limits of a transaction assume that they are.
         if is_plain && !self.keys.may_show_hidden() { count.min(self.pairs_max()) } else { count }
+    }
+
+    pub(super) fn has_filters(&self) -> bool {
+        [self.min_mod_revision, self.max_mod_revision, self.min_create_revision, self.max_create_revision]
+            != [0; 4]
     }
 
     /// The maximum number of pairs in the result.

@@ -15,6 +15,9 @@ use crate::store::time::ClusterTime;
 use std::cell::Cell;
 use std::cmp::Ordering;
 
+/// Reading this many pairs is about as fast as the search that would skip them.
+const SPARE_PAIRS: usize = 512;
+
 impl Store {
     /// The present revision; 0 while v3 is off.
     #[must_use]
@@ -148,8 +151,14 @@ impl Store {
             let pair = self.pair(range.keys.start());
             return self.select(range, pair.into_iter(), pair.iter().len());
         }
-        let pairs = self.pairs(&range.keys).take_while(|_| stop.check().is_ok());
-        self.select(range, pairs, self.nodes.count(&range.keys))
+        let (count, goes_on) = (self.nodes.count(&range.keys), |_: &&Node| stop.check().is_ok());
+        let wants_last = range.sort_by == SortBy::Key && range.descending && !range.has_filters();
+        if wants_last && count > range.pairs_max().saturating_add(SPARE_PAIRS) {
+            // One further pair shows that there are more.
+            let pairs = self.nodes.last_pairs(&range.keys, range.pairs_max() + 1, SPARE_PAIRS);
+            return self.select(range, pairs.take_while(goes_on), count);
+        }
+        self.select(range, self.pairs(&range.keys).take_while(goes_on), count)
     }
 
     fn old_pair<'a>(&'a self, range: &'a Range) -> Option<&'a Node> {
@@ -190,11 +199,19 @@ impl Store {
             result.pairs = pairs.by_ref().take(range.pairs_max()).cloned().collect();
             result.more = result.pairs.len() == range.pairs_max() && pairs.next().is_some();
         } else {
-            let mut sorted: Vec<_> = pairs.collect();
-            sorted.sort_by(|left, right| order(left, right, range));
-            result.more = sorted.len() > range.pairs_max();
+            // Equal pairs stay in the order of their keys.
+            let order = |left: &&Node, right: &&Node| {
+                order(left, right, range).then_with(|| left.key().cmp(right.key()))
+            };
+            let mut chosen: Vec<_> = pairs.collect();
+            result.more = chosen.len() > range.pairs_max();
+            if result.more {
+                chosen.select_nth_unstable_by(range.pairs_max(), order);
+                chosen.truncate(range.pairs_max());
+            }
+            chosen.sort_unstable_by(order);
             // `collect` would reuse the buffer of the whole range.
-            result.pairs.extend(sorted.into_iter().take(range.pairs_max()).cloned());
+            result.pairs.extend(chosen.into_iter().cloned());
         }
         result
     }

@@ -182,3 +182,24 @@ fn a_cut_of_deep_keys_keeps_what_a_walk_would_keep() {
         check_invariants(&store);
     }
 }
+
+#[test]
+fn the_last_keys_of_a_large_range_include_the_hidden_ones_that_it_shows() {
+    let mut store = started();
+    for number in 0..800 {
+        put_value(&mut store, &format!("/_p/a/{number}"), 0);
+        put_value(&mut store, &format!("/_p/a-{number}"), 0);
+    }
+    for key in ["/_p/a/98x", "/_p/a/99x/_secret", "/_p/a/z/_secret"] {
+        ok(&mut store, &set(key, "v2"));
+    }
+    for keys in ["/", "/_p/", "/_p/a/", "/_p/a-"].map(prefix) {
+        let all: Vec<_> = store.pairs(&keys).cloned().collect();
+        for limit in [1, 5, 900, 5000] {
+            let range = Range { keys: keys.clone(), limit, descending: true, ..Range::default() };
+            let (found, limit) = (store.range(&range).unwrap(), range.limit.unsigned_abs() as usize);
+            assert!(found.pairs.iter().eq(all.iter().rev().take(limit)), "{range:?}");
+            assert_eq!((usize::try_from(found.count), found.more), (Ok(all.len()), all.len() > limit));
+        }
+    }
+}

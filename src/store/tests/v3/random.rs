@@ -367,6 +367,9 @@ fn ranges_of_a_large_tree_are_in_byte_order_and_counted_exactly() {
             let expected: Vec<_> = all.iter().copied().filter(|key| keys.contains(key)).collect();
             assert_eq!(store.pairs(&keys).map(Node::key).collect::<Vec<_>>(), expected);
             assert_eq!(store.nodes.count(&keys), expected.len(), "{keys:?}");
+            let wanted = requests.pick(&[1, 2, 50]);
+            let last: Vec<_> = store.nodes.last_pairs(&keys, wanted, 0).map(Node::key).collect();
+            assert_eq!(last, expected[expected.len().saturating_sub(wanted)..], "{keys:?}");
         }
     }
 }
