@@ -4,8 +4,9 @@
 
 use super::key_range::KeyRange;
 
-/// Number of revisions in a block. A reader scans up to this many at both ends of the history.
-pub(super) const BLOCK_REVISIONS: i64 = 1024;
+/// A block ends with the revision that gives it this many events. A reader scans about as many at both
+/// ends of the history.
+pub(super) const BLOCK_EVENTS: usize = 1024;
 
 /// Where an event is: the revision in its block, the change in the revision, and the key in the change.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +36,8 @@ impl BlockIndex {
             }
             _ => 0,
         };
-        let mut is_found = vec![false; if count == 0 { 0 } else { BLOCK_REVISIONS as usize }];
+        // A block has at most as many revisions as events.
+        let mut is_found = vec![false; if count == 0 { 0 } else { BLOCK_EVENTS }];
         rest[..count].iter().for_each(|place| is_found[usize::from(place.0)] = true);
         let found = (0..).zip(is_found).filter_map(|(offset, is_found)| is_found.then_some(offset));
         let mut offsets: Vec<u16> = found.chain(self.large.iter().copied()).collect();

@@ -7,7 +7,7 @@ use super::key_range::KeyRange;
 use super::node::{NODE_BYTES, Node};
 use super::origin::Origin;
 use super::removed::{FREE_INLINE_MAX, Removed, free_elsewhere};
-use super::revision_index::{BLOCK_REVISIONS, BlockIndex, Place};
+use super::revision_index::{BLOCK_EVENTS, BlockIndex, Place};
 use super::time::ClusterTime;
 use super::v2::history::HistoryLimits;
 use crate::strict::Strict as _;
@@ -200,6 +200,14 @@ pub struct Counters {
     pub used: bool,
 }
 
+/// Consecutive revisions that share an index.
+#[derive(Debug)]
+struct Block {
+    /// The revision after the last one.
+    end: i64,
+    index: OnceLock<BlockIndex>,
+}
+
 /// The most recent revisions, without gaps. A clone costs O(1).
 #[derive(Clone, Debug, Default)]
 pub struct Revisions {
@@ -207,7 +215,9 @@ pub struct Revisions {
     /// Ends with the present revision. Revisions before the oldest one wait to be freed.
     kept: Vector<Arc<Revision>>,
     /// The blocks that are kept completely, by their first revision.
-    blocks: Arc<BTreeMap<i64, Arc<OnceLock<BlockIndex>>>>,
+    blocks: Arc<BTreeMap<i64, Arc<Block>>>,
+    /// The numbers of revisions and of events after the last block.
+    unfinished_block: (i64, usize),
     /// That of the next revision.
     pub(super) origin: Origin,
     /// The wall clock of the revision before the kept ones; 0 if it is not known.
@@ -267,24 +277,45 @@ impl Revisions {
         if number > self.counters.current {
             return (Vec::new(), number);
         }
-        let first = number - number % BLOCK_REVISIONS;
-        let end = (first + BLOCK_REVISIONS).min(self.counters.current.plus(1));
-        let Some(index) = self.blocks.get(&first) else {
-            let revisions = self.iter_from(number).take_while(|revision| revision.number < end);
+        let (block, end) = self.block_at(number);
+        let Some((first, index)) = block else {
+            let revisions = self.between(number, end);
             return (revisions.filter(|revision| revision.events(keys).next().is_some()).collect(), end);
         };
-        let at = |offset: u16| self.get(first + i64::from(offset)).expect("the block is complete");
-        let offsets =
-            index.get_or_init(|| self.index_block(first)).find(keys, |Place(offset, change, pair)| {
-                let event = at(offset).event(usize::from(change), usize::from(pair));
-                event.expect("the index belongs to this block").node().key()
-            });
-        (offsets.into_iter().map(at).filter(|revision| revision.number >= number).collect(), end)
+        let offsets = index.find(keys, |place| self.event_at(first, place).node().key());
+        let revisions = offsets.into_iter().map(|offset| self.in_block(first, offset));
+        (revisions.filter(|revision| revision.number >= number).collect(), end)
     }
 
-    fn index_block(&self, first: i64) -> BlockIndex {
+    fn between(&self, first: i64, end: i64) -> impl Iterator<Item = &Arc<Revision>> {
+        self.iter_from(first).take_while(move |revision| revision.number < end)
+    }
+
+    /// The first revision and the index of the block that contains a revision, and the end of the block.
+    /// At both ends of the history there is no block; then the end is that of the revisions without one.
+    fn block_at(&self, number: i64) -> (Option<(i64, &BlockIndex)>, i64) {
+        if let Some((&first, block)) = self.blocks.range(..=number).next_back()
+            && number < block.end
+        {
+            let index = block.index.get_or_init(|| self.index_block(first, block.end));
+            return (Some((first, index)), block.end);
+        }
+        let next = self.blocks.range(number..).next();
+        (None, next.map_or(self.counters.current.plus(1), |(first, _)| *first))
+    }
+
+    fn in_block(&self, first: i64, offset: u16) -> &Arc<Revision> {
+        self.get(first + i64::from(offset)).expect("the block is complete")
+    }
+
+    fn event_at(&self, first: i64, Place(offset, change, pair): Place) -> Event<'_> {
+        let event = self.in_block(first, offset).event(usize::from(change), usize::from(pair));
+        event.expect("the index belongs to this block")
+    }
+
+    fn index_block(&self, first: i64, end: i64) -> BlockIndex {
         let (mut places, mut large) = (Vec::new(), Vec::new());
-        for (revision, offset) in self.iter_from(first).zip(0..BLOCK_REVISIONS as u16) {
+        for (revision, offset) in self.between(first, end).zip(0..) {
             if revision.event_count() > usize::from(u8::MAX) {
                 large.push(offset);
                 continue;
@@ -299,12 +330,23 @@ impl Revisions {
         BlockIndex::new(places, large)
     }
 
-    /// Adds the block that begins with this revision, if it is one and is complete.
-    fn add_block(&mut self, first: i64) {
-        let is_kept =
-            || first >= self.first_kept() && first + BLOCK_REVISIONS <= self.counters.current.plus(1);
-        if first % BLOCK_REVISIONS == 0 && is_kept() {
-            Arc::make_mut(&mut self.blocks).insert(first, Arc::default());
+    /// Adds the next revision to the unfinished block, and ends the block if it is full.
+    fn extend_block(&mut self, revision: &Revision) {
+        let (revisions, events) = &mut self.unfinished_block;
+        *revisions += 1;
+        *events += revision.event_count().max(1);
+        if *events >= BLOCK_EVENTS {
+            let (revisions, _) = std::mem::take(&mut self.unfinished_block);
+            let end = revision.number.plus(1);
+            let first = (end - revisions).max(self.first_kept());
+            Arc::make_mut(&mut self.blocks).insert(first, Arc::new(Block { end, index: OnceLock::new() }));
+        }
+    }
+
+    /// Divides the history into blocks. Call it once, after the last [`Self::prepend`].
+    pub(super) fn form_blocks(&mut self) {
+        for revision in &self.kept.clone() {
+            self.extend_block(revision);
         }
     }
 
@@ -354,7 +396,7 @@ impl Revisions {
         let revision = Arc::new(Revision::new(self.counters.current, time, self.origin.clone(), changes));
         self.memory_bytes += revision.memory_bytes;
         self.kept.push_back(Arc::clone(&revision));
-        self.add_block(revision.number + 1 - BLOCK_REVISIONS);
+        self.extend_block(&revision);
         self.trim(limits);
         revision
     }
@@ -365,7 +407,6 @@ impl Revisions {
         self.counters.oldest = number;
         self.memory_bytes += revision.memory_bytes;
         self.kept.push_front(Arc::new(revision));
-        self.add_block(number);
         self.trim(limits);
         self.counters.oldest == number
     }
@@ -394,7 +435,7 @@ impl Revisions {
             self.dropped_wall_ms = first.origin.wall_ms;
             self.memory_bytes = self.memory_bytes.minus(first.memory_bytes);
             self.counters.oldest = self.counters.oldest.max(first.number + 1);
-            if first.number % BLOCK_REVISIONS == 0 {
+            if self.blocks.first_key_value().is_some_and(|(start, _)| *start == first.number) {
                 Arc::make_mut(&mut self.blocks).remove(&first.number);
             }
             freed += 1;

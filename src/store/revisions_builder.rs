@@ -132,6 +132,7 @@ impl RevisionsBuilder {
         if !self.is_full && self.unfinished() == self.stored.oldest {
             self.revisions.counters.oldest = self.stored.oldest;
         }
+        self.revisions.form_blocks();
         self.revisions
     }
 }

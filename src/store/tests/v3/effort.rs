@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::store::Node;
-use crate::store::revision_index::BLOCK_REVISIONS;
+use crate::store::revision_index::BLOCK_EVENTS;
 use crate::store::tests::{LIMITS, check_invariants, ok, set};
 use crate::store::v3::{Cancellation, Compare, Next, Relation, Target, WatchHub, WatchItem};
 use rand::{RngExt as _, SeedableRng as _};
@@ -34,7 +34,7 @@ fn large_changes_replace_any_number_of_small_ones_in_the_history() {
 fn old_reads_and_watches_find_their_changes_in_a_long_history() {
     let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(1);
     let (mut store, mut earlier) = (with_limits(LONG), Vec::new());
-    for step in 0..4 * BLOCK_REVISIONS {
+    for step in 0..4 * BLOCK_EVENTS {
         let name = format!("/{}/{}", rng.random_range(0..9), rng.random_range(0..20));
         let many = |at| Op::Put(Put { key: format!("/7/{at}").into(), ..Put::default() });
         let command = match rng.random_range(0..200) {
@@ -44,7 +44,7 @@ fn old_reads_and_watches_find_their_changes_in_a_long_history() {
             _ => put(&name, 0),
         };
         apply(&mut store, command).unwrap();
-        if step % 333 == 0 || store.revision() % BLOCK_REVISIONS == 0 {
+        if step % 333 == 0 {
             earlier.push(store.clone());
         }
     }
@@ -80,13 +80,27 @@ fn old_reads_and_watches_find_their_changes_in_a_long_history() {
 #[test]
 fn a_search_of_the_history_skips_the_changes_of_other_keys() {
     let mut store = with_limits(LONG);
-    for step in 0..3 * BLOCK_REVISIONS {
+    for step in 0..3 * BLOCK_EVENTS {
         let other = if step % 2 == 0 { "a" } else { "c" };
         put_value(&mut store, if step % 1000 == 0 { "b" } else { other }, 0);
     }
     let keys = prefix("b");
     let found: Vec<_> = store.revisions().changes_of(&keys, 3).map(|revision| revision.number).collect();
     assert_eq!(found, [1002, 2002, 3002]);
+}
+
+#[test]
+fn transactions_fill_a_block_of_the_history_with_few_revisions() {
+    let mut store = with_limits(LONG);
+    for txn in 0..20 {
+        let put = |at| Op::Put(Put { key: format!("{txn}-{at}").into(), ..Put::default() });
+        apply(&mut store, Command::Txn(Txn { success: (0..128).map(put).collect(), ..Txn::default() }))
+            .unwrap();
+    }
+    for store in [restarted(&store, LONG), store] {
+        let ends = [2, 9, 10, 18].map(|from| store.revisions().search_block(&prefix("none"), from).1);
+        assert_eq!(ends, [10, 10, 18, 22]);
+    }
 }
 
 #[test]
