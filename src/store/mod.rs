@@ -28,6 +28,7 @@ mod import;
 mod key;
 mod key_range;
 mod keyspace;
+mod later_changes;
 mod leases;
 mod node;
 mod orders;

@@ -17,18 +17,25 @@ pub struct Removed {
     /// Detached pages of the indexes, which refer to the same nodes.
     index_pages: Vec<Run>,
     sorted: OnceLock<Vec<Node>>,
+    has_hidden: OnceLock<bool>,
     pub(super) totals: Totals,
 }
 
 impl Removed {
     pub(super) fn new(runs: Vec<Run>, index_pages: Vec<Run>, totals: Totals) -> Self {
-        Self { runs, index_pages, sorted: OnceLock::new(), totals }
+        Self { runs, index_pages, sorted: OnceLock::new(), has_hidden: OnceLock::new(), totals }
     }
 
     /// `pairs` must be in byte order.
     pub(super) fn from_sorted(pairs: Vec<Node>) -> Self {
         let totals = Totals::of_all(&pairs);
-        Self { runs: Vec::new(), index_pages: Vec::new(), sorted: pairs.into(), totals }
+        Self {
+            runs: Vec::new(),
+            index_pages: Vec::new(),
+            sorted: pairs.into(),
+            has_hidden: OnceLock::new(),
+            totals,
+        }
     }
 
     /// The number of keys, without directories.
@@ -51,6 +58,11 @@ impl Removed {
             pairs.sort_by(|left, right| left.key().cmp(right.key()));
             pairs
         })
+    }
+
+    /// Whether one of the keys is hidden. The first call visits them.
+    pub(super) fn has_hidden(&self) -> bool {
+        *self.has_hidden.get_or_init(|| self.pairs().iter().any(Node::is_hidden))
     }
 
     /// Whether [`Self::expiring_directories`] is complete.

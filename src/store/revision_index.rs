@@ -3,6 +3,7 @@
 //! The first reader of a block sorts its changes by key. So writes pay nothing for the index.
 
 use super::key_range::KeyRange;
+use std::ops::Range;
 
 /// A block ends with the revision that gives it this many events. A reader scans about as many at both
 /// ends of the history.
@@ -12,33 +13,73 @@ pub(super) const BLOCK_EVENTS: usize = 1024;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Place(pub u16, pub u8, pub u8);
 
+/// What an event means for the number of keys in a range.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Effect {
+    /// 1 if the key was created, -1 if it was deleted, and otherwise 0.
+    pub growth: i8,
+    pub is_hidden: bool,
+}
+
 /// The index of one block. It has only positions, so it keeps no revision in memory.
 #[derive(Debug)]
 pub(super) struct BlockIndex {
     by_key: Box<[Place]>,
+    /// For each position of `by_key` and for its end: the growth by the events before it, without hidden keys.
+    growth_before: Box<[i16]>,
+    has_hidden: bool,
     /// Revisions with too many events for a [`Place`]. Sorting them again would take long.
-    large: Box<[u16]>,
+    pub(super) large: Box<[u16]>,
 }
 
 impl BlockIndex {
-    /// `places` are those of all events with their keys, except the events of the `large` revisions.
-    pub(super) fn new(mut places: Vec<(&[u8], Place)>, large: Vec<u16>) -> Self {
-        places.sort_by_key(|(key, _)| *key);
-        Self { by_key: places.iter().map(|(_, place)| *place).collect(), large: large.into() }
+    /// `places` are those of all events, except the events of the `large` revisions.
+    pub(super) fn new(mut places: Vec<(&[u8], Place, Effect)>, large: Vec<u16>) -> Self {
+        places.sort_by_key(|(key, ..)| *key);
+        let sums = places.iter().scan(0, |sum, (.., effect)| {
+            *sum += if effect.is_hidden { 0 } else { i16::from(effect.growth) };
+            Some(*sum)
+        });
+        Self {
+            by_key: places.iter().map(|(_, place, _)| *place).collect(),
+            growth_before: std::iter::once(0).chain(sums).collect(),
+            has_hidden: places.iter().any(|(.., effect)| effect.is_hidden),
+            large: large.into(),
+        }
+    }
+
+    fn positions<'a>(&self, keys: &KeyRange, key: impl Fn(Place) -> &'a [u8]) -> Range<usize> {
+        let start = self.by_key.partition_point(|place| *key(*place) < keys.start()[..]);
+        let rest = &self.by_key[start..];
+        match rest.first() {
+            Some(first) if keys.ends_after(key(*first)) => {
+                start..start + rest.partition_point(|place| keys.ends_after(key(*place)))
+            }
+            _ => start..start,
+        }
+    }
+
+    /// The places of the events within a range in byte order, and the growth by those that the range
+    /// shows. The growth is `None` if it may depend on hidden keys.
+    pub(super) fn within<'a>(
+        &self,
+        keys: &KeyRange,
+        key: impl Fn(Place) -> &'a [u8],
+    ) -> (&[Place], Option<isize>) {
+        let positions = self.positions(keys, key);
+        let growth = self.growth_before[positions.end] - self.growth_before[positions.start];
+        let is_exact = !(self.has_hidden && keys.may_show_hidden());
+        (&self.by_key[positions], is_exact.then_some(isize::from(growth)))
     }
 
     /// The offsets of the revisions that may have changed one of the keys, in ascending order.
     pub(super) fn find<'a>(&self, keys: &KeyRange, key: impl Fn(Place) -> &'a [u8]) -> Vec<u16> {
-        let rest = &self.by_key[self.by_key.partition_point(|place| *key(*place) < keys.start()[..])..];
-        let count = match rest.first() {
-            Some(first) if keys.ends_after(key(*first)) => {
-                rest.partition_point(|place| keys.ends_after(key(*place)))
-            }
-            _ => 0,
-        };
+        let places = &self.by_key[self.positions(keys, key)];
         // A block has at most as many revisions as events.
-        let mut is_found = vec![false; if count == 0 { 0 } else { BLOCK_EVENTS }];
-        rest[..count].iter().for_each(|place| is_found[usize::from(place.0)] = true);
+        let mut is_found = vec![false; if places.is_empty() { 0 } else { BLOCK_EVENTS }];
+        for place in places {
+            is_found[usize::from(place.0)] = true;
+        }
         let found = (0..).zip(is_found).filter_map(|(offset, is_found)| is_found.then_some(offset));
         let mut offsets: Vec<u16> = found.chain(self.large.iter().copied()).collect();
         offsets.sort_unstable();

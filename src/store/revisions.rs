@@ -4,10 +4,11 @@
 //! own decision, so the result of a command must never depend on them.
 
 use super::key_range::KeyRange;
+use super::later_changes::LaterChanges;
 use super::node::{NODE_BYTES, Node};
 use super::origin::Origin;
 use super::removed::{FREE_INLINE_MAX, Removed, free_elsewhere};
-use super::revision_index::{BLOCK_EVENTS, BlockIndex, Place};
+use super::revision_index::{BLOCK_EVENTS, BlockIndex, Effect, Place};
 use super::time::ClusterTime;
 use super::v2::history::HistoryLimits;
 use crate::strict::Strict as _;
@@ -39,6 +40,16 @@ impl<'a> Event<'a> {
     #[must_use]
     pub fn node(&self) -> &'a Node {
         self.after.or(self.before).expect("a change has a node")
+    }
+
+    /// The key before the change, or after it if it was created.
+    pub(super) fn earliest_node(&self) -> &'a Node {
+        self.before.unwrap_or_else(|| self.node())
+    }
+
+    /// How the event changes the number of keys.
+    pub(super) fn growth(&self) -> i8 {
+        i8::from(self.before.is_none()) - i8::from(self.after.is_none())
     }
 }
 
@@ -153,6 +164,20 @@ impl Revision {
                 after: None,
             }))
         })
+    }
+
+    /// Adds the events that a range shows. A removal is one run, which is only read as far as necessary.
+    fn add_events_to<'a>(&'a self, later: &mut LaterChanges<'a>, keys: &'a KeyRange) {
+        for (at, change) in self.changes.as_slice().iter().enumerate() {
+            if let Change::DeleteMany(removed) = change {
+                let within = removed.within(keys);
+                let shown = within.iter().filter(|node| keys.shows(node));
+                let count = if removed.has_hidden() { shown.clone().count() } else { within.len() };
+                later.add_run(-count.cast_signed(), shown);
+            } else if let Some(event) = self.event(at, 0).filter(|event| keys.shows(event.node())) {
+                later.add(event.growth(), event.earliest_node());
+            }
+        }
     }
 
     /// The event at a position within one change.
@@ -287,6 +312,44 @@ impl Revisions {
         (revisions.filter(|revision| revision.number >= number).collect(), end)
     }
 
+    /// The changes of a range after `revision`. They are incomplete if `goes_on` has returned `false`.
+    pub(super) fn changes_after<'a>(
+        &'a self,
+        keys: &'a KeyRange,
+        revision: i64,
+        goes_on: impl Fn() -> bool,
+    ) -> LaterChanges<'a> {
+        let mut later = LaterChanges::default();
+        let mut number = revision.plus(1).max(self.first_kept());
+        while number <= self.counters.current && goes_on() {
+            let (block, end) = self.block_at(number);
+            match block {
+                Some((first, index)) if first == number => self.add_block_to(&mut later, keys, first, index),
+                // The sums of an index are of no use for a part of its block.
+                _ => self.between(number, end).for_each(|revision| revision.add_events_to(&mut later, keys)),
+            }
+            number = end;
+        }
+        later
+    }
+
+    fn add_block_to<'a>(
+        &'a self,
+        later: &mut LaterChanges<'a>,
+        keys: &'a KeyRange,
+        first: i64,
+        index: &'a BlockIndex,
+    ) {
+        let (places, growth) = index.within(keys, |place| self.event_at(first, place).node().key());
+        let events = places.iter().map(move |place| self.event_at(first, *place));
+        let shown = events.filter(|event| keys.shows(event.node()));
+        let growth = growth.unwrap_or_else(|| shown.clone().map(|event| isize::from(event.growth())).sum());
+        later.add_run(growth, shown.map(|event| event.earliest_node()));
+        for offset in &index.large {
+            self.in_block(first, *offset).add_events_to(later, keys);
+        }
+    }
+
     fn between(&self, first: i64, end: i64) -> impl Iterator<Item = &Arc<Revision>> {
         self.iter_from(first).take_while(move |revision| revision.number < end)
     }
@@ -323,8 +386,10 @@ impl Revisions {
             for change in 0..revision.changes.as_slice().len() {
                 let events =
                     (0..=u8::MAX).map_while(|at| Some((revision.event(change, usize::from(at))?, at)));
-                let place = |at| Place(offset, change as u8, at);
-                places.extend(events.map(|(event, at)| (event.node().key(), place(at))));
+                places.extend(events.map(|(event, at)| {
+                    let effect = Effect { growth: event.growth(), is_hidden: event.node().is_hidden() };
+                    (event.node().key(), Place(offset, change as u8, at), effect)
+                }));
             }
         }
         BlockIndex::new(places, large)

@@ -171,20 +171,12 @@ impl Store {
 
     fn old_range(&self, range: &Range, stop: &Cancellation) -> RangeResult {
         let is_old = |node: &&Node| node.mod_revision() <= range.revision;
-        let (mut replaced, mut created, mut deleted) = (Vec::new(), 0, 0);
-        let later = self.revisions.changes_of(&range.keys, range.revision + 1);
-        let later = later.take_while(|_| stop.check().is_ok());
-        for event in later.flat_map(|revision| revision.events(&range.keys)) {
-            // Only the first later change of a key has replaced an old version.
-            replaced.extend(event.before.filter(is_old));
-            created += usize::from(event.before.is_none());
-            deleted += usize::from(event.after.is_none());
-        }
-        replaced.sort_by(|left, right| left.key().cmp(right.key()));
-        // Filters after the merge, so that a page does not visit the new keys after its end.
-        let pairs = merge(self.pairs(&range.keys), replaced.into_iter());
-        let pairs = pairs.take_while(|_| stop.check().is_ok()).filter(is_old);
-        self.select(range, pairs, (self.nodes.count(&range.keys) + deleted).saturating_sub(created))
+        let later = self.revisions.changes_after(&range.keys, range.revision, || stop.check().is_ok());
+        let count = self.nodes.count(&range.keys).saturating_add_signed(-later.growth);
+        // Of the present node and those in the later changes of a key, at most one is old. The filter comes
+        // after the merge, so that a page does not visit the new keys after its end.
+        let pairs = merge(self.pairs(&range.keys), later.into_nodes());
+        self.select(range, pairs.take_while(|_| stop.check().is_ok()).filter(is_old), count)
     }
 
     /// Filters, sorts and limits the `count` keys of a range.

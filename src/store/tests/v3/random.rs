@@ -373,3 +373,40 @@ fn ranges_of_a_large_tree_are_in_byte_order_and_counted_exactly() {
         }
     }
 }
+
+/// The history of the model's runs is too short to have an index.
+#[test]
+fn pages_far_back_in_the_history_equal_those_of_their_time() {
+    for seed in seeds().step_by(6) {
+        let limits = HistoryLimits { v3_bytes: if seed % 4 == 0 { 1 << 30 } else { 1 << 20 }, ..LIMITS };
+        let (mut requests, mut store, mut earlier) = (Requests::new(seed), Store::new(limits), Vec::new());
+        store.start_v3();
+        for step in 0..3000 {
+            if requests.one_in(3) {
+                _ = store.apply(ClusterTime(0), &requests.v2());
+            } else if requests.one_in(10) {
+                apply(&mut store, delete(requests.keys())).unwrap();
+            } else {
+                let count = if requests.one_in(200) { 900 } else { requests.pick(&[1, 1, 8]) };
+                let keys: std::collections::BTreeSet<_> = (0..count).map(|_| requests.name()).collect();
+                let success = keys.into_iter().map(|key| Op::Put(Put { key, ..Put::default() })).collect();
+                apply(&mut store, Command::Txn(Txn { success, ..Txn::default() })).unwrap();
+            }
+            if step % 100 == 0 {
+                earlier.push(store.clone());
+            }
+        }
+
+        for store in [restarted(&store, limits), store] {
+            earlier.retain(|then| then.revision() >= store.oldest_revision());
+            assert!(earlier.len() >= 3);
+            for then in earlier.iter().cycle().take(150) {
+                let range = Range { revision: 0, ..requests.range() };
+                let expected = then.range(&range).unwrap();
+                let found = store.range(&Range { revision: then.revision(), ..range.clone() }).unwrap();
+                let (found, expected) = (answer(&found), answer(&expected));
+                assert_eq!((found.1, found.2), (expected.1, expected.2), "{range:?} at {}", then.revision());
+            }
+        }
+    }
+}
