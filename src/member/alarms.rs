@@ -3,6 +3,7 @@
 
 use crate::member::{Alarm, BackendError, ServerError};
 use crate::replica::{AlarmKind, Failure, LowSpace, RaftStatus, RaisedAlarm};
+use crate::store::{NODE_BYTES, Store};
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{SetOnce, watch};
 use tokio_util::sync::CancellationToken;
@@ -96,8 +97,17 @@ pub(crate) fn log_raised(before: &[RaisedAlarm], now: &[RaisedAlarm]) {
     }
 }
 
+/// Says how much of the quota the directories take. Clients of the v3 API never see them, so their
+/// operators do not expect that. The store does not know the size of the paths of the directories alone.
+pub(crate) fn describe_directories(directories: usize, memory_bytes: u64) -> String {
+    let bytes = directories as u64 * NODE_BYTES;
+    format!(
+        "In use: {memory_bytes} bytes. Of that, directories: {directories}, with {bytes} bytes plus their paths"
+    )
+}
+
 /// Logs that the cluster has started or stopped refusing writes.
-pub(crate) fn log_refusal(now: &RaftStatus) {
+pub(crate) fn log_refusal(now: &RaftStatus, store: &Store) {
     match now.low_space {
         Some(LowSpace::Disk) => tracing::warn!(
             leads = now.leads,
@@ -106,7 +116,8 @@ pub(crate) fn log_refusal(now: &RaftStatus) {
         Some(LowSpace::Quota) => tracing::warn!(
             leads = now.leads,
             "the cluster refuses writes that need memory, because its keys have reached -quota-backend-bytes; reads, \
-             deletes and renewals still work"
+             deletes and renewals still work. {}",
+            describe_directories(store.directory_count(), store.memory_bytes())
         ),
         None => tracing::info!("the cluster accepts writes again"),
     }

@@ -43,6 +43,8 @@ pub struct Summary {
     pub events: usize,
     /// Number of keys and directories.
     pub nodes: usize,
+    /// Number of directories.
+    pub directories: usize,
     /// Number of keys and directories with a TTL.
     pub ttl_nodes: usize,
     /// Size of all keys and values, in bytes.
@@ -102,6 +104,7 @@ impl Summary {
             first_event_index: store.history().first_index(),
             events: store.history().len(),
             nodes: store.node_count(),
+            directories: store.directory_count(),
             ttl_nodes: store.ttl_count(),
             bytes: store.byte_count(),
             replaced_bytes: store.replaced_bytes(),

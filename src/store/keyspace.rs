@@ -66,6 +66,11 @@ impl Keyspace {
         self.bytes + (self.len() + self.flat.len()) as u64 * NODE_BYTES
     }
 
+    pub(super) fn directory_count(&self) -> usize {
+        let totals = self.nodes.totals(Span::default());
+        totals.nodes - totals.files
+    }
+
     /// The number of nodes that have a deadline.
     pub(super) fn expiring_len(&self) -> usize {
         self.expiring.len()

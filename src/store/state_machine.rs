@@ -228,6 +228,12 @@ impl Store {
         self.nodes.len()
     }
 
+    /// The number of directories, without the root.
+    #[must_use]
+    pub fn directory_count(&self) -> usize {
+        self.nodes.directory_count()
+    }
+
     /// Size of all keys and values, in bytes.
     #[must_use]
     pub fn byte_count(&self) -> u64 {

@@ -253,6 +253,7 @@ def quota(ctx):
     expect(15 <= number <= 22, f"rejected after {number} writes of 10,000 bytes")
     eventually(lambda: "QUOTA" in health(ctx, members[0]), 5, "the alarm")
     expect('"health":"false"' in health(ctx, members[0]), "a member that refuses writes is healthy")
+    eventually(lambda: "directories: 1, with 200 bytes" in members[0].output(), 5, "the log counts the directory /quota")
     answer = ctx.http("PUT", members[1].key("/beat"), {"ttl": "60", "refresh": "true", "prevExist": "true"})
     expect_equal(answer.status, 200, "a refresh over the quota")
     ctx.put(members[2], "/beat", "w", ttl=60)

@@ -1,6 +1,7 @@
 //! The condition of this member, as health checks and statistics report it.
 
 use super::app::App;
+use crate::member::alarms::describe_directories;
 use crate::member::{Alarm, Status};
 use crate::replica::DiskHealth;
 
@@ -14,7 +15,6 @@ pub(crate) fn is_healthy(app: &App, status: &Status) -> bool {
 
 /// The conditions for a member that accepts reads and writes.
 pub(crate) fn readiness(app: &App, status: &Status) -> Vec<Check> {
-    let has_alarm = |alarm| status.alarms.contains(&alarm);
     let starting = format!("this member is starting: {}", status.start_phase);
     let leader = match status.leader_contact {
         Some(age) => {
@@ -24,17 +24,6 @@ pub(crate) fn readiness(app: &App, status: &Status) -> Vec<Check> {
     };
     let behind = "this member has not caught up with the leader, has no vote yet, cannot reach a majority, gets no \
                   answer to its reads, or loses large packets";
-    let no_space = if has_alarm(Alarm::DiskFull) {
-        Some("the disk of this member is full; free some space")
-    } else if has_alarm(Alarm::Quota) {
-        Some("the keys have reached the quota; delete some, or increase -quota-backend-bytes")
-    } else if has_alarm(Alarm::WritesRefused) {
-        Some("the cluster refuses writes, because the disks of too many members are nearly full")
-    } else if !status.raised.is_empty() {
-        Some("an operator has raised an alarm; `quorate ctl alarm disarm` ends it")
-    } else {
-        None
-    };
     let has_started = status.id != 0;
     let is_stalled = status.disk == DiskHealth::Stalled;
     let has_leader = status.leader != 0;
@@ -44,8 +33,27 @@ pub(crate) fn readiness(app: &App, status: &Status) -> Vec<Check> {
         ("leader", (has_started && !has_leader).then_some(leader)),
         ("disk", is_stalled.then(|| "the disk of this member does not finish its writes".to_owned())),
         ("caught-up", (has_leader && !status.healthy && !is_stalled).then(|| behind.to_owned())),
-        ("writes", no_space.map(str::to_owned)),
+        ("writes", why_writes_fail(app, status)),
     ]
+}
+
+fn why_writes_fail(app: &App, status: &Status) -> Option<String> {
+    let has_alarm = |alarm| status.alarms.contains(&alarm);
+    if has_alarm(Alarm::DiskFull) {
+        Some("the disk of this member is full; free some space".to_owned())
+    } else if has_alarm(Alarm::Quota) {
+        let summary = app.member.summary();
+        let directories = describe_directories(summary.directories, summary.memory_bytes);
+        Some(format!(
+            "the keys have reached the quota; delete some, or increase -quota-backend-bytes. {directories}"
+        ))
+    } else if has_alarm(Alarm::WritesRefused) {
+        Some("the cluster refuses writes, because the disks of too many members are nearly full".to_owned())
+    } else if !status.raised.is_empty() {
+        Some("an operator has raised an alarm; `quorate ctl alarm disarm` ends it".to_owned())
+    } else {
+        None
+    }
 }
 
 /// Whether a member can fail this check, and still serve reads of its own state.

@@ -146,7 +146,7 @@ pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired:
 
     // At the quota, each expiry and each new key may change it.
     if refusal_changed && context.refusal_log.allows() {
-        log_refusal(&now);
+        log_refusal(&now, &replica.state().store);
     }
     if before.disk != now.disk && context.disk_log.allows() {
         log_disk(now.disk);
