@@ -40,7 +40,9 @@ async fn next_part(body: &mut Incoming) -> Option<String> {
 /// Describes the whole response to these requests.
 async fn response(client: &Client, method: &str, requests: &[Value]) -> Vec<String> {
     let mut call = client.open(method);
-    requests.iter().for_each(|request| call.send(request.clone()));
+    for request in requests {
+        call.send(request.clone());
+    }
     call.finish();
     let (head, mut body) = call.raw().await.into_parts();
     let mut parts = vec![describe(&head.headers)];
