@@ -1,13 +1,14 @@
 //! `quorate swap`: rehearses the takeover of an etcd, or gives its data directory back.
 
 use super::member::parse;
-use super::tool::{Failure, Tool, Usage, print};
+use super::tool::{Failure, Incomplete, Tool, Usage, print};
 use crate::server::config::{Config, Invocation};
 use crate::server::{Rehearsal, go_back, rehearse};
 use crate::storage::ETCD_DATABASE;
 use crate::text::printable;
 use crate::transfer::report::warn;
 use serde_json::Value;
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::fs::{File, TryLockError};
 use std::path::Path;
@@ -25,7 +26,8 @@ const HASH_SPEED_MIN: u64 = 4 << 20;
 #[derive(Debug, clap::Parser)]
 #[command(
     name = "quorate swap",
-    after_help = "Exit status: 0 success, 1 an obstacle or a failure, 2 wrong arguments."
+    after_help = "Exit status: 0 success, 1 an obstacle or a failure, 2 wrong arguments, 3 no obstacle on this \
+                  member, but not all members could be compared."
 )]
 pub(crate) enum Args {
     /// Report obstacles and the expected pause, and change nothing. A running etcd is asked for a snapshot, which
@@ -86,13 +88,13 @@ fn check(flags: &[String]) -> Result<(), Failure> {
     for warning in &warnings {
         warn(warning);
     }
-    let Rehearsal { facts, revision, mut obstacles, pause } = found?;
+    let Rehearsal { facts, revision, voters, mut obstacles, pause } = found?;
     let has_compared_all = match &snapshot {
         Some(path) => {
             let reading = Duration::from_secs(path.metadata()?.len() / HASH_SPEED_MIN);
-            compare_members(&config, revision, ANSWER_TIME + reading, &mut obstacles)?
+            compare_members(&config, revision, &voters, ANSWER_TIME + reading, &mut obstacles)?
         }
-        None => false,
+        None => voters.len() == 1,
     };
     print(&format!(
         "{facts}\nexpected pause: about {} s, plus the time that etcd needs to stop\n",
@@ -101,15 +103,14 @@ fn check(flags: &[String]) -> Result<(), Failure> {
     for obstacle in &obstacles {
         print(&format!("obstacle: {}\n", printable(obstacle)))?;
     }
-    if obstacles.is_empty() {
-        Ok(print(if has_compared_all {
-            "no obstacles\n"
-        } else {
-            "no obstacles here, but not all members were compared\n"
-        })?)
-    } else {
-        Err("remove the obstacles before the swap".into())
+    if !obstacles.is_empty() {
+        return Err("remove the obstacles before the swap".into());
     }
+    if !has_compared_all {
+        print("no obstacles here, but not all members were compared\n")?;
+        return Err(Incomplete("the check is incomplete; repeat it while all members run etcd").into());
+    }
+    Ok(print("no obstacles\n")?)
 }
 
 /// The command `quorate ctl` for the running etcd.
@@ -140,6 +141,7 @@ fn ctl(config: &Config) -> std::io::Result<Command> {
 fn compare_members(
     config: &Config,
     revision: i64,
+    voters: &BTreeSet<u64>,
     patience: Duration,
     obstacles: &mut Vec<String>,
 ) -> Result<bool, Failure> {
@@ -149,6 +151,12 @@ fn compare_members(
     let endpoints: Vec<&str> = alive.iter().filter_map(|member| member["Endpoint"].as_str()).collect();
     if endpoints.is_empty() {
         return Ok(false);
+    }
+    // A voter that has never started has no client URL, so it was not even asked.
+    let answered = alive.iter().filter_map(|member| member["Status"]["header"]["member_id"].as_u64());
+    let has_all_voters = voters.is_subset(&answered.collect());
+    if are_all_alive && !has_all_voters {
+        warn("a voter has never started, so the pause can begin with this member");
     }
     let mut hashes = ctl(config)?;
     hashes.args(["endpoint", "hashkv", "--rev", &revision.to_string()]);
@@ -166,7 +174,7 @@ fn compare_members(
             "the members have compacted up to different revisions, so their hashes differ; repeat the rehearsal",
         );
     }
-    Ok(are_all_alive && has_all_hashes && are_comparable)
+    Ok(are_all_alive && has_all_voters && has_all_hashes && are_comparable)
 }
 
 fn have_same(field: &str, one: &Value, other: &Value) -> bool {

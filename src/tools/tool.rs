@@ -11,6 +11,9 @@ use tracing::Level;
 /// Exit status for wrong arguments.
 const EXIT_USAGE: u8 = 2;
 
+/// Exit status for a check that has found no problem, but could not examine everything.
+const EXIT_INCOMPLETE: u8 = 3;
+
 /// Why a command failed.
 pub(super) type Failure = Box<dyn std::error::Error>;
 
@@ -18,6 +21,11 @@ pub(super) type Failure = Box<dyn std::error::Error>;
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(super) struct Usage(pub(super) String);
+
+/// The [`Failure`] of a check that has found no problem, but could not examine everything.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Incomplete(pub(super) &'static str);
 
 /// The arguments of a command.
 pub(super) trait Tool: clap::Parser {
@@ -43,7 +51,13 @@ pub(super) fn run<T: Tool>(args: Vec<OsString>) -> ExitCode {
         return ExitCode::SUCCESS;
     };
     eprintln!("{name}: {}", printable(&error.to_string()));
-    if error.is::<Usage>() { ExitCode::from(EXIT_USAGE) } else { ExitCode::FAILURE }
+    if error.is::<Usage>() {
+        ExitCode::from(EXIT_USAGE)
+    } else if error.is::<Incomplete>() {
+        ExitCode::from(EXIT_INCOMPLETE)
+    } else {
+        ExitCode::FAILURE
+    }
 }
 
 /// Prints to stdout. A closed pipe, as in `quorate help | head`, is not a failure.

@@ -10,6 +10,7 @@ use crate::server::{StartError, dry_run};
 use crate::storage::{self, DataDir, StorageError};
 use crate::transfer::ImportError;
 use crate::transfer::backup::stopped_state;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -22,6 +23,8 @@ const PAUSE_FACTOR: u32 = 5;
 pub(crate) struct Rehearsal {
     pub(crate) facts: String,
     pub(crate) revision: i64,
+    /// The IDs of etcd's voters.
+    pub(crate) voters: BTreeSet<u64>,
     pub(crate) obstacles: Vec<String>,
     /// From the start of the member that completes the majority until the first write.
     pub(crate) pause: Duration,
@@ -43,11 +46,11 @@ pub(crate) fn rehearse(
     obstacles.extend(data.obstacles(config, warnings)?);
     obstacles.extend(data.etcd.is_doubtful.then(|| ImportError::Doubtful.to_string()));
     let store = &data.state.store;
-    let voters = data.log().voters().len();
+    let voters = data.log().voters();
     let facts = format!(
         "member {:x} of cluster {:x}: {} keys and {} leases, in {} MiB of memory\n\
          history: revisions {} to {}\n\
-         Quorate takes over when {} of {voters} voters run it",
+         Quorate takes over when {} of {} voters run it",
         data.etcd.member_id,
         data.etcd.cluster_id,
         store.pair_count(),
@@ -55,9 +58,10 @@ pub(crate) fn rehearse(
         store.memory_bytes().div_ceil(1 << 20),
         store.oldest_revision(),
         store.revision(),
-        voters / 2 + 1,
+        voters.len() / 2 + 1,
+        voters.len(),
     );
-    Ok(Rehearsal { facts, revision: data.etcd.revision, obstacles, pause })
+    Ok(Rehearsal { facts, revision: data.etcd.revision, voters, obstacles, pause })
 }
 
 /// Gives the data directory back to etcd. Returns where the files of Quorate are now; `None` if it has none.
