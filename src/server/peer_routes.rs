@@ -6,9 +6,10 @@ use crate::member::handle::Handle;
 use crate::server::start::join::CLUSTER_ID_HEADER;
 use axum::Router;
 use axum::extract::{Path, State};
+use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
-use axum::routing::get;
+use axum::routing::{get, post};
 use bytes::Bytes;
 use serde_json::json;
 
@@ -20,6 +21,20 @@ pub(crate) fn routes(handle: Handle) -> Router {
         .route("/v2/admin/machines", get(admin_machines))
         .route("/v2/admin/machines/{name}", get(admin_machine))
         .with_state(handle)
+        .merge(etcd_leader_routes())
+}
+
+/// The routes to which an etcd forwards requests for its leader. During a swap, that address may already
+/// belong to this member.
+///
+/// etcd takes status 404 for "no such lease" or "no such member", and tells its client so. After any
+/// other error it tries again, until it has elected another leader.
+pub(super) fn etcd_leader_routes() -> Router {
+    let refuse = post(async || (StatusCode::SERVICE_UNAVAILABLE, "this member runs Quorate, not etcd\n"));
+    Router::new()
+        .route("/leases", refuse.clone())
+        .route("/leases/internal", refuse.clone())
+        .route("/members/promote/{id}", refuse)
 }
 
 fn json_bytes(body: Bytes) -> impl IntoResponse + use<> {

@@ -16,12 +16,17 @@ use crate::transfer::{ImportError, ReadOptions, StoppedEtcd, read_stopped_etcd};
 use prost::Message as _;
 use std::fmt::Display;
 use std::path::Path;
+use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// How long an inherited lease waits at least for its first renewal. Its client may still talk to the last etcd,
 /// and gRPC tries the swapped members less often the longer they were down. A longer time would keep the locks
 /// of clients that have given up.
 const LEASE_GRACE_MS: u64 = 30_000;
+
+/// Each inherited lease gets this many election timeouts on top of its TTL. etcd's leader renews leases in
+/// its memory, and confirms keep-alives for up to two election timeouts after it has lost its quorum.
+const LEASE_MARGIN_TIMEOUTS: u32 = 3;
 
 /// The data of one member of an etcd.
 pub(super) struct Data {
@@ -56,9 +61,12 @@ impl Data {
             ImportError::Conflict(choice) => saved_data::needs_choice(config, &choice),
             error => refusal(config, error),
         })?;
+        // The hash covers the deadlines. So a member with another election timeout than the founder does not
+        // use its own conversion, but gets the founder's state.
+        let margin = config.election_timeout * LEASE_MARGIN_TIMEOUTS;
         let mut hash = 0;
         let records = records.map(|record| {
-            let record = record.map(with_lease_grace);
+            let record = record.map(|record| prolong_leases(record, margin));
             hash = record.iter().fold(hash, hash_after);
             let bytes = record.as_ref().map_or(0, Record::encoded_len);
             (record, bytes)
@@ -164,10 +172,10 @@ impl Data {
 }
 
 /// The time of the converted data begins at 0.
-fn with_lease_grace(mut record: Record) -> Record {
+fn prolong_leases(mut record: Record, margin: Duration) -> Record {
     if let Some(Body::Leases(page)) = &mut record.body {
         for lease in &mut page.leases {
-            lease.deadline_ms = lease.deadline_ms.max(LEASE_GRACE_MS);
+            lease.deadline_ms = (lease.deadline_ms + margin.as_millis() as u64).max(LEASE_GRACE_MS);
         }
     }
     record

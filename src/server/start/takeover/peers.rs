@@ -3,6 +3,7 @@
 use super::election::{Answer, Log, Wait};
 use crate::member::handle::Handle;
 use crate::server::StartError;
+use crate::server::peer_routes::etcd_leader_routes;
 use crate::server::start::peer_client::{PeerClient, read_json};
 use crate::server::start::strangers::{TAKEOVER_PATH, WAITS_FOR_SWAP};
 use crate::server::tls::TlsPorts;
@@ -151,7 +152,7 @@ pub(super) fn serve(
 ) -> Result<impl Send + use<>, StartError> {
     let listeners = listeners.iter().map(duplicate).collect::<Result<_, _>>().map_err(StartError::Thread)?;
     let version = serde_json::json!({"quorate": env!("CARGO_PKG_VERSION"), WAITS_FOR_SWAP: true}).to_string();
-    let routes = Router::new()
+    let routes = etcd_leader_routes()
         .route(TAKEOVER_PATH, get(async move || json(&answer.borrow())))
         .route("/version", get(async move || version));
     Ok(serve_routes(
