@@ -91,6 +91,11 @@ impl Server {
             let _core = core.enter();
             let listeners = register_listeners(ports.peers).map_err(StartError::Thread)?;
             let transport_config = transport_config(&config, &tls);
+            #[cfg(feature = "server")]
+            let transport_config = TransportConfig {
+                retired_incarnations: takeover::retired_incarnations(&data_dir)?,
+                ..transport_config
+            };
             Transport::start(started.identity, listeners, Arc::new(started.inbox), routes, transport_config)
         };
         started.peers.start(transport);

@@ -85,5 +85,5 @@ pub use spool::{Spool, SpoolReader};
 #[cfg(feature = "server")]
 pub(crate) use {
     fence::{fence_etcd, is_fenced},
-    set_aside::{TAKEOVER_NOTE, bring_etcd_back, keep_etcd_out, set_etcd_aside},
+    set_aside::{TAKEOVER_NOTE, bring_etcd_back, keep_etcd_out, retired_incarnations, set_etcd_aside},
 };

@@ -6,8 +6,10 @@
 
 use super::data_dir::DataDir;
 use super::error::{IoContext as _, StorageError};
+use super::identity::Identity;
 use super::layout::{ASIDE_SUFFIX, RETIRED_PREFIX, etcd_path, has_etcd_log};
 use super::{fence, files};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 /// Name of the note with the last answer of a member in the election of a takeover.
@@ -56,6 +58,17 @@ pub(crate) fn set_etcd_aside(data_dir: &Path, dir: &DataDir, may_be_older: bool)
         keep_etcd_out(data_dir)?;
     }
     Ok(())
+}
+
+/// The incarnations that this member had in swaps that [`bring_etcd_back`] has undone, as far as the operator
+/// has kept their files.
+pub(crate) fn retired_incarnations(data_dir: &Path) -> BTreeSet<u64> {
+    let entries = data_dir.read_dir().into_iter().flatten().flatten();
+    entries
+        .filter(|entry| entry.file_name().to_string_lossy().starts_with(RETIRED_PREFIX))
+        .filter_map(|entry| Identity::read(&entry.path().join("member/identity")).ok().flatten())
+        .map(|identity| identity.incarnation)
+        .collect()
 }
 
 /// Lets etcd start again with the data that it had at the swap. Returns where the files of the member are now.

@@ -1,6 +1,7 @@
 //! Settings of the transport. The defaults suit members in one data centre or region.
 
 use crate::tls::TlsPort;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,9 @@ const MIB: usize = 1024 * KIB;
 pub struct TransportConfig {
     /// For `https://` URLs of peers.
     pub tls: Option<Arc<TlsPort>>,
+    /// Earlier incarnations of this member, whose data the operator has discarded with `quorate swap back`.
+    /// A peer that knows this member by one of them has that data too, so its reports and calls prove nothing.
+    pub retired_incarnations: BTreeSet<u64>,
     /// A connection with TLS is replaced by a new one after this time at the latest. So a certificate
     /// must be valid for the current URLs of its member.
     pub renewal_interval: Duration,
@@ -87,6 +91,7 @@ impl Default for TransportConfig {
     fn default() -> Self {
         Self {
             tls: None,
+            retired_incarnations: BTreeSet::new(),
             renewal_interval: Duration::from_secs(3600),
             reload_delay: Duration::from_secs(10),
             connect_timeout: Duration::from_secs(1),

@@ -22,6 +22,7 @@ use super::logging::error_text;
 use super::shared::Shared;
 use crate::proto::peer::peer_client::PeerClient;
 use crate::proto::peer::{IdentifyRequest, IdentifyResponse, Identity};
+use crate::proto::state::Member;
 use crate::tls::{SecureStream, TlsPort};
 use crate::unix_socket;
 use crate::url::HttpUrl;
@@ -133,6 +134,17 @@ fn verify(
             "this is the address of member {:x} of cluster {:x}, not of member {to:x} of cluster {:x}{hint}",
             identity.member, identity.cluster, own.cluster_id
         ));
+    }
+    let is_retired = |member: &Member| shared.config.retired_incarnations.contains(&member.incarnation);
+    if membership.is_some_and(|membership| membership.members.iter().any(is_retired)) {
+        let reason =
+            format!("member {to:x} was left out of `quorate swap back`, and has the data of that swap");
+        if shared.left_out_log.allows() {
+            tracing::warn!(
+                "{reason}. It is ignored. Stop it, and replace it like a dead machine (deploy/members.md)"
+            );
+        }
+        return Err(reason);
     }
     if known != 0 && known != incarnation {
         let mut members = membership.iter().flat_map(|membership| &membership.members);

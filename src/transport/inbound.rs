@@ -224,10 +224,13 @@ impl peer_server::Peer for Service {
         let connection = request.extensions().get::<ConnectionState>().cloned();
         let connection = connection.ok_or_else(|| Status::internal("the connection has no state"))?;
         let IdentifyRequest { asker, challenge, report, cluster, member, incarnation } = request.into_inner();
-        let Shared { identity, inbox, .. } = &*self.0.shared;
+        let Shared { identity, inbox, config, .. } = &*self.0.shared;
         let is_expected =
             [0, identity.key.fingerprint()].contains(&incarnation) && inbox.known_incarnation(asker) != 0;
-        if (cluster, member) == (identity.cluster_id, identity.member_id) && !is_expected {
+        if config.retired_incarnations.contains(&incarnation) {
+            // The caller is no sign of lost data. The survey that follows names it in the log.
+            inbox.unverified_claim();
+        } else if (cluster, member) == (identity.cluster_id, identity.member_id) && !is_expected {
             inbox.called(asker, incarnation, connection.certificate.is_some());
         }
         let report = if report { inbox.report().await.ok() } else { None };

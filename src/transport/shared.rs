@@ -5,17 +5,20 @@ use std::time::Instant;
 
 use super::config::TransportConfig;
 use super::inbox::{Inbox, PeerIdentity};
+use crate::limits::LogLimit;
 
 pub(super) struct Shared {
     pub(super) identity: PeerIdentity,
     pub(super) inbox: Arc<dyn Inbox>,
     pub(super) config: TransportConfig,
+    /// For warnings about peers that know this member by a retired incarnation.
+    pub(super) left_out_log: LogLimit,
     started: Instant,
 }
 
 impl Shared {
     pub(super) fn new(identity: PeerIdentity, inbox: Arc<dyn Inbox>, config: TransportConfig) -> Self {
-        Self { identity, inbox, config, started: Instant::now() }
+        Self { identity, inbox, config, left_out_log: LogLimit::new(1), started: Instant::now() }
     }
 
     /// Nanoseconds since the transport started, at least 1.

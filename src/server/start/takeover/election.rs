@@ -24,7 +24,7 @@
 //! | All members with the chosen data die before they have passed it on. | The others wait for one of them. |
 //! | A member that was leaving has the newest log, and the others are no quorum. | All wait, and etcd can start again. |
 //! | A member dies during a ballot, and the late one that could replace it has a later term. | That looks like the next case, so it waits. |
-//! | Members go back to etcd, and one with a vote is forgotten. | A log that has grown since does not follow that vote. |
+//! | Members go back to etcd, and one with a vote is forgotten. | A member that it knows by a retired incarnation does not hear it. Nor does a log that has grown since follow that vote. |
 //! | Two members have other keys at the same revision. | They do not count for each other's quorum. |
 //! | Another host calls the peer port. | It reads IDs, URLs, hashes and the end of the log, and changes nothing. |
 
@@ -107,6 +107,10 @@ pub(super) struct Answer {
     pub vote: Option<Log>,
     /// Whether it runs with the data of that log.
     pub has_state: bool,
+    /// The incarnations of the members, as far as it knows them while it runs.
+    pub incarnations: BTreeSet<u64>,
+    /// Its own incarnations in swaps that `quorate swap back` has undone.
+    pub retired: BTreeSet<u64>,
 }
 
 impl Answer {

@@ -11,6 +11,10 @@
 //! A member whose directory is emptied starts as the founder of an empty cluster with the same IDs. The log of
 //! the real founder begins in a later term, so the others can tell the two apart, and do not vote for it.
 //!
+//! Each swap of one etcd has the same IDs. So to a member that `swap back` has left out, the members of the next
+//! swap look as if they had lost their data, and its objection would suspend them. They recognize it because it
+//! knows them by the incarnations that `swap back` has retired, and ignore it in the election and in the transport.
+//!
 //! The identity is written last. After an earlier crash, the member converts again, and continues the election
 //! with its saved answer.
 
@@ -22,7 +26,7 @@ mod peers;
 mod simulation;
 
 pub(crate) use commands::{Rehearsal, go_back, rehearse};
-pub(crate) use peers::routes;
+pub(crate) use peers::{retired_incarnations, routes};
 
 use super::bootstrap::{history_limits, initial_hard_state, initialize, new_identity, own_peer_urls};
 use super::member::RecoveredMember;
@@ -82,6 +86,7 @@ pub(crate) async fn run(
         format: Answer::FORMAT,
         cluster: data.etcd.cluster_id,
         log,
+        retired: storage::retired_incarnations(&config.data_dir()),
         ..saved.unwrap_or_default()
     });
     phase.send_replace("waiting for the other members, to take over from etcd".to_owned());

@@ -67,10 +67,10 @@ impl<'a> Peers<'a> {
 
     fn ask_after(&self, pause: Duration, address: Address) {
         let client = self.client;
-        let cluster = self.own.cluster;
+        let (cluster, retired) = (self.own.cluster, self.own.retired.clone());
         let request = async move {
             sleep(pause).await;
-            let result = ask(client, cluster, &address).await;
+            let result = ask(client, cluster, &retired, &address).await;
             (address, result)
         };
         self.requests.push(request.boxed());
@@ -126,7 +126,12 @@ impl<'a> Peers<'a> {
     }
 }
 
-async fn ask(client: &PeerClient, cluster: u64, (id, url): &Address) -> Result<Answer, String> {
+async fn ask(
+    client: &PeerClient,
+    cluster: u64,
+    retired: &BTreeSet<u64>,
+    (id, url): &Address,
+) -> Result<Answer, String> {
     let response = client.get(url, TAKEOVER_PATH).await.map_err(|error| root_cause(&error))?;
     if !response.status().is_success() {
         return Err("it still runs etcd, or was started without the data of etcd".to_owned());
@@ -140,6 +145,13 @@ async fn ask(client: &PeerClient, cluster: u64, (id, url): &Address) -> Result<A
     }
     if answer.format != Answer::FORMAT && !answer.has_state {
         return Err("it has begun the swap with another release of Quorate".to_owned());
+    }
+    if !answer.incarnations.is_disjoint(retired) {
+        return Err(
+            "it continues a swap that `quorate swap back` has undone here. If a majority does so, replace \
+                    this member"
+                .to_owned(),
+        );
     }
     Ok(answer)
 }
@@ -176,10 +188,17 @@ pub(crate) fn routes(dir: &DataDir, handle: Handle) -> Result<Router, StorageErr
     if let Some(founder) = &answer.vote {
         tokio::spawn(warn_without_state(handle.clone(), founder.member));
     }
-    Ok(Router::new().route(
-        TAKEOVER_PATH,
-        get(async move || json(&Answer { has_state: handle.summary().revision > 0, ..answer })),
-    ))
+    let show = async move || {
+        let summary = handle.summary();
+        let incarnations = summary.member_infos.values().map(|info| info.incarnation).collect();
+        json(&Answer { has_state: summary.revision > 0, incarnations, ..answer })
+    };
+    Ok(Router::new().route(TAKEOVER_PATH, get(show)))
+}
+
+/// The incarnations that this member had in swaps that were undone before its takeover.
+pub(crate) fn retired_incarnations(dir: &DataDir) -> Result<BTreeSet<u64>, StorageError> {
+    Ok(load(dir)?.unwrap_or_default().retired)
 }
 
 async fn warn_without_state(handle: Handle, founder: u64) {
