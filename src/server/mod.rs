@@ -29,6 +29,8 @@ pub use process::serve;
 pub(crate) use running::Releases;
 pub use running::Server;
 #[cfg(feature = "server")]
+pub(crate) use start::numbers::renumbering_warning;
+#[cfg(feature = "server")]
 pub(crate) use start::restore::restore_point;
 #[cfg(feature = "server")]
 pub(crate) use start::restore::{Numbers, RestoreOptions, restore_with};

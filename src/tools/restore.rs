@@ -2,14 +2,18 @@
 
 use super::member::{is_help, parse};
 use super::tool::{show, usage};
-use crate::server::config::Invocation;
-use crate::server::{Numbers, RestoreOptions, Restored, print_problem, restore_point, restore_with};
+use crate::server::config::{Config, Invocation};
+use crate::server::{
+    Numbers, RestoreOptions, Restored, print_problem, renumbering_warning, restore_point, restore_with,
+};
 use crate::transfer::Point;
-use clap::Arg;
+use crate::transfer::report::warn;
+use clap::{Arg, ArgAction};
 use std::process::ExitCode;
 
 pub(super) fn command() -> clap::Command {
     let until = "For an archive: latest, a revision, or a time such as 2030-05-01T14:30:00Z. quorate check shows its points";
+    let lower = "Replace the large revisions and indexes of an earlier recovery by small ones. All clients must restart";
     clap::Command::new("quorate restore")
         .max_term_width(80)
         .override_usage("quorate restore BACKUP [--until POINT] [FLAGS]")
@@ -17,9 +21,11 @@ pub(super) fn command() -> clap::Command {
         .arg(Arg::new("BACKUP").required(true).help("A backup, a snapshot, or the directory of an archive"))
         .arg(Arg::new("until").long("until").value_name("POINT").help(until))
         .arg(Arg::new("above").long("above-revision").value_name("N").help("Continue above this revision and index, which clients have seen"))
+        .arg(Arg::new("lower").long("lower-revisions").action(ArgAction::SetTrue).help(lower))
         .after_help(
             "FLAGS are those of the new member: -name, -data-dir, its addresses, and -initial-cluster. Restore all \
              members from the same backup with the same -initial-cluster, and then start them.\n\n\
+             Revisions and indexes jump to 13 digits or more. If clients keep them in 32 bits, add -small-revisions.\n\n\
              quorate --help-all lists the flags.",
         )
 }
@@ -35,27 +41,19 @@ pub(super) fn run(args: &[String]) -> ExitCode {
         Ok(taken) => taken,
         Err(error) => return usage(error),
     };
-    let config = match parse(&flags, false) {
+    let mut config = match parse(&flags, false) {
         Ok(Invocation::Serve(config, _)) => config,
         Ok(Invocation::Help(_)) => return help(),
         Ok(_) => return usage("only the flags of the new member can follow the backup"),
         Err(error) => return usage(error),
     };
+    config.small_revisions |= options.numbers == Numbers::Lowered;
     let restored = match until {
         Some(point) => restore_point(file, point, &config, options),
         None => restore_with(file, &config, options),
     };
-    if restored.as_ref().is_ok_and(|restored| restored.has_fixed_step) && options.numbers == Numbers::Above(0)
-    {
-        crate::transfer::report::warn(
-            "this data is from before `upgrade finish`, so its revision rises by a fixed step. If clients have used \
-             another restored cluster, restore with --above-revision and the last revision of that one",
-        );
-    }
-    if matches!(options.numbers, Numbers::Above(number) if number >= 1 << 52) {
-        crate::transfer::report::warn(
-            "clients in JavaScript round revisions beyond 2^53, and --above-revision is near or above that",
-        );
+    if let Ok(restored) = &restored {
+        warn_about_numbers(restored, options.numbers, &config);
     }
     match restored {
         Ok(Restored { cluster_id, nodes, .. }) => show(&format!(
@@ -71,10 +69,30 @@ pub(super) fn run(args: &[String]) -> ExitCode {
     }
 }
 
+fn warn_about_numbers(restored: &Restored, numbers: Numbers, config: &Config) {
+    if numbers == Numbers::Lowered {
+        warn(
+            "large revisions and indexes have fallen. Restart all clients, and reset stored fencing tokens \
+             (deploy/backup.md)",
+        );
+    } else if !restored.has_fixed_step {
+        warn(renumbering_warning(config));
+    } else if numbers == Numbers::Above(0) {
+        warn(
+            "this data is from before `upgrade finish`, so its revision rises by a fixed step of a billion. If clients \
+             have used another restored cluster, restore with --above-revision and the last revision of that one",
+        );
+    }
+    if matches!(numbers, Numbers::Above(number) if number >= 1 << 52) {
+        warn("clients in JavaScript round revisions beyond 2^53, and --above-revision is near or above that");
+    }
+}
+
 /// Separates the flags of this command from those of a member.
 fn take_own_flags(args: &[String]) -> Result<(Option<Point>, RestoreOptions, Vec<String>), String> {
     let mut until = None;
     let mut options = RestoreOptions::default();
+    let mut lowers = false;
     let mut others = Vec::new();
     let mut args = args.iter();
     while let Some(arg) = args.next() {
@@ -89,8 +107,15 @@ fn take_own_flags(args: &[String]) -> Result<(Option<Point>, RestoreOptions, Vec
                 options.numbers =
                     Numbers::Above(value()?.parse().map_err(|error| format!("{name}: {error}"))?);
             }
+            "--lower-revisions" | "-lower-revisions" if given.is_none() => lowers = true,
             _ => others.push(arg.clone()),
         }
+    }
+    if lowers {
+        if options.numbers != Numbers::Above(0) {
+            return Err("--lower-revisions and --above-revision exclude each other".to_owned());
+        }
+        options.numbers = Numbers::Lowered;
     }
     Ok((until, options, others))
 }

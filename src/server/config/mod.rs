@@ -117,6 +117,9 @@ pub struct Config {
     pub standby: bool,
     /// Remove all other members from the cluster. The last resort after a permanent loss of quorum.
     pub force_new_cluster: bool,
+    /// Whether a recovery or a restore raises the revision and the v2 index by at most 10 million, for clients
+    /// that keep them in 32 bits. Clients may then see a number twice. Otherwise, both jump to 13 digits or more.
+    pub small_revisions: bool,
     /// Start even though the state differs from the other members at this log index.
     pub accept_state_at: Option<u64>,
     /// Reject membership changes after which the running members would not be a quorum.
@@ -276,6 +279,7 @@ impl Default for Config {
             discovery_srv_name: None,
             standby: true,
             force_new_cluster: false,
+            small_revisions: false,
             accept_state_at: None,
             strict_reconfig_check: true,
             leader_handover: true,
@@ -399,6 +403,7 @@ impl Config {
             initial_advertise_peer_urls: vec![peer],
             report_v3: true,
             log_json: true,
+            small_revisions: true,
             is_etcd3: true,
             ..Self::default()
         }

@@ -49,7 +49,7 @@ pub(crate) async fn open(
                         && identity.format == Identity::FORMAT
                         && !is_repeated(dir)? =>
                 {
-                    return force_damaged(dir, identity, limits);
+                    return force_damaged(config, dir, identity, limits);
                 }
                 member => member?,
             };
@@ -62,7 +62,7 @@ pub(crate) async fn open(
             if let Some(backup) = saved_data::backup_in_data_dir(config) {
                 check_backup_is_not_needed(config, &member, &backup)?;
             }
-            force_new_cluster(dir, member)
+            force_new_cluster(config, dir, member)
         }
         None => create_member(config, &config.bootstrap()?, dir, limits, tls, phase).await,
     }

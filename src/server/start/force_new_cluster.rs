@@ -10,13 +10,13 @@
 //! the log is reset, recovery uses this checkpoint as the new base of the log.
 
 use super::member::RecoveredMember;
-use crate::proto::state::Renumbering;
+use super::numbers::renumber_alone;
 use crate::replica::{LogPosition, MemberInfo, Recovered, State};
 use crate::server::StartError;
+use crate::server::config::Config;
 use crate::storage::{DataDir, Identity, StorageError};
 use crate::store::HistoryLimits;
 use crate::transfer::backup::{Salvaged, salvage};
-use crate::transfer::point::now_ms;
 use raft::eraftpb::{ConfState, HardState};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
@@ -26,7 +26,8 @@ use std::sync::Arc;
 /// unit would end all watches at each restart, and accept the loss of writes after later damage.
 const NOTE: &str = "forced";
 
-/// The content of the note. It differs in a copy of the directory, which may lack writes again.
+/// The content of the note. It differs in a copy of the directory, which may lack writes again. But it
+/// is the same if the files were overwritten with a copy, or if their volume was rolled back.
 fn mark_of(dir: &DataDir) -> Option<Vec<u8>> {
     let file = dir.identity_path().metadata().ok()?;
     let created = file.created().ok().and_then(|time| time.duration_since(std::time::UNIX_EPOCH).ok());
@@ -49,6 +50,7 @@ pub(crate) fn note_start(dir: &DataDir, is_forced: bool) -> Result<(), StorageEr
 
 /// Removes all other members from the cluster.
 pub(crate) fn force_new_cluster(
+    config: &Config,
     dir: &DataDir,
     member: RecoveredMember,
 ) -> Result<RecoveredMember, StartError> {
@@ -60,11 +62,17 @@ pub(crate) fn force_new_cluster(
             "-force-new-cluster: this member is already the only member of its cluster; remove the flag"
         );
         if is_repeated(dir)? {
+            tracing::warn!(
+                "-force-new-cluster: the last start had this flag too, so the revision does not rise. If you have put \
+                 back a copy of the data directory or of its volume, revisions will repeat: stop this member, delete \
+                 {}, and start it again",
+                config.data_dir().join("member/notes").join(NOTE).display()
+            );
             return Ok(member);
         }
     }
     let highest = LogPosition { term: member.recovered.hard_state.term, ..state.applied };
-    let alone = continue_alone(state, &member.identity, highest);
+    let alone = continue_alone(config, state, &member.identity, highest);
     member.storage.checkpoints.save(alone.base, alone.state.clone().into_records())?;
     crash_point!("force.checkpointed");
     member.storage.log.reset(alone.base, &alone.hard_state)?;
@@ -74,6 +82,7 @@ pub(crate) fn force_new_cluster(
 
 /// The same for files that do not fit together, as in a copy of a running member.
 pub(super) fn force_damaged(
+    config: &Config,
     dir: &DataDir,
     identity: Identity,
     limits: HistoryLimits,
@@ -88,13 +97,13 @@ pub(super) fn force_damaged(
          {}/*.damaged",
         dir.log_path().display()
     );
-    let recovered = continue_alone(state, &identity, highest);
+    let recovered = continue_alone(config, state, &identity, highest);
     let storage =
         dir.replace_storage(recovered.base, recovered.state.clone().into_records(), &recovered.hard_state)?;
     Ok(RecoveredMember { identity, storage, recovered, new_log_bytes: 0 })
 }
 
-fn continue_alone(mut state: State, identity: &Identity, highest: LogPosition) -> Recovered {
+fn continue_alone(config: &Config, mut state: State, identity: &Identity, highest: LogPosition) -> Recovered {
     let own = identity.member_id;
     let removed: Vec<u64> = state.members.keys().copied().filter(|id| *id != own).collect();
     // The last log entries may have removed this member. It stays a member anyway.
@@ -104,7 +113,7 @@ fn continue_alone(mut state: State, identity: &Identity, highest: LogPosition) -
     state.removed.extend(&removed);
     state.removed.remove(&own);
     state.membership = ConfState::from((vec![own], vec![]));
-    state.renumber(Renumbering::IndexAndRevision, now_ms());
+    renumber_alone(&mut state, config);
     let base = LogPosition {
         index: highest.index.max(state.applied.index).saturating_add(1),
         term: highest.term.max(state.applied.term).saturating_add(1),

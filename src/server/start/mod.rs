@@ -7,6 +7,7 @@ pub(crate) mod join;
 pub(super) mod keyless;
 pub(crate) mod listen;
 pub(crate) mod member;
+pub(super) mod numbers;
 mod peer_client;
 pub(super) mod quota;
 pub(crate) mod restore;

@@ -8,6 +8,7 @@ use super::bootstrap::{
     FoundingMember, history_limits, initial_hard_state, initialize, name_and_urls, own_peer_urls, with_ids,
 };
 use super::member::RecoveredMember;
+use super::numbers::renumbering_warning;
 use super::saved_data::backup_to_restore;
 use crate::discovery::FoundMember;
 use crate::proto::state::record::Body;
@@ -32,7 +33,8 @@ pub struct Restored {
     pub cluster_id: u64,
     /// Number of keys and directories.
     pub nodes: usize,
-    /// The numbers have risen by a fixed step, so a second restore can have lower ones.
+    /// The data is too old for a jump by the clock. Its numbers have risen by a fixed step instead, so a
+    /// second restore can have lower ones.
     pub has_fixed_step: bool,
 }
 
@@ -69,11 +71,14 @@ pub(crate) struct RestoreOptions {
 /// Where the numbers of a restored cluster continue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Numbers {
-    /// Above all that clients may have seen, and above this one.
+    /// Above those of the backup, and above this one.
     Above(u64),
     /// The revision rises by this much, as with `etcdutl`.
     #[cfg_attr(not(feature = "server"), expect(dead_code))]
     Bumped(u64),
+    /// The large numbers of an earlier recovery become small. Needs [`Config::small_revisions`].
+    #[cfg_attr(not(feature = "server"), expect(dead_code))]
+    Lowered,
 }
 
 impl Default for RestoreOptions {
@@ -136,8 +141,9 @@ fn restore_from(
     options: RestoreOptions,
     load: impl FnOnce() -> Result<(State, usize, u64), BackupError>,
 ) -> Result<Restored, RestoreError> {
-    let (Numbers::Above(number) | Numbers::Bumped(number)) = options.numbers;
-    if number > COUNTER_MAX / 2 {
+    if let Numbers::Above(number) | Numbers::Bumped(number) = options.numbers
+        && number > COUNTER_MAX / 2
+    {
         return Err(ConfigError(format!("the revision can be bumped by at most {}", COUNTER_MAX / 2)).into());
     }
     let members = founders(config)?;
@@ -148,12 +154,15 @@ fn restore_from(
         return Err(not_empty());
     }
     // A damaged backup must not leave a data directory behind.
-    let (saved, nodes, checksum) = load()?;
+    let (mut saved, nodes, checksum) = load()?;
+    if options.numbers == Numbers::Lowered {
+        saved = saved.with_lowered_numbers(history_limits(config)).map_err(StartError::Backup)?;
+    }
     let dir = DataDir::open_with_wal(&path, config.wal_dir.as_deref()).map_err(StartError::from)?;
     if dir.identity().map_err(StartError::from)?.is_some() {
         return Err(not_empty());
     }
-    let has_fixed_step = has_fixed_step(&saved, &members);
+    let has_fixed_step = !config.small_revisions && has_fixed_step(&saved, &members);
     let member = found_cluster(config, &dir, members, (saved, checksum), options)?;
     #[cfg(feature = "server")]
     crate::storage::keep_etcd_out(&path).map_err(StartError::from)?;
@@ -184,6 +193,7 @@ pub(crate) fn restore_in_place(
         open_saved(&file, true).map_err(|error| StartError::Backup(error.to_string()))?;
     let (saved, nodes) =
         load(&file, records, config).map_err(|error| StartError::Backup(error.to_string()))?;
+    tracing::warn!("{}", renumbering_warning(config));
     if !config.force_new_cluster {
         let members = founders(config).map_err(|error| StartError::Backup(error.to_string()))?;
         tracing::info!("restoring {nodes} keys and directories from {}", file.display());
@@ -218,8 +228,10 @@ fn found_cluster(
     let checksum = checksum.wrapping_add(match options.numbers {
         Numbers::Above(number) => number,
         Numbers::Bumped(bump) => !bump,
+        Numbers::Lowered => COUNTER_MAX,
     });
-    let token = format!("{} restored from {checksum:016x}", config.initial_cluster_token);
+    let step = if config.small_revisions { " with small revisions" } else { "" };
+    let token = format!("{} restored from {checksum:016x}{step}", config.initial_cluster_token);
     let FoundingMember { identity, members } =
         FoundingMember::new(config, own_peer_urls(config), with_ids(members, &token), &token);
     let founding = State::founding(identity.cluster_id, members, history_limits(config));
@@ -236,8 +248,11 @@ fn found_cluster(
             state.store.skip_revisions(bump.max(1));
             Renumbering::Index
         }
+        Numbers::Lowered => Renumbering::IndexAndRevision,
     };
-    if state.enabled_version >= ORIGINS_VERSION {
+    if config.small_revisions {
+        state.renumber_by_small_step(renumbering);
+    } else if state.enabled_version >= ORIGINS_VERSION {
         state.renumbering = renumbering;
     } else {
         state.renumber(renumbering, wall_ms);

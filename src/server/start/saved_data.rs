@@ -151,7 +151,7 @@ fn restore_file(config: &Config, file: &Path, kind: Saved, data_dir: &Path) -> S
     )
 }
 
-/// The command `quorate restore`, with all settings that decide the identity of the member.
+/// The command `quorate restore`, with all settings that decide the identity and the revision of the member.
 fn restore(config: &Config, file: &Path, data_dir: &Path) -> String {
     let urls: Vec<String> = config.initial_advertise_peer_urls.iter().map(HttpUrl::to_string).collect();
     let has_list = !config.initial_cluster.is_empty() && !config.force_new_cluster;
@@ -164,5 +164,6 @@ fn restore(config: &Config, file: &Path, data_dir: &Path) -> String {
         ("initial-cluster-token", Some(config.initial_cluster_token.clone())),
     ];
     let flags = flags.into_iter().filter_map(|(flag, value)| Some(format!("-{flag} {}", quoted(value?))));
+    let flags = flags.chain(config.small_revisions.then(|| "-small-revisions".to_owned()));
     format!("quorate restore {} {}", quoted(file), flags.collect::<Vec<_>>().join(" "))
 }

@@ -8,6 +8,7 @@ use crate::server::{Numbers, RestoreOptions, restore_with, use_listed_urls};
 use crate::storage::{self, DataDir, StorageError};
 use crate::text::printable;
 use crate::transfer::database_file;
+use crate::transfer::report::warn;
 use args::{Cli, Command, RestoreArgs, Snapshot};
 use clap::CommandFactory as _;
 use clap::error::ErrorKind;
@@ -115,6 +116,7 @@ fn restore(args: RestoreArgs) -> Result<(), Failure> {
         initial_advertise_peer_urls: parse_urls(args.initial_advertise_peer_urls.split(','))?,
         initial_cluster: members.into_iter().map(member).collect::<Result<_, Failure>>()?,
         initial_cluster_token: args.initial_cluster_token,
+        small_revisions: true,
         ..Config::default()
     };
     use_listed_urls(&mut config);
@@ -132,6 +134,13 @@ fn restore(args: RestoreArgs) -> Result<(), Failure> {
         let urls: Vec<&str> = peer_urls.iter().map(HttpUrl::as_str).collect();
         eprintln!("added member {name} at {}", urls.join(","));
     }
+    if args.bump_revision == 0 {
+        warn(
+            "as with etcd, the revision continues where the snapshot ends, so clients may have seen higher ones. \
+             Restart them, or restore with --bump-revision and --mark-compacted",
+        );
+    }
+    warn("the v2 index rises by at most 10 million. Restart v2 clients that may have seen a higher one");
     eprintln!(
         "restored snapshot: {} has a member of the cluster {:x}. Start it with Quorate; etcd cannot read it",
         data_dir.display(),

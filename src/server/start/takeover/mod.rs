@@ -30,17 +30,16 @@ pub(crate) use peers::{retired_incarnations, routes};
 
 use super::bootstrap::{history_limits, initial_hard_state, initialize, new_identity, own_peer_urls};
 use super::member::RecoveredMember;
+use super::numbers::renumber_alone;
 use super::peer_client::PeerClient;
 use super::restore::with_data;
 use super::saved_data;
-use crate::proto::state::Renumbering;
 use crate::replica::{LogPosition, MemberInfo, State};
 use crate::server::StartError;
 use crate::server::config::Config;
 use crate::server::tls::TlsPorts;
 use crate::storage::{self, DataDir, StorageError};
 use crate::tls::Listener;
-use crate::transfer::point::now_ms;
 use crate::transfer::{ImportError, StoppedEtcd};
 use data::Data;
 use election::{Answer, Log, Seat, Wait};
@@ -223,7 +222,7 @@ fn drop_other_members(config: &Config, Data { etcd, state, .. }: &mut Data) {
         tracing::warn!(
             "-force-new-cluster: dropping the other members of etcd. Writes that only they have are lost"
         );
-        state.renumber(Renumbering::IndexAndRevision, now_ms());
+        renumber_alone(state, config);
     }
     etcd.membership.changing = None;
     etcd.membership.removed.extend(others.into_keys());

@@ -157,6 +157,17 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
             Ok(())
         },
     ),
+    switch(
+        Cluster,
+        "small-revisions",
+        |c| c.small_revisions,
+        "quorate",
+        "After -force-new-cluster or a restore, raise revisions by at most 10 million instead of to 13 digits, for clients with 32-bit numbers. Revisions may then repeat",
+        |d, on| {
+            d.config.small_revisions = on;
+            Ok(())
+        },
+    ),
     text(
         Cluster,
         "accept-state-at",
