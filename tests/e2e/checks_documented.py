@@ -33,6 +33,17 @@ def blocks(heading):
     return [textwrap.dedent(block) for block in found]
 
 
+def expect_printed(heading, printed):
+    """A command has printed the output that a section shows, apart from numbers, IDs and directories."""
+
+    def masked(text):
+        return re.sub(r"\b[0-9a-f]{12,}\b|\d+|/\S+/", "_", text)
+
+    section = re.search(rf"^#+ {heading}\n(.*?)(?:^#|\Z)", MANUAL, re.MULTILINE | re.DOTALL)[1]
+    shown = re.search(r"^```text\n(.*?)^```", section, re.MULTILINE | re.DOTALL)[1]
+    expect(masked(shown) in masked(printed), f"the section {heading!r} shows {shown!r}, but the output is {printed!r}")
+
+
 class Cluster:
     """Three members with the addresses 127.0.1.1 to 127.0.1.3 instead of 10.0.0.1 to 10.0.0.3, and with other ports."""
 

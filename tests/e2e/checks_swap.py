@@ -4,7 +4,6 @@ import contextlib
 import itertools
 import json
 import random
-import re
 import shlex
 import shutil
 import socket
@@ -15,11 +14,11 @@ import gateway
 import programs
 from checking import MOUNTS, PROCESSOR, check, eventually, expect, expect_equal
 from checks_disk import FaultyDisk, give_own_disk
-from checks_documented import blocks
+from checks_documented import blocks, expect_printed
 from checks_members import Relay
 from checks_shares import limited
-from checks_takeover import etcd_cluster, everything, go_back, leader, roster, start_etcd, swap, wait_for_log
-from cluster import ROOT, free_port
+from checks_takeover import etcd_cluster, everything, go_back, leader, peer_url, roster, start_etcd, swap, wait_for_log
+from cluster import ROOT, free_port, request
 from control_plane import CONFIG_MAPS, ControlPlane
 from gateway import b64, call
 from operating import PATIENCE, Client, prefix_range, put_op, quorate, shell_settings
@@ -199,7 +198,7 @@ def slow_surroundings(ctx):
 
 @check("swap-again-with-a-member-that-was-left-out", timeout=120)
 def left_out(ctx):
-    """It alone has the writes of the first swap, so the others wait for the choice of the operator."""
+    """It has the discarded writes of the first swap, and runs both during the second swap and after it."""
     *others, left = members = start_etcd(ctx, etcd_cluster(ctx, 3))
     for member in members:
         member.kill()
@@ -210,36 +209,116 @@ def left_out(ctx):
     for member in others:
         expect_equal(go_back(ctx, member, "--discard-writes").returncode, 0, "the way back")
     gateway.put(start_etcd(ctx, others)[0], "/a", "etcd")
+    left.start()
+
+    def has_old_data():
+        with contextlib.suppress(OSError):
+            return "discarded" in request("GET", left.key("/a", quorum="false")).text
+
+    eventually(has_old_data, PATIENCE, "the left member runs")
     for member in others:
         member.kill()
     ctx.wait_healthy([swap(ctx, member) for member in others])
     gateway.put(others[0], "/b", "second swap")
-    left.start()
+    # The members remember their retired directories.
     for member in others:
-        eventually(lambda member=member: "-accept-state-at" in member.output(), PATIENCE, "the advice in the log")
-    left.kill()
-    for member in others:
-        advice = re.findall(r"-accept-state-at \d+", member.output())[-1]
         member.stop()
-        member.argv += advice.split()
-        member.start()
-    ctx.wait_healthy(others)
+        shutil.rmtree(member.data / "quorate-1")
+    ctx.wait_healthy([member.start() for member in others])
     for member in others:
-        expect_equal(gateway.pairs(member, "/"), {"/a": "etcd", "/b": "second swap"}, "the keys")
+        wait_for_log(member, "was left out of `quorate swap back`")
+        gateway.put(member, "/c", "later")
+        expect_equal(gateway.pairs(member, "/"), {"/a": "etcd", "/b": "second swap", "/c": "later"}, "the keys")
+        expect("is suspended" not in member.output() and "ALARM" not in member.output(), f"{member.name} is disturbed")
+    expect(not left.healthy(), "the left member serves clients")
+
+
+@check("swap-of-the-leader-keeps-leases", timeout=120)
+def swapped_leader(ctx):
+    """Until they elect, the followers forward requests about leases to the peer port of the old leader."""
+    members = start_etcd(ctx, etcd_cluster(ctx, 3, "--election-timeout", "3000"))
+    first = leader(members)
+    second, third = (member for member in members if member is not first)
+    lease = call(first, "lease/grant", {"TTL": 600})["ID"]
+
+    def expect_unavailable(member):
+        for path in ("leases", "leases/internal", "members/promote/1"):
+            expect_equal(request("POST", f"{peer_url(member)}/{path}", body=b"").status, 503, f"the status of /{path}")
+
+    def is_renewed():
+        # An error is an acceptable answer, but a result without a TTL means that the lease is gone.
+        result = gateway.attempt(second, "lease/keepalive", {"ID": lease}, timeout=PATIENCE).json.get("result")
+        expect(result is None or result.get("TTL") == "600", f"etcd answers a keep-alive with {result}")
+        return result
+
+    first.kill()
+    wait_for_log(swap(ctx, first), "found the data of a stopped etcd")
+    eventually(is_renewed, PATIENCE, "etcd renews the lease")
+    expect_unavailable(first)
+    third.kill()
+    ctx.wait_healthy([swap(ctx, third), first], PATIENCE)
+    expect_unavailable(third)
+
+
+@check("swap-honours-the-last-keep-alive-of-etcd", timeout=180)
+def last_keep_alive(ctx):
+    """etcd's leader confirms keep-alives for up to two election timeouts after its followers have stopped."""
+    members = etcd_cluster(ctx, 3, "--election-timeout", "5000")
+    ctx.wait_healthy([member.start() for member in members], PATIENCE)
+    last = leader(members)
+    followers = [member for member in members if member is not last]
+    lease = call(last, "lease/grant", {"TTL": 100})["ID"]
+    gateway.put(last, "lock", "held", lease=lease)
+
+    def seconds_left(member):
+        """The call TimeToLive never answers with more than the granted TTL."""
+        quorate(ctx, "backup", "--endpoints", member.url, "--out", ctx.dir / "backup")
+        return json.loads(quorate(ctx, "check", ctx.dir / "backup", "--json"))["ttl"]
+
+    for member in followers:
+        expect_equal(gateway.pairs(member, "lock"), {"lock": "held"}, "the keys of a follower")
+    for member in followers:
+        member.kill()
+    for member in followers:
+        swap(ctx, member)
+    renewed = time.monotonic()
+    with contextlib.suppress(OSError):
+        while True:
+            sent = time.monotonic()
+            if "result" not in gateway.attempt(last, "lease/keepalive", {"ID": lease}, timeout=1).json:
+                break
+            renewed = sent
+            time.sleep(0.1)
+    ctx.wait_healthy(followers, PATIENCE)
+    remaining = seconds_left(followers[0])
+    lifetime = time.monotonic() - renewed + remaining
+    expect(lifetime >= 100, f"the lease ends {lifetime:.1f} s after its last keep-alive")
+    expect(remaining > 100, f"the lease has no margin: {remaining} s remain")
+
+    # With another timeout, a member would convert the same log to another deadline.
+    last.kill()
+    last.argv += ["--election-timeout", "1000"]
+    ctx.wait_healthy([swap(ctx, last)], PATIENCE)
+    own, later = seconds_left(last), seconds_left(followers[0])
+    expect(own >= later - 2, f"the members have different deadlines: {own} and {later} s")
 
 
 @check("swap-rehearsal-with-a-slow-member")
 def slow_member(ctx):
-    members = start_etcd(ctx, etcd_cluster(ctx, 3))
+    members = start_etcd(ctx, etcd_cluster(ctx, 3, "--strict-reconfig-check=false"))
     own = leader(members)
     slow = next(member for member in members if member is not own)
     gateway.put(slow, "/a", "v")
     slow.pause()
-    expect("not all members were compared" in rehearse(ctx, own).stdout, "the verdict hides a silent member")
+    done = rehearse(ctx, own)
+    expect(done.returncode == 3 and "not all members were compared" in done.stdout, f"the verdict hides a silent member: {done}")
     threading.Timer(9, slow.resume).start()
     own.env = own.env | {"ETCDCTL_COMMAND_TIMEOUT": "50s"}
     done = rehearse(ctx, own)
-    expect(done.stdout.endswith("no obstacles\n"), f"the rehearsal with more time: {done}")
+    expect(done.returncode == 0 and done.stdout.endswith("no obstacles\n"), f"the rehearsal with more time: {done}")
+    call(own, "cluster/member/add", {"peerURLs": [f"http://127.0.0.1:{free_port()}"]})
+    done = rehearse(ctx, own)
+    expect(done.returncode == 3 and "never started" in done.stderr, f"the verdict hides a voter without a client URL: {done}")
 
 
 @check("swap-rehearsal-with-different-compactions")
@@ -439,17 +518,20 @@ def documented(ctx):
     def run(command):
         done = ctx.run("bash", "-ec", command.replace("FLAGS", shlex.join(map(str, member.argv[1:]))), env=shell_settings(ctx))
         expect_equal(done.returncode, 0, f"{command}: {done.stderr}")
-        return done.stderr
+        return done
 
-    expect("/forgotten" in run(blocks("Swap the program")[0]), "the rehearsal does not name the key")
+    rehearsal = run(blocks("Rehearse the swap")[0])
+    expect("/forgotten" in rehearsal.stderr, "the rehearsal does not name the key")
+    expect_printed("Rehearse the swap", rehearsal.stdout)
     member.stop()
+    expect_equal(rehearse(ctx, member).returncode, 0, "the rehearsal of a stopped etcd with one voter")
     (member.data / "member/wal").symlink_to((member.data / "member/wal").rename(ctx.dir / "other-disk"))
     member.argv.append("--enable-v2=false")
     ctx.wait_healthy([swap(ctx, member)])
     expect_equal(gateway.pairs(member, "/"), {"/a": "v3"}, "the keys")
     expect_equal(sorted(is_learner for _, _, is_learner in roster(member)), [False, True], "the learners")
     member.stop()
-    run(blocks("Undo the swap")[0])
+    expect_printed("Undo the swap", run(blocks("Undo the swap")[0]).stdout)
     expect_equal(gateway.pairs(start_etcd(ctx, [member])[0], "/"), {"/a": "v3"}, "the keys of etcd")
 
 

@@ -62,6 +62,7 @@ import checks_takeover  # noqa: F401
 import checks_swap  # noqa: F401
 import checks_changes  # noqa: F401
 import checks_copies  # noqa: F401
+import checks_small_revisions  # noqa: F401
 import checks_sequences  # noqa: F401
 import checks_rights  # noqa: F401
 import checks_refusals  # noqa: F401
