@@ -77,7 +77,6 @@ pub(crate) enum Numbers {
     #[cfg_attr(not(feature = "server"), expect(dead_code))]
     Bumped(u64),
     /// The large numbers of an earlier recovery become small. Needs [`Config::small_revisions`].
-    #[cfg_attr(not(feature = "server"), expect(dead_code))]
     Lowered,
 }
 
