@@ -188,7 +188,7 @@ impl RaftNode {
 
     /// Whether a condition holds for a majority of the voters.
     pub(crate) fn has_quorum_of(&self, condition: impl Fn(u64) -> bool) -> bool {
-        self.voters().iter().filter(|id| condition(**id)).count() * 2 > self.voters().len()
+        self.voters().iter().filter(|id| condition(**id)).nth(self.voters().len() / 2).is_some()
     }
 
     /// Whether the state lists a member, as a voter or as a learner.

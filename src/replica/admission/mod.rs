@@ -58,7 +58,8 @@ impl Admission {
         if !node.status().leads {
             return self.leader_low_space;
         }
-        if self.is_disk_low || !node.has_quorum_of(|id| id == node.id() || !self.is_peer_low(id)) {
+        let has_space = |id| id == node.id() || !self.is_peer_low(id);
+        if self.is_disk_low || (!self.low_peers.is_empty() && !node.has_quorum_of(has_space)) {
             return Some(LowSpace::Disk);
         }
         let quota = self.older_members.quota_in(node.state()).unwrap_or(node.config().quota_bytes);

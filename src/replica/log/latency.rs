@@ -65,8 +65,8 @@ impl DiskLatency {
 
     /// How long the present write has taken. A pause of the process has no ticks, and does not count.
     pub(crate) fn waited(&self, now: Duration) -> Duration {
-        let by_ticks = self.tick.saturating_mul(self.ticks.saturating_add(1));
-        self.busy_since.map_or(Duration::ZERO, |since| now.saturating_sub(since).min(by_ticks))
+        let Some(since) = self.busy_since else { return Duration::ZERO };
+        now.saturating_sub(since).min(self.tick.saturating_mul(self.ticks.saturating_add(1)))
     }
 
     /// The duration of the longer of the last two writes.

@@ -19,10 +19,12 @@ pub(super) fn announcements_for_absent(node: &RaftNode, peers: &Peers) -> Option
         return None;
     }
 
-    let members = node.state().members.iter();
-    let (present, absent): (Vec<_>, Vec<_>) = members.partition(|(_, info)| info.command_version > 0);
-    let is_ready = node.has_quorum_of(|voter| present.iter().any(|(id, _)| **id == voter))
-        && present.iter().all(|(_, info)| info.command_version >= V3_VERSION)
+    let members = &node.state().members;
+    if !node.has_quorum_of(|voter| members.get(&voter).is_some_and(|info| info.command_version > 0)) {
+        return None;
+    }
+    let (present, absent): (Vec<_>, Vec<_>) = members.iter().partition(|(_, info)| info.command_version > 0);
+    let is_ready = present.iter().all(|(_, info)| info.command_version >= V3_VERSION)
         && !absent.is_empty()
         && !absent.iter().any(|(id, _)| peers.is_recently_active(node, **id));
     if !is_ready {

@@ -87,7 +87,9 @@ impl Peers {
 
     /// Whether this leader can commit entries, as far as the network is concerned.
     pub(crate) fn replicates_to_quorum(&self, node: &RaftNode) -> bool {
-        node.has_quorum_of(|id| self.is_recently_active(node, id) && !self.is_stalled(node, id))
+        node.has_quorum_of(|id| {
+            id == node.id() || (self.is_recently_active(node, id) && !self.is_stalled(node, id))
+        })
     }
 
     /// Whether a follower is active, and has nearly the whole log of this leader.

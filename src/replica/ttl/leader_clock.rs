@@ -104,9 +104,11 @@ impl LeaderClock {
         }
 
         self.unapplied.drain(..self.unapplied.partition_point(|(index, _)| *index <= applied));
-        let oldest = self.unapplied.front().map_or(reading, |(_, time)| *time);
-        let limit = oldest.plus(counted_ms(tick, shortest_ttl));
-        self.limit = Some(limit.clamp(reading, reading.plus(counted_ms(tick, Duration::ZERO))));
+        let without_core = reading.plus(stall(tick).as_millis() as u64);
+        self.limit = Some(match self.unapplied.front() {
+            Some((_, oldest)) => oldest.plus(counted_ms(tick, shortest_ttl)).clamp(reading, without_core),
+            None => without_core,
+        });
     }
 
     /// Lowers that limit for a keep-alive that has no answer yet.
@@ -131,8 +133,13 @@ impl LeaderClock {
     }
 }
 
+/// How much of a stall always counts as cluster time.
+fn stall(tick: Duration) -> Duration {
+    STALL_MIN.max(tick * STALL_TICKS)
+}
+
 /// How much of a stall counts as cluster time while something with this TTL waits, in milliseconds.
 fn counted_ms(tick: Duration, ttl: Duration) -> u64 {
-    let stall = STALL_MIN.max(tick * STALL_TICKS);
+    let stall = stall(tick);
     (ttl / 4).clamp(stall, stall * STALL_FACTOR_MAX).as_millis() as u64
 }
