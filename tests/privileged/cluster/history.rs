@@ -49,6 +49,8 @@ pub struct History {
     /// Events by watcher.
     received: Mutex<BTreeMap<String, Vec<Received>>>,
     violations: Mutex<Vec<String>>,
+    /// When processes of members were started.
+    starts: Mutex<Vec<u64>>,
     faults: AtomicU64,
     values: AtomicU64,
 }
@@ -60,6 +62,7 @@ impl History {
             calls: Mutex::default(),
             received: Mutex::default(),
             violations: Mutex::default(),
+            starts: Mutex::default(),
             faults: AtomicU64::new(0),
             values: AtomicU64::new(1),
         }
@@ -68,6 +71,14 @@ impl History {
     /// Microseconds since the start.
     pub fn now(&self) -> u64 {
         u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX)
+    }
+
+    pub fn note_start(&self) {
+        self.starts.lock().unwrap().push(self.now());
+    }
+
+    pub fn has_start_between(&self, from: u64, to: u64) -> bool {
+        self.starts.lock().unwrap().iter().any(|at| (from..=to).contains(at))
     }
 
     /// Returns a value that is unique in this history.

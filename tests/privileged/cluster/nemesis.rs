@@ -272,6 +272,7 @@ impl Nemesis {
         if !self.members[member].is_started() {
             let uptime = self.rng.random_range(0..10_000_000);
             self.starts[member].fetch_add(1, Ordering::SeqCst);
+            self.history.note_start();
             self.members[member].start(uptime);
         }
     }

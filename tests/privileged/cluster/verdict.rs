@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 const EXPIRY_DELAY_MAX: u64 = 1_000_000;
 /// A longer time between two successful writes, in microseconds, counts as a time without a leader.
 const WRITE_GAP_MAX: u64 = 300_000;
+/// A member has heard from a running leader this long after its start, in microseconds.
+const START_MAX: u64 = 2_000_000;
 
 /// All keys with a value, as listed by one member in the end.
 pub type Tree = BTreeMap<String, Value>;
@@ -236,12 +238,21 @@ fn time_without_leader(writes: &[u64], from: u64, to: u64) -> u64 {
     gaps.filter(|(one, two)| two - one > WRITE_GAP_MAX).map(|(one, two)| two - one).sum()
 }
 
+/// When an election may last have restarted a v3 lease, because a member that had just started voted in it.
+fn restarted_at(history: &History, writes: &[u64], lease: &Lease) -> Option<u64> {
+    lease.id?;
+    let gaps = writes.windows(2).filter(|pair| pair[1] - pair[0] > WRITE_GAP_MAX);
+    let mut restarts = gaps.filter(|gap| history.has_start_between(gap[0].saturating_sub(START_MAX), gap[1]));
+    restarts.rfind(|gap| lease.acknowledged < gap[1] && gap[0] <= lease.seen).map(|gap| gap[1])
+}
+
 fn check_late_expiry(history: &History, calls: &[Call], leases: &[Lease]) {
     let mut writes: Vec<u64> = calls.iter().filter_map(|call| call.wrote.and(call.returned)).collect();
     writes.sort_unstable();
     for lease in leases.iter().filter(|lease| !lease.maybe_refreshed) {
-        let end = lease.acknowledged + lease.ttl;
-        let without = time_without_leader(&writes, lease.acknowledged, lease.seen);
+        let begin = restarted_at(history, &writes, lease).unwrap_or(lease.acknowledged);
+        let end = begin + lease.ttl;
+        let without = time_without_leader(&writes, begin, lease.seen);
         if lease.seen > end + without + EXPIRY_DELAY_MAX {
             let late = (lease.seen - end) / 1000;
             let without = without / 1000;
