@@ -1,4 +1,4 @@
-//! Suspends or stops this member when `participation` says so.
+//! Applies the verdict of `participation`, which can suspend or stop this member.
 
 use crate::proto::peer::Report;
 use crate::replica::core::Replica;
