@@ -12,7 +12,7 @@ use crate::auth::Auth;
 use crate::proto::etcd::Lease;
 use crate::proto::state::record::Body;
 use crate::proto::state::{self, Changes, Head, KeyChange, Leases, Page, Record, V3};
-use crate::replica::{ORIGINS_VERSION, auth_record};
+use crate::replica::{COMMAND_VERSION, auth_record};
 use crate::store::v3::{is_reserved, tree_key};
 use crate::store::{Key, Node, Store};
 use crate::transfer::bolt::Reader;
@@ -126,7 +126,7 @@ pub(in crate::transfer::import) fn convert(
         store_index: v2.index()
             + tree.values().filter(|origin| !matches!(origin, Origin::V2(_))).count() as u64,
         auth: (auth.revision > 0).then(|| auth_record(auth)),
-        command_version: ORIGINS_VERSION,
+        command_version: COMMAND_VERSION,
         v3: Some(v3),
         ..Head::default()
     };
