@@ -9,7 +9,9 @@ use crate::storage::ETCD_DATABASE;
 use crate::store::{HistoryLimits, Key, Node, Store};
 use crate::transfer::backup::BackupError;
 use crate::transfer::report;
+use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 /// A member of an etcd, after all entries of its log.
@@ -18,6 +20,8 @@ pub(crate) struct StoppedEtcd {
     pub member_id: u64,
     /// The term and the index of the last entry.
     pub last: (u64, u64),
+    /// The indexes of the entries of each term, since the last snapshot.
+    pub terms: BTreeMap<u64, RangeInclusive<u64>>,
     /// The highest index that is known to be committed.
     pub committed: u64,
     /// The present revision, and the oldest one that etcd has.
@@ -43,7 +47,7 @@ pub(crate) fn read_stopped_etcd(
         TryLockError::WouldBlock => ImportError::Running(path.clone()),
         TryLockError::Error(error) => ImportError::io(&path, error),
     })?;
-    let Directory { mut store, mut auth, v3, is_v3_only, ids, last, committed, membership, .. } =
+    let Directory { mut store, mut auth, v3, is_v3_only, ids, last, terms, committed, membership, .. } =
         etcd_dir::read(data_dir, options, warnings)?;
     let database = v3?.ok_or_else(|| ImportError::damaged(&path, "it is empty"))?;
     if database.is_corrupt() {
@@ -73,6 +77,7 @@ pub(crate) fn read_stopped_etcd(
         cluster_id: ids.cluster,
         member_id: ids.member,
         last,
+        terms,
         committed,
         revision: database.revision.cast_signed(),
         oldest_revision: database.compacted.cast_signed().max(1),

@@ -157,8 +157,13 @@ impl Data {
         if other.end() == (term, index) {
             return (other.revision, other.keys_hash) != (self.etcd.revision, self.keys_hash);
         }
+        // A leader that hands over when it stops may not know that its last entry is committed.
+        let has_same_entry =
+            self.etcd.terms.get(&other.term).is_some_and(|indexes| indexes.contains(&other.index));
         let is_prefix = other.index < index
-            && (other.term == term || (other.term < term && other.committed >= other.index));
+            && (has_same_entry
+                || other.term == term
+                || (other.term < term && other.committed >= other.index));
         let history = self.state.store.revisions();
         if !is_prefix || other.revision < history.earliest_undoable() {
             return false;

@@ -28,8 +28,10 @@ use crate::store::{ClusterTime, Key, Parts, Store, StoreBuilder};
 use crate::transfer::report;
 use replay::{InOrderNames, Replay};
 use snapshot::HISTORY;
+use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
 use std::io;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use wal::{Ids, Log};
 
@@ -55,6 +57,8 @@ pub(super) struct Directory {
     pub log_end: String,
     /// The term and the index of the last entry.
     pub last: (u64, u64),
+    /// The indexes of the entries of each term, since the last snapshot.
+    pub terms: BTreeMap<u64, RangeInclusive<u64>>,
     /// The highest index that is known to be committed.
     pub committed: u64,
     pub ids: Ids,
@@ -142,6 +146,7 @@ pub(super) fn read(
         is_v3_only: replay.is_v3_only || database.is_some_and(|database| database.is_v3_only),
         membership: members::at_end(&replay.store, database, &log.entries, committed),
         last: (log.last().term, log.last().index),
+        terms: log.terms(),
         ids: log.ids,
         store,
         auth: users::read(&replay.store).map_err(damaged)?,

@@ -12,7 +12,8 @@ use crate::proto::etcd::{Entry, HardState, InternalRaftRequest, WalRecord, WalSn
 use crate::transfer::import::error::ImportError;
 use bytes::Bytes;
 use prost::Message;
-use std::ops::Range;
+use std::collections::BTreeMap;
+use std::ops::{Range, RangeInclusive};
 use std::path::PathBuf;
 
 /// Size of the header before each record, in bytes. It contains the length of the record, and in its
@@ -124,6 +125,12 @@ impl Log {
             term: entry.term,
             index: entry.index,
         })
+    }
+
+    /// The indexes of the entries of each term.
+    pub(super) fn terms(&self) -> BTreeMap<u64, RangeInclusive<u64>> {
+        let terms = self.entries.chunk_by(|one, next| one.term == next.term);
+        terms.map(|entries| (entries[0].term, entries[0].index..=entries[entries.len() - 1].index)).collect()
     }
 
     pub(super) fn is_damaged(&self) -> bool {
