@@ -53,13 +53,12 @@ groups:
 
       # Remove this rule for a cluster of one or two members, which always needs all of them.
       - alert: QuorateNoSpareMember
-        # A standby member may always stop, but cannot replace a voter.
-        expr: max by (job) (quorate_ok_to_stop{job="quorate"} unless on (instance) etcd_server_is_learner{job="quorate"} == 1) == 0
+        expr: max by (job) (quorate_failures_survived{job="quorate"}) == 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: If one more member fails, the cluster accepts no writes
-          description: Start or replace the members that are down. Do not restart others before that.
+          summary: If one more voter fails, the cluster accepts no writes
+          description: Start the members that are down, or new machines (deploy/healing.md). Do not restart others before that.
 
       - alert: QuorateFrequentElections
         expr: increase(etcd_server_leader_changes_seen_total{job="quorate"}[15m]) > 3

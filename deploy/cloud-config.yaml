@@ -1,10 +1,11 @@
 #cloud-config
-# User data for cloud-init that starts a cluster of three machines. Paste the section `coreos: etcd:` (or
+# User data for cloud-init that starts a cluster with three voters. Further machines with the same user data
+# join it, and replace those that die (healing.md). Paste the section `coreos: etcd:` (or
 # `coreos: etcd2:`) of your cloud-config for CoreOS below, with all of its settings. `units` and other sections of
 # CoreOS have no effect here: `runcmd` starts the services.
 #
 # Before you start the machines, get a discovery URL from a running member and use it below, the
-# same on all three machines:
+# same on all machines:
 #   curl 'http://HOST:4001/new?size=3'
 #
 # The image must contain the Debian package of Quorate.

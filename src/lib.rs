@@ -60,13 +60,14 @@
 //!    start during an outage, call [`v3::Client::follow_allow_stale`] before you wait for a quorum.
 //! 4. **Elect.** [`v3::Client::campaign`] returns in one instance. Stop its work when
 //!    [`v3::Lock::lost`] returns.
-//! 5. **Scale.** An instance that comes after the founders is a standby: it has all keys, but no vote.
-//!    To join by a discovery URL, it needs a running founder with a client port, which the program above
-//!    does not open. **Nothing replaces a voter that is gone.** Call [`Client::promote_member`] for a
-//!    standby, and then [`Client::remove_member`], before the next voter fails.
+//! 5. **Scale.** Start more instances with the same discovery URL. Each is a standby: it has all keys, but
+//!    no vote. It gets the vote of an instance that stops, or that has been silent for 30 s. Replace voters
+//!    one at a time, because nothing moves without a quorum. [`Config::keep_voters`] changes the numbers.
+//!    Beyond [16 members](Config::cluster_max_members), the start fails; use [`Client::new`] there.
 //! 6. **Upgrade.** Restart one instance at a time with the new version of the crate. Then call
 //!    [`Client::finish_upgrade`].
-//! 7. **Stop.** End the work that needs a lock, drop the lock, and call [`Server::shutdown`].
+//! 7. **Stop.** End the work that needs a lock, drop the lock, and call [`Server::shutdown`]. Call
+//!    [`Server::leave`] instead if the instance will not return with its data.
 //!
 //! # Where v2 and v3 differ
 //!
@@ -171,7 +172,7 @@ pub use embed::{
 };
 pub use member::Member;
 pub use server::config::Config;
-pub use server::{Server, ServerError, StartError, StopCause};
+pub use server::{LeaveError, Server, ServerError, StartError, StopCause};
 pub use store::Action;
 
 #[doc(hidden)]

@@ -560,6 +560,65 @@ pub struct Change {
     /// one of them must have moved too.
     #[prost(bool, tag = "5")]
     pub moved: bool,
+    /// For JOIN.
+    #[prost(message, optional, tag = "6")]
+    pub newcomer: ::core::option::Option<Newcomer>,
+    /// For DESCRIBE.
+    #[prost(message, optional, tag = "7")]
+    pub description: ::core::option::Option<Description>,
+    /// For CONFIGURE.
+    #[prost(message, optional, tag = "8")]
+    pub healing: ::core::option::Option<HealingSettings>,
+    /// For CONFIGURE: the change has no effect if the cluster has settings already.
+    #[prost(bool, tag = "9")]
+    pub only_if_unset: bool,
+    /// Why the leader has made this change by itself. Needs version 5.
+    #[prost(enumeration = "HealingReason", tag = "10")]
+    pub reason: i32,
+}
+/// A machine that has proved that it knows the discovery token.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Newcomer {
+    /// The data directory of a dropped member that returns; otherwise 0.
+    #[prost(fixed64, tag = "1")]
+    pub incarnation: u64,
+    #[prost(bool, tag = "2")]
+    pub declines_vote: bool,
+    /// It has a certificate from the authority of the members.
+    #[prost(bool, tag = "3")]
+    pub is_certified: bool,
+}
+/// What a member says about itself, for the choice of voters.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Description {
+    #[prost(enumeration = "Presence", tag = "1")]
+    pub presence: i32,
+    /// Empty if the member names none.
+    #[prost(string, tag = "2")]
+    pub zone: ::prost::alloc::string::String,
+    #[prost(bool, tag = "3")]
+    pub declines_vote: bool,
+    /// Its settings contain a discovery token.
+    #[prost(bool, tag = "4")]
+    pub has_token: bool,
+}
+/// The settings of self-healing; see `replica::state::healing`. In a change, a missing one keeps its value.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HealingSettings {
+    #[prost(bool, optional, tag = "1")]
+    pub is_on: ::core::option::Option<bool>,
+    #[prost(uint32, optional, tag = "2")]
+    pub size: ::core::option::Option<u32>,
+    #[prost(uint32, optional, tag = "3")]
+    pub members_max: ::core::option::Option<u32>,
+    #[prost(uint64, optional, tag = "4")]
+    pub vote_delay_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "5")]
+    pub remove_delay_ms: ::core::option::Option<u64>,
+    #[prost(uint64, optional, tag = "6")]
+    pub sync_interval_ms: ::core::option::Option<u64>,
+    #[prost(enumeration = "Newcomers", optional, tag = "7")]
+    pub newcomers: ::core::option::Option<i32>,
 }
 /// The reason why a leader refused a membership change.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -685,6 +744,124 @@ impl Operation {
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
+pub enum Presence {
+    Unknown = 0,
+    Running = 1,
+    /// The member stops, and may return.
+    Stopping = 2,
+    /// The member stops for good.
+    Leaving = 3,
+}
+impl Presence {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unknown => "PRESENCE_UNKNOWN",
+            Self::Running => "PRESENCE_RUNNING",
+            Self::Stopping => "PRESENCE_STOPPING",
+            Self::Leaving => "PRESENCE_LEAVING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PRESENCE_UNKNOWN" => Some(Self::Unknown),
+            "PRESENCE_RUNNING" => Some(Self::Running),
+            "PRESENCE_STOPPING" => Some(Self::Stopping),
+            "PRESENCE_LEAVING" => Some(Self::Leaving),
+            _ => None,
+        }
+    }
+}
+/// Which machines with the discovery token may join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Newcomers {
+    /// All, until the cluster has users. From then on, only those with a certificate for members.
+    Guarded = 0,
+    Open = 1,
+    Closed = 2,
+}
+impl Newcomers {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Guarded => "NEWCOMERS_GUARDED",
+            Self::Open => "NEWCOMERS_OPEN",
+            Self::Closed => "NEWCOMERS_CLOSED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "NEWCOMERS_GUARDED" => Some(Self::Guarded),
+            "NEWCOMERS_OPEN" => Some(Self::Open),
+            "NEWCOMERS_CLOSED" => Some(Self::Closed),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum HealingReason {
+    Unspecified = 0,
+    Silent = 1,
+    Stops = 2,
+    Leaves = 3,
+    Declines = 4,
+    Zones = 5,
+    TooFewVoters = 6,
+    TooManyVoters = 7,
+    Expired = 8,
+    Superseded = 9,
+    Full = 10,
+}
+impl HealingReason {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "HEALING_REASON_UNSPECIFIED",
+            Self::Silent => "HEALING_REASON_SILENT",
+            Self::Stops => "HEALING_REASON_STOPS",
+            Self::Leaves => "HEALING_REASON_LEAVES",
+            Self::Declines => "HEALING_REASON_DECLINES",
+            Self::Zones => "HEALING_REASON_ZONES",
+            Self::TooFewVoters => "HEALING_REASON_TOO_FEW_VOTERS",
+            Self::TooManyVoters => "HEALING_REASON_TOO_MANY_VOTERS",
+            Self::Expired => "HEALING_REASON_EXPIRED",
+            Self::Superseded => "HEALING_REASON_SUPERSEDED",
+            Self::Full => "HEALING_REASON_FULL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "HEALING_REASON_UNSPECIFIED" => Some(Self::Unspecified),
+            "HEALING_REASON_SILENT" => Some(Self::Silent),
+            "HEALING_REASON_STOPS" => Some(Self::Stops),
+            "HEALING_REASON_LEAVES" => Some(Self::Leaves),
+            "HEALING_REASON_DECLINES" => Some(Self::Declines),
+            "HEALING_REASON_ZONES" => Some(Self::Zones),
+            "HEALING_REASON_TOO_FEW_VOTERS" => Some(Self::TooFewVoters),
+            "HEALING_REASON_TOO_MANY_VOTERS" => Some(Self::TooManyVoters),
+            "HEALING_REASON_EXPIRED" => Some(Self::Expired),
+            "HEALING_REASON_SUPERSEDED" => Some(Self::Superseded),
+            "HEALING_REASON_FULL" => Some(Self::Full),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
 pub enum ChangeKind {
     Unspecified = 0,
     /// Adds a learner. It becomes a voter when it has caught up, unless it is a standby.
@@ -695,6 +872,16 @@ pub enum ChangeKind {
     Promote = 4,
     /// Makes a learner that has caught up a voter. Proposed by the leader, never by a client.
     Vote = 5,
+    /// Adds a machine that knows the discovery token as a standby.
+    Join = 6,
+    /// Makes a voter a standby. Proposed by the leader.
+    Demote = 7,
+    /// Takes a standby off the list. Unlike a removed member, it may return. Proposed by the leader.
+    Drop = 8,
+    /// Records what a member says about itself.
+    Describe = 9,
+    /// Changes the settings of self-healing. `member` is the one that has taken the request.
+    Configure = 10,
 }
 impl ChangeKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -709,6 +896,11 @@ impl ChangeKind {
             Self::Update => "CHANGE_KIND_UPDATE",
             Self::Promote => "CHANGE_KIND_PROMOTE",
             Self::Vote => "CHANGE_KIND_VOTE",
+            Self::Join => "CHANGE_KIND_JOIN",
+            Self::Demote => "CHANGE_KIND_DEMOTE",
+            Self::Drop => "CHANGE_KIND_DROP",
+            Self::Describe => "CHANGE_KIND_DESCRIBE",
+            Self::Configure => "CHANGE_KIND_CONFIGURE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -720,6 +912,11 @@ impl ChangeKind {
             "CHANGE_KIND_UPDATE" => Some(Self::Update),
             "CHANGE_KIND_PROMOTE" => Some(Self::Promote),
             "CHANGE_KIND_VOTE" => Some(Self::Vote),
+            "CHANGE_KIND_JOIN" => Some(Self::Join),
+            "CHANGE_KIND_DEMOTE" => Some(Self::Demote),
+            "CHANGE_KIND_DROP" => Some(Self::Drop),
+            "CHANGE_KIND_DESCRIBE" => Some(Self::Describe),
+            "CHANGE_KIND_CONFIGURE" => Some(Self::Configure),
             _ => None,
         }
     }

@@ -273,6 +273,19 @@ pub struct LeaderStatus {
     /// The strictest alarm that an operator has raised. 0: none; 1: NOSPACE; 2: CORRUPT.
     #[prost(int32, tag = "16")]
     pub raised_alarm: i32,
+    /// Missing if the leader runs a program before 0.4.0.
+    #[prost(message, optional, tag = "17")]
+    pub reserve: ::core::option::Option<Reserve>,
+}
+/// How well a cluster is prepared for failures, as its leader sees it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Reserve {
+    /// How many more voters can fail at the same time without ending the quorum.
+    #[prost(uint32, tag = "1")]
+    pub failures: u32,
+    /// The standbys to which self-healing could give a vote now.
+    #[prost(uint32, tag = "2")]
+    pub standbys: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotOffer {

@@ -90,6 +90,9 @@ pub struct Head {
     pub skipped_after: i64,
     #[prost(int64, tag = "21")]
     pub skipped_until: i64,
+    /// Missing if nobody has set them. Only with command version 5.
+    #[prost(message, optional, tag = "27")]
+    pub healing: ::core::option::Option<super::command::HealingSettings>,
 }
 /// A migration from an etcd; see `replica::state::migration`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -177,6 +180,11 @@ pub struct Member {
     /// The newest command version that it supports; 0 if unknown.
     #[prost(uint32, tag = "7")]
     pub command_version: u32,
+    /// These two only with command version 5.
+    #[prost(message, optional, tag = "8")]
+    pub description: ::core::option::Option<super::command::Description>,
+    #[prost(enumeration = "StandbyKind", tag = "9")]
+    pub standby_kind: i32,
 }
 /// Which requests of a session were applied; see `command.Batch`.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -390,6 +398,39 @@ impl MigrationPhase {
             "MIGRATION_PHASE_COPYING" => Some(Self::Copying),
             "MIGRATION_PHASE_CUTTING_OVER" => Some(Self::CuttingOver),
             "MIGRATION_PHASE_FINISHED" => Some(Self::Finished),
+            _ => None,
+        }
+    }
+}
+/// Who decides about a standby.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum StandbyKind {
+    /// A voter, or a standby that was added before command version 5.
+    Unknown = 0,
+    /// An operator has added it. Only an operator promotes or removes it.
+    Manual = 1,
+    /// It has joined with the discovery token, or has lost its vote. Self-healing may promote or drop it.
+    Spare = 2,
+}
+impl StandbyKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unknown => "STANDBY_KIND_UNKNOWN",
+            Self::Manual => "STANDBY_KIND_MANUAL",
+            Self::Spare => "STANDBY_KIND_SPARE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "STANDBY_KIND_UNKNOWN" => Some(Self::Unknown),
+            "STANDBY_KIND_MANUAL" => Some(Self::Manual),
+            "STANDBY_KIND_SPARE" => Some(Self::Spare),
             _ => None,
         }
     }

@@ -19,8 +19,9 @@
 //! - The size of each response and the time until the first response are limited. The time until
 //!   the other members have registered is not limited.
 //!
-//! The server side is in `frontend`. `server` decides when to use discovery: a member with data only uses
-//! it to find members that have moved ([`exchange_addresses`]). Everybody who knows a discovery URL can
+//! The server side is in `frontend`. `server` decides when to use discovery: a member with data uses
+//! it to find members that have moved ([`exchange_addresses`]), and to lead newcomers to its cluster (`running`).
+//! Everybody who knows a discovery URL can
 //! register a member, so the URL is a secret.
 
 mod addresses;
@@ -31,6 +32,7 @@ mod redact;
 mod registrar;
 mod registry;
 mod response;
+mod running;
 mod service;
 mod settings;
 #[cfg(test)]
@@ -43,5 +45,7 @@ pub use error::DiscoveryError;
 pub use join::{DiscoveryRequest, join};
 pub use redact::redact;
 pub(crate) use redact::{redact_arguments, redact_setting};
+pub(crate) use registry::TokenOwner;
 pub use registry::{FoundMember, parse_members};
+pub(crate) use running::{find_owner, register_cluster, try_find_owner};
 pub use settings::{DiscoveryService, V3Settings};

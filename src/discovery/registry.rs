@@ -5,6 +5,9 @@ use crate::url::HttpUrl;
 use crate::v2_client::Node;
 use std::collections::BTreeMap;
 
+/// The name in the registration of a running cluster; see `running`.
+pub(super) const CLUSTER_NAME: &str = "quorate-cluster";
+
 /// The name and the peer URLs of a member.
 pub type FoundMember = (String, Vec<String>);
 
@@ -58,6 +61,25 @@ pub(super) struct Registry {
     pub(super) registrations: Vec<Registration>,
 }
 
+/// The cluster to which a token belongs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TokenOwner {
+    /// The id of the cluster.
+    pub(crate) id: u64,
+    /// Its founders by id. Empty if it has formed in another way, and has registered at an unused token.
+    pub(crate) founders: BTreeMap<u64, FoundMember>,
+    /// The peer URLs of its members, if it has registered them.
+    pub(crate) present_urls: Option<Vec<String>>,
+}
+
+impl TokenOwner {
+    /// The URLs at which members may answer. Those of the founders matter only until the cluster registers.
+    pub(crate) fn peer_urls(&self) -> Vec<String> {
+        let of_founders = || self.founders.values().flat_map(|(_, urls)| urls.clone()).collect();
+        self.present_urls.clone().unwrap_or_else(of_founders)
+    }
+}
+
 /// The member that calls [`join`](super::join).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LocalMember<'a> {
@@ -88,10 +110,42 @@ impl Registry {
         Self { url: url.to_owned(), size, registrations }
     }
 
-    /// Returns the state of the local member's registration. Registrations beyond the size of the
-    /// cluster do not count.
+    /// The registrations that form the cluster. Those beyond its size do not count.
+    fn founders(&self) -> &[Registration] {
+        &self.registrations[..self.size.min(self.registrations.len())]
+    }
+
+    /// The id of a cluster that has registered before the founders were complete. The token belongs to it.
+    fn claimant(&self) -> Option<u64> {
+        let mut registered = self.founders().iter().filter_map(|registration| registration.member().ok());
+        registered.find(|(_, (name, _))| name == CLUSTER_NAME).map(|(id, _)| id)
+    }
+
+    /// Returns the cluster to which the token belongs, unless it still lacks founders. `cluster_id` derives
+    /// the id of a cluster from those of its founders.
+    pub(super) fn owner(&self, cluster_id: fn(&[u64]) -> u64) -> Option<TokenOwner> {
+        let nobody = LocalMember { id: 0, name: "", value: "" };
+        let (id, founders) = if let Some(id) = self.claimant() {
+            (id, BTreeMap::new())
+        } else {
+            let founders = self.members(self.founders(), nobody).ok().filter(|all| all.len() == self.size)?;
+            (cluster_id(&founders.keys().copied().collect::<Vec<_>>()), founders)
+        };
+        Some(TokenOwner { id, founders, present_urls: self.addresses().remove(&id) })
+    }
+
+    /// The error for a member that finds no place among the founders.
+    pub(super) fn full(&self) -> DiscoveryError {
+        let holders = self.founders().iter().map(|registration| registration.value.clone()).collect();
+        DiscoveryError::Full { url: self.url.clone(), size: self.size, holders }
+    }
+
+    /// Returns the state of the local member's registration.
     pub(super) fn progress(&self, local: LocalMember<'_>) -> Result<Progress, DiscoveryError> {
-        let cluster = &self.registrations[..self.size.min(self.registrations.len())];
+        if self.claimant().is_some() {
+            return Err(self.full());
+        }
+        let cluster = self.founders();
         let members = self.members(cluster, local)?;
         match self.registrations.iter().position(|registration| registration.is_of(local.id)) {
             Some(slot) if !same_member(&self.registrations[slot].value, local.value) => {
@@ -108,11 +162,7 @@ impl Registry {
                 }
                 Ok(Progress::Waiting { registered: cluster.len() })
             }
-            Some(_) | None => Err(DiscoveryError::Full {
-                url: self.url.clone(),
-                size: self.size,
-                holders: cluster.iter().map(|registration| registration.value.clone()).collect(),
-            }),
+            Some(_) | None => Err(self.full()),
         }
     }
 

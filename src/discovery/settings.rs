@@ -36,6 +36,14 @@ impl DiscoveryService {
             Self::V3(settings) => &settings.token,
         }
     }
+
+    /// The secret part of the token. It is the same in each spelling of a discovery URL.
+    pub(crate) fn secret(&self) -> &str {
+        match self {
+            Self::V2 { url, .. } => url.trim_end_matches('/').rsplit('/').next().unwrap_or_default(),
+            Self::V3(settings) => settings.token.trim_matches('/'),
+        }
+    }
 }
 
 /// Shows no secrets.

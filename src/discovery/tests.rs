@@ -61,6 +61,24 @@ fn members_have_the_format_of_initial_cluster() {
 }
 
 #[test]
+fn a_token_belongs_to_the_cluster_of_its_founders_or_to_one_that_claimed_it() {
+    let owner = |registrations: &[(&str, &str)]| {
+        let nodes = registrations.iter().zip(1..).map(|((id, value), created)| node(id, value, created));
+        let owner = registry(2, nodes.collect()).owner(|ids| ids.iter().sum())?;
+        Some((owner.id, owner.founders.len(), owner.peer_urls().join(" ")))
+    };
+    let (a, b, present) = (("1", "a=http://a:1"), ("2", "b=http://b:1"), "quorate-cluster=http://c:1");
+    assert_eq!(owner(&[a]), None);
+    assert_eq!(owner(&[a, b]), Some((3, 2, "http://a:1 http://b:1".to_owned())));
+    assert_eq!(owner(&[a, b, ("3", present)]), Some((3, 2, "http://c:1".to_owned())));
+    assert_eq!(owner(&[a, b, ("9", present)]), owner(&[a, b]), "the registration of another cluster");
+    assert_eq!(owner(&[("9", present), a]), Some((9, 0, "http://c:1".to_owned())));
+
+    let claimed = registry(2, vec![node("9", present, 1)]);
+    assert!(matches!(claimed.progress(ME), Err(DiscoveryError::Full { .. })));
+}
+
+#[test]
 fn sizes_must_be_positive_numbers() {
     for (text, size) in [
         ("3", Some(3)),

@@ -4,6 +4,7 @@
 use crate::member::{Alarm, BackendError, ServerError};
 use crate::replica::{AlarmKind, Failure, LowSpace, RaftStatus, RaisedAlarm};
 use crate::store::{NODE_BYTES, Store};
+use arc_swap::ArcSwap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{SetOnce, watch};
 use tokio_util::sync::CancellationToken;
@@ -34,6 +35,8 @@ pub(crate) struct Alarms {
     pub split: AtomicBool,
     /// Clients should go to another member. Health checks name the cause instead.
     pub cut_off: watch::Sender<bool>,
+    /// The voters that were missing for a quorum in the last survey.
+    pub awaited_voters: ArcSwap<Vec<String>>,
 }
 
 impl Alarms {

@@ -1,4 +1,4 @@
-//! Problems that a member must remember after a restart. They are saved as notes in the data
+//! What a member must remember after a restart. They are saved as notes in the data
 //! directory.
 //!
 //! A member whose state differs from the other members does not start, unless the operator decides
@@ -16,6 +16,17 @@ const ENTRIES_MISSING: &str = "forgot";
 
 /// Name of the note with a log index and the ids of the members that object, separated by spaces.
 const OBJECTIONS: &str = "objections";
+
+/// Name of the note that exists if the member has founded its cluster with a discovery token.
+const FOUNDED_BY_TOKEN: &str = "founded-by-token";
+
+pub(crate) fn is_founded_by_token(dir: &DataDir) -> Result<bool, StorageError> {
+    Ok(dir.note(FOUNDED_BY_TOKEN)?.is_some())
+}
+
+pub(crate) fn save_founded_by_token(dir: &DataDir) -> Result<(), StorageError> {
+    dir.save_note(FOUNDED_BY_TOKEN, b"")
+}
 
 /// The log index at which this member has found that its state differs.
 pub(crate) fn diverged_at(dir: &DataDir) -> Result<Option<String>, StorageError> {

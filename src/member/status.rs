@@ -1,7 +1,7 @@
 //! The state of a member, for health checks, statistics and metrics.
 
 use super::metrics::DurationCounts;
-use crate::replica::{AlarmKind, DiskHealth, RaisedAlarm};
+use crate::replica::{AlarmKind, DiskHealth, RaisedAlarm, Reserve};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -25,6 +25,11 @@ pub struct Status {
     pub leader_contact: Option<Duration>,
     /// Whether the cluster keeps its quorum if this member stops now.
     pub can_stop: bool,
+    /// How well the cluster is prepared for failures. `None` without a working leader, or if its program does
+    /// not say.
+    pub reserve: Option<Reserve>,
+    /// The names and peer URLs of the voters that this member waits for, if it has found no quorum.
+    pub awaited_voters: Vec<String>,
     /// The state of the disk that holds the log.
     pub disk: DiskHealth,
     /// Time since the thread that runs Raft last did anything. It runs at least with each heartbeat.

@@ -1,7 +1,7 @@
 //! The parameters of reads and watches, and the state that they read.
 
 use crate::auth::{Auth, Tokens};
-use crate::replica::{Migration, RaisedAlarm, TenantLimits};
+use crate::replica::{Healing, Migration, RaisedAlarm, TenantLimits};
 use crate::store::{ClusterTime, Event, Key, Store};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,6 +89,10 @@ pub struct Summary {
     pub supported_version: u32,
     /// The newest command version that any member supports.
     pub newest_version: u32,
+    /// Whether the cluster is new, and has not chosen its command version yet.
+    pub is_founding: bool,
+    /// The settings of self-healing; `None` if nobody has set them. See [`Self::healing_settings`].
+    pub healing: Option<Healing>,
     /// The revision before and after the last recovery.
     pub skipped: (i64, i64),
     /// The members as the state has them, with their incarnations.
@@ -128,8 +132,16 @@ impl Summary {
             supported_version: 1,
             newest_version: 1,
             member_infos: Arc::default(),
+            is_founding: false,
+            healing: None,
             skipped: (0, 0),
         }
+    }
+
+    /// The settings of self-healing, or the defaults if nobody has set them.
+    #[must_use]
+    pub fn healing_settings(&self) -> Healing {
+        Healing::or_defaults(self.healing, &self.member_infos)
     }
 }
 

@@ -12,12 +12,13 @@ use crate::replica::log::latency::DiskHealth;
 use crate::replica::log::position::LogPosition;
 use crate::replica::participation::verdict::ParticipationChange;
 use crate::replica::state::State;
+use crate::replica::state::healed::Healed;
 use crate::replica::state::members::{ChangeError, MemberChange, MemberInfo};
 use crate::replica::state::version::Unreadable;
 use crate::replica::ttl::renewals::is_urgent_request;
 use crate::store::{Command, Event, Outcome, StoreError, v3};
 use raft::eraftpb::{Entry, HardState, Message, MessageType};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -127,6 +128,12 @@ pub enum Input {
         reports: Vec<(u64, Report)>,
         /// Whether the survey has ended. If not, more members may answer.
         complete: bool,
+    },
+    /// A member that has proved that it knows the discovery token lists these members. This one may know
+    /// none of them, if all machines were replaced while it was away.
+    Introduced {
+        /// The members by id.
+        members: BTreeMap<u64, MemberInfo>,
     },
     /// A host looks for this member, and claims to be a member of the same cluster.
     Called {
@@ -438,6 +445,8 @@ pub struct Effects {
     pub(super) compact: Option<LogPosition>,
     /// This leader has begun to hand over to that member.
     pub handed_over: Option<(u64, HandoverReason)>,
+    /// The changes of self-healing that this member has applied.
+    pub healed: Vec<Healed>,
     /// The new revisions, for v3 watchers. Deliver them after the other effects.
     pub revisions: Vec<Arc<v3::Revision>>,
     /// When the core must run again even if nothing happens, by the monotonic clock.
@@ -468,8 +477,8 @@ pub enum Effect {
     Split,
     /// This member rejected an entry of the leader because it cannot apply it.
     Unreadable(Unreadable),
-    /// Ask all members that this one lists for a report, at the addresses in this member's state.
-    /// [`Input::Reports`] takes their answers.
+    /// Ask the members of [`Replica::surveyed`](super::Replica::surveyed) for a report, at the addresses in
+    /// this member's state. [`Input::Reports`] takes their answers.
     AskMembers,
     /// Notify watchers of applied changes.
     Notify {

@@ -57,9 +57,11 @@ mod ttl;
 
 pub use crate::proto::command::migration_step::Step as MigrationStep;
 pub use crate::proto::command::{
-    Import, ImportedEvent, ImportedNode, MigrationCutOver, MigrationFailure, MigrationFinish, MigrationSource,
+    Description, HealingSettings, Import, ImportedEvent, ImportedNode, MigrationCutOver, MigrationFailure,
+    MigrationFinish, MigrationSource, Newcomer, Newcomers, Presence,
 };
-pub use crate::proto::state::{Migration, MigrationPhase};
+pub use crate::proto::peer::Reserve;
+pub use crate::proto::state::{Migration, MigrationPhase, StandbyKind};
 pub use admission::capacity::LowSpace;
 pub use config::{Recovered, ReplicaConfig};
 pub use core::Replica;
@@ -79,7 +81,10 @@ pub use state::State;
 pub use state::alarms::{AlarmKind, RaisedAlarm};
 pub(crate) use state::archived::{clocks_of, without_passwords};
 pub(crate) use state::auth::encode as auth_record;
+pub use state::healed::Healed;
+pub use state::healing::{HEALING_VERSION, Healing};
 pub use state::limits::{LIMITS_MAX, LIMITS_VERSION, TenantLimits, UserLimit};
+pub(crate) use state::members::MEMBERS_MAX;
 pub use state::members::{ChangeError, MemberChange, MemberInfo, Refused, Roster};
 pub(crate) use state::records::{membership as membership_record, node_pages};
 pub(crate) use state::records_v3::head as v3_head;

@@ -1,5 +1,6 @@
 //! Raft and the state machine that it drives. The other parts of the core are built around them.
 
+use crate::proto::command::Change;
 use crate::replica::config::{Recovered, ReplicaConfig};
 use crate::replica::effects::RaftStatus;
 use crate::replica::fatal::FatalError;
@@ -204,7 +205,10 @@ impl RaftNode {
 
     /// Applies the next entry, which changes raft's configuration, and the request in it. Returns
     /// `None` if the request was applied before.
-    pub(crate) fn apply_membership_change(&mut self, entry: &Entry) -> Result<Option<Changed>, FatalError> {
+    pub(crate) fn apply_membership_change(
+        &mut self,
+        entry: &Entry,
+    ) -> Result<Option<(Change, Changed)>, FatalError> {
         self.assert_applicable(entry);
         let (configuration, batch, number, change) = decode_change(entry)?;
         let result = self.state.apply_change_once(entry.index, &batch, number, &change);
@@ -223,7 +227,7 @@ impl RaftNode {
             self.raw.mut_store().set_membership(membership.clone());
             self.state.membership = membership;
         }
-        Ok(Some(Changed { session: batch.session, number, result }))
+        Ok(Some((change, Changed { session: batch.session, number, result })))
     }
 
     fn assert_applicable(&self, entry: &Entry) {

@@ -1,7 +1,8 @@
-//! Errors of the start of a member.
+//! Errors of the start of a member, and of its departure.
 
 use super::config::ConfigError;
 use crate::discovery::DiscoveryError;
+use crate::member::ServerError;
 use crate::storage::StorageError;
 use crate::tls::TlsError;
 use std::io;
@@ -78,6 +79,18 @@ pub enum StartError {
     /// No member of the running cluster answered.
     #[error("no member of the running cluster answers, so this member cannot join it: {0}")]
     NoAnswer(String),
+    /// The cluster has as many members with data as it allows.
+    #[error(
+        "the cluster is full with {members} members. Connect to it with `Client::new` instead of starting a member, or \
+         raise its limit with `quorate healing --max-members`"
+    )]
+    Full {
+        /// The number of its members.
+        members: usize,
+    },
+    /// The running cluster does not let this machine join.
+    #[error("the running cluster refuses this machine: {0}")]
+    Refused(String),
     /// This member lost log entries that it acknowledged.
     #[error("{}", crate::member::peers::participation::replaced_message(*id))]
     Replaced {
@@ -98,6 +111,18 @@ pub enum StartError {
     /// A thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(io::Error),
+}
+
+/// The reason why [`Server::leave`](super::Server::leave) has failed. The member has stopped anyway.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum LeaveError {
+    /// An error had already stopped the member.
+    #[error(transparent)]
+    Stopped(#[from] ServerError),
+    /// The cluster may still need this member. Keep its data directory.
+    #[error("the member has stopped, but may still belong to its cluster: {0}")]
+    StillMember(String),
 }
 
 /// Returns advice for an address that is not available.

@@ -3,10 +3,14 @@
 use super::addresses;
 use super::config::{Config, HttpUrl};
 use super::error::StartError;
+use super::healing::upkeep::{self, CrowdedOut};
+use super::healing::{admission, registration};
 use super::memory::{self, client_memory_bytes};
 use super::peer_routes;
 use super::running::{DRAIN_TIMEOUT, Releases, Server};
 use super::start::bootstrap;
+use super::start::join_client::Applicant;
+use super::start::join_protocol::Secret;
 use super::start::listen::{listen, listen_on_sockets};
 use super::start::member::RecoveredMember;
 use super::start::restore::restore_in_place;
@@ -18,17 +22,21 @@ use super::wiring::StartedMember;
 use crate::frontend;
 use crate::member::core::thread::{CoreRuntime, register_listeners};
 use crate::member::handle::Handle;
-use crate::storage::DataDir;
+use crate::member::notes;
+use crate::replica::HealingSettings;
+use crate::storage::{DataDir, Identity};
 use crate::tls::{Listener, TlsPort};
 use crate::transfer::migration;
 use crate::transport::{Transport, TransportConfig};
 use axum::Router;
+use futures_util::future::{OptionFuture, join};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::UnixListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
 /// How long a stopping leader waits for the transfer of its leadership, at least.
@@ -83,10 +91,17 @@ impl Server {
         let routes = Router::new();
         #[cfg(feature = "server")]
         let routes = routes.merge(takeover::routes(&data_dir, handle.clone())?);
+        let first_settings = config.first_healing_settings(notes::is_founded_by_token(&data_dir)?);
+        let applicant = applicant(&config, &member.identity, &tls)?;
         let started = StartedMember::start(&config, member, &data_dir, core_runtime, &handle)?;
 
         // The connections to the other members run on the core thread, beside the driver.
-        let routes = routes.merge(peer_routes::routes(handle.clone()));
+        let token = config.discovery_service().as_ref().map(Secret::of);
+        let routes = routes.merge(peer_routes::routes(handle.clone())).merge(admission::routes(
+            handle.clone(),
+            token,
+            first_settings.is_some(),
+        ));
         let transport = {
             let _core = core.enter();
             let listeners = register_listeners(ports.peers).map_err(StartError::Thread)?;
@@ -102,10 +117,12 @@ impl Server {
         started.peers.set_hints(addresses::initial_cluster(&config, &handle.summary().members));
 
         // These tasks may need a leader, so the start does not wait for them.
-        let announced = tasks.announce(&config, &handle);
+        let (departing, crowded_out) = (CancellationToken::new(), CrowdedOut::default());
+        let applicant = applicant.map(|applicant| (applicant, Arc::clone(&crowded_out)));
+        let announced = tasks.keep_listed(&config, &handle, first_settings, applicant, departing.clone());
         tasks.spawn_until_stopped(migration::copy_from_etcd(handle.clone(), config.client_tls.clone()));
         tasks.close_ports_after_end(&handle);
-        let client_urls = config.advertise_client_urls.clone();
+        let (client_urls, description) = (config.advertise_client_urls.clone(), config.description());
         let transfer_timeout = config.election_timeout.max(TRANSFER_TIMEOUT_MIN);
         let (peers, driver) = (started.peers.clone(), started.driver.clone());
         tasks.spawn(addresses::find_members(config, handle.clone(), peers, driver, tasks.stop.subscribe()));
@@ -114,6 +131,10 @@ impl Server {
             handle,
             client_urls,
             announced,
+            description,
+            departing,
+            #[cfg(feature = "server")]
+            crowded_out,
             driver: started.driver,
             peers: started.peers,
             linger: Some(started.linger),
@@ -130,6 +151,16 @@ impl Server {
             v3,
         })
     }
+}
+
+/// Returns how a member with a discovery token asks its cluster to take it back.
+fn applicant(config: &Config, identity: &Identity, tls: &TlsPorts) -> Result<Option<Applicant>, StartError> {
+    let Some(service) = config.discovery_service() else { return Ok(None) };
+    let mut applicant = Applicant::new(config, service, tls)?;
+    let request = &mut applicant.request;
+    (request.cluster, request.id, request.incarnation) =
+        (Some(identity.cluster_id), identity.member_id, identity.incarnation);
+    Ok(Some(applicant))
 }
 
 /// Finds the mistakes that need neither a port nor the data, and loads the certificates.
@@ -276,14 +307,30 @@ impl Tasks<'_> {
         });
     }
 
-    /// Announces the name and the client URLs. The result says whether the cluster has applied that.
-    fn announce(&mut self, config: &Config, handle: &Handle) -> watch::Receiver<bool> {
+    /// Announces this member, and keeps it in its cluster. The result says whether the cluster knows it.
+    ///
+    /// `departing` ends the tasks that would contradict a member that says that it stops.
+    fn keep_listed(
+        &mut self,
+        config: &Config,
+        handle: &Handle,
+        first_settings: Option<HealingSettings>,
+        applicant: Option<(Applicant, CrowdedOut)>,
+        departing: CancellationToken,
+    ) -> watch::Receiver<bool> {
         let (sender, announced) = watch::channel(false);
-        let (member, name, urls) = (handle.clone(), config.name.clone(), config.announced_client_urls());
-        self.spawn_until_stopped(async move {
-            member.announce(name, urls).await;
-            sender.send_replace(true);
+        let described = upkeep::keep_described(config.clone(), handle.clone(), first_settings, sender);
+        let returning = applicant.map(|(applicant, crowded_out)| {
+            upkeep::return_when_lost(handle.clone(), applicant, config.election_timeout, crowded_out)
         });
+        self.spawn_until_stopped(async move {
+            departing
+                .run_until_cancelled(join(Box::pin(described), Box::pin(OptionFuture::from(returning))))
+                .await;
+        });
+        if let Some(service) = config.discovery_service() {
+            self.spawn_until_stopped(registration::keep_registered(service, handle.clone()));
+        }
         announced
     }
 

@@ -4,6 +4,7 @@
 mod addresses;
 pub mod config;
 mod error;
+mod healing;
 mod hosted;
 mod launch;
 mod memory;
@@ -11,6 +12,8 @@ mod peer_routes;
 mod preflight;
 #[cfg(feature = "server")]
 mod process;
+#[cfg(feature = "server")]
+pub(crate) mod relay;
 mod running;
 mod start;
 mod tls;
@@ -19,7 +22,7 @@ mod wiring;
 #[cfg(feature = "server")]
 pub use crate::logging::print_problem;
 pub use crate::member::{ServerError, StopCause};
-pub use error::StartError;
+pub use error::{LeaveError, StartError};
 #[cfg(feature = "server")]
 pub use preflight::dry_run;
 #[cfg(feature = "server")]

@@ -1,12 +1,14 @@
 //! A running member, and how it stops.
 
 use super::config::HttpUrl;
+use super::error::LeaveError;
+use super::healing::departure::depart;
 use super::tls::TlsPorts;
 use crate::frontend;
 use crate::member::core::input::DriverInput;
 use crate::member::peers::connections::Peers;
-use crate::member::{Handle, ServerError, Status, StopCause};
-use crate::replica::Input;
+use crate::member::{Handle, Member, ServerError, Status, StopCause};
+use crate::replica::{Description, Input, MemberChange, Presence};
 use crate::storage::DataDir;
 use crate::transport::Transport;
 use std::fmt;
@@ -15,6 +17,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
+use tokio_util::sync::CancellationToken;
 
 /// How long a stopping member waits for requests in flight.
 pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -95,6 +98,12 @@ pub struct Server {
     pub(super) client_urls: Vec<HttpUrl>,
     /// Whether the cluster has applied the announcement of this process.
     pub(super) announced: watch::Receiver<bool>,
+    /// What this member says about itself while it runs.
+    pub(super) description: Description,
+    /// Cancelled before this member says that it stops.
+    pub(super) departing: CancellationToken,
+    #[cfg(feature = "server")]
+    pub(super) crowded_out: super::healing::upkeep::CrowdedOut,
     pub(super) driver: mpsc::Sender<DriverInput>,
     pub(super) peers: Peers,
     /// Keeps the connections to the peers running until the last messages are sent.
@@ -185,15 +194,76 @@ impl Server {
     ///   released when the program drops it, because only the program knows when its work has stopped.
     ///   Otherwise, the next owner waits for the TTL. So stop the work, drop the lock, and then shut down.
     ///
+    /// In a cluster that [heals itself](super::config::Config::self_healing), a voter then passes its vote to a
+    /// standby, and waits for that for at most five election timeouts. It stays a member, and can start again.
+    ///
     /// It waits for a disk that hangs; dropping the future ends that wait.
     ///
     /// # Errors
     /// The error that had already stopped the member.
-    pub async fn shutdown(mut self) -> Result<(), ServerError> {
+    pub async fn shutdown(self) -> Result<(), ServerError> {
+        self.release_guards().await;
+        if self.heals()
+            && let Err(reason) = self.depart(Presence::Stopping).await
+            && self.own_entry().is_some_and(|own| !own.learner)
+        {
+            tracing::warn!(parent: &self.span, reason, "this member stops with its vote: keep its data directory");
+        }
+        self.stop().await
+    }
+
+    /// Like [`Server::shutdown`], for a member that will not return. Afterwards, its data directory can be deleted.
+    ///
+    /// In a cluster that [heals itself](super::config::Config::self_healing), a voter gives up its vote even if
+    /// no standby is ready. The next machine that joins gets it. The leader takes the member off the list
+    /// as soon as it has stopped. In other clusters, this call removes the member like
+    /// [`Client::remove_member`](crate::Client::remove_member).
+    ///
+    /// # Errors
+    /// The member is the last voter, the cluster has no quorum without it, or an error had already stopped it.
+    pub async fn leave(self) -> Result<(), LeaveError> {
+        self.release_guards().await;
+        let id = self.handle.status().id;
+        // Self-healing never drops a standby that an operator has added.
+        let is_manual =
+            self.handle.summary().member_infos.get(&id).is_some_and(|own| own.standby && !own.is_spare());
+        let left = if self.is_removed() {
+            Ok(())
+        } else if self.heals() && !is_manual {
+            self.depart(Presence::Leaving).await.map_err(str::to_owned)
+        } else {
+            self.handle
+                .change_members(MemberChange::Remove { id })
+                .await
+                .map(drop)
+                .map_err(|error| error.to_string())
+        };
+        self.stop().await?;
+        left.map_err(LeaveError::StillMember)
+    }
+
+    fn heals(&self) -> bool {
+        self.handle.summary().healing_settings().is_on && self.handle.end().is_none()
+    }
+
+    fn own_entry(&self) -> Option<Member> {
+        self.handle.summary().members.get(&self.handle.status().id).cloned()
+    }
+
+    async fn depart(&self, presence: Presence) -> Result<(), &'static str> {
+        self.departing.cancel();
+        let description = Description { presence: presence.into(), ..self.description.clone() };
+        depart(&self.handle, description, self.transfer_timeout).await
+    }
+
+    async fn release_guards(&self) {
         self.releases.send_replace(true);
         if tokio::time::timeout(self.transfer_timeout * 3, self.releases.closed()).await.is_err() {
             tracing::warn!(parent: &self.span, "some locks are still held, or could not be released; they will expire");
         }
+    }
+
+    async fn stop(mut self) -> Result<(), ServerError> {
         self.transfer_leadership().await;
         self.stop_http.send_replace(true);
         let drained = async { while self.http.join_next().await.is_some() {} };

@@ -27,7 +27,7 @@ use crate::member::disk::monitor::{DiskMonitor, FreeSpace};
 use crate::member::handle::{Handle, Running, SharedLog};
 use crate::member::memory::MemoryBudget;
 use crate::member::peers::clocks::ClockComparison;
-use crate::member::peers::connections::Peers;
+use crate::member::peers::connections::{PeerList, Peers};
 use crate::member::peers::inbox::MemberInbox;
 use crate::member::peers::snapshots::{SnapshotReceiver, StateBuilder};
 use crate::member::stats::ServerStats;
@@ -39,6 +39,7 @@ use crate::storage::{Checkpoints, DataDir, Identity, Log, Storage};
 use crate::transport::{MemberKey, PeerIdentity};
 use arc_swap::ArcSwap;
 use crossbeam_channel::{Receiver, Sender};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Instant;
@@ -354,7 +355,9 @@ fn first_status(identity: &Identity) -> KnownStatus {
 fn first_peers(identity: &Identity, state: &State) -> Peers {
     let others = state.members.iter().filter(|(id, _)| **id != identity.member_id);
     let peers = Peers::default();
-    peers.set_peers(others.map(|(id, info)| (*id, info.peer_urls.clone())).collect());
+    // The driver says which connections are needed.
+    let urls: BTreeMap<_, _> = others.map(|(id, info)| (*id, info.peer_urls.clone())).collect();
+    peers.set_peers(PeerList { optional: urls.keys().copied().collect(), urls });
     peers
 }
 

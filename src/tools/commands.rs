@@ -5,8 +5,8 @@ use super::ctl;
 use super::launchers::{self, Program};
 use super::tool::{self, Tool, usage, with_text};
 use super::{
-    archive, backup, cert, changes, check, cli, demo, etcdctl, gateway, import, limit, manual, member,
-    restore, status, swap, undo, utl, v2,
+    archive, backup, cert, changes, check, cli, demo, etcdctl, gateway, healing, import, limit, manual,
+    member, restore, status, swap, undo, utl, v2,
 };
 use crate::server::config::suggestion;
 use std::ffi::OsString;
@@ -56,6 +56,7 @@ const COMMANDS: &[Command] = &[
     tool::<archive::Args>("archive DIR", "keep a backup of each moment of a cluster"),
     tool::<changes::Args>("changes PREFIX", "list who has changed keys, and when"),
     tool::<undo::Args>("undo PREFIX --to 10m", "bring keys back after a mistake"),
+    tool::<healing::Args>("healing [on|off]", "show or change how dead members are replaced"),
     tool::<limit::Args>("limit", "set quotas for prefixes, and rates for users"),
     Command {
         usage: "restore FILE [FLAGS]",

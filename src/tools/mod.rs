@@ -20,6 +20,7 @@ mod ctl;
 mod demo;
 pub mod etcdctl;
 mod gateway;
+mod healing;
 mod import;
 mod launchers;
 mod limit;

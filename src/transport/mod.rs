@@ -3,6 +3,7 @@
 //! Each member opens two connections to every peer, each with an
 //! [`Exchange`](crate::proto::peer::peer_client::PeerClient::exchange) stream on which it sends. One is for
 //! data, and one for urgent messages such as heartbeats, which would otherwise wait in the same buffers.
+//! The connections to an optional peer exist only while there are messages for it (`demand`).
 //! Snapshots use further connections. The same port also serves plain HTTP/1.1 routes, which the
 //! caller of [`Transport::start`] provides.
 //!
@@ -88,6 +89,7 @@
 
 mod config;
 mod connections;
+mod demand;
 mod dial;
 mod handshake;
 mod inbound;
@@ -106,7 +108,7 @@ mod stats;
 mod tests;
 mod verify;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -127,6 +129,7 @@ pub use inbox::{
     ClaimedIdentity, Inbox, Outgoing, PeerIdentity, SnapshotRecords, SnapshotSink, SnapshotSource,
 };
 pub use keys::MemberKey;
+pub(crate) use serve::Certified;
 pub use stats::{PeerStats, RoundTrips};
 
 use crate::proto::peer::Report;
@@ -211,7 +214,12 @@ impl Transport {
     /// Sets the peers and their URLs (`http://host:port` or `https://host:port`), and closes the streams of other members.
     /// This member itself is ignored.
     pub fn set_peers(&self, peers: BTreeMap<u64, Vec<String>>) {
-        self.0.peers.set(peers);
+        self.set_peers_with_optional(peers, &BTreeSet::new());
+    }
+
+    /// Like [`Self::set_peers`], but connects to the `optional` peers only while there are messages for them.
+    pub fn set_peers_with_optional(&self, peers: BTreeMap<u64, Vec<String>>, optional: &BTreeSet<u64>) {
+        self.0.peers.set(peers, optional);
         self.0.inbound.recheck_streams();
     }
 
@@ -290,20 +298,25 @@ impl Transport {
         }
     }
 
-    /// Traffic with each peer.
+    /// Traffic with each peer that is not optional.
     pub fn peer_stats(&self) -> BTreeMap<u64, PeerStats> {
-        self.0.peers.current().values().map(|peer| (peer.id, peer.stats())).collect()
+        let peers = self.0.peers.current();
+        peers.values().filter(|peer| !peer.demand.is_optional()).map(|peer| (peer.id, peer.stats())).collect()
     }
 
-    /// Asks every peer, at its listed addresses, for its view of the cluster.
+    /// Asks these peers, at their listed addresses, for their view of the cluster.
     ///
     /// Calls `on_reports` when all peers have answered or failed. If that takes longer than 250 ms,
     /// also calls it at that time, with the reports that have arrived. Its second argument is true in
     /// the last call.
-    pub fn request_reports(&self, on_reports: impl Fn(Vec<(u64, Report)>, bool) + Send + 'static) {
+    pub fn request_reports(
+        &self,
+        asked: BTreeSet<u64>,
+        on_reports: impl Fn(Vec<(u64, Report)>, bool) + Send + 'static,
+    ) {
         let peers = self.0.peers.current().clone();
         self.0.runtime.spawn(async move {
-            let answers = peers.values().map(|peer| async {
+            let answers = asked.iter().filter_map(|id| peers.get(id)).map(|peer| async {
                 let answer = peer.verifier.report().await;
                 answer.ok().and_then(|answer| answer.identity.report).map(|report| (peer.id, report))
             });

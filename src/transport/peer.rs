@@ -23,6 +23,7 @@ use tonic::metadata::MetadataValue;
 use tonic::{Status, Streaming};
 
 use super::config::TransportConfig;
+use super::demand::Demand;
 use super::dial::MemberConnection;
 use super::handshake::{self, status_text};
 use super::inbox::Outgoing;
@@ -59,6 +60,7 @@ pub(super) struct Peer {
     message_queued: Notify,
     /// Notified when the peer opens a stream to this member while there is no connection.
     incoming_stream: Notify,
+    pub(super) demand: Demand,
     pub(super) counters: Counters,
     pub(super) snapshot: SnapshotTask,
     pub(super) verifier: Arc<Verifier>,
@@ -82,7 +84,7 @@ impl ConnectionEnd {
 }
 
 impl Peer {
-    pub(super) fn new(shared: Arc<Shared>, id: u64, addresses: Addresses) -> Arc<Self> {
+    pub(super) fn new(shared: Arc<Shared>, id: u64, addresses: Addresses, demand: Demand) -> Arc<Self> {
         let verifier = Verifier::new(shared.clone(), id, addresses);
         Arc::new(Self {
             id,
@@ -91,6 +93,7 @@ impl Peer {
             lifecycle: watch::Sender::new(Lifecycle::Running),
             message_queued: Notify::new(),
             incoming_stream: Notify::new(),
+            demand,
             counters: Counters::default(),
             snapshot: SnapshotTask::default(),
             verifier,
@@ -105,6 +108,7 @@ impl Peer {
             let mut outbox = lock(&self.outbox);
             (outbox.push(lane, outgoing, &self.shared.config), outbox.is_connected())
         };
+        self.demand.on_message();
         if hurries && !connected {
             self.message_queued.notify_one();
         }
@@ -136,8 +140,32 @@ impl Peer {
         self.counters.snapshot(queued)
     }
 
-    /// Keeps a connection open until the peer is stopped.
+    /// Keeps a connection open while one is wanted, until the peer is stopped.
     pub(super) async fn run(self: Arc<Self>) {
+        let mut lifecycle = self.lifecycle.subscribe();
+        loop {
+            tokio::select! {
+                () = self.demand.wanted() => {}
+                _ = lifecycle.wait_for(|lifecycle| *lifecycle != Lifecycle::Running) => return,
+            }
+            tokio::select! {
+                () = self.stay_connected() => return,
+                () = self.demand.unwanted() => self.hang_up(),
+            }
+        }
+    }
+
+    /// Ends a connection that is no longer wanted.
+    fn hang_up(&self) {
+        self.counters.closed();
+        lock(&self.outbox).replace_streams();
+        if lock(&self.outbox).disconnect() {
+            self.shared.inbox.unreachable(self.id);
+        }
+    }
+
+    /// Connects again and again, until the peer is stopped.
+    async fn stay_connected(self: &Arc<Self>) {
         let mut lifecycle = self.lifecycle.subscribe();
         let mut attempt = 0_usize;
         let mut backoff = self.shared.config.backoff_min;

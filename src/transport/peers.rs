@@ -1,12 +1,13 @@
 //! The peers that this member sends to.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
 use arc_swap::{ArcSwap, Guard};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use super::demand::Demand;
 use super::peer::{Lifecycle, Peer};
 use super::shared::{Shared, lock};
 use super::verify::Addresses;
@@ -40,8 +41,9 @@ impl Peers {
         self.current.load()
     }
 
-    /// Replaces the peers. `members` maps ids to URLs; the entry of this member is ignored.
-    pub(super) fn set(&self, members: BTreeMap<u64, Vec<String>>) {
+    /// Replaces the peers. `members` maps ids to URLs; the entry of this member is ignored. See
+    /// [`Demand`] for the `optional` ones.
+    pub(super) fn set(&self, members: BTreeMap<u64, Vec<String>>, optional: &BTreeSet<u64>) {
         let mut tasks = lock(&self.tasks);
         let Some(tasks) = tasks.as_mut() else { return };
         while tasks.try_join_next().is_some() {}
@@ -50,11 +52,12 @@ impl Peers {
         for (id, listed) in members.into_iter().filter(|(id, _)| *id != self.shared.identity.member_id) {
             let peer = if let Some(peer) = before.get(&id) {
                 peer.verifier.set_addresses(|addresses| addresses.listed = listed);
+                peer.demand.set_optional(optional.contains(&id));
                 peer.clone()
             } else {
                 let hints = lock(&self.hints).get(&id).cloned().unwrap_or_default();
                 let addresses = Addresses { listed, hints, ..Addresses::default() };
-                let peer = Peer::new(self.shared.clone(), id, addresses);
+                let peer = Peer::new(self.shared.clone(), id, addresses, Demand::new(optional.contains(&id)));
                 tasks.spawn_on(peer.clone().run(), &self.runtime);
                 peer
             };

@@ -45,6 +45,10 @@ const HTTP2_FRAME_BYTES: u32 = 64 * 1024;
 /// The flow control window of a connection, as a multiple of the window of a stream.
 const CONNECTION_WINDOW_STREAMS: u32 = 2;
 
+/// An extension of each request: whether its caller has a certificate from the authority of the members.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Certified(pub(crate) bool);
+
 /// State that all listeners of the peer port share.
 #[derive(Clone)]
 pub(super) struct Port {
@@ -232,6 +236,7 @@ async fn respond(
         return Ok((StatusCode::FORBIDDEN, text).into_response());
     }
     request.extensions_mut().insert(ConnectInfo(address));
+    request.extensions_mut().insert(Certified(state.certificate.is_some()));
     request.extensions_mut().insert(state);
     router.oneshot(request).await
 }

@@ -135,13 +135,18 @@ impl Counters {
         state.errors.clear();
     }
 
-    /// Records why a connection failed or ended. Returns whether to log the error: each error is
-    /// logged once until the peer is connected again.
-    pub(super) fn failed(&self, error: &str) -> bool {
+    pub(super) fn closed(&self) {
         let mut state = lock(&self.state);
         state.connected_since = None;
         state.active_since = None;
         state.round_trip = None;
+    }
+
+    /// Records why a connection failed or ended. Returns whether to log the error: each error is
+    /// logged once until the peer is connected again.
+    pub(super) fn failed(&self, error: &str) -> bool {
+        self.closed();
+        let mut state = lock(&self.state);
         state.failures += 1;
         state.last_error = Some(error.to_owned());
         let is_new = state.errors.len() < ERRORS_MAX && !state.errors.iter().any(|known| known == error);

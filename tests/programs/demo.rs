@@ -51,6 +51,8 @@ fn the_demo_succeeds() {
         "expire /announce/services/mail25",
         "4. The leader dies",
         "5. The dead member comes back",
+        "6. A machine is lost for good",
+        "a new one had its vote after",
         "late, never early",
         "3 running services",
         "0 of them expired",
@@ -62,7 +64,7 @@ fn the_demo_succeeds() {
     ] {
         assert!(text.contains(line), "no {line:?} in\n{text}");
     }
-    assert_eq!(text.matches("  ok  ").count(), 10, "{text}");
+    assert_eq!(text.matches("  ok  ").count(), 11, "{text}");
     assert!(!text.contains('\u{1b}'), "plain lines have no escape sequences");
     assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 0, "the demo must delete its directory");
     assert!((client..client + 3).all(|port| !is_open(port)), "the demo must stop its members");

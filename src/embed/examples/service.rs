@@ -1,4 +1,4 @@
-//! A service with a member inside. Its instances find each other, and elect a leader.
+//! A service with a member inside. Its instances find each other, and elect a leader. They may come and go.
 //!
 //! `service NAME PEER_URL DISCOVERY_URL` keeps its data in `./NAME`. Each member with a client port
 //! creates discovery URLs at `/new?size=3`.
@@ -27,7 +27,7 @@ async fn main() -> Result {
         _ = terminate.recv() => Ok(()),
         _ = tokio::signal::ctrl_c() => Ok(()),
     };
-    // This also removes the registration and the leadership, which `serve` has dropped.
+    // This passes the vote on, and removes the registration and the leadership, which `serve` has dropped.
     server.shutdown().await?;
     served
 }

@@ -12,6 +12,7 @@ use crate::frontend::shared::statistics::counters::{
     BOUNDED_BUCKETS, Counters, FAILURE_STATUSES, RequestKind,
 };
 use crate::member::{Member, Summary, Traffic};
+use crate::replica::MemberInfo;
 use crate::store::ClusterTime;
 use hyper::StatusCode;
 use hyper::header::{CACHE_CONTROL, HeaderValue};
@@ -42,6 +43,12 @@ struct MemberStatus<'a> {
     alarms: Vec<&'static str>,
     /// Why this member serves no keys.
     refusal: Option<String>,
+    /// How many more voters can fail at the same time; `null` if no leader has said so.
+    failures_survived: Option<u32>,
+    /// The standbys that can take a vote now; `null` also while self-healing is off.
+    ready_standbys: Option<u32>,
+    /// The voters without which this member has found no quorum.
+    awaited_voters: &'a [String],
     /// `X-Etcd-Index`.
     index: u64,
     keys: usize,
@@ -101,7 +108,10 @@ struct ListedMember<'a> {
     client_urls: &'a [String],
     #[serde(rename = "isLearner")]
     is_learner: bool,
-    /// Whether this member has a connection to it; `null` for this member itself.
+    /// Whether it is a standby that self-healing drops if it is dead.
+    #[serde(rename = "isSpare")]
+    is_spare: bool,
+    /// Whether this member has a connection to it; `null` for this member itself, and between two standbys.
     connected: Option<bool>,
     #[serde(rename = "roundTrip")]
     round_trip: Option<f64>,
@@ -112,6 +122,9 @@ pub(crate) fn handle(app: &App) -> Response {
     let status = app.member.status();
     let state = app.member.summary();
     let traffic = app.member.traffic();
+    let heals = state.healing_settings().is_on;
+    let is_spare =
+        |member: &Member| heals && state.member_infos.get(&member.id).is_some_and(MemberInfo::is_spare);
     let document = MemberStatus {
         id: hex(status.id),
         name: &status.name,
@@ -130,6 +143,9 @@ pub(crate) fn handle(app: &App) -> Response {
             .collect(),
         alarms: status.alarms.iter().map(|alarm| alarm.name()).collect(),
         refusal: app.member.refusal().map(|refusal| refusal.to_string()),
+        failures_survived: status.reserve.map(|reserve| reserve.failures),
+        ready_standbys: status.reserve.filter(|_| heals).map(|reserve| reserve.standbys),
+        awaited_voters: &status.awaited_voters,
         index: state.index,
         keys: state.nodes,
         keys_with_ttl: state.ttl_nodes,
@@ -144,7 +160,11 @@ pub(crate) fn handle(app: &App) -> Response {
         web_editing: app.config.web_editing,
         v2_enabled: app.config.enable_v2,
         v3: V3Status::new(&state, app.member.clock().cluster),
-        members: state.members.values().map(|member| ListedMember::new(member, &traffic)).collect(),
+        members: state
+            .members
+            .values()
+            .map(|member| ListedMember::new(member, is_spare(member), &traffic))
+            .collect(),
     };
     match serde_json::to_vec(&document) {
         Ok(json) => {
@@ -195,7 +215,7 @@ impl Requests {
 }
 
 impl<'a> ListedMember<'a> {
-    fn new(member: &'a Member, traffic: &Traffic) -> Self {
+    fn new(member: &'a Member, is_spare: bool, traffic: &Traffic) -> Self {
         let peer = traffic.peers.get(&member.id);
         Self {
             id: hex(member.id),
@@ -203,6 +223,7 @@ impl<'a> ListedMember<'a> {
             peer_urls: &member.peer_urls,
             client_urls: &member.client_urls,
             is_learner: member.learner,
+            is_spare,
             connected: peer.map(|peer| peer.connected),
             round_trip: peer
                 .filter(|peer| peer.connected && peer.receipts > 0)

@@ -9,6 +9,7 @@ use crate::frontend::shared::statistics::counters::{
     Counters, FAILURE_STATUSES, FIRST_BOUND, Operation, RequestKind,
 };
 use crate::member::{DurationCounts, Metrics, PeerTraffic, Traffic};
+use crate::replica::Reserve;
 use crate::tls::TlsPort;
 use hyper::StatusCode;
 use hyper::header::{CONTENT_TYPE, HeaderValue};
@@ -119,6 +120,19 @@ fn member(metrics: &mut Metrics, app: &App) {
         "Whether the cluster keeps its quorum if this member stops.",
         status.can_stop.into(),
     );
+    // A leader of an older release does not say.
+    if let Some(reserve) = status.reserve.or((status.leader == 0).then(Reserve::default)) {
+        gauge(
+            "quorate_failures_survived",
+            "How many more voters can fail at the same time without ending the quorum.",
+            reserve.failures.into(),
+        );
+        gauge(
+            "quorate_ready_standbys",
+            "Standbys to which self-healing could give a vote now.",
+            reserve.standbys.into(),
+        );
+    }
     gauge("quorate_raft_term", "Current Raft term.", status.term);
     gauge("quorate_store_index", "Current X-Etcd-Index.", state.index);
     gauge("quorate_store_nodes", "Number of keys and directories.", state.nodes as u64);

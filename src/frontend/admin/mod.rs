@@ -1,7 +1,8 @@
-//! The endpoints for operators: health, metrics, backups, undo, limits, migrations, upgrades and the web page.
+//! The endpoints for operators: health, metrics, backups, undo, limits, self-healing, migrations, upgrades and the web page.
 
 pub(super) mod archive;
 pub(super) mod backup;
+pub(super) mod healing;
 pub(super) mod health;
 pub(super) mod limits;
 pub(super) mod log_level;

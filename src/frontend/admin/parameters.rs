@@ -1,4 +1,4 @@
-//! The query and the errors of the routes for archives, undo and limits.
+//! The query and the errors of the routes for archives, undo, limits and self-healing.
 
 use crate::frontend::http::compat::form;
 use crate::frontend::http::response::{self, Response};

@@ -2,7 +2,7 @@
 
 use super::rights;
 use crate::frontend::admin::web::handler as web_page;
-use crate::frontend::admin::{archive, limits, requests, undo, v3_lists};
+use crate::frontend::admin::{archive, healing, limits, requests, undo, v3_lists};
 use crate::frontend::admin::{backup, health, log_level, member_status, metrics, migration, status, upgrade};
 use crate::frontend::http::compat::head;
 use crate::frontend::http::compat::url::percent_decode;
@@ -152,6 +152,7 @@ async fn respond_to(
         Ok(Route::Undo) => Box::pin(undo::handle(app, request, connection)).await,
         Ok(Route::Limits) => Box::pin(limits::handle(app, request.method(), request.uri().query())).await,
         Ok(Route::Auth(route)) => Box::pin(auth::handle(app, route, request, connection)).await,
+        Ok(Route::Healing) => Box::pin(healing::handle(app, request.method(), request.uri().query())).await,
         Ok(Route::Upgrade) => Box::pin(upgrade::handle(app, request.method())).await,
         Ok(Route::Migration) => Box::pin(migration::handle(app, request, connection)).await,
         Ok(Route::NewToken) => Box::pin(discovery::new_token(app, request, connection)).await,
@@ -254,6 +255,7 @@ fn is_for_monitoring(route: &Route) -> bool {
         | Route::Archive
         | Route::Undo
         | Route::Limits
+        | Route::Healing
         | Route::Auth(_)
         | Route::Migration
         | Route::Upgrade

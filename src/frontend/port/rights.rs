@@ -68,6 +68,7 @@ fn requirement(route: &Route) -> Requirement {
         | Route::Upgrade
         | Route::Archive
         | Route::Limits
+        | Route::Healing
         | Route::Backup => Requirement::Root,
     }
 }
@@ -145,6 +146,7 @@ mod tests {
             (Method::GET, "/v2/auth/roles/r", Requirement::Root),
             (Method::GET, "/v2/backup", Requirement::Root),
             (Method::GET, "/v2/archive", Requirement::Root),
+            (Method::PUT, "/v2/healing", Requirement::Root),
             (Method::PUT, "/v2/limits", Requirement::Root),
             (Method::POST, "/v2/undo", Requirement::Key),
             (Method::GET, "/new", Requirement::Tokens),

@@ -3,11 +3,8 @@
 //! The tools of etcd 0.4 still use them. They expect `/v2/admin` on the peer port, where `server`
 //! serves it with the public functions of this module.
 //!
-//! In etcd 0.4, `/v2/admin/config` controlled how the cluster turned members into standbys and
-//! back. Quorate does not have this feature. In responses, `activeSize` is the number of members
-//! with a vote, and the two times are the defaults of etcd 0.4. A request that sets the same values
-//! succeeds. Other values fail with 501, because a client that sets `activeSize` to 3 would rely on
-//! a limit that does not exist.
+//! `/v2/admin/config` has three of the settings of self-healing. A client that changes one of them relies on
+//! that feature, so a change also turns it on. As in etcd 0.4, a value below the minimum becomes the minimum.
 
 use super::keys::reply;
 use super::members;
@@ -17,15 +14,15 @@ use crate::frontend::http::request_body;
 use crate::frontend::http::response::{self, Content, Response};
 use crate::frontend::http::route::AdminRoute;
 use crate::frontend::shared::app::App;
-use crate::member::{Handle, Member};
-use crate::replica::MemberChange;
+use crate::member::{Consistency, Handle, Member};
+use crate::replica::{HealingSettings, MemberChange};
 use crate::store::{ErrorCode, StoreError};
 use bytes::{BufMut, Bytes, BytesMut};
 use hyper::{Method, Request, StatusCode};
 use serde::Deserialize;
 
-const REMOVE_DELAY_SECONDS: f64 = 1800.0;
-const SYNC_INTERVAL_SECONDS: f64 = 5.0;
+/// The lowest `activeSize` of etcd 0.4.
+const ACTIVE_SIZE_MIN: f64 = 3.0;
 
 /// Responds to `/v2/leader` with the leader's peer URL.
 pub(crate) fn leader(app: &App) -> Response {
@@ -44,7 +41,7 @@ pub(crate) async fn handle(app: &App, route: AdminRoute, request: &mut Request<I
         AdminRoute::ChangeConfig => {
             let body = request_body::read(app, request, app.config.max_body_bytes).await;
             match body.ok().and_then(|body| serde_json::from_slice::<ConfigBody>(&body).ok()) {
-                Some(config) => change_config(app, &config),
+                Some(config) => change_config(app, &config).await,
                 None => response::closing(response::message(StatusCode::BAD_REQUEST, "Invalid json body")),
             }
         }
@@ -66,29 +63,40 @@ struct ConfigBody {
     sync_interval: Option<f64>,
 }
 
-fn change_config(app: &App, config: &ConfigBody) -> Response {
-    let is_same = |new: Option<f64>, current: f64| new.is_none_or(|new| (new - current).abs() < 1e-9);
-    if is_same(config.active_size, active_size(&app.member) as f64)
-        && is_same(config.remove_delay, REMOVE_DELAY_SECONDS)
-        && is_same(config.sync_interval, SYNC_INTERVAL_SECONDS)
-    {
-        return response::json(StatusCode::OK, config_json(&app.member));
-    }
-    let text = "the cluster does not change its size automatically; add and remove members at /v2/members";
-    response::message(StatusCode::NOT_IMPLEMENTED, text)
-}
+async fn change_config(app: &App, config: &ConfigBody) -> Response {
+    // `as` saturates, and the state keeps each value in its range.
+    #[allow(clippy::cast_sign_loss)]
+    let (size, ms) = (|size: f64| size as u32, |seconds: f64| (seconds * 1e3) as u64);
+    let given = HealingSettings {
+        size: config.active_size.map(size),
+        remove_delay_ms: config.remove_delay.map(ms),
+        sync_interval_ms: config.sync_interval.map(ms),
+        ..HealingSettings::default()
+    };
+    let current = match app.member.read(Consistency::Linearizable).await {
+        Ok(view) => view.summary.healing_settings(),
+        Err(error) => return response::message(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
+    };
 
-fn active_size(member: &Handle) -> usize {
-    member.summary().members.values().filter(|member| !member.learner).count()
+    // A client may send back what it has read, also the size of a cluster with fewer than three voters.
+    if current.changed(&given) != current {
+        let asked = config.active_size.filter(|asked| size(*asked) as usize != current.size);
+        let size = asked.map(|asked| size(asked.max(ACTIVE_SIZE_MIN)));
+        let settings = HealingSettings { is_on: Some(true), size, ..given };
+        if let Err(error) = app.member.configure_healing(settings).await {
+            let (status, text) = members::describe_error(&error, &Method::PUT, "");
+            return response::message(status, &text);
+        }
+    }
+    response::json(StatusCode::OK, config_json(&app.member))
 }
 
 /// The response to `GET /v2/admin/config`.
 pub fn config_json(member: &Handle) -> Bytes {
-    let active = active_size(member);
-    let config = format!(
-        "{{\"activeSize\":{active},\"removeDelay\":{REMOVE_DELAY_SECONDS},\"syncInterval\":{SYNC_INTERVAL_SECONDS}}}\n"
-    );
-    config.into()
+    let healing = member.summary().healing_settings();
+    let (size, delay, interval) =
+        (healing.size, healing.remove_delay.as_secs_f64(), healing.sync_interval.as_secs_f64());
+    format!("{{\"activeSize\":{size},\"removeDelay\":{delay},\"syncInterval\":{interval}}}\n").into()
 }
 
 /// The response to `GET /v2/admin/machines`, or to `GET /v2/admin/machines/<name>`. The latter is

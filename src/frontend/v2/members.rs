@@ -190,6 +190,8 @@ pub(super) fn describe_error(error: &MembersError, method: &Method, id: &str) ->
             ChangeError::IdExists
             | ChangeError::UrlExists
             | ChangeError::TooMany
+            | ChangeError::Closed
+            | ChangeError::NotCertified
             | ChangeError::NoQuorum { .. }
             | ChangeError::LastVoter => (StatusCode::CONFLICT, reason.to_string()),
         },

@@ -2,7 +2,7 @@
 
 use crate::member::PeerTraffic;
 use crate::member::peers::connections::Peers;
-use crate::replica::Replica;
+use crate::replica::{MemberInfo, Replica};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -75,9 +75,15 @@ impl Diagnosis {
         // Only the leader knows the progress of the others.
         let (progress, commit) = (replica.progress(), replica.status().commit);
         self.lagging.retain(|id, _| progress.contains_key(id));
+        let state = replica.state();
+        let is_spare = |id| {
+            state.healing.is_some_and(|it| it.is_on)
+                && state.members.get(&id).is_some_and(MemberInfo::is_spare)
+        };
         for (id, matched) in progress {
             let entries = commit.saturating_sub(matched);
-            let is_behind = entries > LAG_MAX;
+            // Self-healing drops a dead standby, so nobody has to start it.
+            let is_behind = entries > LAG_MAX && !is_spare(id);
             let changed = self.lagging.entry(id).or_default().observe(now, is_behind);
             let member = format_args!("{id:x}");
             if changed && is_behind {

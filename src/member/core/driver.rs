@@ -22,8 +22,10 @@ use crate::member::disk::checkpoint_plan::CheckpointPlan;
 use crate::member::disk::log_thread::DiskJob;
 use crate::member::memory::{MemoryBudget, OldState, Usage};
 use crate::member::peers::participation;
+use crate::member::peers::quorum::LeaderlessSurveys;
 use crate::member::watch::AppliedBatch;
 use crate::member::{ServerError, StopCause};
+use crate::proto::command::ChangeKind;
 use crate::replica::{
     DroppedKeys, Effect, Effects, Input, LogWrite, Replica, SnapshotToSend, State, WakeThresholds,
 };
@@ -63,7 +65,7 @@ pub(crate) struct Driver {
     short_history: ShortHistory,
     /// The term and the cluster time that were saved last.
     saved_time: (u64, u64),
-    unanswered_surveys: participation::UnansweredSurveys,
+    leaderless_surveys: LeaderlessSurveys,
     /// The queue of the watch thread was full, so it lacks a batch of events.
     watch_batch_dropped: bool,
     /// The last revision that the watch thread has got, or did not need.
@@ -91,7 +93,7 @@ impl Driver {
             publisher: Publisher::default(),
             diagnosis: Diagnosis::default(),
             saved_time: (0, 0),
-            unanswered_surveys: participation::UnansweredSurveys::default(),
+            leaderless_surveys: LeaderlessSurveys::default(),
             watch_batch_dropped: false,
             notified_revision: 0,
             wake_thresholds: WakeThresholds::default(),
@@ -274,8 +276,13 @@ impl Driver {
     fn take_replica_input(&mut self, now: Duration, input: Input) -> Result<(), ServerError> {
         // Some inputs also concern the driver.
         match &input {
-            Input::Reports { reports, .. } => {
-                self.unanswered_surveys.note(!reports.is_empty(), &self.replica);
+            Input::Reports { reports, complete: true } => {
+                let awaited = self.leaderless_surveys.note(
+                    reports,
+                    self.context.status.load().status.id,
+                    &self.replica,
+                );
+                self.context.alarms.awaited_voters.store(Arc::new(awaited));
             }
             Input::Connected { .. } => self.forget_abandoned(now),
             Input::DiskSpace { low } => self.checkpoint_plan.set_low_space(*low),
@@ -391,6 +398,12 @@ impl Driver {
             let to = format_args!("{to:x}");
             tracing::warn!(to, "{reason}: handing the leadership over");
         }
+        for healed in &effects.healed {
+            let member = format_args!("{:x}", healed.member);
+            // The log adds the name to the id of a member, as long as the cluster lists it.
+            let name = (healed.kind == ChangeKind::Drop).then_some(&healed.name);
+            tracing::info!(member, name, "self-healing: {healed}");
+        }
         self.context.clock.set_offset(self.replica.clock_offset_micros());
         self.context.clock.on_driver_ran(now, self.replica.last_leader_contact());
         self.context.alarms.set_cut_off(self.replica.is_cut_off());
@@ -409,7 +422,10 @@ impl Driver {
             Effect::Split => participation::on_split(self.replica.split(), &self.context),
             Effect::LostEntries(lost) => participation::on_missing_entries(lost, &self.context),
             Effect::Unreadable(entry) => participation::on_unreadable_entry(&entry, &self.context),
-            Effect::AskMembers => self.context.peers.request_reports(self.context.driver_sender.clone()),
+            Effect::AskMembers => self
+                .context
+                .peers
+                .request_reports(self.replica.surveyed(), self.context.driver_sender.clone()),
             Effect::Notify { events, cleared } => self.notify_watchers(events, cleared),
             Effect::Reply(reply) => {
                 let view = || self.publisher.view(&self.replica, &self.context);

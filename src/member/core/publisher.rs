@@ -5,6 +5,7 @@ use super::view::{log_members, log_promotions, members_of, summary_of};
 use super::waiters::ReadReply;
 use crate::logging::set_names;
 use crate::member::alarms::{log_raised, log_refusal};
+use crate::member::peers::connections::PeerList;
 use crate::member::{Alarm, BackendError, Member, Status, Summary, View};
 use crate::replica::{DiskHealth, LowSpace, MemberInfo, RaftStatus, Replica, Roster, State};
 use std::collections::BTreeMap;
@@ -71,7 +72,7 @@ impl Publisher {
     /// Publishes the state, and updates the transport if the members have changed.
     pub(crate) fn publish(&mut self, replica: &Replica, context: &DriverContext) {
         // A member that has dropped its keys still needs its peers, which send it the snapshot.
-        self.publish_roster(replica.roster(), context);
+        self.publish_roster(replica, context);
         if !replica.has_keys() {
             return;
         }
@@ -92,7 +93,8 @@ impl Publisher {
         context.client_urls_known.send_if_modified(|known| is_announced && !std::mem::replace(known, true));
     }
 
-    fn publish_roster(&mut self, roster: Roster, context: &DriverContext) {
+    fn publish_roster(&mut self, replica: &Replica, context: &DriverContext) {
+        let roster = replica.roster();
         let same_roster = self.roster.as_ref().is_some_and(|known| {
             Arc::ptr_eq(&known.members, &roster.members)
                 && Arc::ptr_eq(&known.introduced, &roster.introduced)
@@ -102,10 +104,10 @@ impl Publisher {
             let own_id = context.status.load().status.id;
             let others = roster.introduced.iter().filter(|(id, _)| !roster.removed.contains(id));
             let others = others.chain(&*roster.members).filter(|(id, _)| **id != own_id);
-            let others = others.map(|(id, info)| (*id, info.peer_urls.clone())).collect();
+            let urls = others.map(|(id, info)| (*id, info.peer_urls.clone())).collect();
             // Stores the roster first: `set_peers` uses it to decide which connections to close.
             context.roster.store(Arc::new(roster.clone()));
-            context.peers.set_peers(others);
+            context.peers.set_peers(PeerList { urls, optional: replica.fellow_standbys() });
             self.roster = Some(roster);
         }
     }
@@ -114,7 +116,7 @@ impl Publisher {
     fn update_members(&mut self, state: &State) {
         if !self.member_infos.as_ref().is_some_and(|known| Arc::ptr_eq(known, &state.members)) {
             let infos = Arc::clone(&state.members);
-            log_members(self.member_infos.as_deref(), &infos);
+            log_members(self.member_infos.as_deref(), state);
             let before = std::mem::replace(&mut self.members, Arc::new(members_of(state)));
             log_promotions(&before, &self.members);
             set_names(self.members.values().map(|member| (member.id, &*member.name)));
@@ -133,8 +135,9 @@ pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired:
 
     // This runs after every batch, and many batches change nothing.
     let leader_changed = (before.term, before.leader) != (now.term, now.leader);
-    let health_changed =
-        (before.healthy, before.can_stop, before.disk) != (now.healthy, now.can_stop, now.disk);
+    let reserve = replica.reserve();
+    let health_changed = (before.healthy, before.can_stop, before.disk, before.reserve)
+        != (now.healthy, now.can_stop, now.disk, reserve);
     let refused_writes = before.alarms.contains(&Alarm::WritesRefused);
     let over_quota = now.low_space == Some(LowSpace::Quota);
     let refusal_changed = context.alarms.quota.swap(over_quota, Ordering::Relaxed) != over_quota
@@ -171,6 +174,7 @@ pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired:
         applied,
         healthy: now.healthy,
         can_stop: now.can_stop,
+        reserve,
         disk: now.disk,
         expired: before.expired + expired,
         alarms: now.low_space.map(|_| Alarm::WritesRefused).into_iter().collect(),

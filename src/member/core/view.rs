@@ -22,6 +22,8 @@ pub(crate) fn summary_of(state: &State, term: u64, members: Arc<BTreeMap<u64, Me
         supported_version: state.supported_version(),
         newest_version: state.members.values().map(|info| info.command_version).max().unwrap_or(0).max(1),
         member_infos: Arc::clone(&state.members),
+        is_founding: state.enabled_version == 0,
+        healing: state.healing,
         skipped: state.skipped,
         ..summary
     }
@@ -42,15 +44,16 @@ pub(crate) fn member(id: u64, info: &MemberInfo, learner: bool) -> Member {
     }
 }
 
-/// Logs which members were added and removed.
-pub(crate) fn log_members(before: Option<&BTreeMap<u64, MemberInfo>>, now: &BTreeMap<u64, MemberInfo>) {
+/// Logs which members were added and removed. The driver logs those that were dropped, with the reason.
+pub(crate) fn log_members(before: Option<&BTreeMap<u64, MemberInfo>>, state: &State) {
     let Some(before) = before else { return };
+    let now = &state.members;
     for (id, info) in now.iter().filter(|(id, _)| !before.contains_key(id)) {
         let urls = info.peer_urls.join(",");
         tracing::info!(member = format_args!("{id:x}"), urls, standby = info.standby, "a member was added");
         crash_point!("member.added");
     }
-    for (id, info) in before.iter().filter(|(id, _)| !now.contains_key(id)) {
+    for (id, info) in before.iter().filter(|(id, _)| state.removed.contains(id)) {
         tracing::info!(member = format_args!("{id:x}"), name = info.name, "a member was removed");
         crash_point!("member.removed");
     }

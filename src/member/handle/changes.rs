@@ -8,7 +8,8 @@ use crate::member::error::{BackendError, MembersError};
 use crate::member::ids;
 use crate::member::view::Member;
 use crate::proto::command::LimitChange;
-use crate::replica::{Input, MemberChange, MigrationStep};
+use crate::replica::{HealingSettings, Input, MemberChange, MemberInfo, MigrationStep};
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::oneshot;
@@ -78,6 +79,19 @@ impl Handle {
             (Err(BackendError::Removed), Some(member)) => Ok(member),
             (Err(error), _) => Err(error.into()),
         }
+    }
+
+    /// Changes some settings of self-healing. Returns when this member has applied the change.
+    pub async fn configure_healing(&self, settings: HealingSettings) -> Result<(), MembersError> {
+        let id = self.status().id;
+        self.change_members(MemberChange::Configure { id, settings, only_if_unset: false }).await?;
+        tracing::info!(healing = ?self.summary().healing_settings(), "an operator has changed the settings of self-healing");
+        Ok(())
+    }
+
+    /// Lets this member accept the messages of members that it does not list yet.
+    pub(crate) fn introduce(&self, members: BTreeMap<u64, MemberInfo>) -> Result<(), BackendError> {
+        self.send(DriverInput::Replica(Input::Introduced { members }))
     }
 
     /// Returns the id for a new member with these peer URLs.

@@ -60,6 +60,9 @@ impl Handle {
             raised: running.published.summary().raised_alarms.clone(),
             ..known.status.clone()
         };
+        if status.reserve.is_none() && !status.healthy {
+            status.awaited_voters.clone_from(&running.alarms.awaited_voters.load());
+        }
         status.alarms.extend(running.alarms.all().filter_map(|(alarm, active)| active.then_some(alarm)));
         status.alarms.extend((!status.raised.is_empty()).then_some(Alarm::Raised));
         status

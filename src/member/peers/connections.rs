@@ -11,9 +11,17 @@ use crate::transport::{self, PeerStats, RoundTrips, Transport};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
 use raft::eraftpb::{Message, MessageType};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::mpsc;
+
+/// The other members.
+#[derive(Clone, Default)]
+pub(crate) struct PeerList {
+    pub urls: BTreeMap<u64, Vec<String>>,
+    /// Those that get a connection only while there are messages for them.
+    pub optional: BTreeSet<u64>,
+}
 
 /// The connections to the other members. Clones share them. Before the transport has started,
 /// messages are dropped.
@@ -23,15 +31,15 @@ pub(crate) struct Peers {
     /// The peers and their URLs. Kept here because they may be set before the transport has
     /// started. The lock is held while they are passed to the transport, so that the transport gets
     /// concurrent updates in order.
-    urls: Arc<Mutex<BTreeMap<u64, Vec<String>>>>,
+    list: Arc<Mutex<PeerList>>,
     sent: Arc<AppendCounter>,
     received: Arc<AppendCounter>,
 }
 
 impl Peers {
     pub(crate) fn start(&self, transport: Transport) {
-        let urls = self.urls.lock().unwrap_or_else(PoisonError::into_inner);
-        transport.set_peers(urls.clone());
+        let list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        transport.set_peers_with_optional(list.urls.clone(), &list.optional);
         self.transport.store(Some(Arc::new(transport)));
     }
 
@@ -40,11 +48,11 @@ impl Peers {
         self.transport.swap(None)
     }
 
-    pub(crate) fn set_peers(&self, peers: BTreeMap<u64, Vec<String>>) {
-        let mut urls = self.urls.lock().unwrap_or_else(PoisonError::into_inner);
-        urls.clone_from(&peers);
+    pub(crate) fn set_peers(&self, peers: PeerList) {
+        let mut list = self.list.lock().unwrap_or_else(PoisonError::into_inner);
+        *list = peers;
         if let Some(transport) = &*self.transport.load() {
-            transport.set_peers(peers);
+            transport.set_peers_with_optional(list.urls.clone(), &list.optional);
         }
     }
 
@@ -117,11 +125,11 @@ impl Peers {
         }
     }
 
-    /// Asks all peers for a report of their view of the cluster. The reports become an input of the
+    /// Asks these peers for a report of their view of the cluster. The reports become an input of the
     /// driver.
-    pub(crate) fn request_reports(&self, driver: mpsc::Sender<DriverInput>) {
+    pub(crate) fn request_reports(&self, asked: BTreeSet<u64>, driver: mpsc::Sender<DriverInput>) {
         if let Some(transport) = &*self.transport.load() {
-            transport.request_reports(move |reports, complete| {
+            transport.request_reports(asked, move |reports, complete| {
                 drop(driver.try_send(DriverInput::Replica(Input::Reports { reports, complete })));
             });
         }

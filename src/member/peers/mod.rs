@@ -5,5 +5,6 @@ pub(crate) mod codec;
 pub(crate) mod connections;
 pub(crate) mod inbox;
 pub(crate) mod participation;
+pub(crate) mod quorum;
 pub(crate) mod snapshots;
 pub(crate) mod traffic;

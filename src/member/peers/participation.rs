@@ -6,16 +6,13 @@
 
 use crate::member::core::context::DriverContext;
 use crate::member::notes;
+use crate::member::peers::connections::PeerList;
 use crate::member::watch::AppliedBatch;
 use crate::member::{ServerError, StopCause};
 use crate::replica::{
     LogPosition, Participation, ParticipationChange, Problem, Replica, Split, SplitSign, Unreadable,
 };
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-
-/// A round takes about two seconds with the default heartbeat interval.
-const ROUNDS_PER_WARNING: u32 = 5;
 
 /// Advice for a member that may have the only copy of the data.
 pub(super) const RECOVERY: &str = "If a majority of the members have lost their data, keep this data directory: \
@@ -110,7 +107,7 @@ fn log_suspension(problem: Problem, change: &ParticipationChange, answers: &str,
 fn leave(answers: &str, context: &DriverContext) {
     crash_point!("leave.noticed");
     context.alarms.removed.store(true, Ordering::SeqCst);
-    context.peers.set_peers(BTreeMap::new());
+    context.peers.set_peers(PeerList::default());
     tracing::error!(
         answers,
         // The words of etcd, for which Bitnami's scripts wait.
@@ -170,33 +167,6 @@ fn stop_serving_diverged_state(answers: &str, applied: LogPosition, context: &Dr
          or serves clients. Remove it from the cluster, keep its data directory for a bug report, and let \
          it join again with an empty one"
     );
-}
-
-/// Number of consecutive surveys of the other members without any answer and without a leader.
-#[derive(Default)]
-pub(crate) struct UnansweredSurveys(u32);
-
-impl UnansweredSurveys {
-    /// Logs advice for the operator after every [`ROUNDS_PER_WARNING`] unanswered rounds.
-    pub(crate) fn note(&mut self, answered: bool, replica: &Replica) {
-        if answered || replica.status().leader != 0 {
-            self.0 = 0;
-            return;
-        }
-        self.0 += 1;
-        if self.0.is_multiple_of(ROUNDS_PER_WARNING) {
-            let members = &replica.state().members;
-            let urls: Vec<_> =
-                members.values().flat_map(|info| &info.peer_urls).map(String::as_str).collect();
-            tracing::warn!(
-                members = urls.join(","),
-                "no other member that this one lists answers, and there is no leader. This member keeps its \
-                 data and waits for one of them. If all their addresses have changed, set -initial-cluster to \
-                 the new ones. {RECOVERY}. Only if the cluster runs with new members and has all data, add this \
-                 member to it again with `quorate ctl member add`"
-            );
-        }
-    }
 }
 
 /// Called when this member notices that it lacks log entries that it acknowledged (`missing`), and

@@ -20,6 +20,7 @@ mod survey;
 mod tests;
 mod tick;
 
+use crate::proto::peer::Reserve;
 use crate::replica::admission::Admission;
 use crate::replica::config::{Recovered, ReplicaConfig};
 use crate::replica::effects::{Effects, RaftStatus};
@@ -135,6 +136,12 @@ impl Replica {
     /// Counts ticks, so that a pause of the process does not count.
     pub fn has_lost_leader(&self) -> bool {
         self.health.leaderless_ticks(&self.node) > 2 * self.node.election_ticks()
+    }
+
+    /// How well the cluster is prepared for failures. `None` without a working leader, or if its program
+    /// does not say.
+    pub fn reserve(&self) -> Option<Reserve> {
+        self.health.reserve(&self.node).filter(|_| self.participant.takes_part())
     }
 
     /// Estimated cluster time minus the monotonic clock of the caller, in microseconds. It changes only

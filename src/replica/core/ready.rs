@@ -4,6 +4,8 @@ use crate::replica::core::Replica;
 use crate::replica::fatal::FatalError;
 use crate::replica::state::State;
 use crate::replica::state::conf_change::changes_members;
+use crate::replica::state::healed::Healed;
+use raft::StateRole;
 use raft::eraftpb::Entry;
 use std::time::Duration;
 
@@ -85,10 +87,15 @@ impl Replica {
     }
 
     fn apply_membership_change(&mut self, entry: &Entry) -> Result<(), FatalError> {
-        if let Some(changed) = self.node.apply_membership_change(entry)?
-            && let Some(changed) = self.membership.on_applied(&self.node, changed)
-        {
+        let Some((change, changed)) = self.node.apply_membership_change(entry)? else { return Ok(()) };
+        self.effects.healed.extend(Healed::of(&change, &changed));
+        if let Some(changed) = self.membership.on_applied(&self.node, changed) {
             self.requests.answer_change(&mut self.effects, changed);
+        }
+
+        // An earlier leader may have proposed to take the vote of this one. `raft` would let it lead on.
+        if self.node.raft().state != StateRole::Follower && !self.node.is_voter(self.node.id()) {
+            self.node.become_leaderless();
         }
         Ok(())
     }

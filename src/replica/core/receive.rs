@@ -91,7 +91,7 @@ impl Replica {
                 .is_none_or(|leader| leader.replication().on_append_response(&mut self.node, message)),
             MessageType::MsgHeartbeatResponse => {
                 if let Some(leader) = &mut self.leader {
-                    leader.changes().on_heartbeat_response(message);
+                    leader.changes().on_heartbeat_response(&self.node, message);
                 }
                 true
             }
@@ -203,6 +203,7 @@ impl Replica {
             let on_disk = self.log.persisted(&self.node);
             self.participant.check_matched(&mut self.node, &mut self.effects, status, on_disk);
             self.health.on_leader_contact(&self.node, now, status.can_stop);
+            self.health.set_reserve(status.reserve);
             self.health.on_leader_commit(&self.node, status.commit);
         }
     }

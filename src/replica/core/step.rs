@@ -77,6 +77,9 @@ impl Replica {
 
             // Doubts whether this member belongs to its cluster.
             Input::UnverifiedClaim => self.participant.on_unverified_claim(),
+            Input::Introduced { members } => {
+                self.participant.introduce(&self.node, &mut self.effects, members);
+            }
             Input::Reports { reports, complete } => self.on_reports(now, &reports, complete),
             Input::Called { from, incarnation, verified } => self.on_called(now, from, incarnation, verified),
             Input::SecondCluster { peer } => {
@@ -116,6 +119,9 @@ impl Replica {
             // The survey can end a suspension.
             Input::Tick => self.tick_survey(),
             Input::UnverifiedClaim => self.participant.on_unverified_claim(),
+            Input::Introduced { members } => {
+                self.participant.introduce(&self.node, &mut self.effects, members);
+            }
             Input::Called { from, incarnation, verified } => self.on_called(now, from, incarnation, verified),
             Input::SecondCluster { peer } => {
                 self.participant.suspect_split(now, peer, SplitSign::DataDirectory);

@@ -19,6 +19,22 @@ impl Replica {
         self.participant.roster(&self.node)
     }
 
+    /// The members to which this one needs no lasting connection: a standby talks only to voters. It must
+    /// still answer the others, because one of them may have got a vote without its knowledge.
+    pub fn fellow_standbys(&self) -> BTreeSet<u64> {
+        let learners = &self.state().membership.learners;
+        if learners.contains(&self.node.id()) { learners.iter().copied().collect() } else { BTreeSet::new() }
+    }
+
+    /// The members that a survey asks. A standby asks the other standbys only if something is wrong.
+    pub fn surveyed(&self) -> BTreeSet<u64> {
+        let is_well = self.participant.takes_part() && self.is_working();
+        let skipped = if is_well { self.fellow_standbys() } else { BTreeSet::new() };
+        let roster = self.roster();
+        let known = roster.members.keys().chain(roster.introduced.keys());
+        known.copied().filter(|id| *id != self.node.id() && !skipped.contains(id)).collect()
+    }
+
     /// This member's view of the cluster, which it sends to members that ask for it.
     pub fn report(&self) -> Report {
         self.participant.report(&self.node, self.membership.is_own_removal_committed())

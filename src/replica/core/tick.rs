@@ -7,6 +7,7 @@ use crate::replica::handover::placement::HandoverReason;
 use crate::replica::handover::{self, Measurements};
 use crate::replica::leader::Leader;
 use crate::replica::log::latency::DiskHealth;
+use crate::replica::membership::healing;
 use crate::replica::peers::disk_reports::OwnDisk;
 use crate::replica::replication;
 use raft::StateRole;
@@ -120,6 +121,7 @@ impl Replica {
         if self.is_working() {
             let can_stop = self.peers.has_quorum_without(&self.node, self.node.id());
             self.health.on_leader_contact(&self.node, now, can_stop);
+            self.health.set_reserve(Some(healing::reserve(&self.node, &self.peers, &self.admission)));
         }
         if let Some((leader, mut parts)) = self.leader_with_parts() {
             leader.send_status(&mut parts, now);

@@ -15,6 +15,7 @@
 
 mod catch_up;
 
+use crate::proto::peer::Reserve;
 use crate::replica::health::catch_up::CatchUp;
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
@@ -34,6 +35,8 @@ pub(crate) struct Health {
     last_contact: Option<(u64, Duration)>,
     /// See [`RaftStatus::can_stop`](crate::replica::RaftStatus).
     can_stop: bool,
+    /// The last report of the present leader.
+    reserve: Option<Reserve>,
     /// For how many ticks the leader has seemed not to hear this member.
     unheard_ticks: u64,
     /// Whether reads get no answer, or would get none.
@@ -74,6 +77,15 @@ impl Health {
         self.can_stop = can_stop;
     }
 
+    pub(crate) fn set_reserve(&mut self, reserve: Option<Reserve>) {
+        self.reserve = reserve;
+    }
+
+    /// How well the cluster is prepared for failures, if a working leader has said so recently.
+    pub(crate) fn reserve(&self, node: &RaftNode) -> Option<Reserve> {
+        self.reserve.filter(|_| self.leaderless_ticks(node) <= node.election_ticks())
+    }
+
     /// The leader has reported its commit index.
     pub(crate) fn on_leader_commit(&mut self, node: &RaftNode, commit: u64) {
         self.catch_up.on_report(commit, node.ticks());
@@ -86,6 +98,7 @@ impl Health {
     pub(crate) fn on_leader_changed(&mut self) {
         self.catch_up.on_leader_changed();
         self.can_stop = false;
+        self.reserve = None;
         self.unheard_ticks = 0;
     }
 

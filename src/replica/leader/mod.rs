@@ -148,7 +148,7 @@ impl Leader {
     pub(crate) fn propose(&mut self, parts: &mut Parts, now: Duration) {
         // Changes come first, because some of them become ordinary requests.
         while self.is_ready() && parts.may_propose() {
-            match self.changes.advance(parts.node, parts.peers, parts.effects) {
+            match self.changes.advance(parts.node, parts.peers, parts.admission, parts.effects) {
                 Next::Enqueue(batch) => self.queue.push(batch, now, false),
                 Next::TransferLeadership => {
                     self.handover.transfer(parts.node, parts.peers);

@@ -5,6 +5,7 @@ use crate::proto::peer::LeaderStatus;
 use crate::replica::admission::capacity::is_allowed;
 use crate::replica::leader::Leader;
 use crate::replica::leader::parts::Parts;
+use crate::replica::membership::healing;
 use std::time::Duration;
 
 impl Leader {
@@ -18,6 +19,7 @@ impl Leader {
             digest: node.state().store.digest(),
             commit: node.committed(),
             raised_alarm: self.proposed.alarm(node, parts.admission).map_or(0, |alarm| alarm as i32),
+            reserve: Some(healing::reserve(node, parts.peers, parts.admission)),
             ..LeaderStatus::default()
         };
         parts.admission.report(node, &mut status);

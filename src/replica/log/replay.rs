@@ -10,8 +10,8 @@ use crate::replica::config::Recovered;
 use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::State;
-use crate::replica::state::conf_change::{changes_members, decode_change};
-use raft::eraftpb::{ConfState, Entry, HardState};
+use crate::replica::state::conf_change::{change_type, changes_members, decode_change};
+use raft::eraftpb::{ConfChangeType, ConfState, Entry, HardState};
 use std::collections::VecDeque;
 
 /// Builds the state from which the core starts.
@@ -82,9 +82,9 @@ impl Replay {
 /// Changes the configuration as `raft` does. Each entry concerns one member, so it is never joint.
 fn reconfigure(membership: &mut ConfState, change: &Change) {
     let ConfState { voters, learners, .. } = membership;
-    for (ids, added_by) in [(voters, ChangeKind::Vote), (learners, ChangeKind::Add)] {
+    for (ids, added_by) in [(voters, ConfChangeType::AddNode), (learners, ConfChangeType::AddLearnerNode)] {
         ids.retain(|id| *id != change.member);
-        ids.extend((change.kind() == added_by).then_some(change.member));
+        ids.extend((change_type(change) == Some(added_by)).then_some(change.member));
         ids.sort_unstable();
     }
 }

@@ -2,20 +2,22 @@
 //!
 //! A new member is added as a learner, which replicates but has no vote. The leader makes it a
 //! voter when it has caught up, so a quorum never waits for an empty member. A standby stays a
-//! learner until a client promotes it. Each change adds or removes a single member, and only one
+//! learner until it is promoted. Each change adds or removes a single member, and only one
 //! change is in progress at a time (the simple protocol of `raft`).
 //!
 //! The leader queues, checks and proposes the requests (`propose`). `state::changes` applies them on
-//! every member, and `removals` decides when a removal is answered.
+//! every member, and `removals` decides when a removal is answered. With `healing`, the leader also makes
+//! changes by itself.
 //!
 //! Invariants:
 //! - The state and raft's configuration list the same members.
 //! - The id of a removed member is never used again.
 //! - The last voter cannot be removed. Unless configured otherwise, a change that would leave no
 //!   reachable quorum is refused (`roll_call`).
-//! - A leader transfers leadership before it is removed.
+//! - A leader transfers leadership before it is removed or loses its vote.
 
 mod founding;
+pub(crate) mod healing;
 pub(crate) mod propose;
 mod removals;
 mod roll_call;

@@ -5,14 +5,17 @@
 
 use crate::proto::command::request::Body;
 use crate::proto::command::{
-    Batch, Change, ChangeKind, Entry as CommandEntry, Refusal, RefusalReason, Request,
+    Batch, Change, ChangeKind, Entry as CommandEntry, HealingReason, Refusal, RefusalReason, Request,
 };
+use crate::replica::admission::Admission;
 use crate::replica::effects::Effects;
+use crate::replica::membership::healing::{Healer, Step};
 use crate::replica::membership::roll_call::{RollCalls, Subject};
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
 use crate::replica::state::codec;
 use crate::replica::state::conf_change::configuration;
+use crate::replica::state::healing::HEALING_VERSION;
 use prost::Message as _;
 use raft::eraftpb::{ConfChangeV2, Message};
 use std::collections::VecDeque;
@@ -39,7 +42,7 @@ enum Decision {
 pub(crate) enum Next {
     /// Propose this request like any other one, and advance again.
     Enqueue(Batch),
-    /// Transfer leadership, because the oldest change removes this leader.
+    /// Transfer leadership, because the next change takes the vote of this leader.
     TransferLeadership,
     /// Nothing for now.
     Wait,
@@ -51,6 +54,7 @@ pub(crate) struct ChangeQueue {
     /// Batches of one request each, with their deadlines.
     queue: VecDeque<(Duration, Batch)>,
     roll_calls: RollCalls,
+    healer: Healer,
 }
 
 impl ChangeQueue {
@@ -75,21 +79,31 @@ impl ChangeQueue {
             self.roll_calls.end();
         }
         self.queue.retain(|(deadline, _)| *deadline > now);
+        self.healer.tick(node);
     }
 
-    pub(crate) fn on_heartbeat_response(&mut self, answer: &Message) {
+    pub(crate) fn on_heartbeat_response(&mut self, node: &RaftNode, answer: &Message) {
+        self.healer.on_answer(node, answer.from);
         self.roll_calls.on_heartbeat_response(answer);
     }
 
-    /// Decides about the oldest change. If there is none, promotes a learner that has caught up.
-    pub(crate) fn advance(&mut self, node: &mut RaftNode, peers: &Peers, effects: &mut Effects) -> Next {
+    /// Decides about the oldest change. If there is none, promotes a learner that has caught up, or takes a
+    /// step of self-healing.
+    pub(crate) fn advance(
+        &mut self,
+        node: &mut RaftNode,
+        peers: &Peers,
+        admission: &Admission,
+        effects: &mut Effects,
+    ) -> Next {
         // `raft` silently drops a second change while one is in progress.
         if node.raft().has_pending_conf() {
             return Next::Wait;
         }
         let Some(change) = self.oldest().cloned() else {
-            self.promote_learner(node, peers, effects);
-            return Next::Wait;
+            let step =
+                promotion_of_learner(node, peers).or_else(|| self.healer.next_step(node, peers, admission));
+            return step.map_or(Next::Wait, |step| self.take_step(node, effects, step));
         };
 
         match self.decide(node, effects, &change) {
@@ -130,7 +144,7 @@ impl ChangeQueue {
 
         self.roll_calls.call(node, effects, Subject::Removal);
         let remaining = node.voters().iter().copied().filter(|id| *id != change.member);
-        if let Err(refusal) = self.check_quorum_of(node, remaining) {
+        if let Err(refusal) = self.check_quorum_of(node, remaining, node.config().strict_reconfig) {
             let may_change = !self.roll_calls.is_over(node) && refusal.reason() == RefusalReason::NoQuorum;
             return if may_change { Decision::Wait } else { Decision::Refuse(refusal) };
         }
@@ -140,8 +154,14 @@ impl ChangeQueue {
         Decision::Configure(Box::new(configuration))
     }
 
-    /// Checks that a quorum of these voters has answered the roll call and can vote.
-    fn check_quorum_of(&self, node: &RaftNode, voters: impl Iterator<Item = u64>) -> Result<(), Refusal> {
+    /// Checks that a quorum of these voters has answered the roll call and can vote. Unless the check
+    /// `is_strict`, one voter is enough, even if it has not answered.
+    fn check_quorum_of(
+        &self,
+        node: &RaftNode,
+        voters: impl Iterator<Item = u64>,
+        is_strict: bool,
+    ) -> Result<(), Refusal> {
         let (mut count, mut reachable) = (0, 0);
         for id in voters {
             count += 1;
@@ -150,7 +170,7 @@ impl ChangeQueue {
         if count == 0 {
             return Err(Refusal { reason: RefusalReason::LastVoter.into(), ..Refusal::default() });
         }
-        if node.config().strict_reconfig && reachable <= count / 2 {
+        if is_strict && reachable <= count / 2 {
             return Err(Refusal {
                 reason: RefusalReason::NoQuorum.into(),
                 voters: count,
@@ -160,32 +180,45 @@ impl ChangeQueue {
         Ok(())
     }
 
-    /// Proposes to make one learner a voter. It must have caught up and must not be a standby.
-    fn promote_learner(&mut self, node: &mut RaftNode, peers: &Peers, effects: &mut Effects) {
-        // The state of raft's `Progress` does not matter. After a snapshot, it is `Probe` until the next
-        // write.
-        let state = node.state();
-        let ready = state.membership.learners.iter().copied().find(|id| {
-            state.members.get(id).is_some_and(|info| !info.standby) && peers.has_caught_up(node, *id)
-        });
-        let Some(member) = ready else { return };
+    /// Proposes a change for which no client waits, when the members that it relies on have answered.
+    fn take_step(&mut self, node: &mut RaftNode, effects: &mut Effects, step: Step) -> Next {
+        let Step { kind, member, reason, successor } = step;
+        let is_promotion = kind == ChangeKind::Vote;
+        let subject = if is_promotion { Subject::Vote(member) } else { Subject::Healing(member) };
+        self.roll_calls.call(node, effects, subject);
 
-        self.roll_calls.call(node, effects, Subject::Vote(member));
-        let voters = node.voters().iter().copied().chain([member]);
-        if !self.roll_calls.is_present(member) || self.check_quorum_of(node, voters).is_err() {
-            return;
+        // Only an operator may risk the quorum.
+        let is_strict = node.config().strict_reconfig || reason != HealingReason::Unspecified;
+        let others = node.voters().iter().copied().filter(|id| *id != member);
+        let has_quorum = self.check_quorum_of(node, others.chain(is_promotion.then_some(member)), is_strict);
+        if has_quorum.is_err() || successor.is_some_and(|id| !self.roll_calls.is_present(id)) {
+            return Next::Wait;
+        }
+        if member == node.id() {
+            return if self.healer.take_transfer(node) { Next::TransferLeadership } else { Next::Wait };
         }
 
-        // No client waits for an answer, and the state refuses a duplicate.
-        let change = Change { kind: ChangeKind::Vote.into(), member, ..Change::default() };
-        let Some(configuration) = configuration(&change) else { return };
+        // The state refuses a duplicate, so the request needs no session.
+        let change = Change { kind: kind.into(), member, reason: reason.into(), ..Change::default() };
+        let Some(configuration) = configuration(&change) else { return Next::Wait };
         let requests = vec![Request { number: 0, body: Some(Body::Change(change)) }];
-        propose_configuration(
-            node,
-            configuration,
-            Batch { session: codec::NO_SESSION, requests, ..Batch::default() },
-        );
+        let version = if reason == HealingReason::Unspecified { 0 } else { HEALING_VERSION };
+        let batch = Batch { session: codec::NO_SESSION, requests, version, ..Batch::default() };
+        propose_configuration(node, configuration, batch);
+        self.roll_calls.end();
+        Next::Wait
     }
+}
+
+/// Returns the step that makes one learner a voter. It must have caught up and must not be a standby.
+fn promotion_of_learner(node: &RaftNode, peers: &Peers) -> Option<Step> {
+    // The state of raft's `Progress` does not matter. After a snapshot, it is `Probe` until the next
+    // write.
+    let state = node.state();
+    let member = state.membership.learners.iter().copied().find(|id| {
+        state.members.get(id).is_some_and(|info| !info.standby) && peers.has_caught_up(node, *id)
+    })?;
+    Some(Step { kind: ChangeKind::Vote, member, reason: HealingReason::Unspecified, successor: Some(member) })
 }
 
 fn propose_configuration(node: &mut RaftNode, mut configuration: ConfChangeV2, batch: Batch) {

@@ -17,6 +17,8 @@ pub(crate) enum Subject {
     Removal,
     /// The promotion of this learner.
     Vote(u64),
+    /// The step of self-healing that takes the vote or the place of this member.
+    Healing(u64),
 }
 
 /// The roll calls in one term of this leader.

@@ -13,6 +13,8 @@ use std::sync::Arc;
 pub(crate) struct Introductions {
     /// The unlisted members in the last report of each listed one.
     by_reporter: BTreeMap<u64, BTreeMap<u64, MemberInfo>>,
+    /// The members that this one has found with the discovery token.
+    by_token: BTreeMap<u64, MemberInfo>,
     merged: Arc<BTreeMap<u64, MemberInfo>>,
 }
 
@@ -23,18 +25,30 @@ impl Introductions {
 
     /// Takes the reports of listed members. Returns whether [`Self::members`] has changed.
     pub(crate) fn update(&mut self, node: &RaftNode, reports: &BTreeMap<u64, &Report>) -> bool {
-        let is_unlisted =
-            |id: u64| id != node.id() && !node.is_member(id) && !node.state().removed.contains(&id);
         for (from, report) in reports {
             let members = report.membership.as_ref().map(records::members_from).unwrap_or_default();
-            let members = members.into_iter().filter(|(id, _)| is_unlisted(*id)).take(MEMBERS_MAX);
+            let members = members.into_iter().filter(|(id, _)| is_unlisted(node, *id)).take(MEMBERS_MAX);
             self.by_reporter.insert(*from, members.collect());
         }
         self.by_reporter.retain(|from, _| node.is_member(*from));
+        if node.is_member(node.id()) && reports.contains_key(&node.status().leader) {
+            // The report of the leader is newer.
+            self.by_token.retain(|id, _| self.by_reporter[&node.status().leader].contains_key(id));
+        }
+        self.merge(node)
+    }
 
+    /// Returns whether [`Self::members`] has changed.
+    pub(crate) fn set_found_by_token(&mut self, node: &RaftNode, members: BTreeMap<u64, MemberInfo>) -> bool {
+        self.by_token = members.into_iter().take(MEMBERS_MAX).collect();
+        self.merge(node)
+    }
+
+    fn merge(&mut self, node: &RaftNode) -> bool {
         // A member gets all addresses that were reported. Only the log determines its data directory.
         let mut merged: BTreeMap<u64, MemberInfo> = BTreeMap::new();
-        for (id, info) in self.by_reporter.values().flatten().filter(|(id, _)| is_unlisted(**id)) {
+        let reported = self.by_reporter.values().flatten().chain(&self.by_token);
+        for (id, info) in reported.filter(|(id, _)| is_unlisted(node, **id)) {
             let known = merged.entry(*id).or_insert_with(|| MemberInfo {
                 peer_urls: Vec::new(),
                 incarnation: 0,
@@ -51,4 +65,8 @@ impl Introductions {
         }
         has_changed
     }
+}
+
+fn is_unlisted(node: &RaftNode, id: u64) -> bool {
+    id != node.id() && !node.is_member(id) && !node.state().removed.contains(&id)
 }

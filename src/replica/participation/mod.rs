@@ -61,8 +61,8 @@ use crate::replica::participation::introductions::Introductions;
 use crate::replica::participation::schedule::Schedule;
 use crate::replica::participation::verdict::{Participation, ParticipationChange, Problem};
 use crate::replica::state::State;
-use crate::replica::state::members::Roster;
-use std::collections::{BTreeSet, VecDeque};
+use crate::replica::state::members::{MemberInfo, Roster};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// The digest of the state is kept at log indexes that are multiples of this, so that members can
@@ -140,6 +140,16 @@ impl Participant {
     /// The members that may send messages to this one.
     pub(crate) fn roster(&self, node: &RaftNode) -> Roster {
         Roster { introduced: Arc::clone(self.introductions.members()), ..node.state().roster() }
+    }
+
+    /// Processes [`Input::Introduced`](crate::replica::Input::Introduced).
+    pub(crate) fn introduce(
+        &mut self,
+        node: &RaftNode,
+        effects: &mut Effects,
+        members: BTreeMap<u64, MemberInfo>,
+    ) {
+        effects.publish |= self.introductions.set_found_by_token(node, members);
     }
 
     /// Starts a survey soon, because someone made a claim that contradicts the state of this member.

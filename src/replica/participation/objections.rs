@@ -61,8 +61,11 @@ impl Participant {
     ) -> bool {
         let is_unknown = self.roster(node).get(from).is_none() && !node.state().removed.contains(&from);
         let expects_other_data = incarnation != 0 && incarnation != node.config().incarnation;
-        // No member can be added without the only voter.
-        let knows_all = node.is_single_voter() && node.status().leads && !node.raft().has_pending_conf();
+        // No member can be added without the only voter. But with self-healing, it forgets those that it drops.
+        let knows_all = node.is_single_voter()
+            && node.status().leads
+            && !node.raft().has_pending_conf()
+            && node.state().healing.is_none();
         if !(expects_other_data || (is_unknown && knows_all)) {
             return false;
         }

@@ -71,6 +71,10 @@ impl Links {
         }
     }
 
+    pub(crate) fn retain(&mut self, is_member: impl Fn(u64) -> bool) {
+        self.peers.retain(|id, _| is_member(*id));
+    }
+
     pub(crate) fn on_ping(&mut self, from: u64, ping: Ping) {
         let link = self.peers.entry(from).or_default();
         if link.report.is_none() {

@@ -98,11 +98,14 @@ impl Peers {
             && node.matched(follower) + CAUGHT_UP_ENTRIES >= node.last_index()
     }
 
-    /// Whether the cluster has a quorum without a member, as far as this leader knows. Counts only
-    /// voters that are connected and have caught up.
+    /// Whether a member is this leader, or is connected and has caught up.
+    pub(crate) fn is_working(&self, node: &RaftNode, member: u64) -> bool {
+        member == node.id() || (self.is_connected(member) && self.has_caught_up(node, member))
+    }
+
+    /// Whether the working voters are a quorum without a member, as far as this leader knows.
     pub(crate) fn has_quorum_without(&self, node: &RaftNode, member: u64) -> bool {
-        let is_working = |id: u64| id == node.id() || (self.is_connected(id) && self.has_caught_up(node, id));
-        !node.is_voter(member) || node.has_quorum_of(|id| id != member && is_working(id))
+        !node.is_voter(member) || node.has_quorum_of(|id| id != member && self.is_working(node, id))
     }
 
     pub(crate) fn links(&self) -> &Links {
@@ -118,6 +121,9 @@ impl Peers {
     }
 
     pub(crate) fn tick(&mut self, node: &RaftNode, disk: &DiskLatency) {
+        // Members come and go for years.
+        self.last_heard.retain(|id, _| node.is_member(*id));
+        self.links.retain(|id| node.is_member(id));
         self.links.tick(node.ticks(), disk.recent_write(), &self.last_heard);
     }
 

@@ -5,10 +5,12 @@
 //! log entry too, because the client may be connected to another member.
 
 use crate::proto::command::request::Body;
-use crate::proto::command::{Batch, Change, ChangeKind, Refusal, RefusalReason};
+use crate::proto::command::{Batch, Change, ChangeKind, Newcomer, Refusal, RefusalReason};
+use crate::proto::state::StandbyKind;
 use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::conf_change::{configuration, decode_change};
+use crate::replica::state::healing::{HEALING_VERSION, Healing, intended_voters};
 use crate::replica::state::members::{ChangeError, MEMBERS_MAX, MemberInfo};
 use crate::replica::state::version::CommandVersions;
 use crate::replica::state::{State, codec};
@@ -31,61 +33,122 @@ impl State {
         let id = change.member;
         self.check(change)?;
 
-        let members = Arc::make_mut(&mut self.members);
-        let info = match change.kind() {
-            ChangeKind::Add => {
-                let info = MemberInfo {
-                    peer_urls: change.peer_urls.clone(),
-                    standby: change.standby,
-                    ..MemberInfo::default()
-                };
-                members.insert(id, info.clone());
-                info
-            }
-            ChangeKind::Remove => {
-                self.removed.insert(id);
-                self.acknowledged.remove(&id);
-                members.remove(&id).unwrap_or_default()
-            }
-            kind => {
-                let info = members.get_mut(&id).ok_or(ChangeError::NotFound)?;
-                match kind {
-                    ChangeKind::Update => info.peer_urls.clone_from(&change.peer_urls),
-                    // A promotion. The leader gives a learner its vote when it is no longer a standby.
-                    _ => info.standby = false,
+        let listed = self.members.get(&id).cloned().unwrap_or_default();
+        let was_standby = listed.standby;
+        let info = self.info_after(change, listed);
+        match change.kind() {
+            ChangeKind::Configure => self.configure_healing(change),
+            ChangeKind::Remove | ChangeKind::Drop => {
+                if change.kind() == ChangeKind::Remove {
+                    Arc::make_mut(&mut self.removed).insert(id);
                 }
-                info.clone()
+                self.acknowledged.remove(&id);
+                Arc::make_mut(&mut self.members).remove(&id);
             }
+            _ => drop(Arc::make_mut(&mut self.members).insert(id, info.clone())),
+        }
+
+        // The number of voters that an operator has chosen is the one to keep.
+        let changes_size = match change.kind() {
+            ChangeKind::Add | ChangeKind::Remove => !info.standby,
+            ChangeKind::Promote => was_standby,
+            _ => false,
         };
+        if changes_size && let Some(healing) = &mut self.healing {
+            healing.size = intended_voters(&self.members);
+        }
         Ok((id, info))
+    }
+
+    /// Returns the properties of a member after a change.
+    fn info_after(&self, change: &Change, mut info: MemberInfo) -> MemberInfo {
+        match change.kind() {
+            ChangeKind::Add => {
+                info.peer_urls.clone_from(&change.peer_urls);
+                info.standby = change.standby;
+                // Older programs add the machines that join with the token in the same way.
+                if change.standby && self.enabled_version >= HEALING_VERSION {
+                    info.standby_kind = StandbyKind::Manual;
+                }
+            }
+            ChangeKind::Join => {
+                let newcomer = change.newcomer.unwrap_or_default();
+                info.peer_urls.clone_from(&change.peer_urls);
+                info.incarnation = newcomer.incarnation;
+                info.description.declines_vote = newcomer.declines_vote;
+                (info.standby, info.standby_kind) = (true, StandbyKind::Spare);
+            }
+            ChangeKind::Update => info.peer_urls.clone_from(&change.peer_urls),
+            // After a promotion, the leader gives the learner its vote when it has caught up.
+            ChangeKind::Promote | ChangeKind::Vote => {
+                (info.standby, info.standby_kind) = (false, StandbyKind::Unknown);
+            }
+            ChangeKind::Demote => (info.standby, info.standby_kind) = (true, StandbyKind::Spare),
+            ChangeKind::Describe => {
+                info.description = change.description.clone().unwrap_or_default();
+                if info.standby && info.standby_kind == StandbyKind::Unknown && info.description.has_token {
+                    info.standby_kind = StandbyKind::Spare;
+                }
+            }
+            ChangeKind::Remove | ChangeKind::Drop | ChangeKind::Configure | ChangeKind::Unspecified => {}
+        }
+        info
+    }
+
+    fn configure_healing(&mut self, change: &Change) {
+        if !(change.only_if_unset && self.healing.is_some()) {
+            self.healing = Some(self.healing_settings().changed(&change.healing.unwrap_or_default()));
+        }
+    }
+
+    fn healing_settings(&self) -> Healing {
+        Healing::or_defaults(self.healing, &self.members)
     }
 
     /// Checks whether a change is allowed.
     pub(crate) fn check(&self, change: &Change) -> Result<(), ChangeError> {
-        let id = change.member;
-        let is_taken =
-            |url: &String| self.members.iter().any(|(at, m)| *at != id && m.peer_urls.contains(url));
-        if change.kind() == ChangeKind::Add {
-            if self.members.contains_key(&id) || self.removed.contains(&id) || id == 0 {
+        let (id, kind) = (change.member, change.kind());
+        match kind {
+            ChangeKind::Configure => return Ok(()),
+            ChangeKind::Join => return self.check_newcomer(id, &change.newcomer.unwrap_or_default()),
+            ChangeKind::Add if self.members.contains_key(&id) || self.removed.contains(&id) || id == 0 => {
                 return Err(ChangeError::IdExists);
             }
-            if self.members.len() >= MEMBERS_MAX {
-                return Err(ChangeError::TooMany);
-            }
-        } else if self.removed.contains(&id) {
-            return Err(ChangeError::Removed);
-        } else if !self.members.contains_key(&id) {
-            return Err(ChangeError::NotFound);
+            ChangeKind::Add if self.members.len() >= MEMBERS_MAX => return Err(ChangeError::TooMany),
+            ChangeKind::Add => {}
+            _ if self.removed.contains(&id) => return Err(ChangeError::Removed),
+            _ if !self.members.contains_key(&id) => return Err(ChangeError::NotFound),
+            _ => {}
         }
+
+        let is_taken =
+            |url: &String| self.members.iter().any(|(at, m)| *at != id && m.peer_urls.contains(url));
         if !change.moved && change.peer_urls.iter().any(is_taken) {
             return Err(ChangeError::UrlExists);
         }
-        match change.kind() {
-            ChangeKind::Remove if self.membership.voters == [id] => Err(ChangeError::LastVoter),
+        match kind {
+            ChangeKind::Remove | ChangeKind::Demote if self.membership.voters == [id] => {
+                Err(ChangeError::LastVoter)
+            }
             ChangeKind::Vote if !self.membership.learners.contains(&id) => Err(ChangeError::NotFound),
+            ChangeKind::Demote if !self.membership.voters.contains(&id) => Err(ChangeError::NotFound),
+            // An operator may have promoted it since the leader decided.
+            ChangeKind::Drop if !self.members[&id].is_spare() => Err(ChangeError::NotFound),
             ChangeKind::Unspecified => Err(ChangeError::NotFound),
             _ => Ok(()),
         }
+    }
+
+    fn check_newcomer(&self, id: u64, newcomer: &Newcomer) -> Result<(), ChangeError> {
+        if self.removed.contains(&id) {
+            return Err(ChangeError::Removed);
+        }
+        if self.members.contains_key(&id) || id == 0 {
+            return Err(ChangeError::IdExists);
+        }
+        let healing = self.healing_settings();
+        healing.check_token_suffices(self.auth.enabled, newcomer.is_certified)?;
+        if healing.has_place(&self.members, newcomer) { Ok(()) } else { Err(ChangeError::TooMany) }
     }
 
     /// Applies a membership request in a normal entry. Returns `None` if the request is of another

@@ -11,26 +11,46 @@ use prost::Message as _;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2, Entry, EntryType};
 
 pub(crate) fn encode(change: MemberChange) -> Change {
-    let moved = matches!(change, MemberChange::Move { .. });
-    let (kind, member, peer_urls, standby) = match change {
-        MemberChange::Add { id, peer_urls, standby } => (ChangeKind::Add, id, peer_urls, standby),
-        MemberChange::Remove { id } => (ChangeKind::Remove, id, Vec::new(), false),
-        MemberChange::Update { id, peer_urls } | MemberChange::Move { id, peer_urls } => {
-            (ChangeKind::Update, id, peer_urls, false)
+    let of = |kind: ChangeKind, member| Change { kind: kind.into(), member, ..Change::default() };
+    match change {
+        MemberChange::Add { id, peer_urls, standby } => {
+            Change { peer_urls, standby, ..of(ChangeKind::Add, id) }
         }
-        MemberChange::Promote { id } => (ChangeKind::Promote, id, Vec::new(), false),
-    };
-    Change { kind: kind.into(), member, peer_urls, standby, moved }
+        MemberChange::Remove { id } => of(ChangeKind::Remove, id),
+        MemberChange::Update { id, peer_urls } => Change { peer_urls, ..of(ChangeKind::Update, id) },
+        MemberChange::Move { id, peer_urls } => {
+            Change { peer_urls, moved: true, ..of(ChangeKind::Update, id) }
+        }
+        MemberChange::Promote { id } => of(ChangeKind::Promote, id),
+        MemberChange::Join { id, peer_urls, newcomer } => {
+            Change { peer_urls, newcomer: Some(newcomer), ..of(ChangeKind::Join, id) }
+        }
+        MemberChange::Describe { id, description } => {
+            Change { description: Some(description), ..of(ChangeKind::Describe, id) }
+        }
+        MemberChange::Configure { id, settings, only_if_unset } => {
+            Change { healing: Some(settings), only_if_unset, ..of(ChangeKind::Configure, id) }
+        }
+    }
+}
+
+/// Returns what a request does to its member in raft's configuration, if anything.
+pub(crate) fn change_type(change: &Change) -> Option<ConfChangeType> {
+    match change.kind() {
+        ChangeKind::Add | ChangeKind::Join | ChangeKind::Demote => Some(ConfChangeType::AddLearnerNode),
+        ChangeKind::Remove | ChangeKind::Drop => Some(ConfChangeType::RemoveNode),
+        ChangeKind::Vote => Some(ConfChangeType::AddNode),
+        ChangeKind::Update
+        | ChangeKind::Promote
+        | ChangeKind::Describe
+        | ChangeKind::Configure
+        | ChangeKind::Unspecified => None,
+    }
 }
 
 /// Returns the change of raft's configuration that a request needs, if any.
 pub(crate) fn configuration(change: &Change) -> Option<ConfChangeV2> {
-    let kind = match change.kind() {
-        ChangeKind::Add => ConfChangeType::AddLearnerNode,
-        ChangeKind::Remove => ConfChangeType::RemoveNode,
-        ChangeKind::Vote => ConfChangeType::AddNode,
-        ChangeKind::Update | ChangeKind::Promote | ChangeKind::Unspecified => return None,
-    };
+    let kind = change_type(change)?;
     let mut single = ConfChangeSingle::default();
     single.set_change_type(kind);
     single.node_id = change.member;

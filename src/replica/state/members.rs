@@ -1,5 +1,7 @@
 //! The members of the cluster, and the changes that clients can request.
 
+use crate::proto::command::{Description, HealingSettings, Newcomer};
+use crate::proto::state::StandbyKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -21,6 +23,24 @@ pub struct MemberInfo {
     pub incarnation: u64,
     /// The newest command version that the member supports; 0 if it has not announced one.
     pub command_version: u32,
+    /// What the member has said about itself, for self-healing.
+    pub description: Description,
+    /// Who decides about this member while it is a standby.
+    pub standby_kind: StandbyKind,
+}
+
+impl MemberInfo {
+    /// Whether self-healing may promote or drop this member.
+    #[must_use]
+    pub fn is_spare(&self) -> bool {
+        self.standby && self.standby_kind == StandbyKind::Spare
+    }
+
+    /// Whether this is a standby that self-healing may choose as a voter.
+    #[must_use]
+    pub fn may_get_vote(&self) -> bool {
+        self.is_spare() && !self.description.declines_vote
+    }
 }
 
 /// Why messages of a member are refused.
@@ -43,7 +63,7 @@ pub struct Roster {
     /// The members by id.
     pub members: Arc<BTreeMap<u64, MemberInfo>>,
     /// Ids of removed members.
-    pub removed: BTreeSet<u64>,
+    pub removed: Arc<BTreeSet<u64>>,
     /// Members that other listed members reported. They were added while this member was away.
     pub introduced: Arc<BTreeMap<u64, MemberInfo>>,
     /// The command version that a member must support to take part.
@@ -114,6 +134,32 @@ pub enum MemberChange {
         /// The member.
         id: u64,
     },
+    /// Adds a machine that knows the discovery token as a standby. Unlike `Add`, it succeeds if another
+    /// member is listed with one of its URLs: that may be the former member of the same machine.
+    Join {
+        /// A new id, or that of a dropped member that returns.
+        id: u64,
+        /// URLs for other members.
+        peer_urls: Vec<String>,
+        /// What decides whether it may join.
+        newcomer: Newcomer,
+    },
+    /// Records what a member says about itself.
+    Describe {
+        /// The member.
+        id: u64,
+        /// Its description.
+        description: Description,
+    },
+    /// Changes the settings of self-healing.
+    Configure {
+        /// The member that has taken the request.
+        id: u64,
+        /// The settings that change.
+        settings: HealingSettings,
+        /// Whether settings that the cluster has already stay.
+        only_if_unset: bool,
+    },
 }
 
 /// Why a membership change was refused. The messages are etcd's, if etcd has one for this case.
@@ -148,6 +194,12 @@ pub enum ChangeError {
     /// The last voter cannot be removed.
     #[error("membership: the last voting member cannot be removed")]
     LastVoter,
+    /// An operator has closed the cluster to newcomers.
+    #[error("membership: the cluster is closed to newcomers")]
+    Closed,
+    /// The cluster has users, and the newcomer has only the token.
+    #[error("membership: the cluster has users, so a newcomer needs a certificate for members")]
+    NotCertified,
 }
 
 /// The result of a membership change.

@@ -10,6 +10,8 @@ pub(crate) mod changes;
 pub(crate) mod codec;
 pub(crate) mod codec_v3;
 pub(crate) mod conf_change;
+pub(crate) mod healed;
+pub(crate) mod healing;
 pub(crate) mod limits;
 pub(crate) mod members;
 pub(crate) mod migration;
@@ -28,6 +30,7 @@ use crate::proto::command::{Acknowledged, Announce, EnableVersion, Entry, Reques
 use crate::proto::state::{Migration, Renumbering};
 use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
+use crate::replica::state::healing::Healing;
 use crate::replica::state::limits::TenantLimits;
 use crate::replica::state::members::{Changed, MemberInfo, Roster};
 use crate::replica::state::sessions::Sessions;
@@ -57,7 +60,9 @@ pub struct State {
     /// The current members by id.
     pub members: Arc<BTreeMap<u64, MemberInfo>>,
     /// Ids of removed members. They are never used again.
-    pub removed: BTreeSet<u64>,
+    pub removed: Arc<BTreeSet<u64>>,
+    /// The settings of self-healing; `None` if nobody has set them.
+    pub healing: Option<Healing>,
     /// Raft's configuration: voters and learners.
     pub membership: ConfState,
     /// A program needs this command version to use this state.
@@ -123,7 +128,8 @@ impl State {
             time: ClusterTime::default(),
             store: Store::new(limits),
             members: Arc::new(members),
-            removed: BTreeSet::new(),
+            removed: Arc::default(),
+            healing: None,
             membership,
             command_version: 1,
             enabled_version: 0,
@@ -298,7 +304,7 @@ impl State {
     pub fn roster(&self) -> Roster {
         Roster {
             members: Arc::clone(&self.members),
-            removed: self.removed.clone(),
+            removed: Arc::clone(&self.removed),
             command_version: self.command_version,
             introduced: Arc::default(),
         }

@@ -2,13 +2,14 @@
 //!
 //! `storage` and `transport` add and verify the `Tail`, which contains a count and a checksum.
 
-use crate::proto::command::Acknowledged;
+use crate::proto::command::{Acknowledged, Description};
 use crate::proto::state;
 use crate::proto::state::record::Body;
 use crate::proto::state::{Head, History, Membership, Page, Record};
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::State;
 use crate::replica::state::auth;
+use crate::replica::state::healing::Healing;
 use crate::replica::state::limits::TenantLimits;
 use crate::replica::state::members::MemberInfo;
 use crate::replica::state::node_record::{PAGE_BYTES, node_from, node_record, with_value_of};
@@ -111,7 +112,8 @@ impl State {
             time: ClusterTime(head.time_ms),
             store,
             members: Arc::new(members_from(&membership)),
-            removed: membership.removed.iter().copied().collect(),
+            removed: Arc::new(membership.removed.iter().copied().collect()),
+            healing: head.healing.as_ref().map(Healing::from_record),
             membership: conf_state_from(&membership),
             command_version: head.command_version,
             enabled_version: head.enabled_version,
@@ -210,6 +212,7 @@ pub(super) fn head(state: &State) -> Head {
         renumbering: state.renumbering.into(),
         skipped_after: state.skipped.0,
         skipped_until: state.skipped.1,
+        healing: state.healing.map(Healing::to_record),
     }
 }
 
@@ -222,6 +225,8 @@ pub(crate) fn membership(state: &State) -> Membership {
         standby: info.standby,
         incarnation: info.incarnation,
         command_version: info.command_version,
+        description: Some(info.description.clone()).filter(|said| *said != Description::default()),
+        standby_kind: info.standby_kind.into(),
     };
     Membership {
         voters: state.membership.voters.clone(),
@@ -242,6 +247,8 @@ pub(crate) fn members_from(membership: &Membership) -> BTreeMap<u64, MemberInfo>
         standby: m.standby,
         incarnation: m.incarnation,
         command_version: m.command_version,
+        description: m.description.clone().unwrap_or_default(),
+        standby_kind: m.standby_kind(),
     };
     membership.members.iter().map(|m| (m.id, info(m))).collect()
 }

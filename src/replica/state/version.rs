@@ -12,12 +12,13 @@
 //! To add a command, increase [`COMMAND_VERSION`], and return the new version for it from
 //! [`CommandVersions::needed_by`].
 
+use super::healing::HEALING_VERSION;
 use super::limits::LIMITS_VERSION;
 use super::v3::V3_VERSION;
 use super::{State, conf_change};
 use crate::proto::command::limit_change::Limit;
 use crate::proto::command::request::Body;
-use crate::proto::command::{Entry, LimitChange, Request};
+use crate::proto::command::{ChangeKind, Entry, LimitChange, Request};
 use crate::replica::fatal::FatalError;
 use prost::Message as _;
 use raft::eraftpb;
@@ -97,6 +98,9 @@ fn needed_by(body: &Body) -> u32 {
             if rate.bytes_per_second > 0 || rate.leases > 0 =>
         {
             ORIGINS_VERSION
+        }
+        Body::Change(change) if change.kind >= ChangeKind::Join as i32 || change.reason != 0 => {
+            HEALING_VERSION
         }
         Body::Limit(_) => LIMITS_VERSION,
         Body::WriteV3(write) if write.puts_reserved => LIMITS_VERSION,

@@ -89,7 +89,8 @@ impl Config {
         self
     }
 
-    /// Finds the other members of a new cluster at this discovery URL, which contains a token.
+    /// Finds the other members at this discovery URL, which contains a token. The first instances form the
+    /// cluster, and later ones join it as standbys. They get the votes of instances that stop or die.
     #[must_use]
     pub fn discovery(mut self, url: impl Into<String>) -> Self {
         self.discovery = Some(url.into());
@@ -97,9 +98,6 @@ impl Config {
     }
 
     /// Opens no port for clients, so that other programs cannot use the keys through this member.
-    ///
-    /// A further instance with the same discovery token adds itself through a client port. If no
-    /// member has one, call [`Client::add_member`](crate::Client::add_member) for it.
     #[must_use]
     pub fn without_client_port(mut self) -> Self {
         self.listen_client_urls.clear();

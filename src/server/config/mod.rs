@@ -14,6 +14,7 @@
 mod builder;
 #[cfg(feature = "server")]
 mod cli;
+mod healing;
 mod port;
 mod validate;
 mod warnings;
@@ -28,6 +29,7 @@ pub(super) use port::Port;
 use crate::discovery::{DiscoveryService, V3Settings, redact};
 use crate::frontend::ServeConfig;
 use crate::member::core::short_history::Retention;
+use crate::replica::Healing;
 use crate::tls::{AllowedNames, TlsFiles, TlsProtocol};
 use std::fmt;
 use std::path::PathBuf;
@@ -115,6 +117,29 @@ pub struct Config {
     /// Whether to join a full cluster at `discovery` as a standby, which has no vote. If `false`,
     /// the start fails.
     pub standby: bool,
+    /// Peer URLs of members, through which a machine with the discovery token joins if the service is gone.
+    /// A host name may stand for several members.
+    pub peers: Vec<HttpUrl>,
+    /// Whether votes move to living members, and dead standbys are dropped. With `None`, this is on for a
+    /// new cluster that forms from a discovery token.
+    ///
+    /// This field and those that begin with `cluster_` are the first settings of the cluster. They have no
+    /// effect once it has some; `quorate healing` changes them then.
+    pub self_healing: Option<bool>,
+    /// The number of voters that self-healing keeps. `None`: as many as the cluster has.
+    pub cluster_active_size: Option<u32>,
+    /// The number of members with data at which a cluster that heals itself is full. At most 64.
+    pub cluster_max_members: u32,
+    /// How long a voter may be silent before a standby gets its vote.
+    pub cluster_vote_delay: Duration,
+    /// How long a standby may be silent before it is dropped.
+    pub cluster_remove_delay: Duration,
+    /// How often a daemon that has found the cluster full asks for a place.
+    pub cluster_sync_interval: Duration,
+    /// The zone, rack or room of this machine. Self-healing spreads the votes over the zones.
+    pub zone: String,
+    /// Whether self-healing may give this member a vote. If not, it also takes the vote of a founder.
+    pub may_vote: bool,
     /// Remove all other members from the cluster. The last resort after a permanent loss of quorum.
     pub force_new_cluster: bool,
     /// Whether a recovery or a restore raises the revision and the v2 index by at most 10 million, for clients
@@ -246,7 +271,7 @@ impl fmt::Debug for Config {
 impl Default for Config {
     fn default() -> Self {
         let client = HttpUrl::new("127.0.0.1", 4001);
-        let serve = ServeConfig::default();
+        let (serve, healing) = (ServeConfig::default(), Healing::off(1));
         let peer = HttpUrl::new("127.0.0.1", 7001);
         Self {
             name: "default".to_owned(),
@@ -278,6 +303,15 @@ impl Default for Config {
             discovery_srv: None,
             discovery_srv_name: None,
             standby: true,
+            peers: Vec::new(),
+            self_healing: None,
+            cluster_active_size: None,
+            cluster_max_members: healing.members_max as u32,
+            cluster_vote_delay: healing.vote_delay,
+            cluster_remove_delay: healing.remove_delay,
+            cluster_sync_interval: healing.sync_interval,
+            zone: String::new(),
+            may_vote: true,
             force_new_cluster: false,
             small_revisions: false,
             accept_state_at: None,

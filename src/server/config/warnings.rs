@@ -54,6 +54,7 @@ impl Config {
                         -discovery-srv: keep one way to find the cluster";
             warnings.push(text.to_owned());
         }
+        warnings.extend(self.healing_warnings());
         warnings.extend(self.ports().iter().flat_map(Port::warnings));
         warnings
     }

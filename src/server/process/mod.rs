@@ -1,11 +1,13 @@
 //! Runs the server as a process: signals, and messages to systemd.
 
+mod forwarding;
 mod systemd;
 
 use super::ServerError;
 use super::config::{Config, HttpUrl};
 use super::running::Server;
 use crate::logging;
+use forwarding::launch_when_admitted;
 use std::process::ExitCode;
 use std::time::Duration;
 use systemd::Systemd;
@@ -94,26 +96,45 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
         Ok(hangup) => hangup,
         Err(error) => return fail(&format!("cannot listen for SIGHUP: {error}")),
     };
-    let phase = watch::Sender::default();
-    let reporter = tokio::spawn(report_start(systemd, phase.subscribe()));
-    let mut tasks = tokio::task::JoinSet::new();
-    let server = tokio::select! {
-        server = Server::launch(config, warnings, phase, &mut tasks) => match server {
-            Ok(server) => server,
-            Err(error) => return fail(&error.to_string()),
-        },
-        _ = terminate.recv() => return ExitCode::SUCCESS,
-        _ = interrupt.recv() => return ExitCode::SUCCESS,
-    };
-    let mut systemd = match reporter.await {
-        Ok(systemd) => systemd,
-        Err(error) => return fail(&format!("cannot report the start to systemd: {error}")),
-    };
-    let ended = tokio::select! {
-        ended = follow(&server, &mut systemd, hangup.as_mut()) => ended.map(|()| "request"),
-        _ = terminate.recv() => Ok("SIGTERM"),
-        _ = interrupt.recv() => Ok("SIGINT"),
-    };
+    let (mut warnings, mut returning) = (warnings, None);
+    loop {
+        let phase = watch::Sender::default();
+        let reporter = tokio::spawn(report_start(systemd, phase.subscribe()));
+        let mut tasks = tokio::task::JoinSet::new();
+        let launch =
+            launch_when_admitted(&config, std::mem::take(&mut warnings), returning, phase, &mut tasks);
+        let server = tokio::select! {
+            server = launch => match server {
+                Ok(server) => server,
+                Err(error) => return fail(&error.to_string()),
+            },
+            _ = terminate.recv() => return ExitCode::SUCCESS,
+            _ = interrupt.recv() => return ExitCode::SUCCESS,
+        };
+        systemd = match reporter.await {
+            Ok(systemd) => systemd,
+            Err(error) => return fail(&format!("cannot report the start to systemd: {error}")),
+        };
+
+        let ended = tokio::select! {
+            ended = follow(&server, &mut systemd, hangup.as_mut()) => Some(ended.map(|()| "request")),
+            _ = terminate.recv() => Some(Ok("SIGTERM")),
+            _ = interrupt.recv() => Some(Ok("SIGINT")),
+            _ = server.crowded_out.wait() => None,
+        };
+        if let Some(ended) = ended {
+            return stop(server, systemd, ended).await;
+        }
+        // The clients of this machine are better off with the members than with its old data.
+        returning = server.crowded_out.get().cloned();
+        if let Err(error) = server.shutdown().await {
+            return fail(&error.to_string());
+        }
+    }
+}
+
+/// Stops a member that has `ended` with a signal or an error.
+async fn stop(server: Server, mut systemd: Systemd, ended: Result<&str, ServerError>) -> ExitCode {
     if server.is_removed() {
         // systemd would restart a service that ends before it was ready.
         systemd.update("this member was removed from its cluster", true, Duration::ZERO);

@@ -1,5 +1,6 @@
 //! Tells systemd whether this member is ready, and what it is waiting for. See sd_notify(3).
 
+use super::forwarding::FORWARDING;
 use crate::member::{Member, Status, Summary, Traffic};
 use crate::system::abstract_socket;
 use std::ffi::OsString;
@@ -62,7 +63,7 @@ impl Systemd {
     /// The member is starting. `phase` is empty until it listens for clients.
     pub(super) fn update_start(&mut self, phase: &str) {
         if !phase.is_empty() {
-            self.update(phase, false, Duration::ZERO);
+            self.update(phase, phase == FORWARDING, Duration::ZERO);
         }
     }
 
@@ -132,7 +133,11 @@ pub(super) fn describe(status: &Status, summary: &Summary, traffic: &Traffic) ->
         if member.name.is_empty() { member.peer_urls.join(",") } else { member.name.clone() }
     };
     let others = summary.members.values().filter(|member| member.id != status.id);
-    let is_connected = |id| traffic.peers.get(&id).is_some_and(|peer| peer.connected);
+    // A standby needs no connection to the other standbys.
+    let is_standby = |id| summary.members.get(&id).is_some_and(|member| member.learner);
+    let is_connected = |id| {
+        (is_standby(id) && is_standby(status.id)) || traffic.peers.get(&id).is_some_and(|peer| peer.connected)
+    };
     let mut missing: Vec<_> = others.filter(|member| !is_connected(member.id)).map(name).collect();
     missing.sort_unstable();
     let mut text = match summary.members.get(&status.leader) {

@@ -8,9 +8,10 @@
 use super::force_new_cluster::{force_damaged, force_new_cluster, is_repeated};
 use super::member::RecoveredMember;
 use super::resume::{check_not_diverged, resume};
+use super::token::{Found, find_cluster};
 use super::{dns, join, saved_data};
-use crate::discovery::{self, DiscoveryError, DiscoveryRequest, FoundMember};
-use crate::member::ids;
+use crate::discovery::FoundMember;
+use crate::member::{ids, notes};
 use crate::proto::state::Record;
 use crate::replica::{LogPosition, MemberInfo, Recovered, State};
 use crate::server::StartError;
@@ -149,21 +150,12 @@ async fn create_member(
             (with_ids(members, token), token)
         }
         Bootstrap::Discovery { service } => {
-            let request = DiscoveryRequest {
-                service: service.clone(),
-                name: config.name.clone(),
-                peer_urls: own_urls.clone(),
-                member_id: ids::member_id(&own_urls, service.token()),
-                phase: phase.clone(),
-            };
-            tracing::info!(url = %service, "looking for the other members");
-            match discovery::join(&request).await {
-                Ok(members) => (members, service.token()),
-                Err(DiscoveryError::Full { holders, .. }) if config.standby => {
-                    let joined = join::join_as_standby(config, &own_urls, &holders, tls).await?;
-                    return create_joining_member(config, dir, limits, joined);
+            match Box::pin(find_cluster(config, service, tls, phase)).await? {
+                Found::Founders(members) => {
+                    notes::save_founded_by_token(dir)?;
+                    (members, service.token())
                 }
-                Err(error) => return Err(error.into()),
+                Found::Running(joined) => return create_joining_member(config, dir, limits, joined),
             }
         }
     };

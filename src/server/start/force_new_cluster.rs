@@ -11,7 +11,7 @@
 
 use super::member::RecoveredMember;
 use super::numbers::renumber_alone;
-use crate::replica::{LogPosition, MemberInfo, Recovered, State};
+use crate::replica::{LogPosition, MemberInfo, Recovered, StandbyKind, State};
 use crate::server::StartError;
 use crate::server::config::Config;
 use crate::storage::{DataDir, Identity, StorageError};
@@ -109,9 +109,10 @@ fn continue_alone(config: &Config, mut state: State, identity: &Identity, highes
     // The last log entries may have removed this member. It stays a member anyway.
     let unlisted = || MemberInfo { peer_urls: identity.peer_urls.clone(), ..MemberInfo::default() };
     let info = state.members.get(&own).cloned().unwrap_or_else(unlisted);
+    let info = MemberInfo { standby: false, standby_kind: StandbyKind::Unknown, ..info };
     state.members = Arc::new(BTreeMap::from([(own, info)]));
-    state.removed.extend(&removed);
-    state.removed.remove(&own);
+    Arc::make_mut(&mut state.removed).extend(&removed);
+    Arc::make_mut(&mut state.removed).remove(&own);
     state.membership = ConfState::from((vec![own], vec![]));
     renumber_alone(&mut state, config);
     let base = LogPosition {

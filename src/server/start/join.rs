@@ -1,11 +1,11 @@
 //! Joins a running cluster: fetches the list of its members, which contains the id of this member.
 //!
-//! The list comes from a peer port (`GET /members`). A standby first adds itself through a client
-//! port (`POST /v2/members`). Nothing is saved here, so an interrupted start can repeat both
+//! The list comes from a peer port (`GET /members`). A machine with a token first adds itself through a client
+//! port (`POST /v2/members`), if the members do not offer `join_protocol`.
+//! Nothing is saved here, so an interrupted start can repeat both
 //! requests.
 
 use super::peer_client::{PeerClient, REQUEST_TIMEOUT, read_json};
-use crate::discovery::parse_members;
 use crate::replica::MemberInfo;
 use crate::server::StartError;
 use crate::server::config::Config;
@@ -17,13 +17,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How long to retry while no member answers. The other members may still be starting.
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to retry while no member lists this one. The members that answer may lag behind the
 /// leader.
 const NOT_LISTED_TIMEOUT: Duration = Duration::from_secs(5);
 
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Response header of the peer port with the id of the cluster.
 pub(crate) const CLUSTER_ID_HEADER: &str = "x-etcd-cluster-id";
@@ -107,83 +107,65 @@ pub(crate) async fn find_added(
     }
 }
 
-/// Adds this member to a running cluster as a standby, which has no vote. `registered` are the
-/// members that are registered at the discovery service, each as `name=url`.
-///
-/// # Errors
-/// No member answers within [`TIMEOUT`], the cluster rejects this member, or this member has
-/// already run with another data directory.
-pub(crate) async fn join_as_standby(
+/// Gets client URLs from the member at `peer`, and adds this member through one of them as a standby.
+/// Succeeds if it was added before.
+pub(super) async fn request_standby(
     config: &Config,
-    own_urls: &[String],
-    registered: &[String],
-    tls: &TlsPorts,
-) -> Result<Joined, StartError> {
-    let registered = registered.iter().filter_map(|member| parse_members(member).ok()).flatten();
-    let peers: Vec<String> = registered.flat_map(|(_, urls)| urls).collect();
-    let for_clients =
-        tls::http_client(&config.client_tls, |client| client.timeout(REQUEST_TIMEOUT).no_proxy())?;
-    let clients = (PeerClient::new(tls.members.as_deref())?, for_clients);
-    let deadline = Instant::now() + TIMEOUT;
-    tracing::info!("the cluster is full: joining it as a standby without a vote");
-    loop {
-        let mut failure = "the discovery service lists no valid peer URL".to_owned();
-        for url in &peers {
-            super::strangers::check_peer(&clients.0, url).await?;
-            match request_standby(&clients, url, own_urls).await {
-                Ok(()) => {
-                    crash_point!("stand-by.asked");
-                    return find_added(&config.name, own_urls, &peers, tls).await;
-                }
-                Err(reason) => failure = reason,
-            }
-        }
-        if Instant::now() >= deadline {
-            return Err(StartError::NoAnswer(failure));
-        }
-        sleep(RETRY_INTERVAL).await;
-    }
-}
-
-/// Gets client URLs from the member at `peer`, and adds this member through one of them. Succeeds
-/// if it was added before.
-async fn request_standby(
-    (for_peers, for_clients): &(PeerClient, reqwest::Client),
+    client: &PeerClient,
     peer: &str,
+    cluster_id: u64,
     own_urls: &[String],
 ) -> Result<(), String> {
-    let list = fetch_members(for_peers, peer).await?;
+    let list = fetch_members(client, peer).await?;
+    if list.cluster_id != cluster_id {
+        return Err(format!("{peer} belongs to another cluster than the discovery token"));
+    }
     if list.members.iter().any(|member| same_urls(&member.peer_urls, own_urls)) {
         return Ok(());
     }
+
+    let client = tls::http_client(&config.client_tls, |client| client.timeout(REQUEST_TIMEOUT).no_proxy());
+    let client = client.map_err(|error| error.to_string())?;
     let body = serde_json::json!({ "peerURLs": own_urls, "standby": true }).to_string();
     let mut failure =
         "no member has announced a client URL; without one, a running member must add this one".to_owned();
     for url in list.members.iter().flat_map(|member| &member.client_urls) {
-        let request = for_clients.post(format!("{}/v2/members", url.trim_end_matches('/')));
-        let request = request.header("content-type", "application/json").body(body.clone());
+        // The address of a dead member may belong to another cluster by now.
+        let members = format!("{}/v2/members", url.trim_end_matches('/'));
+        if !client.get(&members).send().await.is_ok_and(|response| cluster_of(&response) == Some(cluster_id))
+        {
+            failure = format!("no member of this cluster answers at {url}");
+            continue;
+        }
+        let request = client.post(members).header("content-type", "application/json").body(body.clone());
         match request.send().await {
-            Ok(response) if response.status().is_success() || response.status() == 409 => return Ok(()),
-            Ok(response) => failure = format!("{url} refused to add this member: {}", response.status()),
+            Ok(response) if response.status().is_success() => return Ok(()),
+            Ok(response) => {
+                let status = response.status();
+                let answer: serde_json::Value = read_json(response).await.unwrap_or_default();
+                failure = format!("{url} refused to add this member: {status} {}", answer["message"]);
+            }
             Err(error) => failure = format!("{url}: {error}"),
         }
     }
     Err(failure)
 }
 
+fn cluster_of(response: &reqwest::Response) -> Option<u64> {
+    u64::from_str_radix(response.headers().get(CLUSTER_ID_HEADER)?.to_str().ok()?, 16).ok()
+}
+
 async fn fetch_members(client: &PeerClient, peer: &str) -> Result<MemberList, String> {
     let failed = |error: reqwest::Error| format!("{peer}: {error}");
     let response =
         client.get(peer, "/members").await.and_then(reqwest::Response::error_for_status).map_err(failed)?;
-    let cluster_id = response.headers().get(CLUSTER_ID_HEADER).and_then(|value| value.to_str().ok());
-    let cluster_id = cluster_id.and_then(|text| u64::from_str_radix(text, 16).ok());
-    let cluster_id = cluster_id
+    let cluster_id = cluster_of(&response)
         .ok_or_else(|| format!("{peer} does not send the id of its cluster: is it a Quorate member?"))?;
     let members = read_json(response).await.map_err(|error| format!("{peer}: {error}"))?;
     Ok(MemberList { cluster_id, members })
 }
 
-fn same_urls(theirs: &[String], own: &[String]) -> bool {
+pub(crate) fn same_urls(theirs: &[String], own: &[String]) -> bool {
     let sorted = |urls: &[String]| {
         let mut urls = urls.to_vec();
         urls.sort_unstable();

@@ -4,6 +4,8 @@ pub(crate) mod bootstrap;
 mod dns;
 pub(super) mod force_new_cluster;
 pub(crate) mod join;
+pub(crate) mod join_client;
+pub(crate) mod join_protocol;
 pub(super) mod keyless;
 pub(crate) mod listen;
 pub(crate) mod member;
@@ -16,3 +18,4 @@ pub(crate) mod saved_data;
 pub(super) mod strangers;
 #[cfg(feature = "server")]
 pub(super) mod takeover;
+mod token;

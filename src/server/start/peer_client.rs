@@ -5,6 +5,7 @@ use crate::server::config::HttpUrl;
 use crate::tls::{self, TlsPort};
 use rustls::ClientConfig;
 use serde::de::DeserializeOwned;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,18 +34,35 @@ impl PeerClient {
 
     /// Requests a path from the member with this peer URL.
     pub(super) async fn get(&self, peer: &str, path: &str) -> reqwest::Result<reqwest::Response> {
-        let request = match HttpUrl::socket_of(peer) {
-            // A client of reqwest is bound to one socket.
-            Some((socket, url)) => {
-                Self::builder(self.tls.as_deref()).unix_socket(socket).build()?.get(format!("{url}{path}"))
-            }
-            None => self.tcp.get(format!("{}{path}", peer.trim_end_matches('/'))),
+        let (client, base) = self.for_peer(peer, None)?;
+        client.get(format!("{base}{path}")).send().await
+    }
+
+    /// Returns the client and the beginning of the URLs for a member. `address` is the one to use of several
+    /// that its host name has.
+    pub(super) fn for_peer(
+        &self,
+        peer: &str,
+        address: Option<SocketAddr>,
+    ) -> reqwest::Result<(reqwest::Client, String)> {
+        // A client of reqwest is bound to one socket, and to one address of a name.
+        let builder = || Self::builder(self.tls.as_deref());
+        if let Some((socket, url)) = HttpUrl::socket_of(peer) {
+            return Ok((builder().unix_socket(socket).build()?, url.to_string()));
+        }
+        let client = match address.zip(peer.parse::<HttpUrl>().ok()) {
+            Some((address, url)) => builder().resolve(url.host(), address).build()?,
+            None => self.tcp.clone(),
         };
-        request.send().await
+        Ok((client, peer.trim_end_matches('/').to_owned()))
     }
 }
 
-pub(super) async fn read_json<T: DeserializeOwned>(mut response: reqwest::Response) -> Result<T, String> {
+pub(super) async fn read_json<T: DeserializeOwned>(response: reqwest::Response) -> Result<T, String> {
+    serde_json::from_slice(&read_body(response).await?).map_err(|error| error.to_string())
+}
+
+pub(super) async fn read_body(mut response: reqwest::Response) -> Result<Vec<u8>, String> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| error.to_string())? {
         if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
@@ -52,5 +70,5 @@ pub(super) async fn read_json<T: DeserializeOwned>(mut response: reqwest::Respon
         }
         body.extend_from_slice(&chunk);
     }
-    serde_json::from_slice(&body).map_err(|error| error.to_string())
+    Ok(body)
 }

@@ -107,6 +107,12 @@ impl Api {
         Some(serde_json::from_str::<Vars>(&text).ok()?.raft)
     }
 
+    /// How many more voters can fail, according to a member.
+    pub(super) async fn failures_survived(&self, member: usize) -> Option<u64> {
+        let text = self.clients[member].page("/v2/status", "").await.ok()?;
+        serde_json::from_str::<serde_json::Value>(&text).ok()?["failuresSurvived"].as_u64()
+    }
+
     /// Watches everything below `dir` from `index` on. The body of the response is an endless
     /// stream of events.
     pub(super) async fn watch(

@@ -54,6 +54,13 @@ pub(super) fn check_all(state: &State, measured: &Measurements) -> Vec<Check> {
                 seconds(measured.caught_up)
             ),
         },
+        Check {
+            passed: true,
+            text: format!(
+                "a machine was lost for good: a new one had its vote after {}",
+                seconds(measured.healed)
+            ),
+        },
     ];
     checks.extend(state.v3_changes.as_deref().map(|changes| check_v3(&state.services, changes)));
     checks
@@ -246,6 +253,7 @@ mod tests {
             write_pause: Duration::ZERO,
             caught_up: Duration::ZERO,
             caught_up_to: 0,
+            healed: Duration::ZERO,
         };
         assert!(check_expiry(&expired([3001, 3040])).passed);
         assert!(!check_expiry(&expired([3001, 2990])).passed);

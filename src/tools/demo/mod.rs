@@ -5,7 +5,7 @@
 //! the cluster (services that register themselves, watchers, readers and writers) are tasks of the
 //! demonstration. They use the network like any other client, and measure all figures.
 //!
-//! - `scenario` runs the five steps of the demonstration.
+//! - `scenario` runs the six steps of the demonstration.
 //! - `clients` and `v3_watcher` contain the tasks. They record their results in `state`.
 //! - `checks` compares the recorded state with the guarantees of the store. The exit status is the
 //!   result.

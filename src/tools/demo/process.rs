@@ -16,12 +16,17 @@ use std::time::{Duration, Instant};
 /// A member that does not stop within this time after SIGTERM is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Shorter than the default, so that the last step does not take long.
+const VOTE_DELAY: &str = "3s";
+
 /// One member, running or not.
 #[derive(Debug)]
 pub(super) struct Process {
     pub(super) name: String,
     pub(super) ports: Ports,
     discovery: Option<String>,
+    /// The peer URL of a member, for a machine that joins without the discovery service.
+    peer: Option<String>,
     dir: PathBuf,
     child: Option<Child>,
 }
@@ -29,7 +34,7 @@ pub(super) struct Process {
 impl Process {
     /// Creates a member that is not started yet. Its data and log are in `dir`.
     pub(super) fn new(name: &str, ports: Ports, discovery: Option<String>, dir: &Path) -> Self {
-        Self { name: name.to_owned(), ports, discovery, dir: dir.to_owned(), child: None }
+        Self { name: name.to_owned(), ports, discovery, peer: None, dir: dir.to_owned(), child: None }
     }
 
     pub(super) fn log_path(&self) -> PathBuf {
@@ -41,12 +46,26 @@ impl Process {
         self.child.as_ref().map(Child::id)
     }
 
+    fn data_dir(&self) -> PathBuf {
+        self.dir.join(format!("{}.etcd", self.name))
+    }
+
+    /// Deletes the data of a member that does not run. Its next start joins through the member at `peer`.
+    pub(super) fn replace_disk(&mut self, peer: String) -> Result<(), Failure> {
+        self.peer = Some(peer);
+        std::fs::remove_dir_all(self.data_dir())
+            .map_err(|error| Failure(format!("cannot delete the data of {}: {error}", self.name)))
+    }
+
     fn args(&self) -> Vec<String> {
-        let data_dir = self.dir.join(format!("{}.etcd", self.name)).display().to_string();
+        let data_dir = self.data_dir().display().to_string();
         let (client, peer) = (self.ports.client_url(), self.ports.peer_url());
         let mut args = vec!["-name", &self.name, "-listen-client-urls", &client, "-listen-peer-urls", &peer];
         if let Some(url) = &self.discovery {
-            args.extend(["-discovery", url]);
+            args.extend(["-discovery", url, "-cluster-vote-delay", VOTE_DELAY]);
+        }
+        if let Some(url) = &self.peer {
+            args.extend(["-peers", url]);
         }
         args.extend(["-data-dir", &data_dir]);
         args.into_iter().map(str::to_owned).collect()

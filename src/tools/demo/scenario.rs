@@ -1,4 +1,4 @@
-//! The five steps of the demonstration. Each step waits for its result, and measures how long this
+//! The six steps of the demonstration. Each step waits for its result, and measures how long this
 //! takes.
 
 use super::api;
@@ -43,6 +43,8 @@ pub(super) struct Measurements {
     pub(super) caught_up: Duration,
     /// A position in the log.
     pub(super) caught_up_to: u64,
+    /// From the loss of a machine until the cluster had three working voters again.
+    pub(super) healed: Duration,
 }
 
 /// Runs all steps.
@@ -52,8 +54,9 @@ pub(super) async fn run(cluster: &mut Cluster) -> Result<Measurements, Failure> 
     let expired = stop_service(cluster, &stop).await?;
     let Failover { killed, leaders, elected, write_pause } = kill_leader(cluster).await?;
     let (caught_up, caught_up_to) = restart_member(cluster, killed).await?;
+    let healed = replace_machine(cluster).await?;
     stop_clients(cluster).await?;
-    Ok(Measurements { formed, expired, leaders, elected, write_pause, caught_up, caught_up_to })
+    Ok(Measurements { formed, expired, leaders, elected, write_pause, caught_up, caught_up_to, healed })
 }
 
 /// Step 1: three members form a cluster.
@@ -98,7 +101,7 @@ async fn form_cluster(cluster: &mut Cluster) -> Result<Duration, Failure> {
         service.terminate();
         service.wait_or_kill().await;
     }
-    state.log("the discovery service is stopped, because the cluster does not need it any more");
+    state.log("the discovery service is stopped, because the members do not depend on it");
     if let Some(url) = cluster.web_page() {
         state.log(format!("open {url} in a browser to watch the next steps"));
     }
@@ -318,6 +321,48 @@ async fn restart_member(cluster: &mut Cluster, member: usize) -> Result<(Duratio
     ));
     cluster.wait(Duration::from_millis(1500)).await?;
     Ok((caught_up, reached))
+}
+
+/// Step 6: a machine is lost with its data, and a new one gets its vote. Returns how long that took.
+async fn replace_machine(cluster: &mut Cluster) -> Result<Duration, Failure> {
+    let state = Arc::clone(&cluster.state);
+    state.begin_step(
+        "A machine is lost for good",
+        "A new one starts with the same token and an empty disk. It joins as a standby, and gets the vote of the lost \
+         one after 3 s (by default: 30 s).",
+    );
+    let (lost, witness) = (cluster.members.len() - 1, 0);
+    let lost_at = Instant::now();
+    cluster.kill_member(lost)?;
+    let peer = cluster.members[witness].ports.peer_url();
+    cluster.members[lost].replace_disk(peer)?;
+    state.log(format!("m{} is killed, and its data is deleted", lost + 1));
+    wait_until_it_survives(cluster, witness, 0).await?;
+    state.log("the cluster would not survive another failure");
+
+    cluster.start_member(lost)?;
+    state.log(format!("a new m{} starts; nobody runs a command", lost + 1));
+    wait_until_it_survives(cluster, witness, 1).await?;
+    let healed = lost_at.elapsed();
+    state.log(format!(
+        "it has got the vote {} after the loss: the cluster survives a failure again",
+        seconds(healed)
+    ));
+    Ok(healed)
+}
+
+/// Waits until a member reports that the quorum survives this number of further failures.
+async fn wait_until_it_survives(cluster: &mut Cluster, member: usize, failures: u64) -> Result<(), Failure> {
+    let started = Instant::now();
+    while cluster.api.failures_survived(member).await != Some(failures) {
+        if started.elapsed() > TIMEOUT {
+            return Err(Failure(format!(
+                "the cluster does not report that it survives {failures} failure(s)"
+            )));
+        }
+        cluster.wait(Duration::from_millis(50)).await?;
+    }
+    Ok(())
 }
 
 /// Stops the readers, the writer and the watchers, after the watchers received all acknowledged

@@ -50,6 +50,9 @@ pub(super) struct Answer {
     used_bytes: Option<u64>,
     quota_bytes: Option<u64>,
     free_disk_bytes: Option<u64>,
+    failures_survived: Option<u32>,
+    ready_standbys: Option<u32>,
+    awaited_voters: Vec<String>,
     pub(super) members: Vec<Listed>,
 }
 
@@ -61,14 +64,20 @@ pub(super) struct Listed {
     #[serde(rename = "clientURLs")]
     pub(super) client_urls: Vec<String>,
     is_learner: bool,
+    is_spare: bool,
     connected: Option<bool>,
     round_trip: Option<f64>,
 }
 
-#[derive(Serialize)]
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
 pub(super) struct Report {
     pub(super) healthy: bool,
     leader: Option<String>,
+    /// How many more voters can fail at the same time.
+    failures_survived: Option<u32>,
+    /// `None` while self-healing is off.
+    ready_standbys: Option<u32>,
     members: Vec<Row>,
     problems: Vec<Problem>,
 }
@@ -107,7 +116,13 @@ impl Report {
     pub(super) fn new(listed: &[Listed], answers: &[Answer], failures: &[String]) -> Self {
         let newest = answers.iter().max_by_key(|answer| (answer.leader.is_some(), answer.term));
         let leader = newest.and_then(|answer| answer.leader.clone());
-        let mut report = Self { healthy: true, leader, members: Vec::new(), problems: Vec::new() };
+        // The other members repeat what the leader has told them.
+        let informed = answers
+            .iter()
+            .max_by_key(|answer| (answer.failures_survived.is_some(), leader.as_ref() == Some(&answer.id)));
+        let (failures_survived, ready_standbys) =
+            informed.map_or((None, None), |answer| (answer.failures_survived, answer.ready_standbys));
+        let mut report = Self { healthy: true, leader, failures_survived, ready_standbys, ..Self::default() };
         if answers.is_empty() {
             report.add(
                 format!("no member answers: {}", failures.join("; ")),
@@ -126,6 +141,15 @@ impl Report {
             report.add(
                 "there is no leader, so all writes fail".to_owned(),
                 "Start or reconnect a majority of the members. If they are lost, see repair.md.",
+            );
+        }
+        let waiting = answers.iter().filter(|answer| !answer.awaited_voters.is_empty());
+        if let Some(answer) =
+            waiting.max_by_key(|answer| (answer.term, answer.applied)).filter(|_| failures_survived.is_none())
+        {
+            report.add(
+                format!("there is no quorum without these voters: {}", answer.awaited_voters.join(", ")),
+                "Start them with their data directories.",
             );
         }
         for member in listed {
@@ -156,6 +180,8 @@ impl Report {
             .find(|failure| client_urls.iter().any(|url| failure.starts_with(&format!("{url}: "))));
         let reason = failure.map(|failure| format!(": {failure}")).unwrap_or_default();
         match (answer, is_connected) {
+            // Machines come and go, and the cluster drops it by itself.
+            (None, false) if member.is_spare => {}
             (None, false) if name.is_empty() => self.add(
                 format!("the member {id} has never joined"),
                 "Start it, or swap it if it still runs etcd. If it is lost, replace it (members.md).",
@@ -250,6 +276,16 @@ impl Report {
                 (0..).zip(row).map(|(column, cell)| format!("{cell:0$}", width(column))).collect();
             _ = writeln!(text, "{}", cells.join("  ").trim_end());
         }
+        if let Some(failures) = self.failures_survived {
+            let voters = if failures == 1 { "voter" } else { "voters" };
+            let standbys =
+                self.ready_standbys.map(|count| format!(" Standbys that can take a vote: {count}."));
+            _ = writeln!(
+                text,
+                "The quorum survives the failure of {failures} more {voters}.{}",
+                standbys.unwrap_or_default()
+            );
+        }
         for problem in &self.problems {
             _ = writeln!(text, "Problem: {}\n  {}", printable(&problem.text), problem.remedy);
         }
@@ -261,7 +297,7 @@ impl Report {
 #[test]
 fn each_problem_is_named_once() {
     type Fault = fn(&mut Vec<Answer>);
-    let cases: [(Fault, &str); 8] = [
+    let cases: [(Fault, &str); 9] = [
         (|_| (), ""),
         (|all| all.truncate(1), ""), // it has no client port
         (|all| all[0].members[1].connected = Some(false), "a cannot connect to b"),
@@ -269,6 +305,7 @@ fn each_problem_is_named_once() {
         (|all| all[1].healthy = false, "b is not healthy"),
         (|all| all[1].cluster_id = "2".to_owned(), "several clusters"),
         (|all| all.iter_mut().for_each(|answer| answer.leader = None), "no leader"),
+        (|all| all[1].awaited_voters = vec!["c".to_owned()], "no quorum without these voters: c"),
         (Vec::clear, "no member answers"),
     ];
     for (fault, expected) in cases {

@@ -208,7 +208,7 @@ async fn impostors_that_disconnect_early_cannot_lock_out_a_member() {
 async fn peers_answer_with_reports() {
     let (a, _b) = pair().await;
     let (sender, mut reports) = unbounded_channel();
-    a.transport.request_reports(move |answers, _| drop(sender.send(answers)));
+    a.transport.request_reports((0..100).collect(), move |answers, _| drop(sender.send(answers)));
     let reports = reports.recv().await.unwrap();
     assert!(reports.len() == 1 && reports[0].0 == 0xb && reports[0].1.participates, "{reports:?}");
 }

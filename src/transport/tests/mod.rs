@@ -23,7 +23,7 @@ use super::*;
 use crate::proto::command::Batch;
 use crate::proto::peer::peer_client::PeerClient;
 use crate::proto::peer::{
-    Frame, IdentifyRequest, IdentifyResponse, Identity, LeaderStatus, Receipt, SnapshotChunk,
+    Frame, IdentifyRequest, IdentifyResponse, Identity, LeaderStatus, Receipt, Reserve, SnapshotChunk,
     SnapshotInstalled, SnapshotOffer, SnapshotProgress, peer_server,
 };
 use crate::proto::state::{Node, Page, Record, record::Body};

@@ -6,12 +6,13 @@ use bytes::Bytes;
 
 use super::*;
 use crate::transport::config::TransportConfig;
+use crate::transport::demand::Demand;
 use crate::transport::tests::{IgnoringInbox, identity};
 
 fn peer() -> Arc<Peer> {
     let config = TransportConfig::default();
     let shared = Shared::new(identity(1, 2), Arc::new(IgnoringInbox), config);
-    Peer::new(Arc::new(shared), 3, Addresses::default())
+    Peer::new(Arc::new(shared), 3, Addresses::default(), Demand::new(false))
 }
 
 /// Measures a pause with a backoff of 60 seconds. Returns `None` if it takes more than a

@@ -86,7 +86,7 @@ async fn an_attacker_receives_no_snapshot() {
         member: attacker::ID,
         peer_urls: vec![attacker.url.clone()],
         standby: true,
-        moved: false,
+        ..Change::default()
     };
     let add = Request { number: 1, body: Some(Body::Change(change)) };
     let add = || forward(Batch { session: 9, requests: vec![add.clone()], ..Batch::default() });

@@ -34,7 +34,7 @@ async fn leaders_and_machines_of_etcd_0_4() {
 }
 
 #[tokio::test]
-async fn changes_of_the_etcd_0_4_configuration_are_rejected() {
+async fn a_change_of_the_etcd_0_4_configuration_turns_self_healing_on() {
     let server = server().await;
     let config = "{\"activeSize\":1,\"removeDelay\":1800,\"syncInterval\":5}\n";
     assert_eq!(body(&server.get("/v2/admin/config").await), config);
@@ -42,10 +42,15 @@ async fn changes_of_the_etcd_0_4_configuration_are_rejected() {
         let response = server.send("PUT", "/v2/admin/config", same).await;
         assert_eq!((status(&response), body(&response)), ("200", config), "{same}");
     }
-    for other in ["{\"activeSize\":3}", "{\"removeDelay\":5}", "{\"syncInterval\":1}"] {
-        let response = server.send("PUT", "/v2/admin/config", other).await;
-        assert_eq!(status(&response), "501", "{other}");
-        assert!(body(&response).contains("/v2/members"));
+    assert!(body(&server.get("/v2/healing").await).contains("\"enabled\":false"));
+    let response = server
+        .send("PUT", "/v2/admin/config", "{\"activeSize\":2,\"removeDelay\":-1,\"syncInterval\":1.5}")
+        .await;
+    let config = "{\"activeSize\":3,\"removeDelay\":2,\"syncInterval\":1.5}\n";
+    assert_eq!((status(&response), body(&response)), ("200", config), "the minimums of etcd 0.4");
+    assert!(body(&server.get("/v2/healing").await).contains("\"enabled\":true"));
+    for bad in ["", "?size=3", "?activeSize=65", "?voteDelay=0.5", "?removeDelay=NaN", "?newcomers=all"] {
+        assert_eq!(status(&server.send("PUT", &format!("/v2/healing{bad}"), "").await), "400", "{bad}");
     }
     for bad in ["", "{", "[]x", "{\"activeSize\":\"3\"}"] {
         let response = server.send("PUT", "/v2/admin/config", bad).await;

@@ -4,6 +4,7 @@
 
 mod cluster;
 mod cluster_v3;
+mod healing;
 mod limits;
 mod origins;
 mod takeover;

@@ -62,6 +62,8 @@ pub(crate) enum Route {
     Auth(AuthRoute),
     /// `/v2/migration`: a migration from an etcd.
     Migration,
+    /// `/v2/healing`.
+    Healing,
     /// `/v2/upgrade`.
     Upgrade,
     /// `/v3`, `/v3beta` and `/v3alpha`: the JSON gateway.
@@ -96,6 +98,7 @@ impl Route {
             Self::Limits => "/v2/limits",
             Self::Auth(_) => "/v2/auth",
             Self::Migration => "/v2/migration",
+            Self::Healing => "/v2/healing",
             Self::Upgrade => "/v2/upgrade",
             Self::Gateway => activity::GATEWAY,
             Self::NewToken => "/new",
@@ -213,6 +216,7 @@ pub(crate) fn route(method: &Method, path: &str, query: Option<&str>) -> Result<
         b"/v2/backup" => get(Route::Backup),
         b"/v2/archive" => get(Route::Archive),
         b"/v2/undo" => allow(method, "GET,POST").map(|()| Route::Undo),
+        b"/v2/healing" => allow(method, "GET,PUT").map(|()| Route::Healing),
         b"/v2/limits" => allow(method, "GET,PUT").map(|()| Route::Limits),
         b"/v2/auth/enable" => {
             allow(method, "GET,PUT,DELETE")?;

@@ -7,7 +7,7 @@ use crate::frontend::v3::error::{self, Result};
 use crate::member::{Alarm, BackendError, Consistency, Handle, Status};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::alarm_request::AlarmAction;
-use crate::replica::{AlarmKind, RaisedAlarm};
+use crate::replica::{AlarmKind, LIMITS_VERSION, RaisedAlarm};
 use crate::store::ErrorCode;
 use tonic::Code;
 
@@ -89,7 +89,11 @@ fn doubtful_member(member: &Handle) -> Option<(u64, bool)> {
     let (own, summary, peers) = (member.status().id, member.summary(), member.traffic().peers);
     summary.members.values().filter(|other| other.id != own).find_map(|other| {
         let enforces = peers.get(&other.id).and_then(|peer| peer.enforces_alarms);
-        let is_doubtful = !enforces.unwrap_or(other.client_urls.is_empty());
+        // A standby has no connection to the other standbys. Programs enforce alarms since this version.
+        let is_new_enough =
+            summary.member_infos.get(&other.id).is_some_and(|info| info.command_version >= LIMITS_VERSION);
+        let is_doubtful =
+            !enforces.unwrap_or(other.client_urls.is_empty() || (other.learner && is_new_enough));
         is_doubtful.then_some((other.id, enforces.is_some()))
     })
 }

@@ -25,7 +25,9 @@ impl From<MembersError> for Status {
                 ChangeError::NoQuorum { .. } | ChangeError::LastVoter => {
                     error::precondition("re-configuration failed due to not enough started members")
                 }
-                ChangeError::TooMany => Self::failed_precondition(reason.to_string()),
+                ChangeError::TooMany | ChangeError::Closed | ChangeError::NotCertified => {
+                    Self::failed_precondition(reason.to_string())
+                }
             },
         }
     }

@@ -433,7 +433,7 @@ fn a_member_is_admitted_only_with_the_data_directory_that_it_announced() {
     let mut roster = Roster::default();
     let known = MemberInfo { incarnation: 5, ..info(1) };
     roster.members = std::sync::Arc::new(BTreeMap::from([(1, known), (2, info(2))]));
-    roster.removed.insert(3);
+    std::sync::Arc::make_mut(&mut roster.removed).insert(3);
     roster.command_version = 2;
     let introduced = [(3, info(3)), (6, MemberInfo { incarnation: 7, ..info(6) })];
     roster.introduced = std::sync::Arc::new(BTreeMap::from(introduced));

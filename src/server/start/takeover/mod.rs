@@ -253,7 +253,7 @@ fn first_state(
     let founding = State {
         applied: LogPosition { term, ..LogPosition::FOUNDING },
         membership: ConfState::from((voters, learners)),
-        removed: etcd.membership.removed.clone(),
+        removed: etcd.membership.removed.clone().into(),
         ..State::founding(etcd.cluster_id, members, history_limits(config))
     };
     (with_data(founding, saved), HardState { term, ..initial_hard_state() })

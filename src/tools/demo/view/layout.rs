@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 /// Width of the bar that shows a service's remaining TTL.
 const BAR_WIDTH: usize = 15;
 /// The number of steps in `scenario`.
-const STEPS: usize = 5;
+const STEPS: usize = 6;
 /// Maximum number of events on the screen.
 const MAX_EVENTS: usize = 6;
 

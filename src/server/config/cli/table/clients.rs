@@ -261,7 +261,7 @@ fn duration(draft: &mut Draft, flag: &str, text: &str) -> Option<Duration> {
 
 /// Parses a number, of which 0 means the default. Released versions accept any value for these flags,
 /// so an invalid one is no error.
-fn positive(draft: &mut Draft, flag: &str, text: &str) -> Option<u32> {
+pub(super) fn positive(draft: &mut Draft, flag: &str, text: &str) -> Option<u32> {
     let parsed = number(text).map_err(|error| draft.warnings.push(format!("-{flag} is ignored: {error}")));
     parsed.ok().filter(|number| *number > 0)
 }

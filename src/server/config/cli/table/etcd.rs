@@ -97,9 +97,6 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
         }),
     ),
     // Versions 2.0 and later ignore these, too.
-    ignored("cluster-active-size", "N", "0.4", OBSOLETE),
-    ignored("cluster-remove-delay", "S", "0.4", OBSOLETE),
-    ignored("cluster-sync-interval", "S", "0.4", OBSOLETE),
     ignored("config", "FILE", "0.4", "use -config-file"),
     ignored("force", "", "0.4", OBSOLETE),
     ignored("max-result-buffer", "N", "0.4", OBSOLETE),
@@ -249,6 +246,5 @@ pub(super) static ETCD_FLAGS: &[Flag] = &[
     ignored("discovery-keepalive-time", "TIME", "3.6", TIMEOUTS),
     ignored("discovery-keepalive-timeout", "TIME", "3.6", TIMEOUTS),
     // The operator relies on these.
-    rejected("peers", "HOSTS", "0.4", NO_PEERS),
     rejected("peers-file", "FILE", "0.4", NO_PEERS),
 ];

@@ -65,6 +65,7 @@ pub(in crate::server::config::cli) enum Effect {
 pub(in crate::server::config::cli) enum Group {
     Member,
     Cluster,
+    Healing,
     /// Addresses as in etcd 0.4.
     Etcd04,
     Tls,
@@ -75,9 +76,10 @@ pub(in crate::server::config::cli) enum Group {
 }
 
 impl Group {
-    pub(in crate::server::config::cli) const SHOWN: [(Self, &'static str); 6] = [
+    pub(in crate::server::config::cli) const SHOWN: [(Self, &'static str); 7] = [
         (Self::Member, "Member"),
         (Self::Cluster, "Cluster"),
+        (Self::Healing, "Self-healing"),
         (Self::Etcd04, "Addresses, as in etcd 0.4"),
         (Self::Tls, "TLS"),
         (Self::Clients, "Requests of clients"),

@@ -5,6 +5,7 @@ mod cluster;
 mod discovery;
 mod etcd;
 mod flag;
+mod healing;
 mod member;
 mod tls;
 mod tuning;
@@ -15,14 +16,24 @@ use clients::CLIENT_FLAGS;
 use cluster::CLUSTER_FLAGS;
 use discovery::DISCOVERY_FLAGS;
 use etcd::ETCD_FLAGS;
+use healing::HEALING_FLAGS;
 use member::MEMBER_FLAGS;
 use tls::TLS_FLAGS;
 use tuning::TUNING_FLAGS;
 
 pub(super) fn all() -> impl Iterator<Item = &'static Flag> + Clone {
-    [MEMBER_FLAGS, CLUSTER_FLAGS, TLS_FLAGS, CLIENT_FLAGS, TUNING_FLAGS, DISCOVERY_FLAGS, ETCD_FLAGS]
-        .into_iter()
-        .flatten()
+    [
+        MEMBER_FLAGS,
+        CLUSTER_FLAGS,
+        HEALING_FLAGS,
+        TLS_FLAGS,
+        CLIENT_FLAGS,
+        TUNING_FLAGS,
+        DISCOVERY_FLAGS,
+        ETCD_FLAGS,
+    ]
+    .into_iter()
+    .flatten()
 }
 
 /// Finds a flag by its name or by an old name. Also returns the old name if it was used.

@@ -196,16 +196,13 @@ fn a_cloud_config_of_2014_works() {
 
 #[test]
 fn flags_of_other_etcd_versions_cause_warnings() {
-    let (config, warnings) = parse_config(
-        "-n n1 -cluster-active-size 3 -vv --max-wals=0 -snapshot=false -client-cert-auth=false",
-        &[],
-    );
+    let (config, warnings) =
+        parse_config("-n n1 -vv --max-wals=0 -snapshot=false -client-cert-auth=false", &[]);
     assert_eq!(config.name, "n1");
     assert_eq!(
         warnings,
         [
             "[deprecated] use -name, not -n",
-            "-cluster-active-size has no effect: newer versions of etcd ignore it, too; remove it",
             "-vv has no effect: use -log-level",
             "-max-wals has no effect: quorate removes old files itself; remove it",
             "-snapshot has no effect: newer versions of etcd ignore it, too; remove it",

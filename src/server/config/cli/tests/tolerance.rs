@@ -21,7 +21,9 @@ fn each_unwise_setting_causes_one_warning() {
         ("-listen-peer-urls http://127.0.0.1:1,unix:///run/peers", "unix://NAME:NUMBER"),
         ("-listen-peer-urls http://127.0.0.1:1,unixs://peers:0", "set -peer-cert-file"),
         ("-max-request-bytes 1e9", "lower -max-request-bytes"),
-        ("-peers a:1 -discovery http://localhost/t", "-peers is not supported"),
+        ("-peers a:1 -initial-cluster default=http://127.0.0.1:7001", "-peers is not supported"),
+        ("-cluster-active-size 3", "no effect without -self-healing"),
+        ("-cluster-remove-delay soon", "-cluster-remove-delay is ignored"),
         ("-discovery-token t -discovery-endpoints a:1 -discovery http://localhost/t", "keep one way"),
         ("-cors https://UI.example:443/", "write https://ui.example"),
         ("-cors ui.example:80,http://[::1]:81", "can never match"),
@@ -35,10 +37,10 @@ fn each_unwise_setting_causes_one_warning() {
 
 #[test]
 fn a_new_member_does_not_ignore_its_only_way_to_the_cluster() {
-    for flag in ["-peers", "-peers-file"] {
+    for (flag, condition) in [("-peers", " without a discovery token"), ("-peers-file", "")] {
         assert_eq!(
             bootstrap_error(&format!("{flag} x")),
-            format!("{flag} is not supported: use -initial-cluster or -discovery")
+            format!("{flag} is not supported{condition}: use -initial-cluster or -discovery")
         );
     }
 }

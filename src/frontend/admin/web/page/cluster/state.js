@@ -177,6 +177,9 @@ function unreachable(member, members, now) {
       remedy: `Open ${url} to see why. Check the firewall${certificate} and whether you opened this page at the address of a member.`,
     };
   }
+  if (member.listed.isSpare) {
+    return { level: "warning", text: `The standby ${name} does not respond.`, remedy: "The cluster drops it by itself." };
+  }
   return {
     level: "bad",
     text: `${name} has not responded for ${duration((now - member.failingSince) / 1000)}.`,

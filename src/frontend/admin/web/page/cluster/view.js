@@ -98,6 +98,8 @@ function Numbers({ members }) {
     ["Index", count(newest.index)],
     ...(newest.v3?.state === "on" ? [["Revision", count(newest.v3.revision)], ["Leases", count(newest.v3.leases)]] : []),
     ["Raft term", count(newest.term)],
+    ...(Number.isInteger(newest.failuresSurvived) ? [["Failures it survives", count(newest.failuresSurvived)]] : []),
+    ...(Number.isInteger(newest.readyStandbys) ? [["Ready standbys", count(newest.readyStandbys)]] : []),
   ];
   return html`<dl class="numbers">${items.map(([name, value]) => html`<div><dt>${name}</dt><dd>${value}</dd></div>`)}</dl>`;
 }

@@ -1,0 +1,165 @@
+//! The settings of self-healing, and the rules for newcomers. `membership::healing` acts on them.
+
+use crate::proto::command::{HealingSettings, Newcomer, Newcomers};
+use crate::replica::state::members::{ChangeError, MEMBERS_MAX, MemberInfo};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The command version that brings self-healing.
+pub const HEALING_VERSION: u32 = 5;
+
+/// The settings of self-healing. They are the same on all members.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Healing {
+    /// Whether the leader moves votes and drops standbys.
+    pub is_on: bool,
+    /// The number of voters that the cluster should have.
+    pub size: usize,
+    /// The number of members with data at which the cluster is full.
+    pub members_max: usize,
+    /// How long a voter may be silent before it loses its vote. A shorter `remove_delay` has priority.
+    pub vote_delay: Duration,
+    /// How long a standby may be silent before it is dropped.
+    pub remove_delay: Duration,
+    /// How often a machine that found the cluster full asks for a place.
+    pub sync_interval: Duration,
+    /// Which machines with the token may join. This also applies while healing is off.
+    pub newcomers: Newcomers,
+}
+
+impl Healing {
+    /// The shortest vote delay and sync interval.
+    pub const TIME_MIN: Duration = Duration::from_secs(1);
+
+    /// The shortest remove delay, as in etcd 0.4.
+    pub const REMOVE_DELAY_MIN: Duration = Duration::from_secs(2);
+
+    /// The settings of a cluster with this number of voters, before anybody has changed them.
+    #[must_use]
+    pub const fn off(size: usize) -> Self {
+        Self {
+            is_on: false,
+            size,
+            members_max: 16,
+            vote_delay: Duration::from_secs(30),
+            // These two are the defaults of etcd 0.4.
+            remove_delay: Duration::from_secs(1800),
+            sync_interval: Duration::from_secs(5),
+            newcomers: Newcomers::Guarded,
+        }
+    }
+
+    /// Returns the settings of a cluster, or the defaults for its members if it has none.
+    #[must_use]
+    pub fn or_defaults(settings: Option<Self>, members: &BTreeMap<u64, MemberInfo>) -> Self {
+        settings.unwrap_or_else(|| Self::off(intended_voters(members)))
+    }
+
+    /// Returns these settings after a change. A value outside its range becomes the nearest valid one, as in
+    /// etcd 0.4.
+    #[must_use]
+    pub fn changed(self, change: &HealingSettings) -> Self {
+        let count = |new: Option<u32>, old| new.map_or(old, |count| (count as usize).clamp(1, MEMBERS_MAX));
+        let time = |new: Option<u64>, old, min| new.map_or(old, |ms| Duration::from_millis(ms).max(min));
+        Self {
+            is_on: change.is_on.unwrap_or(self.is_on),
+            size: count(change.size, self.size),
+            members_max: count(change.members_max, self.members_max),
+            vote_delay: time(change.vote_delay_ms, self.vote_delay, Self::TIME_MIN),
+            remove_delay: time(change.remove_delay_ms, self.remove_delay, Self::REMOVE_DELAY_MIN),
+            sync_interval: time(change.sync_interval_ms, self.sync_interval, Self::TIME_MIN),
+            newcomers: change.newcomers.map_or(self.newcomers, |_| change.newcomers()),
+        }
+    }
+
+    pub(crate) fn to_record(self) -> HealingSettings {
+        HealingSettings {
+            is_on: Some(self.is_on),
+            size: Some(self.size as u32),
+            members_max: Some(self.members_max as u32),
+            vote_delay_ms: Some(self.vote_delay.as_millis() as u64),
+            remove_delay_ms: Some(self.remove_delay.as_millis() as u64),
+            sync_interval_ms: Some(self.sync_interval.as_millis() as u64),
+            newcomers: Some(self.newcomers.into()),
+        }
+    }
+
+    pub(crate) fn from_record(record: &HealingSettings) -> Self {
+        Self::off(1).changed(record)
+    }
+
+    /// Checks whether the token is enough for a newcomer.
+    ///
+    /// # Errors
+    /// The cluster is closed, or it has users and the newcomer has no certificate.
+    pub fn check_token_suffices(&self, has_users: bool, is_certified: bool) -> Result<(), ChangeError> {
+        match self.newcomers {
+            Newcomers::Closed => Err(ChangeError::Closed),
+            Newcomers::Guarded if has_users && !is_certified => Err(ChangeError::NotCertified),
+            Newcomers::Guarded | Newcomers::Open => Ok(()),
+        }
+    }
+
+    /// Whether there is a place for a newcomer.
+    ///
+    /// A cluster without a standby that can vote could not replace a voter, so it takes one beyond its limit.
+    #[must_use]
+    pub fn has_place(&self, members: &BTreeMap<u64, MemberInfo>, newcomer: &Newcomer) -> bool {
+        let is_needed = || !newcomer.declines_vote && !members.values().any(MemberInfo::may_get_vote);
+        members.len() < MEMBERS_MAX && (!self.is_on || members.len() < self.members_max || is_needed())
+    }
+}
+
+/// The number of voters, and of learners that wait for their vote.
+pub(super) fn intended_voters(members: &BTreeMap<u64, MemberInfo>) -> usize {
+    members.values().filter(|info| !info.standby).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::state::StandbyKind;
+
+    #[test]
+    fn a_change_keeps_the_other_settings_and_stays_in_range() {
+        let before = Healing { is_on: true, newcomers: Newcomers::Closed, ..Healing::off(3) };
+        assert_eq!(before.changed(&HealingSettings::default()), before);
+        assert_eq!(Healing::from_record(&before.to_record()), before);
+
+        let extreme = HealingSettings {
+            size: Some(0),
+            members_max: Some(1000),
+            remove_delay_ms: Some(0),
+            ..HealingSettings::default()
+        };
+        let after = Healing { size: 1, members_max: 64, remove_delay: Duration::from_secs(2), ..before };
+        assert_eq!(before.changed(&extreme), after);
+    }
+
+    #[test]
+    fn with_users_the_token_alone_is_not_enough() {
+        for (newcomers, has_users, is_certified, expected) in [
+            (Newcomers::Guarded, false, false, Ok(())),
+            (Newcomers::Guarded, true, false, Err(ChangeError::NotCertified)),
+            (Newcomers::Guarded, true, true, Ok(())),
+            (Newcomers::Open, true, false, Ok(())),
+            (Newcomers::Closed, false, true, Err(ChangeError::Closed)),
+        ] {
+            let healing = Healing { newcomers, ..Healing::off(3) };
+            assert_eq!(healing.check_token_suffices(has_users, is_certified), expected, "{newcomers:?}");
+        }
+    }
+
+    #[test]
+    fn a_full_cluster_still_takes_one_standby_that_can_vote() {
+        let healing = Healing { is_on: true, members_max: 3, ..Healing::off(3) };
+        let mut members: BTreeMap<_, _> = (1..=3).map(|id| (id, MemberInfo::default())).collect();
+        assert!(healing.has_place(&members, &Newcomer::default()));
+        assert!(!healing.has_place(&members, &Newcomer { declines_vote: true, ..Newcomer::default() }));
+
+        let spare = MemberInfo { standby: true, standby_kind: StandbyKind::Spare, ..MemberInfo::default() };
+        members.insert(4, spare);
+        assert!(!healing.has_place(&members, &Newcomer::default()));
+        assert!(Healing { is_on: false, ..healing }.has_place(&members, &Newcomer::default()));
+    }
+}

@@ -1,0 +1,151 @@
+//! How a cluster replaces its members. The flags that begin with `cluster-` are its first settings.
+
+use super::clients::positive;
+use super::flag::Group::Healing;
+use super::flag::{DefaultValue, Flag, switch, text, valued};
+use crate::server::config::HttpUrl;
+use crate::server::config::cli::draft::{Draft, address, list, number};
+use crate::typed;
+use std::time::Duration;
+
+pub(super) static HEALING_FLAGS: &[Flag] = &[
+    Flag {
+        default: DefaultValue::Described("on for a new cluster that quorate forms from a discovery token"),
+        ..switch(
+            Healing,
+            "self-healing",
+            |_| false,
+            "quorate",
+            "Move the votes of dead members to standbys, and drop dead standbys. This flag and the -cluster flags count until the cluster has such settings; `quorate healing` changes them later",
+            |d, on| {
+                d.config.self_healing = Some(on);
+                Ok(())
+            },
+        )
+    },
+    text(
+        Healing,
+        "cluster-active-size",
+        "N",
+        "the size of the discovery token",
+        "0.4",
+        "The number of voters that the cluster keeps",
+        |d, v| {
+            d.config.cluster_active_size = positive(d, "cluster-active-size", v);
+            Ok(())
+        },
+    ),
+    valued(
+        Healing,
+        "cluster-max-members",
+        "N",
+        |c| c.cluster_max_members.to_string(),
+        "quorate",
+        "The number of members with data, at most 64. Further machines forward their clients to the members",
+        |d, v| {
+            let count = number(v).ok().filter(|count| (1..=64).contains(count));
+            d.config.cluster_max_members = count.ok_or("it must be a number from 1 to 64")?;
+            Ok(())
+        },
+    ),
+    valued(
+        Healing,
+        "cluster-vote-delay",
+        "S",
+        |c| c.cluster_vote_delay.as_secs().to_string(),
+        "quorate",
+        "How long a voter may be silent before a standby gets its vote, in seconds",
+        |d, v| {
+            d.config.cluster_vote_delay = seconds(v)?;
+            Ok(())
+        },
+    ),
+    valued(
+        Healing,
+        "cluster-remove-delay",
+        "S",
+        |c| c.cluster_remove_delay.as_secs().to_string(),
+        "0.4",
+        "How long a standby may be silent before it is dropped, in seconds",
+        |d, v| {
+            if let Some(time) = seconds_or_warn(d, "cluster-remove-delay", v) {
+                d.config.cluster_remove_delay = time;
+            }
+            Ok(())
+        },
+    ),
+    valued(
+        Healing,
+        "cluster-sync-interval",
+        "S",
+        |c| c.cluster_sync_interval.as_secs().to_string(),
+        "0.4",
+        "How often a machine that forwards its clients asks for a place, in seconds",
+        |d, v| {
+            if let Some(time) = seconds_or_warn(d, "cluster-sync-interval", v) {
+                d.config.cluster_sync_interval = time;
+            }
+            Ok(())
+        },
+    ),
+    text(
+        Healing,
+        "zone",
+        "NAME",
+        "none",
+        "quorate",
+        "The zone, rack or room of this machine. The cluster spreads its votes over the zones",
+        |d, v| {
+            v.clone_into(&mut d.config.zone);
+            Ok(())
+        },
+    ),
+    switch(
+        Healing,
+        "may-vote",
+        |c| c.may_vote,
+        "quorate",
+        "With false, this machine stays a standby. A founder passes its vote on when a standby is ready",
+        |d, on| {
+            d.config.may_vote = on;
+            Ok(())
+        },
+    ),
+    text(
+        Healing,
+        "peers",
+        "HOSTS",
+        "none",
+        "0.4",
+        "Peer addresses of members, or a DNS name for them, as HOST:PORT. A machine with the discovery token joins through them if the service is gone",
+        |d, v| {
+            // Alone, the member would form a cluster of its own.
+            let advice =
+                "-peers is not supported without a discovery token: use -initial-cluster or -discovery";
+            d.unsupported_discovery = Some(advice.to_owned());
+            for peer in list(v) {
+                match peer.parse::<HttpUrl>().or_else(|_| address(&peer)) {
+                    Ok(url) => d.config.peers.push(url),
+                    // Released versions accept any value.
+                    Err(error) => d.warnings.push(format!("{peer:?} in -peers is ignored: {error}")),
+                }
+            }
+            Ok(())
+        },
+    ),
+];
+
+/// A number of seconds as in etcd 0.4, or a duration with a unit.
+fn seconds(text: &str) -> Result<Duration, String> {
+    let time = match text.trim().parse::<f64>() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).ok(),
+        Err(_) => typed::duration(text).ok(),
+    };
+    time.filter(|time| !time.is_zero())
+        .ok_or_else(|| "it must be a positive number of seconds, or a time such as 10min".to_owned())
+}
+
+/// Released versions accept any value for the flags of etcd 0.4, so an invalid one is no error.
+fn seconds_or_warn(draft: &mut Draft, flag: &str, text: &str) -> Option<Duration> {
+    seconds(text).map_err(|cause| draft.warnings.push(format!("-{flag} is ignored: {cause}"))).ok()
+}

@@ -1,0 +1,83 @@
+//! Passes the vote of this member on before it stops.
+
+use crate::member::Summary;
+use crate::member::handle::Handle;
+use crate::replica::{Description, MemberChange, Presence};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// A member waits for a successor for at most this many election timeouts.
+const PATIENCE_TIMEOUTS: u32 = 5;
+
+/// It gives up after this many election timeouts without a leader. That is enough for a hand-over.
+const LEADERLESS_TIMEOUTS: u32 = 2;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Tells the cluster that this member stops or leaves, and waits until it has no vote.
+///
+/// # Errors
+/// Why the member may still have its vote.
+pub(crate) async fn depart(
+    handle: &Handle,
+    description: Description,
+    election_timeout: Duration,
+) -> Result<(), &'static str> {
+    let leaderless = async {
+        while handle.status().leader_contact.is_some_and(|time| time < election_timeout * LEADERLESS_TIMEOUTS)
+        {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = leaderless => Err("the cluster has no leader"),
+        passed = timeout(election_timeout * PATIENCE_TIMEOUTS, pass_vote(handle, description)) => {
+            passed.unwrap_or(Err("no standby has taken its vote in time"))
+        }
+    }
+}
+
+async fn pass_vote(handle: &Handle, description: Description) -> Result<(), &'static str> {
+    let (id, presence) = (handle.status().id, description.presence());
+    let has_vote = |summary: &Summary| summary.members.get(&id).is_some_and(|own| !own.learner);
+    let describe = async || {
+        while handle
+            .change_members(MemberChange::Describe { id, description: description.clone() })
+            .await
+            .is_err()
+        {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    let had_vote = has_vote(&handle.summary());
+    describe().await;
+    if !had_vote && !has_vote(&handle.summary()) {
+        return Ok(());
+    }
+
+    loop {
+        let summary = handle.summary();
+        if !has_vote(&summary) {
+            break;
+        }
+        if !can_lose_vote(&summary, presence) {
+            return Err("no standby can take its vote");
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    // The others need this member until they know that it has lost its vote. One more entry tells them, as
+    // in `replica::membership::removals`.
+    describe().await;
+    Ok(())
+}
+
+/// Whether it is worth waiting for the leader.
+fn can_lose_vote(summary: &Summary, presence: Presence) -> bool {
+    let voters = summary.members.values().filter(|member| !member.learner).count();
+    let mut infos = summary.member_infos.values();
+    infos.any(|info| {
+        info.may_get_vote() && matches!(info.description.presence(), Presence::Running | Presence::Unknown)
+    }) || voters > summary.healing_settings().size
+        || (presence == Presence::Leaving && voters > 1)
+}
