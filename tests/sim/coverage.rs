@@ -2,6 +2,17 @@
 
 use std::collections::BTreeMap;
 
+/// Events that must occur within a hundred seeds with a fleet.
+pub const REQUIRED_IN_A_FLEET: &[&str] = &[
+    "dropped members that ask to return",
+    "healing: standbys dropped",
+    "healing: votes given",
+    "healing: votes taken",
+    "machines lost",
+    "machines with a new image",
+    "stops without a vote",
+];
+
 /// Events that must occur within a thousand seeds.
 pub const REQUIRED: &[&str] = &[
     "alarms: a caller of an older cluster",

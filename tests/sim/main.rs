@@ -14,7 +14,8 @@
 //! `SIM_SEEDS=n` sets the number of seeds, and `SIM_FROM=n` the first one. `SIM_BUG=Name` adds a
 //! known bug to `one_seed`, and `SIM_RESTORE=1` uses the options of the test with restored machines.
 //! `SIM_SICK=1` uses those of the test with sick members, and `SIM_MEMORY=1` those of the test with short memory.
-//! `SIM_NETWORK=1` uses those of the test with a slow network. With `SIM_ACCIDENTS=1`, every seed has accidents.
+//! `SIM_NETWORK=1` uses those of the test with a slow network, and `SIM_FLEET=1` those of the test with a fleet.
+//! With `SIM_ACCIDENTS=1`, every seed has accidents.
 //! `SIM_HASHES=1` prints the hash of each trace.
 #![allow(unreachable_pub, clippy::struct_field_names)] // modules of one test
 
@@ -33,7 +34,7 @@ mod trace;
 mod world;
 
 use bugs::{KNOWN_BUGS, WITHIN};
-use coverage::{Coverage, REQUIRED, REQUIRED_WITH_SHORT_MEMORY};
+use coverage::{Coverage, REQUIRED, REQUIRED_IN_A_FLEET, REQUIRED_WITH_SHORT_MEMORY};
 use options::Options;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -153,6 +154,15 @@ fn members_with_short_memory_lose_nothing_and_the_cluster_converges() {
 }
 
 #[test]
+fn a_fleet_loses_nothing_and_heals_while_its_machines_are_replaced() {
+    let (seeds, coverage) =
+        run_seeds(SEEDS / 10, "SIM_FLEET=1 ", |seed| Options::from_seed(seed).with_fleet(seed));
+    if seeds >= 100 {
+        assert_eq!(coverage.missing(REQUIRED_IN_A_FLEET), Vec::<&str>::new(), "these events never occurred");
+    }
+}
+
+#[test]
 fn a_leader_that_has_announced_absent_founders_still_renews_leases() {
     let seed = 62_000_657;
     run(seed, options_of(seed));
@@ -238,6 +248,7 @@ fn one_seed() {
     let options = if number("SIM_SICK").is_some() { options.with_sicknesses() } else { options };
     let options = if number("SIM_MEMORY").is_some() { options.with_short_memory(seed) } else { options };
     let options = if number("SIM_NETWORK").is_some() { options.with_slow_network(seed) } else { options };
+    let options = if number("SIM_FLEET").is_some() { options.with_fleet(seed) } else { options };
     let bug = std::env::var("SIM_BUG").ok().map(|name| {
         let known = KNOWN_BUGS.iter().find(|bug| format!("{bug:?}") == name);
         *known.unwrap_or_else(|| panic!("unknown bug {name}"))

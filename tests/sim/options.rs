@@ -78,6 +78,14 @@ pub struct Options {
     pub load_ms: u64,
     /// Average time between two periods in which a member holds entries; 0 means never.
     pub hold_every_ms: u64,
+    /// Average time between two changes of the machines, see `world::fleet`. With 0, self-healing is off.
+    pub replace_every_ms: u64,
+    /// The settings of self-healing.
+    pub vote_delay_ms: u64,
+    pub remove_delay_ms: u64,
+    pub members_max: u64,
+    /// An operator changes the members of the fleet too.
+    pub has_operator: bool,
     /// The faults of `world::sickness` replace the random ones.
     pub sicknesses: bool,
     /// The number of the scenario of `world::slow_network` that replaces the sicknesses.
@@ -131,6 +139,11 @@ impl Options {
             read_failure_percent: pick(&[0, 0, 10]) as u32,
             load_ms: 0,
             hold_every_ms: 0,
+            replace_every_ms: 0,
+            vote_delay_ms: 0,
+            remove_delay_ms: 0,
+            members_max: 0,
+            has_operator: false,
             sicknesses: false,
             network: None,
             bug: None,
@@ -158,6 +171,26 @@ impl Options {
             membership_every_ms: pick(&[0, 1_000, 1_000]),
             load_ms: pick(&[300, 3_000, 8_000]),
             hold_every_ms: pick(&[0, 3_000, 15_000]),
+            ..self
+        }
+    }
+
+    /// The cluster heals itself, and its machines are replaced. `world::fleet` takes the place of the operator.
+    /// A machine that loses its data gets a new id, so the accidents with old ids cannot happen.
+    pub fn with_fleet(self, seed: u64) -> Self {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0xf1ee_7000);
+        let mut pick = |choices: &[u64]| choices[rng.random_range(0..choices.len())];
+        Self {
+            members: pick(&[1, 2, 3, 3, 3, 3, 3, 5]),
+            replace_every_ms: pick(&[300, 800, 2_000]),
+            vote_delay_ms: pick(&[1_000, 1_000, 3_000]),
+            remove_delay_ms: pick(&[2_000, 5_000, 10_000]),
+            members_max: pick(&[4, 6, 16, 16]),
+            has_operator: pick(&[0, 1]) == 1,
+            membership_every_ms: 0,
+            accident_every_ms: 0,
+            restore_every_ms: 0,
+            upgrades: false,
             ..self
         }
     }

@@ -5,6 +5,7 @@ mod byzantine;
 mod disks;
 mod effects;
 mod faults;
+mod fleet;
 mod handshake;
 mod lifecycle;
 mod many_leases;
@@ -60,6 +61,7 @@ pub struct World {
     trace: Trace,
     faults: Faults,
     operator: Operator,
+    fleet: fleet::Fleet,
     /// The initial state of all founding members.
     founding: State,
     /// Whether clients can reach each member.
@@ -101,6 +103,7 @@ impl World {
             trace: Trace::new(),
             faults: Faults::default(),
             operator: Operator::default(),
+            fleet: fleet::Fleet::default(),
             founding: state,
             healing: false,
             may_have_forked: false,
@@ -277,6 +280,9 @@ impl World {
         self.maybe_begin_hold(at);
         self.announce(at);
         self.try_to_connect(at);
+        if self.heals() {
+            self.keep_up(at);
+        }
     }
 
     fn send_client_requests(&mut self) {

@@ -62,7 +62,7 @@ impl Membership {
                 );
             }
         }
-        self.removed.extend(&state.removed);
+        self.removed.extend(&*state.removed);
         self.applied.insert(index, now);
         true
     }

@@ -111,7 +111,7 @@ impl World {
         }
     }
 
-    /// Whether accidents or false reports have left so few members that Raft promises no progress.
+    /// Whether accidents, lost machines or false reports have left so few members that Raft promises no progress.
     pub(super) fn has_lost_quorum(&self) -> bool {
         let expected = self.expected_members();
         let can_vote = |id: &u64| {
@@ -122,6 +122,10 @@ impl World {
                 && !waits
                 && member.replica.as_ref().is_some_and(|replica| replica.report().participates)
         };
+        if self.heals() {
+            // Members that were away list voters that are long gone.
+            return self.newest_state().is_none_or(|state| !quorum(&state.membership, can_vote));
+        }
         let states = expected.iter().filter_map(|at| self.members[*at].replica.as_ref()).map(Replica::state);
         let mut states = states.filter(|state| state.applied.index > 0).peekable();
         (self.has_accidents() || self.options.faulty_follower)

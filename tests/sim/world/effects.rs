@@ -45,6 +45,9 @@ impl World {
             if effects.handed_over.is_some() {
                 self.coverage.note("hand-overs");
             }
+            for healed in &effects.healed {
+                self.check_healed(at, healed);
+            }
             self.observe(at, effects.events());
             self.observe_v3(at, &effects.revisions);
             if self.execute_all(at, effects).is_none() || !self.members[at].dirty {

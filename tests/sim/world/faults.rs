@@ -30,6 +30,7 @@ pub(super) struct Faults {
     copy: u64,
     hang: u64,
     false_refusal: u64,
+    fleet: u64,
 }
 
 impl Faults {
@@ -48,6 +49,7 @@ impl Faults {
             self.copy,
             self.hang,
             self.false_refusal,
+            self.fleet,
         ];
         all.into_iter().min().unwrap_or(u64::MAX)
     }
@@ -135,6 +137,11 @@ impl World {
         self.faults.false_refusal = next.min(end);
         if is_due && self.members[target].runs(self.now) {
             self.refuse_falsely(target);
+        }
+        let (is_due, next) = self.due(self.faults.fleet, options.replace_every_ms);
+        self.faults.fleet = next.min(end);
+        if is_due {
+            self.change_fleet();
         }
     }
 

@@ -65,15 +65,13 @@ impl World {
         self.input(at, Input::Called { from, incarnation, verified: self.options.certificates });
     }
 
-    /// Requests reports from all members that this one lists or that others reported to it.
+    /// Requests reports from the members that the core names.
     pub(super) fn ask_members(&mut self, at: usize) {
         let member = &mut self.members[at];
         let Some(replica) = member.replica.as_ref().filter(|_| member.survey.is_none()) else { return };
         member.survey = Some((self.now + SURVEY_MS, vec![]));
-        let roster = replica.roster();
         let own = member.id;
-        let peers: Vec<u64> = roster.members.keys().chain(roster.introduced.keys()).copied().collect();
-        for to in peers.into_iter().filter(|id| *id != own) {
+        for to in replica.surveyed() {
             self.network.send(self.now, Packet { from: own, to, wire: Wire::ReportRequest }, &mut self.rng);
         }
     }
@@ -238,11 +236,18 @@ impl World {
     pub(super) fn try_to_connect(&mut self, at: usize) {
         let member = &self.members[at];
         let Some(replica) = &member.replica else { return };
-        let is_static = self.options.membership_every_ms == 0 && !self.has_accidents();
+        let is_static = self.options.membership_every_ms == 0 && !self.has_accidents() && !self.heals();
         if is_static || self.rng.random_range(0..CONNECT_EVERY_TICKS) != 0 {
             return;
         }
-        let peers: Vec<u64> = replica.state().members.keys().copied().filter(|id| *id != member.id).collect();
+        let optional = replica.fellow_standbys();
+        let peers: Vec<u64> = replica
+            .state()
+            .members
+            .keys()
+            .copied()
+            .filter(|id| *id != member.id && !optional.contains(id))
+            .collect();
         for to in peers {
             self.send(at, to, Wire::Hello);
         }

@@ -104,17 +104,23 @@ impl World {
         if state.members.len() >= MEMBERS_MAX || self.members.len() >= IDS_MAX {
             return;
         }
+        let id = self.add_machine();
+        let standby = self.rng.random_range(0..4) == 0;
+        self.change(at, MemberChange::Add { id, peer_urls: vec![format!("http://m{id}")], standby });
+    }
+
+    /// Adds a machine without data, which starts when a member lists it. Returns its id.
+    pub(super) fn add_machine(&mut self) -> u64 {
         let id = self.members.len() as u64 + 1;
         let drift = self.options.drift_permille;
         let rate = self.rng.random_range(1_000 - drift..=1_000 + drift);
-        let empty = State::joining(state.cluster_id, BTreeMap::new(), history_limits(&self.options));
+        let empty = State::joining(self.founding.cluster_id, BTreeMap::new(), history_limits(&self.options));
         let mut member = Member::new(id, Disk::joining(&empty, self.options.bug), rate);
         member.stopped = true;
         self.members.push(member);
         self.reachable.push(true);
         self.operator.joining.push(id);
-        let standby = self.rng.random_range(0..4) == 0;
-        self.change(at, MemberChange::Add { id, peer_urls: vec![format!("http://m{id}")], standby });
+        id
     }
 
     /// Removes a lost member if there is one, and otherwise `target`. In a run without accidents,

@@ -85,6 +85,9 @@ impl World {
     fn converge(&mut self) -> Result<(), String> {
         let took = self.wait_until_converged()?;
         self.coverage.note_max("max ms until a healed cluster converged", took);
+        if self.heals() {
+            self.check_no_flapping();
+        }
         self.wait_for_write()?;
         self.step_for(1_000);
         // Late requests may have changed the state since then.
@@ -111,7 +114,11 @@ impl World {
         // A member that was restored from a copy does not vote until it has caught up.
         // One with an objection waits for the member that objects.
         let waits = |member: &crate::member::Member| member.restored || !member.disk.objectors.is_empty();
-        if self.members.iter().any(waits) || !self.operator.lost.is_empty() || self.may_have_forked {
+        if self.members.iter().any(waits)
+            || !self.operator.lost.is_empty()
+            || self.may_have_forked
+            || self.heals()
+        {
             return None;
         }
         if self.options.membership_every_ms == 0 && !self.has_accidents() {
@@ -139,7 +146,8 @@ impl World {
         let newest = self.newest_state().map(|state| state.members.keys().copied().collect::<Vec<u64>>());
         let newest = newest.unwrap_or_default();
         // A member that knows none of the current members cannot return without an operator. Nor can
-        // a suspended one, if no listed member is left to end the suspension.
+        // a suspended one, if no listed member is left to end the suspension. With self-healing, the token
+        // leads it to the others.
         let knows_some = |id: u64| {
             let (member, lost) = (&self.members[(id - 1) as usize], &self.operator.lost);
             let Some(replica) = &member.replica else { return true };
@@ -151,13 +159,18 @@ impl World {
             let is_alone = takes_part && replica.state().membership.voters == [id];
             member.disk.objectors.is_disjoint(lost) && (newest.len() == 1 || is_alone || others.any(knows))
         };
-        let expected =
-            newest.iter().copied().filter(|id| !self.operator.lost.contains(id) && knows_some(*id));
+        let expected = newest
+            .iter()
+            .copied()
+            .filter(|id| !self.operator.lost.contains(id) && (self.heals() || knows_some(*id)));
         expected.map(|id| (id - 1) as usize).collect()
     }
 
     /// Describes why a healed cluster has not converged yet; empty if it has.
     fn unfinished(&self) -> String {
+        if let Some(problem) = self.heals().then(|| self.unhealed()).flatten() {
+            return problem;
+        }
         let expected = self.expected_members();
         let states = || expected.iter().map(|at| self.members[*at].replica.as_ref().map(Replica::state));
         let applied: BTreeSet<_> = states().map(|s| s.map(|s| s.applied)).collect();
@@ -199,7 +212,9 @@ impl World {
             if replica.participation() != Participation::Full {
                 return false;
             }
-            let is_removed = newest.is_some_and(|state| !state.members.contains_key(&m.id));
+            let is_removed = newest.is_some_and(|state| {
+                state.removed.contains(&m.id) || !(self.heals() || state.members.contains_key(&m.id))
+            });
             let knows_some = |at: &usize| replica.state().members.contains_key(&(*at as u64 + 1));
             // Two removed members that do not know of their removal may confirm each other's
             // membership.
