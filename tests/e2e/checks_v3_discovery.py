@@ -1,7 +1,7 @@
 """etcd's v3 discovery, with etcd 3.7 and with Quorate as the service."""
 
 import gateway
-from checking import check, eventually, expect, expect_equal
+from checking import check, eventually, expect
 from checks_edition import READY, call_as, enable_users, launchers, wait_for_line
 from cluster import free_port
 from programs import v3_directory
@@ -38,7 +38,7 @@ def at_etcd(ctx):
     ctx.wait_healthy([first, second])
     ctx.expect_refusal(founder(ctx, "c", endpoints, *login, "--discovery-fallback=exit").start(), "cluster is full", one_line=False)
     members = {"key": gateway.b64(f"/_etcd/registry/{TOKEN}/members/"), "range_end": gateway.b64(f"/_etcd/registry/{TOKEN}/members0")}
-    expect_equal(call_as(service, root, "kv/range", members).json["count"], "2", "the number of registrations")
+    eventually(lambda: call_as(service, root, "kv/range", members).json["count"] == "3", 30, "two founders and their cluster are registered")
     shown = second.output() + ctx.http("GET", f"{second.url}/debug/vars").text
     expect(TOKEN not in shown and '"secret"' not in shown and "--discovery-password" in shown, f"a secret is shown: {shown}")
     service.kill()

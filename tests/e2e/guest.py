@@ -1,12 +1,18 @@
-"""Three instances of the example service, which are killed and cut off in turn: guest.py QUORATE SERVICE"""
+"""Runs the example service. Three instances are killed and cut off in turn. Then a group of them grows, shrinks and is replaced."""
 
+import argparse
+import os
 import re
-import sys
+import time
 
 from checking import eventually, expect, expect_equal
-from cluster import Context
+from cluster import Context, free_port
+from fleet import new_token, plain_service
 from hosts import Hosts
 from programs import start
+
+# In seconds: the default vote delay, and time for an election and for the swap. A killed voter is replaced by then.
+HEALING_SECONDS = 40
 
 
 def last(instance, word):
@@ -19,18 +25,14 @@ def leaders(instances):
 
 
 class Service:
+    """Instances of the service, and the fencing tokens of their leaders."""
+
     def __init__(self, ctx, program):
-        self.hosts, self.tokens = Hosts(ctx, 3), [0]
-        registry = ctx.member("registry", *ctx.urls(), host=self.hosts.bridge_address).start()
-        ctx.wait_healthy([registry])
-        token = ctx.run("curl", "--silent", "--fail", "--noproxy", "*", f"{registry.url}/new?size=3").stdout
-        self.urls = {f"s{number}": f"http://{self.hosts.address(number)}:7001" for number in (1, 2, 3)}
-        self.all = [
-            start(ctx, name, "env", "--chdir", ctx.dir, "ip", "netns", "exec", host, program, name, url, token)
-            for (name, url), host in zip(self.urls.items(), self.hosts.names, strict=True)
-        ]
-        self.settle(self.all)
-        registry.kill()
+        self.ctx, self.program, self.urls, self.tokens = ctx, program, {}, [0]
+
+    def start(self, name, url, token, prefix=()):
+        self.urls[name] = url
+        return start(self.ctx, name, "env", "--chdir", self.ctx.dir, *prefix, self.program, name, url, token)
 
     def settle(self, instances):
         """These instances see exactly each other, and one of them leads."""
@@ -45,38 +47,90 @@ class Service:
         expect(self.tokens[-1] >= self.tokens[-2], f"the tokens fall: {self.tokens}")
         return elected
 
-    def without(self, instance):
-        return [other for other in self.all if other is not instance]
+
+def stop(instance):
+    instance.stop(60)
+    expect_equal(instance.process.returncode, 0, f"the exit code of {instance.name} after SIGTERM")
 
 
-def run(ctx, program):
-    service = Service(ctx, program)
-    for instance in service.all:
+def fail_in_turn(ctx, program):
+    service, hosts = Service(ctx, program), Hosts(ctx, 3)
+    registry, url = plain_service(ctx, hosts.bridge_address)
+    token = new_token(ctx, url, 3)
+    instances = [
+        service.start(f"s{number}", f"http://{hosts.address(number)}:7001", token, ("ip", "netns", "exec", host))
+        for number, host in enumerate(hosts.names, 1)
+    ]
+    service.settle(instances)
+    registry.kill()
+
+    def without(instance):
+        return [other for other in instances if other is not instance]
+
+    for instance in instances:
         instance.kill()
-        service.settle(service.without(instance))
+        service.settle(without(instance))
         (ctx.dir / f"{instance.name}.log").write_text("")
         instance.start()
-        service.settle(service.all)
-    for number, instance in enumerate(service.all, 1):
-        service.hosts.unplug(number)
-        service.settle(service.without(instance))
+        service.settle(instances)
+    for number, instance in enumerate(instances, 1):
+        hosts.unplug(number)
+        service.settle(without(instance))
         expect_equal(leaders([instance]), [], "the leaders beside the new one")
         eventually(lambda i=instance: last(i, "instances").endswith("(stale)"), 10, "the view says that it is stale")
-        service.hosts.plug_in(number)
-        leader = service.settle(service.all)
-    leader.stop()
-    expect_equal(leader.process.returncode, 0, "the exit code after SIGTERM")
-    service.settle(service.without(leader))
+        hosts.plug_in(number)
+        leader = service.settle(instances)
+    stop(leader)
+    service.settle(without(leader))
     expect(len(set(service.tokens)) >= 5, f"too few elections: {service.tokens}")
-    print(f"passed, with the tokens {sorted(set(service.tokens[1:]))}")
+    print(f"faults: passed, with the tokens {sorted(set(service.tokens[1:]))}")
+
+
+def scale_and_replace(ctx, program, most, replacements, kills):
+    """The oldest instance always goes first, as in a scaling group. With `kills`, every second replacement uses SIGKILL."""
+    service, instances = Service(ctx, program), []
+    token = new_token(ctx, plain_service(ctx)[1], 3)
+
+    def add(count):
+        for _ in range(count):
+            instances.append(service.start(f"s{len(service.urls):03}", f"http://127.0.0.1:{free_port()}", token))
+        service.settle(instances)
+
+    add(3)
+    add(most - 3)
+    while len(instances) > 3:
+        stop(instances.pop(0))
+    service.settle(instances)
+    for number in range(replacements):
+        if kills and number % 2 == 0:
+            instances.pop(0).kill()
+            healed = time.monotonic() + HEALING_SECONDS
+            add(1)
+            time.sleep(max(0, healed - time.monotonic()))
+        else:
+            add(1)
+            stop(instances.pop(0))
+        service.settle(instances)
+    print(f"scaling: passed, from 3 to {most} instances and back, and {replacements} replacements")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("quorate", type=os.path.abspath, help="the server, as the discovery service")
+    parser.add_argument("service", type=os.path.abspath, help="the example")
+    parser.add_argument("--long", action="store_true", help="10 instances and 20 replacements, half by SIGKILL; takes 8 minutes")
+    arguments = parser.parse_args()
+    sizes = (10, 20, True) if arguments.long else (5, 3, False)
+    for scenario, *rest in ((fail_in_turn,), (scale_and_replace, *sizes)):
+        ctx = Context({"quorate": arguments.quorate}, "quorate")
+        try:
+            scenario(ctx, arguments.service, *rest)
+        except Exception:
+            print(ctx.evidence())
+            raise
+        finally:
+            ctx.close()
 
 
 if __name__ == "__main__":
-    context = Context({"quorate": sys.argv[1]}, "quorate")
-    try:
-        run(context, sys.argv[2])
-    except Exception:
-        print(context.evidence())
-        raise
-    finally:
-        context.close()
+    main()

@@ -47,6 +47,9 @@ import checks_faults  # noqa: F401
 import checks_disk  # noqa: F401
 import checks_lost_data  # noqa: F401
 import checks_members  # noqa: F401
+import checks_healing  # noqa: F401
+import checks_healing_settings  # noqa: F401
+import checks_joining  # noqa: F401
 import checks_accidents  # noqa: F401
 import checks_leaving  # noqa: F401
 import checks_abandoned  # noqa: F401
@@ -85,6 +88,7 @@ def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--quorate", metavar="PATH", help="the server")
     parser.add_argument("--old-quorate", metavar="PATH", help="a release without v3; adds the check upgrade-from-v2-only")
+    parser.add_argument("--previous-quorate", metavar="PATH", help="the release 0.3.0; adds the checks previous-release-*")
     parser.add_argument("--etcdctl", metavar="PATH", help="our etcdctl")
     parser.add_argument("--real-etcd", metavar="PATH", default="etcd", help="a real etcd (default: the one in the PATH)")
     parser.add_argument("--real-etcdctl", metavar="PATH", default="/usr/bin/etcdctl", help="default: %(default)s")
@@ -169,6 +173,8 @@ def main():
     checks = [entry for entry in CHECKS if arguments.target in entry[1] and any(modes.issubset(entry[4]) for modes in rounds)]
     if not arguments.old_quorate:
         checks = [entry for entry in checks if entry[0] != "upgrade-from-v2-only"]
+    if not arguments.previous_quorate:
+        checks = [entry for entry in checks if not entry[0].startswith("previous-release-")]
     if arguments.only:
         checks = [entry for entry in checks if any(entry[0].startswith(only) for only in arguments.only)]
         if not checks:
@@ -179,6 +185,7 @@ def main():
     programs = {
         "quorate": program(arguments.quorate),
         "old-quorate": program(arguments.old_quorate),
+        "previous-quorate": program(arguments.previous_quorate),
         "etcdctl": program(arguments.etcdctl),
         "etcd": program(arguments.real_etcd),
         "real-etcdctl": program(arguments.real_etcdctl),

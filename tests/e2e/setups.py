@@ -153,7 +153,7 @@ FLAGS = [
     Setup("variable of another program", env={"ETCD_SNAPSHOT": "/backups/etcd.db"}, message="ETCD_SNAPSHOT has no effect"),
     Setup("origin with its default port", "--cors https://ui.example:443", message="can never match"),
     Setup("discovery proxy", "--discovery-proxy http://127.0.0.1:{spare}", message="-discovery-proxy has no effect"),
-    Setup("variables of etcd 0.4", env={"ETCD_ADDR": "127.0.0.1:1", "ETCD_PEERS": "127.0.0.1:2"}, message="ETCD_PEERS"),
+    Setup("variables of etcd 0.4", env={"ETCD_ADDR": "127.0.0.1:1", "ETCD_PEERS": "127.0.0.1:2"}, message="-peers is not supported"),
     Setup("unknown flag", "--no-such-flag", outcome=REFUSED, message="unknown flag"),
     Setup("not in the list", "--name stranger", outcome=REFUSED, message="couldn't find local name"),
     Setup("other port in the list", "--initial-cluster m0=http://localhost:{spare}", outcome=REFUSED, message="different advertised"),

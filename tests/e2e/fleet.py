@@ -1,0 +1,175 @@
+"""Machines that all start with the same discovery token, and what an operator sees of them."""
+
+import contextlib
+import json
+import shutil
+
+import gateway
+from checking import CheckFailed, eventually, expect, expect_equal
+from cluster import can_write, request
+from operating import PATIENCE
+
+# In seconds. It is the shortest delay that counts with the default election timeout.
+VOTE_DELAY = 2
+# In seconds. No check lasts this long, so a change that happens has another reason.
+NEVER = 3600
+
+
+def names(machines):
+    return sorted(machine.name for machine in machines)
+
+
+def wait_for(probe, what):
+    return eventually(probe, PATIENCE, what, interval=0.2)
+
+
+def wait_for_log(machines, text):
+    wait_for(lambda: any(text in machine.output() for machine in machines), f"one of {names(machines)} logs {text!r}")
+
+
+def plain_service(ctx, host="127.0.0.1", program=None):
+    """Starts a discovery service that has neither TLS nor users, in any mode. Returns it, and its URL."""
+    if ctx.certificates:
+        ctx.certificates.add_member("discovery")
+    service = ctx.old_style("discovery", host=host, program=program)
+    service.env = {}
+    service.start()
+    url = f"http://{service.address}"
+    wait_for(lambda: ctx.run("curl", "--silent", "--fail", "--noproxy", "*", f"{url}/health").returncode == 0, "a healthy service")
+    return service, url
+
+
+def new_token(ctx, url, size):
+    done = ctx.run("curl", "--silent", "--show-error", "--fail", "--noproxy", "*", f"{url}/new?size={size}")
+    expect_equal(done.returncode, 0, f"the exit code of curl ({done.stderr})")
+    return done.stdout.strip()
+
+
+def wipe(machine):
+    """Switches a machine off, and gives it an empty disk."""
+    machine.kill()
+    shutil.rmtree(machine.data)
+    return machine
+
+
+class Fleet:
+    """The machines of one token. `flags` are for all of them. Without `discovery`, the flags for the token, the fleet starts
+    a service of its own."""
+
+    def __init__(self, ctx, size=3, flags=(), discovery=None, host="127.0.0.1"):
+        self.ctx, self.size, self.host, self.machines, self.paused = ctx, size, host, [], []
+        if not discovery:
+            self.service, url = plain_service(ctx, host)
+            self.token = new_token(ctx, url, size)
+            discovery = ("-discovery", self.token)
+        self.flags = [*discovery, "-cluster-vote-delay", VOTE_DELAY, *flags]
+
+    def create(self, *flags, **options):
+        """Returns a further machine, which is not started. The options are those of `Context.member`."""
+        name = self.next_name()
+        machine = self.ctx.member(name, "-name", name, *self.ctx.urls(), *self.flags, *flags, **({"host": self.host} | options))
+        self.machines.append(machine)
+        return machine
+
+    def next_name(self):
+        name = f"n{len(self.machines) + 1}"
+        if self.ctx.certificates:
+            self.ctx.certificates.add_member(name)
+        return name
+
+    def start(self, count, *flags, **options):
+        """Starts further machines at the same time, and waits until they are healthy."""
+        started = [self.create(*flags, **options).start() for _ in range(count)]
+        self.ctx.wait_healthy(started, PATIENCE)
+        return started
+
+    def join(self, *flags, **options):
+        return self.start(1, *flags, **options)[0]
+
+    @property
+    def running(self):
+        return [machine for machine in self.machines if machine.alive and machine not in self.paused]
+
+    def pause(self, machine):
+        """Unlike a killed process, and like a dead machine, it neither answers nor refuses connections."""
+        machine.pause()
+        self.paused.append(machine)
+
+    def resume(self, machine):
+        machine.resume()
+        self.paused.remove(machine)
+
+    def leader(self):
+        """A machine that forwards its clients shows the statistics of another one, so the name must fit too."""
+
+        def leads(machine):
+            with contextlib.suppress(OSError, CheckFailed):
+                stats = request("GET", f"{machine.url}/v2/stats/self", timeout=5).json
+                return (stats.get("name"), stats.get("state")) == (machine.name, "StateLeader")
+            return False
+
+        return wait_for(lambda: next(filter(leads, self.running), None), "a leader")
+
+    def listed(self):
+        """The entries of the leader's list of members."""
+
+        def ask():
+            with contextlib.suppress(OSError, CheckFailed):
+                return request("GET", f"{self.leader().url}/v2/members").json.get("members")
+            return None
+
+        return wait_for(ask, "the list of members")
+
+    def ids(self, machine):
+        return [entry["id"] for entry in self.listed() if entry["name"] == machine.name]
+
+    def voters(self):
+        voting = [entry["name"] for entry in self.listed() if not entry.get("isLearner")]
+        return [machine for machine in self.machines if machine.name in voting]
+
+    def standbys(self):
+        waiting = [entry["name"] for entry in self.listed() if entry.get("isLearner")]
+        return [machine for machine in self.running if machine.name in waiting]
+
+    def wait_for_voters(self, count=None, among=None):
+        """Waits until `count` machines vote, and all of them are in `among`. The defaults are the size and the running machines."""
+        count, allowed = count or self.size, self.running if among is None else among
+
+        def complete():
+            voters = self.voters()
+            return len(voters) == count and all(voter in allowed for voter in voters) and voters
+
+        return wait_for(complete, f"{count} voters among {names(allowed)}")
+
+    def wait_for_members(self, machines):
+        wait_for(lambda: sorted(entry["name"] for entry in self.listed()) == names(machines), f"the members are {names(machines)}")
+
+    def wait_for_token(self, machines):
+        """Waits until the token of the fleet's own service leads to these machines."""
+
+        def leads_to_them():
+            nodes = json.loads(self.ctx.run("curl", "--silent", "--noproxy", "*", self.token).stdout)["node"].get("nodes", [])
+            present = "".join(node["value"] for node in nodes if node.get("value", "").startswith("quorate-cluster="))
+            return all(f":{machine.peer_port}" in present for machine in machines)
+
+        wait_for(leads_to_them, f"the token leads to {names(machines)}")
+
+    def settings(self):
+        return self.ctx.http("GET", f"{self.leader().url}/v2/healing").json
+
+    def write(self, key):
+        """Repeats a write until it is acknowledged, because the leader may change."""
+        wait_for(lambda: can_write(self.leader(), key), f"a write of {key}")
+
+    def expect_keys(self, keys, machines=None):
+        """These machines, or all that run, return the keys of `write` in a linearizable read."""
+
+        def has_quorum(machine):
+            with contextlib.suppress(OSError):
+                return gateway.attempt(machine, "kv/range", {"key": gateway.b64("/")}).status == 200
+            return False
+
+        for machine in machines or self.running:
+            wait_for(lambda m=machine: has_quorum(m), f"{machine.name} serves reads")
+            found = gateway.pairs(machine, "/", serializable=True)
+            expect(set(keys) <= set(found), f"{machine.name} has {sorted(found)}, but not all of {keys}")
