@@ -24,7 +24,7 @@ func createNetwork() error {
 		ip link set lo up
 		ip link add hub up type bridge
 		ip address add 10.0.0.254/24 dev hub
-		for n in 1 2 3; do
+		for n in 1 2 3 4; do
 			ip netns add m$n
 			ip link add m$n up master hub type veth peer name eth0 netns m$n
 			ip -n m$n address add 10.0.0.$n/24 dev eth0
@@ -67,16 +67,18 @@ func (m *member) kill() error {
 	return nil
 }
 
-// call uses a new client, so that it never waits for the back-off of a broken connection.
 func (m *member) call(ctx context.Context, action func(context.Context, *clientv3.Client) error) error {
-	return retry(ctx, func(ctx context.Context) error {
-		client, err := clientv3.New(clientv3.Config{Endpoints: []string{m.clientURL()}, Logger: zap.NewNop()})
-		if err != nil {
-			return err
-		}
-		defer client.Close()
-		return action(ctx, client)
-	})
+	return retry(ctx, func(ctx context.Context) error { return m.callOnce(ctx, action) })
+}
+
+// callOnce uses a new client, so that it never waits for the back-off of a broken connection.
+func (m *member) callOnce(ctx context.Context, action func(context.Context, *clientv3.Client) error) error {
+	client, err := clientv3.New(clientv3.Config{Endpoints: []string{m.clientURL()}, Logger: zap.NewNop()})
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	return action(ctx, client)
 }
 
 // retry repeats an action until it succeeds or the context ends.
@@ -109,9 +111,9 @@ type cluster struct {
 	relay   relay
 }
 
-func newCluster(program, library, dir string) *cluster {
+func newCluster(program, library, dir string, size int) *cluster {
 	c := &cluster{program: program, library: library, dir: dir}
-	for n := 1; n <= 3; n++ {
+	for n := 1; n <= size; n++ {
 		name := fmt.Sprint("m", n)
 		c.members = append(c.members, &member{name: name, host: fmt.Sprint("10.0.0.", n), log: filepath.Join(dir, name+".log")})
 	}

@@ -24,6 +24,8 @@ type fault struct {
 	inject func(ctx context.Context, c *cluster, victim *member) error
 	// The other faults need direct connections, so that ports refuse them and routes cut them.
 	needsRelay bool
+	// The number of members beyond three.
+	spares int
 }
 
 var faults = []fault{
@@ -36,6 +38,7 @@ var faults = []fault{
 	{name: "bridge", inject: bridge},
 	{name: "delay", inject: delay, needsRelay: true},
 	{name: "far-leader", inject: farLeader, needsRelay: true},
+	{name: "votes", inject: moveVotes, spares: 1},
 }
 
 // chooseVictim returns the leader in two of three cases.
@@ -80,19 +83,21 @@ func bridge(ctx context.Context, c *cluster, victim *member) error {
 }
 
 func cut(ctx context.Context, victim *member, others []*member) error {
-	routes := func(verb string) (err error) {
-		for _, other := range others {
-			err = errors.Join(err,
-				execute("ip", "-n", victim.name, "route", verb, "blackhole", other.host),
-				execute("ip", "-n", other.name, "route", verb, "blackhole", victim.host))
-		}
-		return err
-	}
-	if err := routes("add"); err != nil {
+	if err := changeRoutes("add", victim, others); err != nil {
 		return err
 	}
 	sleep(ctx, faultDuration)
-	return routes("delete")
+	return changeRoutes("delete", victim, others)
+}
+
+// changeRoutes adds or deletes the routes that drop all packets between the victim and the others.
+func changeRoutes(verb string, victim *member, others []*member) (err error) {
+	for _, other := range others {
+		err = errors.Join(err,
+			execute("ip", "-n", victim.name, "route", verb, "blackhole", other.host),
+			execute("ip", "-n", other.name, "route", verb, "blackhole", victim.host))
+	}
+	return err
 }
 
 // delay gives all links a round trip of 150 ms, and pauses the victim meanwhile.

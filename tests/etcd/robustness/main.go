@@ -28,7 +28,7 @@ type workload struct {
 	traffic.Traffic
 }
 
-// Rounds take the workloads and the faults in turn. Their numbers have no common divisor, so all pairs occur.
+// Rounds take the workloads and the faults in turn. Each pass through the faults begins with the next workload, so all pairs occur.
 var workloads = []workload{
 	{"leases", traffic.EtcdPutDeleteLease},
 	{"kubernetes", traffic.Kubernetes},
@@ -76,8 +76,10 @@ func runIsolated() error {
 
 func run() error {
 	chosen := slices.DeleteFunc(slices.Clone(faults), func(f fault) bool {
-		// etcd makes its system calls without the C library, so LD_PRELOAD cannot slow its disk. It never hands over.
-		return *onlyFault != "" && f.name != *onlyFault || *etcd != "" && (f.name == "slow-disk" || f.name == "far-leader")
+		// etcd makes its system calls without the C library, so LD_PRELOAD cannot slow its disk. It never hands over,
+		// and never moves a vote.
+		needsQuorate := slices.Contains([]string{"slow-disk", "far-leader", "votes"}, f.name)
+		return *onlyFault != "" && f.name != *onlyFault || *etcd != "" && needsQuorate
 	})
 	if len(chosen) == 0 {
 		return fmt.Errorf("no fault has the name %q", *onlyFault)
@@ -103,9 +105,9 @@ func run() error {
 		return err
 	}
 	for round := range *rounds {
-		fault, workload := chosen[round%len(chosen)], workloads[round%len(workloads)]
+		fault, workload := chosen[round%len(chosen)], workloads[(round%len(chosen)+round/len(chosen))%len(workloads)]
 		fmt.Printf("round %d, %s, %s: ", round+1, fault.name, workload.name)
-		cluster := newCluster(program, library, filepath.Join(dir, fmt.Sprint(round+1)))
+		cluster := newCluster(program, library, filepath.Join(dir, fmt.Sprint(round+1)), 3+fault.spares)
 		if err := runRound(cluster, fault, workload, round == 0); err != nil {
 			fmt.Println("FAILED")
 			return fmt.Errorf("%w\nthe logs and the history are in %s", err, cluster.dir)
