@@ -88,10 +88,13 @@ pub(crate) async fn return_when_lost(
         if last_verdict.as_ref() != Some(&answer.verdict) {
             log_refusal(&answer.verdict);
         }
+        let is_listed = answer.members.iter().any(|member| member.id == applicant.request.id);
         match answer.verdict {
             _ if !trusts_token(&handle.summary(), &applicant) => {}
             // After a failure, the next round tries again.
             Verdict::Admitted { .. } => _ = handle.introduce(answer.member_infos()),
+            // The others may have no quorum without this member, and it may know none of them.
+            Verdict::Wait { .. } if is_listed => _ = handle.introduce(answer.member_infos()),
             Verdict::Full { .. } => _ = crowded_out.set(applicant.request.clone()),
             _ => {}
         }

@@ -130,7 +130,10 @@ impl World {
             }
             kind => {
                 let (id, standby) = (self.add_machine(), kind == 3);
-                self.fleet.manual.extend(standby.then_some(id));
+                // An older command version does not record who has added a standby.
+                let state = self.members[at].replica.as_ref().map(Replica::state);
+                let is_recorded = state.is_some_and(|state| state.enabled_version >= HEALING_VERSION);
+                self.fleet.manual.extend((standby && is_recorded).then_some(id));
                 MemberChange::Add { id, peer_urls: vec![format!("http://m{id}")], standby }
             }
         };
@@ -234,15 +237,15 @@ impl World {
     fn state_for(&self, at: usize, asker: u64) -> Option<&State> {
         let member = &self.members[at];
         let is_reachable = !self.network.is_cut(asker, member.id) && !self.network.is_cut(member.id, asker);
-        let replica = member.replica.as_ref().filter(|replica| replica.status().healthy && is_reachable);
-        replica.filter(|_| member.runs(self.now)).map(Replica::state).filter(|state| state.healing.is_some())
+        let replica = member.replica.as_ref().filter(|_| is_reachable && member.runs(self.now));
+        replica.map(Replica::state).filter(|state| state.healing.is_some())
     }
 
     fn join(&mut self, through: usize, id: u64, incarnation: u64) {
         let declines_vote = self.description_of(id).declines_vote;
         let newcomer = Newcomer { incarnation, declines_vote, is_certified: false };
-        let state = self.members[through].replica.as_ref().map(Replica::state);
-        if state.is_some_and(|state| has_place(state, id, &newcomer)) {
+        let replica = self.members[through].replica.as_ref().filter(|replica| replica.status().healthy);
+        if replica.is_some_and(|replica| has_place(replica.state(), id, &newcomer)) {
             let peer_urls = vec![format!("http://m{}", self.address_of(id))];
             self.request_change(through, MemberChange::Join { id, peer_urls, newcomer });
         }
@@ -339,6 +342,10 @@ impl World {
     /// Checks that the votes of a cluster without faults come to rest.
     pub(super) fn check_no_flapping(&mut self) {
         let voters = |world: &Self| world.newest_state().map(|state| state.membership.voters.clone());
+        if self.newest_state().is_none_or(|state| state.healing.is_none()) {
+            // Self-healing has not begun. It may still do so, and then move votes for the first time.
+            return;
+        }
         self.step_for(self.options.vote_delay_ms + 6_000);
         let before = voters(self);
         self.step_for(self.options.vote_delay_ms + 3_000);
