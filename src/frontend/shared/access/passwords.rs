@@ -1,48 +1,50 @@
 //! Hashes and verifies passwords.
 //!
 //! A hash takes 40 ms of processor time and 19 MiB of memory, so that stolen hashes are useless. One
-//! thread computes all hashes, one after the other, and its queue is short. So logins cannot slow
-//! down other requests. It starts with the first login.
+//! thread computes all hashes, one after the other. So logins cannot slow down other requests. It
+//! starts with the first login.
+//!
+//! A request waits until all earlier ones of its network are done, and then for the thread. So the
+//! networks take turns. It waits for as long as its client does, and leaves both queues when it is
+//! dropped. The limits on connections and calls bound their length.
 //!
 //! Every request contains the password. A password that was correct is therefore remembered: not
 //! itself, but a MAC of it, the user and the hash, with a random key that only this process knows. If
 //! the user gets another password, the hash and thus the MAC are different.
 //!
-//! A network can only try a few wrong passwords in a period, and only verify a few at the same time;
-//! further ones wait (see `tries`). So passwords cannot be guessed, and the others can still log in.
+//! A network can only try a few wrong passwords in a period (see `tries`). So passwords cannot be
+//! guessed, and the others can still log in.
 //! There is no limit per user, because it would let anybody lock a user out. Equal wrong passwords
 //! count once in a period, so a client with an old password does not affect others at its address.
 
-use super::tries::{Admission, Mac, Tries};
+use super::tries::{Mac, Tries};
 use crate::auth::Auth;
+use crate::member::shares::{Budget, ClientId, Limits, Share};
 use argon2::password_hash::{PasswordHasher as _, PasswordVerifier as _};
 use argon2::{Argon2, PasswordHash};
 use crossbeam_channel::{Receiver, Sender};
 use ring::hmac;
-use std::collections::{HashMap, HashSet};
-use std::net::IpAddr;
+use std::collections::HashSet;
+use std::net::{IpAddr, Ipv4Addr};
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::{Duration, Instant};
-use tokio::sync::oneshot;
+use std::time::Instant;
+use tokio::sync::{OwnedMutexGuard, oneshot};
 
-/// Maximum number of passwords that wait to be hashed.
-const QUEUE_MAX: usize = 16;
-
-/// Maximum number of remembered passwords in each of the two generations.
-const KNOWN_MAX: usize = 4096;
-
-/// How long a login may wait until its password can be verified.
-const PATIENCE: Duration = Duration::from_secs(5);
-
-/// Time between two attempts to verify a password; about the duration of a verification.
-const RETRY_INTERVAL: Duration = Duration::from_millis(40);
+/// Maximum number of remembered passwords in each of the two generations. A fleet with more active users
+/// would need a hash for most requests of the v2 API.
+const KNOWN_MAX: usize = 50_000;
 
 /// Hashes and verifies passwords.
 pub(crate) struct Passwords {
     key: hmac::Key,
     shared: Arc<Shared>,
-    /// The queue of the thread; `None` if it could not be started.
-    jobs: OnceLock<Option<Sender<Job>>>,
+    /// Lets one request of each network wait for `thread`.
+    networks: Arc<Budget>,
+    /// Locked while the thread has a job. Its waiters are served in order.
+    thread: Arc<tokio::sync::Mutex<()>>,
+    /// Passes jobs to the thread; `None` if it could not be started.
+    jobs: OnceLock<Option<Sender<(Job, Turn)>>>,
 }
 
 #[derive(Default)]
@@ -50,9 +52,10 @@ struct Shared {
     /// Passwords that were correct.
     known: Mutex<Known>,
     tries: Mutex<Tries>,
-    /// The requests that wait for the verification of each password.
-    waiting: Mutex<HashMap<Mac, Vec<oneshot::Sender<bool>>>>,
 }
+
+/// The right to use the thread. The job keeps it, so a client gains nothing if it cancels its request.
+type Turn = (Share, OwnedMutexGuard<()>);
 
 /// Remembers the most recent passwords.
 #[derive(Default)]
@@ -96,6 +99,7 @@ struct Verification {
     /// `None` for an unknown user.
     hash: Option<String>,
     client: IpAddr,
+    reply: oneshot::Sender<bool>,
 }
 
 /// The name and password in a request, and the hash of the user's password; `None` if there is no
@@ -120,13 +124,17 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Passwords {
     pub(crate) fn new() -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>());
-        Self { key, shared: Arc::default(), jobs: OnceLock::new() }
+        let networks = Budget::new(Limits { connection: usize::MAX, address: 1, all: usize::MAX });
+        Self { key, shared: Arc::default(), networks, thread: Arc::default(), jobs: OnceLock::new() }
     }
 
-    /// Returns the hash of a new password, or `None` if too many passwords are waiting.
+    /// Returns the hash of a new password, or `None` if it cannot be computed.
     pub(crate) async fn hash(&self, password: String) -> Option<String> {
+        // All new passwords together count as one network, so that logins do not wait for all of them.
+        let network = self.wait_in_network(Ipv4Addr::UNSPECIFIED.into()).await;
+        let thread = Arc::clone(&self.thread).lock_owned().await;
         let (reply, answer) = oneshot::channel();
-        self.submit(Job::Hash { password, reply })?;
+        self.submit(Job::Hash { password, reply }, (network, thread))?;
         answer.await.ok()
     }
 
@@ -135,55 +143,45 @@ impl Passwords {
         lock(&self.shared.known).contains(&self.mac(login))
     }
 
-    /// Returns whether a password is correct, or `None` if too many passwords are waiting. For an
+    /// Returns whether a password is correct, or `None` if too many of this network were wrong. For an
     /// unknown user, the answer takes the same time.
     pub(crate) async fn verify(&self, login: Login<'_>, client: IpAddr) -> Option<bool> {
+        // During each wait, another request may have tried the same password, or used up the tries.
         let mac = self.mac(login);
-        let started = Instant::now();
-        loop {
-            if lock(&self.shared.known).contains(&mac) {
-                return Some(true);
-            }
-            {
-                let mut tries = lock(&self.shared.tries);
-                tries.update(Instant::now());
-                if tries.wrong.contains(&mac) {
-                    return Some(false);
-                }
-            }
-            match self.begin(mac, login, client) {
-                Ok(answer) => return answer.await.ok(),
-                Err(Admission::Later) if started.elapsed() < PATIENCE => {
-                    tokio::time::sleep(RETRY_INTERVAL).await;
-                }
-                Err(_) => return None,
-            }
+        if let Break(answer) = self.answer_without_hash(&mac, client) {
+            return answer;
         }
+        let network = self.wait_in_network(client).await;
+        if let Break(answer) = self.answer_without_hash(&mac, client) {
+            return answer;
+        }
+        let thread = Arc::clone(&self.thread).lock_owned().await;
+        if let Break(answer) = self.answer_without_hash(&mac, client) {
+            return answer;
+        }
+
+        let (reply, answer) = oneshot::channel();
+        let (password, hash) = (login.password.to_owned(), login.hash.map(str::to_owned));
+        self.submit(Job::Verify(Verification { mac, password, hash, client, reply }), (network, thread))?;
+        answer.await.ok()
     }
 
-    /// Starts to verify a password, unless this has already begun for another request.
-    fn begin(
-        &self,
-        mac: Mac,
-        Login { password, hash, .. }: Login<'_>,
-        client: IpAddr,
-    ) -> Result<oneshot::Receiver<bool>, Admission> {
-        // The thread needs this lock before it answers, so it does not miss this request.
-        let mut waiting = lock(&self.shared.waiting);
-        if !waiting.contains_key(&mac) {
-            let admission = lock(&self.shared.tries).begin(client);
-            if admission != Admission::Begun {
-                return Err(admission);
-            }
-            let (password, hash) = (password.to_owned(), hash.map(str::to_owned));
-            if self.submit(Job::Verify(Verification { mac, password, hash, client })).is_none() {
-                lock(&self.shared.tries).end(client, false);
-                return Err(Admission::Later);
-            }
+    /// Breaks with the result of [`Self::verify`], if earlier tries decide it.
+    fn answer_without_hash(&self, mac: &Mac, client: IpAddr) -> ControlFlow<Option<bool>> {
+        if lock(&self.shared.known).contains(mac) {
+            return Break(Some(true));
         }
-        let (reply, answer) = oneshot::channel();
-        waiting.entry(mac).or_default().push(reply);
-        Ok(answer)
+        let mut tries = lock(&self.shared.tries);
+        tries.update(Instant::now());
+        if tries.was_wrong(mac) {
+            return Break(Some(false));
+        }
+        if tries.are_used_up(client) { Break(None) } else { Continue(()) }
+    }
+
+    async fn wait_in_network(&self, client: IpAddr) -> Share {
+        // Connections have no limit of their own, so they need not be told apart.
+        self.networks.take(ClientId::new(client, 0), 1).await
     }
 
     fn mac(&self, Login { user, password, hash }: Login<'_>) -> Mac {
@@ -196,9 +194,9 @@ impl Passwords {
         context.sign().as_ref().try_into().expect("HMAC-SHA-256 has 32 bytes")
     }
 
-    fn submit(&self, job: Job) -> Option<()> {
+    fn submit(&self, job: Job, turn: Turn) -> Option<()> {
         let jobs = self.jobs.get_or_init(|| {
-            let (sender, jobs) = crossbeam_channel::bounded(QUEUE_MAX);
+            let (sender, jobs) = crossbeam_channel::unbounded();
             let shared = Arc::clone(&self.shared);
             let started = std::thread::Builder::new().name("passwords".into()).spawn(move || run(&jobs, &shared));
             match started {
@@ -209,38 +207,31 @@ impl Passwords {
                 }
             }
         });
-        jobs.as_ref()?.try_send(job).ok()
+        jobs.as_ref()?.send((job, turn)).ok()
     }
 }
 
 /// Computes hashes until `Passwords` is dropped.
-fn run(jobs: &Receiver<Job>, shared: &Shared) {
+fn run(jobs: &Receiver<(Job, Turn)>, shared: &Shared) {
     // For unknown users, so that the time of an answer does not tell which users exist.
     let unknown = hash("unknown user");
-    for job in jobs {
+    for (job, _turn) in jobs {
         match job {
             Job::Hash { password, reply } => {
                 if let Some(hash) = hash(&password) {
                     let _ = reply.send(hash);
                 }
             }
-            Job::Verify(Verification { mac, password, hash, client }) => {
+            Job::Verify(Verification { mac, password, hash, client, reply }) => {
                 let is_known_user = hash.is_some();
                 let hash = hash.or_else(|| unknown.clone()).unwrap_or_default();
                 let is_correct = is_correct(&password, &hash) && is_known_user;
                 if is_correct {
                     lock(&shared.known).insert(mac);
+                } else {
+                    lock(&shared.tries).add_wrong(client, mac);
                 }
-                {
-                    let mut tries = lock(&shared.tries);
-                    tries.end(client, !is_correct);
-                    if !is_correct {
-                        tries.wrong.insert(mac);
-                    }
-                }
-                for waiting in lock(&shared.waiting).remove(&mac).into_iter().flatten() {
-                    let _ = waiting.send(is_correct);
-                }
+                let _ = reply.send(is_correct);
             }
         }
     }
@@ -272,6 +263,8 @@ mod tests {
     use super::super::tries::TRIES_MAX;
     use super::*;
     use futures_util::future::join_all;
+    use futures_util::stream::FuturesUnordered;
+    use futures_util::{FutureExt as _, StreamExt as _};
 
     const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
@@ -309,7 +302,6 @@ mod tests {
         let answers = join_all(different).await;
         let tries = answers.iter().filter(|answer| answer.is_some()).count();
         assert_eq!(tries, TRIES_MAX as usize - 1, "the first one was \"equal\"");
-        assert!(lock(&passwords.shared.waiting).is_empty());
 
         // Others can log in, and correct passwords do not count.
         let (other, hash) = ([10, 0, 0, 1].into(), hash("correct_horse").unwrap());
@@ -321,6 +313,34 @@ mod tests {
             join_all(correct).await.iter().all(|answer| *answer == Some(true)),
             "they come at the same time"
         );
+    }
+
+    #[tokio::test]
+    async fn networks_take_turns_and_cancelled_requests_cost_nothing() {
+        let passwords = Passwords::new();
+        let hash = bcrypt::hash("correct_horse", 4).unwrap();
+        let users: Vec<String> = (0..300).map(|number| number.to_string()).collect();
+        let login =
+            |number: usize| Login { user: &users[number], password: "correct_horse", hash: Some(&hash) };
+        // The first 100 requests come from one address, and each later one from its own.
+        let address = |number: usize| Ipv4Addr::from_bits(number.max(99) as u32).into();
+
+        let busy = passwords.thread.lock().await;
+        let mut requests: Vec<_> =
+            (0..300).map(|number| Box::pin(passwords.verify(login(number), address(number)))).collect();
+        for request in &mut requests {
+            assert_eq!(tokio::task::unconstrained(request).now_or_never(), None, "it waits");
+        }
+        requests.truncate(200);
+        drop(busy);
+
+        let numbered = requests.into_iter().enumerate();
+        let answers: FuturesUnordered<_> =
+            numbered.map(|(number, request)| request.map(move |answer| (number, answer))).collect();
+        let answers: Vec<_> = answers.collect().await;
+        assert!(answers.iter().all(|(_, answer)| *answer == Some(true)));
+        assert!(answers[150..].iter().all(|(number, _)| *number < 100), "the others did not wait for these");
+        assert!(!(200..300).any(|number| passwords.is_known(login(number))));
     }
 
     #[test]

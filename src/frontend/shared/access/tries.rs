@@ -5,8 +5,7 @@ use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// Maximum number of wrong passwords of a network in a [`PERIOD`], and of passwords that are verified
-/// at the same time. It is less than the queue of `passwords`, so that one network cannot fill it.
+/// Maximum number of wrong passwords of a network in a [`PERIOD`].
 pub(super) const TRIES_MAX: u32 = 8;
 
 const PERIOD: Duration = Duration::from_secs(10);
@@ -14,29 +13,12 @@ const PERIOD: Duration = Duration::from_secs(10);
 /// Identifies a user, a password and its hash.
 pub(super) type Mac = [u8; 32];
 
-/// The passwords of the current period that were wrong or are being verified.
+/// The wrong passwords of the current period.
 #[derive(Default)]
 pub(super) struct Tries {
     began: Option<Instant>,
-    by_network: HashMap<IpAddr, Count>,
-    pub(super) wrong: HashSet<Mac>,
-}
-
-/// The number of passwords of a network.
-#[derive(Default)]
-struct Count {
-    wrong: u32,
-    running: u32,
-}
-
-/// Whether a password can be verified now.
-#[derive(Debug, PartialEq)]
-pub(super) enum Admission {
-    Begun,
-    /// Too many others are being verified.
-    Later,
-    /// Too many others were wrong.
-    Refused,
+    by_network: HashMap<IpAddr, u32>,
+    wrong: HashSet<Mac>,
 }
 
 impl Tries {
@@ -47,22 +29,17 @@ impl Tries {
         }
     }
 
-    pub(super) fn begin(&mut self, client: IpAddr) -> Admission {
-        let count = self.by_network.entry(network(client)).or_default();
-        if count.wrong >= TRIES_MAX {
-            return Admission::Refused;
-        }
-        if count.wrong + count.running >= TRIES_MAX {
-            return Admission::Later;
-        }
-        count.running += 1;
-        Admission::Begun
+    pub(super) fn was_wrong(&self, mac: &Mac) -> bool {
+        self.wrong.contains(mac)
     }
 
-    pub(super) fn end(&mut self, client: IpAddr, was_wrong: bool) {
-        let count = self.by_network.entry(network(client)).or_default();
-        count.running = count.running.saturating_sub(1);
-        count.wrong += u32::from(was_wrong);
+    pub(super) fn are_used_up(&self, client: IpAddr) -> bool {
+        self.by_network.get(&network(client)).is_some_and(|wrong| *wrong >= TRIES_MAX)
+    }
+
+    pub(super) fn add_wrong(&mut self, client: IpAddr, mac: Mac) {
+        *self.by_network.entry(network(client)).or_default() += 1;
+        self.wrong.insert(mac);
     }
 }
 
@@ -77,18 +54,12 @@ mod tests {
         let (mut tries, now) = (Tries::default(), Instant::now());
         tries.update(now);
         for _ in 0..TRIES_MAX {
-            assert_eq!(tries.begin(CLIENT), Admission::Begun);
+            assert!(!tries.are_used_up(CLIENT));
+            tries.add_wrong(CLIENT, [1; 32]);
         }
-        assert_eq!(tries.begin(CLIENT), Admission::Later);
-        tries.end(CLIENT, false);
-        assert_eq!(tries.begin(CLIENT), Admission::Begun);
-        for _ in 0..TRIES_MAX {
-            tries.end(CLIENT, true);
-        }
-        tries.wrong.insert([1; 32]);
         tries.update(now + PERIOD / 2);
-        assert!(tries.begin(CLIENT) == Admission::Refused && tries.wrong.contains(&[1; 32]));
+        assert!(tries.are_used_up(CLIENT) && tries.was_wrong(&[1; 32]));
         tries.update(now + PERIOD);
-        assert!(tries.begin(CLIENT) == Admission::Begun && tries.wrong.is_empty());
+        assert!(!tries.are_used_up(CLIENT) && !tries.was_wrong(&[1; 32]));
     }
 }
