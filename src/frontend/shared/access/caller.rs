@@ -5,7 +5,7 @@ use super::tokens::Token;
 use crate::auth::{Access, Auth, KeyRange};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
-use crate::member::{BackendError, Consistency, Handle};
+use crate::member::{BackendError, Consistency};
 use crate::store::{Key, Store};
 use hyper::header::AUTHORIZATION;
 use hyper::{HeaderMap, Request, StatusCode};
@@ -17,7 +17,7 @@ use std::sync::atomic::Ordering;
 /// etcd's text for every refusal.
 const DENIED: &str = "Insufficient credentials";
 const MIGRATING: &str = "this cluster copies the keys of an etcd; the v3 API starts after the cut-over";
-const TOO_MANY_LOGINS: &str = "too many clients log in, or too many passwords were wrong; try again later";
+const TOO_MANY_LOGINS: &str = "too many passwords were wrong; try again later";
 
 /// The credentials of a request, the address of the client, and the end of the path.
 #[derive(Clone)]
@@ -46,7 +46,7 @@ pub(crate) enum Refusal {
     Forbidden(&'static str),
     /// The keys are an unfinished copy of an etcd.
     Migrating,
-    /// Too many passwords are waiting, or too many of this address were wrong.
+    /// Too many passwords of this address were wrong.
     TooManyLogins,
     /// The member cannot read the current users and roles.
     Backend(BackendError),
@@ -116,6 +116,11 @@ impl Caller {
     /// The user, if its credentials are known to be right.
     pub(crate) fn known_user(&self, app: &App) -> Option<Arc<str>> {
         self.known_permit(app, &app.member.summary().auth)?.user
+    }
+
+    /// Whether [`Self::check`] may have to wait until the password is verified.
+    pub(crate) fn has_unknown_password(&self, app: &App, auth: &Arc<Auth>) -> bool {
+        auth.enabled && self.credentials.is_some() && self.known_permit(app, auth).is_none()
     }
 
     /// Returns the rights of the client if no password has to be verified.
@@ -227,18 +232,6 @@ impl Permit {
     /// The revision that a write with this permit carries.
     pub(crate) fn auth_revision(&self) -> u64 {
         if self.auth.enabled { self.auth.revision } else { 0 }
-    }
-
-    /// Whether something that was allowed still is. A permit ends with the user and the password.
-    pub(crate) fn still(&mut self, member: &Handle, is_allowed: impl Fn(&Self) -> bool) -> bool {
-        let Some(auth) = member.auth_if_changed(self.auth.revision) else { return true };
-        let is_same = self.user.as_deref().is_none_or(|user| auth.password(user) == self.auth.password(user));
-        let next = Self { user: self.user.clone().filter(|_| is_same), auth };
-        let holds = (is_same || !next.auth.enabled) && is_allowed(&next);
-        if holds {
-            *self = next;
-        }
-        holds
     }
 
     pub(crate) fn allows(&self, access: Access, path: &[u8], recursive: bool) -> bool {

@@ -39,8 +39,12 @@ pub(crate) mod passwords;
 mod root;
 pub(crate) mod tokens;
 mod tries;
+#[cfg(feature = "v3")]
+mod waiting_permit;
 mod watch_guard;
 
 pub(crate) use caller::{Caller, Permit, Refusal, path};
 pub(crate) use root::{change_users, check_root, check_root_again, hash_password};
+#[cfg(feature = "v3")]
+pub(crate) use waiting_permit::WaitingPermit;
 pub(crate) use watch_guard::WatchGuard;

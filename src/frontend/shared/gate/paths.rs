@@ -46,11 +46,21 @@ pub(crate) async fn read_path(
     if !auth.enabled {
         return Ok((view, None));
     }
-    let permit = match caller.known_permit(app, auth) {
-        Some(permit) if permit.allows(Access::Read, &path(key, caller.slash), recursive) => Some(permit),
-        _ => Box::pin(check_key(app, caller, auth, (Access::Read, key, recursive))).await?,
-    };
-    Ok((view, permit))
+    let is_allowed = |permit: &Permit| permit.allows(Access::Read, &path(key, caller.slash), recursive);
+    if let Some(permit) = caller.known_permit(app, auth).filter(is_allowed) {
+        return Ok((view, Some(permit)));
+    }
+
+    // A password can wait long for its turn. The view would keep replaced keys in memory meanwhile.
+    let (auth, right) = (Arc::clone(auth), (Access::Read, key, recursive));
+    drop(view);
+    Box::pin(async {
+        check_key(app, caller, &auth, right).await?;
+        let view = app.member.read_for_client(consistency, key).await?;
+        let permit = check_key(app, caller, &view.summary.auth, right).await?;
+        Ok((view, permit))
+    })
+    .await
 }
 
 /// Admits a watch. The guard must allow each of its events.

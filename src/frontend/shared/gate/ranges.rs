@@ -13,14 +13,21 @@ pub(crate) async fn read(
     consistency: Consistency,
     is_allowed: impl Fn(&Permit) -> bool + Send,
 ) -> Result<(Arc<View>, Permit), Refusal> {
-    let view = app.member.read(consistency).await?;
+    let mut view = app.member.read(consistency).await?;
     refuse_copy(&view.summary)?;
+    if caller.has_unknown_password(app, &view.summary.auth) {
+        // It can wait long for its turn. The view would keep replaced keys in memory meanwhile.
+        let auth = Arc::clone(&view.summary.auth);
+        drop(view);
+        Box::pin(caller.check(app, auth, |_| true)).await?;
+        view = Box::pin(app.member.read(consistency)).await?;
+    }
     let permit = caller.check(app, Arc::clone(&view.summary.auth), is_allowed).await?;
     Ok((view, permit))
 }
 
 /// Admits a write or a watch. The rights that this member knows may be old, so a write must carry
-/// [`Permit::auth_revision`], and a watch must ask [`Permit::still`] before each event.
+/// [`Permit::auth_revision`], and a watch must ask `WaitingPermit::still` before each event.
 pub(crate) async fn admit(
     app: &App,
     caller: &Caller,

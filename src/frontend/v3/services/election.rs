@@ -3,7 +3,7 @@
 use super::queue::{Place, Queue};
 use super::render;
 use crate::auth::Access;
-use crate::frontend::shared::access::Permit;
+use crate::frontend::shared::access::{Permit, WaitingPermit};
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::frontend::v3::messages::Messages;
@@ -74,6 +74,7 @@ fn response(call: &Call, revision: i64, leader: &Node) -> pb::LeaderResponse {
 pub(crate) async fn observe(call: Call, request: pb::LeaderRequest) -> Result<Messages<pb::LeaderResponse>> {
     let queue = Queue::named(&request.name);
     let (_, permit) = call.read(Consistency::Linearizable, &|permit| queue.allows_read(permit)).await?;
+    let permit = permit.into();
     let observer = Observer { call, queue, permit, changes: None, leader: None, unsent: VecDeque::new() };
     Ok(stream::unfold(observer, |mut observer| async { Some((observer.next().await, observer)) }).boxed())
 }
@@ -82,7 +83,7 @@ pub(crate) async fn observe(call: Call, request: pb::LeaderRequest) -> Result<Me
 struct Observer {
     call: Call,
     queue: Queue,
-    permit: Permit,
+    permit: WaitingPermit,
     /// The changes of the queue. `None` if the leader must be read.
     changes: Option<WatchStream>,
     leader: Option<bytes::Bytes>,

@@ -19,7 +19,7 @@
 
 use super::{lease, render};
 use crate::auth::Access;
-use crate::frontend::shared::access::Permit;
+use crate::frontend::shared::access::{Permit, WaitingPermit};
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::member::long_work::Work;
@@ -134,8 +134,8 @@ impl Queue {
     /// Waits until no v2 election with this name has a leader. Returns the condition that this is still
     /// true, or `None` if the name is no path of v2.
     async fn wait_for_v2_leader(&self, call: &Call) -> Result<Option<Compare>> {
-        let (_, mut permit) =
-            call.read(Consistency::Linearizable, &|permit| self.allows_read(permit)).await?;
+        let mut permit =
+            call.read(Consistency::Linearizable, &|permit| self.allows_read(permit)).await?.1.into();
         let name = self.keys.start().strip_suffix(b"/").filter(|name| Key::is_clean(name));
         let Some(name) = name.map(Bytes::copy_from_slice) else { return Ok(None) };
         let keys = KeyRange::single(name.clone());
@@ -207,7 +207,7 @@ impl Queue {
     async fn wait(&self, call: &Call, place: &Place) -> Result<Option<i64>> {
         // This member has just applied the client's write, so the first read needs no leader.
         let mut consistency = Consistency::Local;
-        let (_, mut permit) = call.read(consistency, &|permit| self.allows_read(permit)).await?;
+        let mut permit = call.read(consistency, &|permit| self.allows_read(permit)).await?.1.into();
         loop {
             let mut changes = call.app.member.watch_v3();
             let view = self.read_again(call, &mut permit, consistency).await?;
@@ -230,7 +230,7 @@ impl Queue {
     pub(super) async fn read_again(
         &self,
         call: &Call,
-        permit: &mut Permit,
+        permit: &mut WaitingPermit,
         consistency: Consistency,
     ) -> Result<Arc<View>> {
         let view = call.app.member.read_v3(consistency).await?;
@@ -238,7 +238,7 @@ impl Queue {
         Ok(view)
     }
 
-    pub(super) fn check_right(&self, call: &Call, permit: &mut Permit) -> Result<()> {
+    pub(super) fn check_right(&self, call: &Call, permit: &mut WaitingPermit) -> Result<()> {
         let is_allowed = permit.still(&call.app.member, |permit| self.allows_read(permit));
         if is_allowed { Ok(()) } else { Err(Error::PermissionDenied.into()) }
     }

@@ -7,7 +7,7 @@ mod delivery;
 mod ending;
 
 use crate::auth::Access;
-use crate::frontend::shared::access::Permit;
+use crate::frontend::shared::access::{Permit, WaitingPermit};
 use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::resuming;
 use crate::frontend::shared::statistics::counters::WatcherCount;
@@ -92,7 +92,7 @@ struct Watch {
     is_idle: bool,
     /// The revision after which the client would resume.
     told: i64,
-    permit: Permit,
+    permit: WaitingPermit,
     _counted: (WatcherCount, Reserved),
 }
 
@@ -101,14 +101,6 @@ impl Watch {
     fn may_read(&mut self, member: &Handle, keys: &KeyRange) -> bool {
         let end = if self.is_single { b"" } else { keys.end().map_or(&b"\0"[..], |end| end) };
         self.permit.still(member, |permit| permit.allows_range(Access::Read, keys.start(), end))
-    }
-
-    /// After [`Self::may_read`] has failed: whether a new login may give the right back.
-    fn needs_login(&self, member: &Handle) -> bool {
-        let (before, now) = (&self.permit.auth, &member.summary().auth);
-        let has_new_password =
-            |user| now.users.contains_key(user) && now.password(user) != before.password(user);
-        !before.enabled || self.permit.user().is_some_and(has_new_password)
     }
 }
 
@@ -228,6 +220,7 @@ impl Session {
         // Without a start, etcd's client for Go would resume at the revision of this response, not after it.
         let told =
             if request.start_revision == 0 { view.store.revision() } else { request.start_revision } - 1;
+        let permit = permit.into();
         self.watches.insert(id, Watch { options, is_single, is_idle: true, told, permit, _counted: counted });
         Ok(WatchResponse { created: true, ..response(&self.call, id, view.store.revision()) })
     }
@@ -302,7 +295,7 @@ impl Session {
                 .then_some(watch)
         });
         let Some(watch) = watch else {
-            if self.watches.get(&id).is_some_and(|watch| watch.needs_login(&self.call.app.member)) {
+            if self.watches.get(&id).is_some_and(|watch| watch.permit.needs_login(&self.call.app.member)) {
                 self.unsent = Some(delivery);
                 self.end(error::login_ended(), Notify::Endangered);
                 return Ok(None);
