@@ -62,7 +62,7 @@ pub struct Request {
     /// Ascending within the session. A request that is sent more than once is applied only once.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    #[prost(oneof = "request::Body", tags = "2, 3, 4, 5, 6, 10, 7, 8, 9, 11")]
+    #[prost(oneof = "request::Body", tags = "2, 3, 4, 5, 6, 10, 7, 8, 9, 11, 12")]
     pub body: ::core::option::Option<request::Body>,
 }
 /// Nested message and enum types in `Request`.
@@ -95,6 +95,9 @@ pub mod request {
         /// Needs version 3.
         #[prost(message, tag = "11")]
         Limit(super::LimitChange),
+        /// Needs version 5.
+        #[prost(message, tag = "12")]
+        AuthChange(super::AuthChange),
     }
 }
 /// Sets the limit of one tenant, or removes it if all its numbers are 0. See `replica::state::limits`.
@@ -338,6 +341,17 @@ pub struct Auth {
     /// A client has added the role `root`, as etcd requires. Needs version 3.
     #[prost(bool, tag = "5")]
     pub has_added_root: bool,
+}
+/// Changes some users and roles. Ignored if its revision is not the next one.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AuthChange {
+    /// The next state, but only with the users and roles that are new or replaced.
+    #[prost(message, optional, tag = "1")]
+    pub next: ::core::option::Option<Auth>,
+    #[prost(string, repeated, tag = "2")]
+    pub deleted_users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "3")]
+    pub deleted_roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]

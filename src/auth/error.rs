@@ -1,5 +1,7 @@
 //! Why a change of users or roles is refused.
 
+use super::{BYTES_MAX, LOGGED_BYTES_MAX};
+
 /// Maximum length of a new password, in bytes. It must fit into the headers of a request.
 pub(super) const PASSWORD_BYTES_MAX: usize = 32 << 10;
 
@@ -46,6 +48,14 @@ pub enum AuthError {
     RoleUnchanged,
     #[error("auth: a password has at most {PASSWORD_BYTES_MAX} bytes")]
     PasswordLength,
-    #[error("auth: the users and roles together are too large")]
+    #[error("auth: the users and roles together are too large: they may have {} MiB", BYTES_MAX >> 20)]
     TooLarge,
+    #[error(
+        "auth: the users and roles together are too large: they may have {} MiB until the upgrade is finished: \
+         quorate ctl upgrade finish",
+        LOGGED_BYTES_MAX >> 20
+    )]
+    TooLargeBeforeUpgrade,
+    #[error("auth: the user or role is too large: each may have {} MiB", LOGGED_BYTES_MAX >> 20)]
+    EntryTooLarge,
 }

@@ -2,8 +2,8 @@
 //!
 //! [`Auth`] is a part of the replicated state. This module has no I/O and no password hashing: it
 //! only decides which rights a user has, and what a change of users and roles results in. A member
-//! makes a change on a copy, and proposes the copy as the next state (see `Auth::revision`). So the
-//! log contains results, and this logic may differ from version to version.
+//! makes a change on a copy, and proposes the users and roles that differ in it (see `Auth::revision`).
+//! So the log contains results, and this logic may differ from version to version.
 //!
 //! A right is a pattern: a path, or the beginning of a path followed by `*`. `/a/*` covers `/a/`
 //! and everything below it, but not `/a`. `/a*` also covers `/ab`. The v3 API can also grant any
@@ -15,6 +15,7 @@ mod grants;
 mod key_range;
 mod rights;
 mod roles;
+mod table;
 #[cfg(test)]
 mod tests;
 mod tokens;
@@ -24,11 +25,11 @@ pub use error::AuthError;
 pub use key_range::KeyRange;
 pub use rights::Access;
 pub use roles::{Grant, Permissions, Role};
+pub use table::{Size, Table};
 pub use tokens::{TokenChange, TokenHash, Tokens};
 pub use users::{User, check_password};
 
 use crate::strict::Strict as _;
-use std::collections::BTreeMap;
 
 /// The role that may do everything, and the user who always has it.
 pub const ROOT: &str = "root";
@@ -36,8 +37,13 @@ pub const ROOT: &str = "root";
 /// The role of requests without credentials.
 pub const GUEST: &str = "guest";
 
-/// Upper bound of [`Auth::bytes`]. Every change writes the whole state to the log.
-const BYTES_MAX: usize = 1 << 20;
+/// Upper bound of all users and roles, in bytes. They must fit into one log entry, and into the first
+/// record of a snapshot.
+const BYTES_MAX: usize = 16 << 20;
+
+/// Upper bound of what an ordinary change writes to the log, in bytes: one user or one role. Before command
+/// version 5, that is all users and roles.
+const LOGGED_BYTES_MAX: usize = 1 << 20;
 
 /// Users, roles, and whether authentication is enabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -47,9 +53,9 @@ pub struct Auth {
     /// Whether requests need rights.
     pub enabled: bool,
     /// The users by name.
-    pub users: BTreeMap<String, User>,
+    pub users: Table<User>,
     /// The roles by name, without the role `root`.
-    pub roles: BTreeMap<String, Role>,
+    pub roles: Table<Role>,
     /// Whether a v3 client has added the role `root`. It has all rights either way.
     pub has_added_root: bool,
 }
@@ -73,7 +79,9 @@ impl Auth {
         if !self.users.contains_key(ROOT) {
             return Err(AuthError::NoRootUser);
         }
-        self.roles.entry(GUEST.to_owned()).or_insert(Role { permissions: guest, ranges: Vec::new() });
+        if !self.roles.contains_key(GUEST) {
+            self.roles.insert(GUEST.to_owned(), Role { permissions: guest, ranges: Vec::new() });
+        }
         self.enabled = true;
         Ok(())
     }
@@ -92,33 +100,38 @@ impl Auth {
     /// Returns the state after `change`, with the next revision.
     ///
     /// # Errors
-    /// The error of `change`, or the state would be too large.
+    /// The error of `change`, or the state would grow beyond a limit. An imported state may be beyond
+    /// the limits already, and can then be changed in ways that need no more space.
     pub fn changed<T, E: From<AuthError>>(
         &self,
         change: impl FnOnce(&mut Self) -> Result<T, E>,
     ) -> Result<(Self, T), E> {
         let mut next = self.clone();
         let result = change(&mut next)?;
-        if next.bytes() > BYTES_MAX {
+        if next.bytes() > BYTES_MAX.max(self.bytes()) {
             return Err(AuthError::TooLarge.into());
+        }
+        if self.users.has_entry_outgrown(&next.users, LOGGED_BYTES_MAX)
+            || self.roles.has_entry_outgrown(&next.roles, LOGGED_BYTES_MAX)
+        {
+            return Err(AuthError::EntryTooLarge.into());
         }
         next.revision = next.revision.plus(1);
         Ok((next, result))
     }
 
-    /// Approximate size in bytes.
+    /// Checks the result of [`Self::changed`] for a cluster that logs all users and roles with each change.
+    ///
+    /// # Errors
+    /// They have grown too large for that.
+    pub fn check_before_upgrade(&self, next: &Self) -> Result<(), AuthError> {
+        if next.bytes() > LOGGED_BYTES_MAX.max(self.bytes()) {
+            return Err(AuthError::TooLargeBeforeUpgrade);
+        }
+        Ok(())
+    }
+
     fn bytes(&self) -> usize {
-        let texts = |texts: &[String]| texts.iter().map(|text| text.len() + 4).sum::<usize>();
-        let users = self.users.iter().map(|(name, user)| {
-            name.len() + user.password.len() + texts(user.roles.as_deref().unwrap_or_default()) + 8
-        });
-        let roles = self.roles.iter().map(|(name, Role { permissions, ranges })| {
-            let patterns = [&permissions.read, &permissions.write];
-            let patterns = patterns.map(|patterns| texts(patterns.as_deref().unwrap_or_default()));
-            let ranges =
-                ranges.iter().map(|grant| grant.keys.start.len() + grant.keys.range_end().len() + 12);
-            name.len() + patterns.into_iter().chain(ranges).sum::<usize>() + 8
-        });
-        users.sum::<usize>() + roles.sum::<usize>()
+        self.users.bytes() + self.roles.bytes()
     }
 }

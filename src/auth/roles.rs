@@ -104,7 +104,7 @@ impl Auth {
         if new == old && !(name == GUEST && revoke.is_some_and(|revoke| !revoke.is_empty())) {
             return Err(AuthError::RoleUnchanged);
         }
-        self.roles.entry(name.to_owned()).or_default().set_patterns(new.clone());
+        self.roles.update(name, |role| role.set_patterns(new.clone()));
         Ok(new)
     }
 

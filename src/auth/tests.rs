@@ -115,8 +115,25 @@ fn a_change_has_the_next_revision_and_a_limited_size() {
     let auth = auth();
     let (next, ()) = auth.changed(|auth| auth.delete_user("ann")).unwrap();
     assert_eq!((next.revision, next.users.len()), (1, 3));
-    let large = permissions(&["/x".repeat(BYTES_MAX).as_str()], &[]);
-    assert_eq!(auth.changed(|auth| auth.create_role("large", large)).unwrap_err(), AuthError::TooLarge);
+    let add = |auth: &Auth, name: &str, bytes| {
+        let large = permissions(&[&"x".repeat(bytes)], &[]);
+        auth.changed(|auth| auth.create_role(name, large)).map(|(next, ())| next)
+    };
+    assert_eq!(add(&auth, "large", LOGGED_BYTES_MAX), Err(AuthError::EntryTooLarge));
+
+    let mut full = auth;
+    for number in 0..16 {
+        let next = add(&full, &number.to_string(), LOGGED_BYTES_MAX - 1000).unwrap();
+        assert_eq!(full.check_before_upgrade(&next).is_ok(), number == 0);
+        full = next;
+    }
+    assert_eq!(add(&full, "last", 16_000), Err(AuthError::TooLarge));
+
+    // An import is not limited.
+    full.create_role("imported", permissions(&[&"x".repeat(2 * LOGGED_BYTES_MAX), "/a"], &[])).unwrap();
+    let revoke = permissions(&["/a"], &[]);
+    let (next, _) = full.changed(|auth| auth.update_role("imported", None, Some(&revoke))).unwrap();
+    assert_eq!(full.check_before_upgrade(&next), Ok(()));
 }
 
 #[test]
@@ -150,9 +167,10 @@ fn a_range_is_stored_as_a_pattern_if_there_is_one() {
 #[test]
 fn the_v2_api_shows_and_revokes_a_right_of_v3_but_does_not_widen_it() {
     let mut auth = auth();
-    let role = auth.roles.get_mut("app").unwrap();
+    let mut role = auth.roles.get("app").unwrap().clone();
     role.grant(Grant { keys: KeyRange::new(b"/one", b""), read: true, write: true });
     role.grant(Grant { keys: KeyRange::prefix(b"/b/"), read: false, write: true });
+    auth.roles.insert("app".to_owned(), role);
     let shown = permissions(&["/a/*", "/exact", "/one"], &["/a/*", "/b/*", "/one", "/q"]);
     assert_eq!(auth.role("app"), Ok(shown));
     let (read_b, read_one) = (permissions(&["/b/*"], &[]), permissions(&["/one"], &[]));
@@ -164,7 +182,7 @@ fn the_v2_api_shows_and_revokes_a_right_of_v3_but_does_not_widen_it() {
         assert_eq!(auth.has_pattern(Some("ann"), Access::Write, path.as_bytes()), is_pattern, "{path}");
     }
     auth.update_role("app", None, Some(&permissions(&[], &["/one", "/b/*"]))).unwrap();
-    assert_eq!(auth.roles["app"].ranges, []);
+    assert_eq!(auth.roles.get("app").unwrap().ranges, []);
 }
 
 #[test]
@@ -178,14 +196,11 @@ fn a_range_is_allowed_if_each_of_its_keys_is() {
         .filter(|keys| !keys.is_empty())
         .collect();
     for granted in ranges.iter().flat_map(|one| ranges.iter().map(move |other| [one, other])) {
-        let mut auth = Auth::default();
+        let (mut auth, mut guest) = (Auth::default(), Role::default());
         for keys in granted {
-            auth.roles.entry(GUEST.to_owned()).or_default().grant(Grant {
-                keys: keys.clone(),
-                read: true,
-                write: false,
-            });
+            guest.grant(Grant { keys: keys.clone(), read: true, write: false });
         }
+        auth.roles.insert(GUEST.to_owned(), guest);
         for wanted in &ranges {
             let expected = keys
                 .iter()

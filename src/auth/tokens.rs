@@ -86,10 +86,15 @@ impl Tokens {
 
     /// Removes the tokens of all users for whom `keeps` returns `false`.
     pub fn retain(&mut self, keeps: impl Fn(&str) -> bool) {
-        for (_, tokens) in self.by_user.clone().iter().filter(|(user, _)| !keeps(user)) {
-            for (_, hash) in tokens {
-                self.remove(hash);
-            }
+        for user in self.by_user.clone().keys().filter(|user| !keeps(user)) {
+            self.remove_user(user);
+        }
+    }
+
+    /// Removes the tokens of a user.
+    pub fn remove_user(&mut self, user: &str) {
+        for (_, hash) in self.by_user.get(user).cloned().iter().flatten() {
+            self.remove(hash);
         }
     }
 

@@ -106,6 +106,14 @@ impl Auth {
         Ok(new)
     }
 
+    /// Takes a role from all users who have it.
+    pub fn revoke_from_all(&mut self, role: &str) {
+        let users = self.users.clone();
+        for (name, _) in users.iter().filter(|(_, user)| user.roles.iter().flatten().any(|own| own == role)) {
+            self.users.update(name, |user| user.roles.get_or_insert_default().retain(|own| own != role));
+        }
+    }
+
     /// Deletes a user.
     ///
     /// # Errors

@@ -89,5 +89,7 @@ pub use state::members::{ChangeError, MemberChange, MemberInfo, Refused, Roster}
 pub(crate) use state::records::{membership as membership_record, node_pages};
 pub(crate) use state::records_v3::head as v3_head;
 pub use state::v3::V3_VERSION;
-pub use state::version::{COMMAND_VERSION, CommandVersions, ORIGINS_VERSION, Unreadable};
+pub use state::version::{
+    AUTH_CHANGES_VERSION, COMMAND_VERSION, CommandVersions, ORIGINS_VERSION, Unreadable,
+};
 pub use ttl::renewals::is_renewal;

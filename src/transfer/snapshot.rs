@@ -200,8 +200,7 @@ fn without_shared_values(mut record: Record) -> Record {
 /// etcd accepts no password for an argon2id hash.
 fn users(auth: &Auth) -> impl Iterator<Item = Item> {
     auth.users.iter().map(|(name, user)| {
-        let roles =
-            auth.role_names(Some(name)).filter(|role| *role == ROOT || auth.roles.contains_key(*role));
+        let roles = auth.role_names(Some(name)).filter(|role| *role == ROOT || auth.roles.contains_key(role));
         let mut roles: Vec<String> = roles.map(str::to_owned).collect();
         roles.sort();
         roles.dedup();

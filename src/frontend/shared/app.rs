@@ -51,6 +51,8 @@ pub(crate) struct App {
     pub(crate) backups: Arc<Semaphore>,
     pub(crate) passwords: Passwords,
     pub(crate) logins: Logins,
+    /// Held by the change of users that is being repeated after a conflict.
+    pub(crate) repeated_user_change: tokio::sync::Mutex<()>,
     /// The users and roles, for watches.
     pub(crate) auth_source: AuthSource,
     pub(crate) new_tokens: NewTokens,
@@ -83,6 +85,7 @@ impl App {
             rates: Rates::default(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             passwords: Passwords::new(),
+            repeated_user_change: tokio::sync::Mutex::default(),
             logins: Logins::new(config.auth_token_ttl, config.jwt.clone()),
             auth_source: Arc::new(move |revision| auth_backend.auth_if_changed(revision)),
             new_tokens: NewTokens::default(),

@@ -273,7 +273,9 @@ fn status(error: &AuthError) -> StatusCode {
         | AuthError::UserUnchanged
         | AuthError::RoleUnchanged
         | AuthError::PasswordLength
-        | AuthError::TooLarge => StatusCode::BAD_REQUEST,
+        | AuthError::TooLarge
+        | AuthError::TooLargeBeforeUpgrade
+        | AuthError::EntryTooLarge => StatusCode::BAD_REQUEST,
     }
 }
 

@@ -51,10 +51,14 @@ impl Handle {
     }
 
     /// Returns a few megabytes of the committed entries after a position. Without a position, returns
-    /// the present one. The entries have passwords only if `is_root` and authentication is enabled.
+    /// the present one. The entries have passwords only while authentication is enabled.
     pub(crate) async fn log_after(&self, after: Option<Position>, is_root: bool) -> Result<Chunk, LogError> {
         let (shared, clock) = (&self.running()?.log, self.clock());
         let summary = Arc::clone(&self.read(Consistency::Linearizable).await?.summary);
+        // Authentication was enabled after the check. That entry has the passwords, and must not lose them.
+        if summary.auth.enabled && !is_root {
+            return Err(LogError::Behind);
+        }
         let confirmation = Confirmation {
             wall_ms: clock.wall.duration_since(UNIX_EPOCH).unwrap_or_default().as_millis() as u64,
             cluster_ms: clock.cluster.0,
@@ -66,7 +70,7 @@ impl Handle {
         let log = shared.log.upgrade().ok_or(BackendError::Stopped)?;
         let chunk = on_blocking_thread(move |_| {
             let _turn = turn;
-            read(&log, after, &summary, confirmation, is_root && summary.auth.enabled)
+            read(&log, after, &summary, confirmation, summary.auth.enabled)
         });
         Ok(Chunk { cluster_id: self.status().cluster_id, ..chunk.await?? })
     }

@@ -51,6 +51,7 @@ pub(crate) fn is_allowed(body: &Body, low_space: LowSpace, store: &Store) -> boo
         | Body::Change(_)
         | Body::Refusal(_)
         | Body::Auth(_)
+        | Body::AuthChange(_)
         | Body::Tokens(_)
         | Body::Limit(_)
         | Body::EnableVersion(_)

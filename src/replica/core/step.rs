@@ -35,7 +35,7 @@ impl Replica {
                 self.add_request(now, token, Body::WriteV3(codec_v3::encode(write)));
             }
             Input::ChangeAuth { token, auth } => {
-                self.add_request(now, token, Body::Auth(auth::encode(&auth)));
+                self.add_request(now, token, self.state().auth_request(&auth));
             }
             Input::ChangeTokens { token, change } => {
                 self.add_request(now, token, Body::Tokens(auth::encode_token_change(change)));

@@ -67,6 +67,7 @@ impl Requests {
                 | Body::Change(_)
                 | Body::Refusal(_)
                 | Body::Auth(_)
+                | Body::AuthChange(_)
                 | Body::Limit(_)
                 | Body::Tokens(_) => Reply::Failed { token, reason: Failure::Timeout },
             });

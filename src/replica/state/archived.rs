@@ -5,7 +5,7 @@ use super::version::CommandVersions;
 use super::{State, records};
 use crate::proto::command::migration_step::Step;
 use crate::proto::command::request::Body;
-use crate::proto::command::{Auth, Entry as CommandEntry, MigrationStep};
+use crate::proto::command::{Auth, AuthChange, Entry as CommandEntry, MigrationStep};
 use crate::proto::state::Head;
 use crate::store::v3::Revision;
 use bytes::Bytes;
@@ -29,7 +29,9 @@ pub(crate) fn without_passwords(entry: &Entry) -> Bytes {
     let mut has_changed = false;
     for request in decoded.batches.iter_mut().flat_map(|batch| &mut batch.requests) {
         match &mut request.body {
-            Some(Body::Auth(auth)) => clear_passwords(auth),
+            Some(Body::Auth(auth) | Body::AuthChange(AuthChange { next: Some(auth), .. })) => {
+                clear_passwords(auth);
+            }
             Some(Body::Migration(MigrationStep { step: Some(Step::Begin(source)) })) => {
                 source.authorization.clear();
             }
@@ -148,11 +150,9 @@ mod tests {
         let with = |password: &str| {
             let users = vec![User { name: "u".into(), password: password.into(), roles: None }];
             let keyless = Announce { incarnation: password.len() as u64, ..Announce::default() };
-            entry(
-                2,
-                5,
-                vec![set("/a", None), Body::Auth(Auth { users, ..Auth::default() }), Body::Announce(keyless)],
-            )
+            let auth = Auth { users, ..Auth::default() };
+            let change = Body::AuthChange(AuthChange { next: Some(auth.clone()), ..AuthChange::default() });
+            entry(2, 5, vec![set("/a", None), Body::Auth(auth), change, Body::Announce(keyless)])
         };
         assert_eq!(without_passwords(&with("hash")), with("").data);
     }

@@ -1,11 +1,16 @@
 //! Users, roles and tokens in the log and in checkpoints.
 //!
-//! A change is the complete next state with its revision. Of two changes that were made at the same
-//! time, the second one has no effect, and its member makes the change again on the new state.
+//! A change has the next revision, and the users and roles that differ. Of two changes that were made at
+//! the same time, the second one has no effect, and its member makes the change again on the new state.
+//!
+//! Before command version 5, a change contains all users and roles. So does each change that enables
+//! authentication, because an archive gets no passwords while it is disabled; see `archived`.
 
 use crate::auth::{Auth, Grant, KeyRange, Permissions, Role, TokenChange, TokenHash, Tokens, User};
+use crate::proto::command::request::Body;
 use crate::proto::{command, state};
 use crate::replica::state::State;
+use crate::replica::state::version::AUTH_CHANGES_VERSION;
 use crate::store::{ErrorCode, StoreError};
 use bytes::Bytes;
 use prost::Message as _;
@@ -24,8 +29,56 @@ impl fmt::Debug for command::User {
 }
 
 impl State {
-    /// Applies a change of the users and roles. Returns `false` if others have changed them before.
-    pub(crate) fn change_auth(&mut self, next: command::Auth) -> bool {
+    /// Returns the request that makes `next` the users and roles. It must be the result of
+    /// [`Auth::changed`] for this state or an earlier one.
+    pub(crate) fn auth_request(&self, next: &Auth) -> Body {
+        if self.enabled_version < AUTH_CHANGES_VERSION {
+            return Body::Auth(encode(next));
+        }
+        match next.revision.checked_sub(self.auth.revision) {
+            // Others were faster. No revision is followed by 0, so this change has no effect.
+            None | Some(0) => Body::AuthChange(command::AuthChange::default()),
+            Some(1) if self.auth.enabled || !next.enabled => Body::AuthChange(difference(&self.auth, next)),
+            Some(_) => Body::Auth(encode(next)),
+        }
+    }
+
+    /// Changes some users and roles. Returns `false` if others have changed any before.
+    pub(crate) fn change_auth(&mut self, change: command::AuthChange) -> bool {
+        let encoded = change.encode_to_vec();
+        let Some(next) = change.next.filter(|next| next.revision == self.auth.revision + 1) else {
+            return false;
+        };
+        self.store.add_to_digest(&encoded);
+        let (auth, tokens) = (Arc::make_mut(&mut self.auth), Arc::make_mut(&mut self.tokens));
+        (auth.revision, auth.enabled, auth.has_added_root) =
+            (next.revision, next.enabled, next.has_added_root);
+        if !auth.enabled {
+            *tokens = Tokens::default();
+        }
+
+        for name in &change.deleted_users {
+            auth.users.remove(name);
+            tokens.remove_user(name);
+        }
+        for (name, user) in next.users.into_iter().map(decode_user) {
+            if auth.password(&name) != Some(&user.password) {
+                tokens.remove_user(&name);
+            }
+            auth.users.insert(name, user);
+        }
+
+        for name in &change.deleted_roles {
+            auth.roles.remove(name);
+        }
+        for (name, role) in next.roles.into_iter().map(decode_role) {
+            auth.roles.insert(name, role);
+        }
+        true
+    }
+
+    /// Replaces all users and roles. Returns `false` if others have changed them before.
+    pub(crate) fn replace_auth(&mut self, next: command::Auth) -> bool {
         if next.revision != self.auth.revision + 1 {
             return false;
         }
@@ -68,41 +121,70 @@ impl State {
 }
 
 pub(crate) fn encode(auth: &Auth) -> command::Auth {
-    let texts = |texts: &Option<Vec<String>>| texts.clone().map(|texts| command::TextList { texts });
-    let user = |(name, user): (&String, &User)| command::User {
-        name: name.clone(),
-        password: user.password.clone(),
-        roles: texts(&user.roles),
-    };
-    let role = |(name, Role { permissions, ranges }): (&String, &Role)| command::Role {
-        name: name.clone(),
-        read: texts(&permissions.read),
-        write: texts(&permissions.write),
-        ranges: ranges.iter().map(encode_grant).collect(),
-    };
     command::Auth {
+        users: auth.users.iter().map(|(name, user)| encode_user(name, user)).collect(),
+        roles: auth.roles.iter().map(|(name, role)| encode_role(name, role)).collect(),
+        ..encode_settings(auth)
+    }
+}
+
+fn difference(before: &Auth, after: &Auth) -> command::AuthChange {
+    let (mut change, mut next) = (command::AuthChange::default(), encode_settings(after));
+    for (name, user) in before.users.changes_to(&after.users) {
+        match user {
+            Some(user) => next.users.push(encode_user(name, user)),
+            None => change.deleted_users.push(name.clone()),
+        }
+    }
+    for (name, role) in before.roles.changes_to(&after.roles) {
+        match role {
+            Some(role) => next.roles.push(encode_role(name, role)),
+            None => change.deleted_roles.push(name.clone()),
+        }
+    }
+    command::AuthChange { next: Some(next), ..change }
+}
+
+/// Encodes everything but the users and roles.
+fn encode_settings(&Auth { revision, enabled, has_added_root, .. }: &Auth) -> command::Auth {
+    command::Auth { revision, enabled, has_added_root, users: Vec::new(), roles: Vec::new() }
+}
+
+fn encode_user(name: &str, User { password, roles }: &User) -> command::User {
+    command::User { name: name.to_owned(), password: password.clone(), roles: roles.clone().map(text_list) }
+}
+
+fn encode_role(name: &str, Role { permissions, ranges }: &Role) -> command::Role {
+    command::Role {
+        name: name.to_owned(),
+        read: permissions.read.clone().map(text_list),
+        write: permissions.write.clone().map(text_list),
+        ranges: ranges.iter().map(encode_grant).collect(),
+    }
+}
+
+fn text_list(texts: Vec<String>) -> command::TextList {
+    command::TextList { texts }
+}
+
+pub(crate) fn decode(auth: command::Auth) -> Auth {
+    Auth {
         revision: auth.revision,
         enabled: auth.enabled,
-        users: auth.users.iter().map(user).collect(),
-        roles: auth.roles.iter().map(role).collect(),
+        users: auth.users.into_iter().map(decode_user).collect(),
+        roles: auth.roles.into_iter().map(decode_role).collect(),
         has_added_root: auth.has_added_root,
     }
 }
 
-pub(crate) fn decode(auth: command::Auth) -> Auth {
-    let texts = |list: Option<command::TextList>| list.map(|list| list.texts);
-    let user = |user: command::User| (user.name, User { password: user.password, roles: texts(user.roles) });
-    let role = |role: command::Role| {
-        let permissions = Permissions { read: texts(role.read), write: texts(role.write) };
-        (role.name, Role { permissions, ranges: role.ranges.iter().map(decode_grant).collect() })
-    };
-    Auth {
-        revision: auth.revision,
-        enabled: auth.enabled,
-        users: auth.users.into_iter().map(user).collect(),
-        roles: auth.roles.into_iter().map(role).collect(),
-        has_added_root: auth.has_added_root,
-    }
+fn decode_user(user: command::User) -> (String, User) {
+    (user.name, User { password: user.password, roles: user.roles.map(|list| list.texts) })
+}
+
+fn decode_role(role: command::Role) -> (String, Role) {
+    let [read, write] = [role.read, role.write].map(|list| list.map(|list| list.texts));
+    let ranges = role.ranges.iter().map(decode_grant).collect();
+    (role.name, Role { permissions: Permissions { read, write }, ranges })
 }
 
 fn encode_grant(Grant { keys, read, write }: &Grant) -> command::RangeRight {
@@ -145,4 +227,81 @@ pub(crate) fn decode_tokens(records: &[state::UserTokens]) -> Result<Tokens, Str
         }
     }
     Ok(decoded)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::auth::{AuthError, ROOT};
+    use crate::replica::MemberInfo;
+    use crate::store::HistoryLimits;
+
+    const LIMITS: HistoryLimits = HistoryLimits { events: 0, bytes: 0, v3_bytes: 0 };
+
+    type Change = fn(&mut Auth) -> Result<(), AuthError>;
+
+    /// Authentication is enabled. Each user has a role of the same name, and the first ten have a token.
+    fn state(enabled_version: u32, users: usize) -> State {
+        let (mut auth, mut tokens) =
+            (Auth { revision: 1, enabled: true, ..Auth::default() }, Tokens::default());
+        auth.create_user(ROOT, Some("hash".into()), None).unwrap();
+        for number in 0..users {
+            let name = number.to_string();
+            auth.create_role(&name, Permissions::all()).unwrap();
+            auth.create_user(&name, Some("h".repeat(97)), Some(vec![name.clone()])).unwrap();
+            if number < 10 {
+                tokens.insert(&name, [number as u8; 32], 1000);
+            }
+        }
+        let founding = State::founding(7, [(1, MemberInfo::default())].into(), LIMITS);
+        State { enabled_version, auth: auth.into(), tokens: tokens.into(), ..founding }
+    }
+
+    fn apply(state: &mut State, body: Body) -> bool {
+        match body {
+            Body::Auth(auth) => state.replace_auth(auth),
+            Body::AuthChange(change) => state.change_auth(change),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_difference_has_the_same_effect_as_the_whole_table() {
+        let changes: [Change; 9] = [
+            |auth| auth.create_user("new", Some("hash".into()), None).map(drop),
+            |auth| auth.update_user("1", Some("other".into()), &[], &[]).map(drop),
+            |auth| auth.update_user("2", None, &["3".into()], &[]).map(drop),
+            |auth| auth.delete_user("4"),
+            |auth| auth.update_role("5", None, Some(&Permissions::all())).map(drop),
+            |auth| auth.delete_role("3").map(|()| auth.revoke_from_all("3")),
+            |auth| auth.create_role("new", Permissions::default()).map(|()| auth.has_added_root = true),
+            Auth::disable,
+            |auth| auth.enable(Permissions::all()),
+        ];
+        let (mut old, mut new) = (state(4, 100), state(5, 100));
+        for (number, change) in changes.into_iter().enumerate() {
+            let (next, ()) = new.auth.changed(change).unwrap();
+            let (whole, body, digest) =
+                (old.auth_request(&next), new.auth_request(&next), new.store.digest());
+            assert!(matches!(whole, Body::Auth(_)));
+            assert_eq!(body == whole, number == 8, "only enabling logs all users");
+            assert!(body == whole || body.encoded_len() < 300, "{body:?}");
+
+            assert!(apply(&mut old, whole) && apply(&mut new, body.clone()));
+            assert_eq!((&*old.auth, &*new.auth), (&next, &next));
+            assert_eq!(new.tokens, old.tokens);
+            assert_ne!(new.store.digest(), digest);
+
+            let outdated = new.auth_request(&next);
+            assert!(!apply(&mut new, body) && !apply(&mut new, outdated));
+        }
+    }
+
+    #[test]
+    fn records_hold_ten_thousand_users() {
+        let state = state(5, 10_000);
+        let records: Vec<_> = state.clone().into_records().collect();
+        assert!(State::from_records(&records, LIMITS).unwrap().auth == state.auth);
+        assert!(state.auth.changed(|auth| auth.create_role("more", Permissions::all())).is_ok());
+    }
 }

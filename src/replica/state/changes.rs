@@ -163,6 +163,7 @@ impl State {
             | Body::WriteV3(_)
             | Body::Announce(_)
             | Body::Auth(_)
+            | Body::AuthChange(_)
             | Body::Tokens(_)
             | Body::Limit(_)
             | Body::EnableVersion(_)

@@ -220,7 +220,10 @@ impl State {
             }
 
             // Users, their tokens and their limits. The client learns whether the change was applied.
-            Some(Body::Auth(auth)) => results.auth_changes.push((session, number, self.change_auth(auth))),
+            Some(Body::Auth(auth)) => results.auth_changes.push((session, number, self.replace_auth(auth))),
+            Some(Body::AuthChange(change)) => {
+                results.auth_changes.push((session, number, self.change_auth(change)));
+            }
             Some(Body::Tokens(change)) => {
                 results.auth_changes.push((session, number, self.change_tokens(&change)));
             }

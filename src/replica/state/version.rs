@@ -31,6 +31,9 @@ pub const COMMAND_VERSION: u32 = 5;
 /// leases and bytes of a user, and the renumbering of restored clusters.
 pub const ORIGINS_VERSION: u32 = 4;
 
+/// The command version whose log contains only the users and roles that have changed.
+pub const AUTH_CHANGES_VERSION: u32 = 5;
+
 /// The command versions of a program.
 #[derive(Clone, Copy, Debug)]
 pub struct CommandVersions {
@@ -105,6 +108,7 @@ fn needed_by(body: &Body) -> u32 {
         Body::Limit(_) => LIMITS_VERSION,
         Body::WriteV3(write) if write.puts_reserved => LIMITS_VERSION,
         Body::Auth(auth) if auth.has_added_root => LIMITS_VERSION,
+        Body::AuthChange(_) => AUTH_CHANGES_VERSION,
         Body::Tokens(_) => 2,
         Body::Auth(auth) if auth.roles.iter().any(|role| !role.ranges.is_empty()) => 2,
         Body::Write(_)
@@ -132,7 +136,7 @@ pub struct Unreadable {
 #[cfg(test)]
 #[test]
 fn what_an_older_version_would_apply_differently_needs_a_newer_one() {
-    use crate::proto::command::{Auth, Rate, Write, WriteV3};
+    use crate::proto::command::{Auth, AuthChange, Rate, Write, WriteV3};
     for (body, version) in [
         (Body::Write(Write { user: "u".into(), ..Write::default() }), 4),
         (Body::WriteV3(WriteV3 { user: "u".into(), ..WriteV3::default() }), 4),
@@ -142,6 +146,7 @@ fn what_an_older_version_would_apply_differently_needs_a_newer_one() {
         (Body::WriteV3(WriteV3::default()), 2),
         (Body::Auth(Auth { has_added_root: true, ..Auth::default() }), 3),
         (Body::Auth(Auth::default()), 1),
+        (Body::AuthChange(AuthChange::default()), 5),
     ] {
         assert_eq!(needed_by(&body), version, "{body:?}");
     }

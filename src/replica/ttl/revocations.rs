@@ -33,7 +33,7 @@ impl Revocations {
     pub(super) fn on_proposed(&mut self, index: u64, entry: &Entry) {
         for request in entry.batches.iter().flat_map(|batch| &batch.requests) {
             match &request.body {
-                Some(Body::Auth(_)) => self.proposed.push_back((index, None)),
+                Some(Body::Auth(_) | Body::AuthChange(_)) => self.proposed.push_back((index, None)),
                 Some(Body::WriteV3(write)) => {
                     if let Some(write_v3::Command::Revoke(id)) = write.command {
                         self.proposed.push_back((index, Some(id)));

@@ -8,6 +8,7 @@ mod healing;
 mod limits;
 mod origins;
 mod takeover;
+mod users;
 mod v3;
 
 use crate::support::http::{Connection, Request, Response};

@@ -109,7 +109,7 @@ impl Caller {
             Some(token) if auth.enabled => {
                 app.logins.user(&app.member, token, auth).map(Some).ok_or(Refusal::InvalidToken)
             }
-            _ => Ok(self.certified_user.clone().filter(|name| auth.users.contains_key(&**name))),
+            _ => Ok(self.certified_user.clone().filter(|name| auth.users.contains_key(name))),
         }
     }
 

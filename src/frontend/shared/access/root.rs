@@ -5,6 +5,7 @@ use crate::auth::{Auth, AuthError, check_password};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::member::Consistency;
+use crate::replica::AUTH_CHANGES_VERSION;
 use hyper::Request;
 use std::sync::Arc;
 
@@ -35,10 +36,20 @@ pub(crate) async fn change_users<T, E: From<AuthError> + From<Refusal>>(
     caller: &Caller,
     change: impl Fn(&mut Auth) -> Result<T, E>,
 ) -> Result<T, E> {
+    let mut turn = None;
     loop {
-        let (next, result) = check_root(app, caller).await?.auth.changed(&change)?;
+        let auth = check_root(app, caller).await?.auth;
+        let (next, result) = auth.changed(&change)?;
+        if app.member.summary().enabled_version < AUTH_CHANGES_VERSION {
+            auth.check_before_upgrade(&next)?;
+        }
         if app.member.change_auth(next).await.map_err(Refusal::from)? {
             return Ok(result);
+        }
+        // Only one of all concurrent changes succeeds. If all others tried again at once, the log would grow
+        // with the square of their number.
+        if turn.is_none() {
+            turn = Some(app.repeated_user_change.lock().await);
         }
     }
 }

@@ -3,7 +3,7 @@
 //! succeeds, as scripts for etcd expect, and a call that would take something from it fails. The edition
 //! for etcd 3 also follows etcd in listing the role only after it was added.
 
-use crate::auth::{Auth, AuthError, GUEST, Grant, KeyRange, Permissions, ROOT, Role, User, check_password};
+use crate::auth::{Auth, AuthError, GUEST, Grant, KeyRange, Permissions, ROOT, Role, check_password};
 use crate::frontend::shared::access::passwords::Login;
 use crate::frontend::shared::access::{self, Permit, Refusal};
 use crate::frontend::shared::gate;
@@ -57,12 +57,8 @@ async fn read_own(call: &Call, is_own: &(dyn Fn(&Permit) -> bool + Sync)) -> Res
     Ok(call.caller.check(&call.app, newest(call).await?, is_allowed).await?.auth)
 }
 
-fn user<'a>(auth: &'a mut Auth, name: &str) -> Result<&'a mut User> {
-    auth.users.get_mut(name).ok_or_else(|| AuthError::NoUser(name.to_owned()).into())
-}
-
-fn role<'a>(auth: &'a mut Auth, name: &str) -> Result<&'a mut Role> {
-    auth.roles.get_mut(name).ok_or_else(|| AuthError::NoRole(name.to_owned()).into())
+fn change_role<T>(auth: &mut Auth, name: &str, change: impl FnOnce(&mut Role) -> T) -> Result<T> {
+    auth.roles.update(name, change).ok_or_else(|| AuthError::NoRole(name.to_owned()).into())
 }
 
 /// Returns the hash to store. `hashed` is empty, or a bcrypt hash in base64.
@@ -181,7 +177,11 @@ pub(crate) async fn user_change_password(
     } else {
         password_hash(&call, request.password, &request.hashed_password).await?
     };
-    change(&call, &|auth| user(auth, &request.name).map(|user| user.password.clone_from(&hash))).await?;
+    change(&call, &|auth| {
+        let changed = auth.users.update(&request.name, |user| user.password.clone_from(&hash));
+        changed.ok_or_else(|| AuthError::NoUser(request.name.clone()).into())
+    })
+    .await?;
     Ok(pb::AuthUserChangePasswordResponse { header: call.current_header() })
 }
 
@@ -286,9 +286,7 @@ pub(crate) async fn role_delete(
 ) -> Result<pb::AuthRoleDeleteResponse> {
     change(&call, &|auth| {
         auth.delete_role(&request.role)?;
-        for roles in auth.users.values_mut().filter_map(|user| user.roles.as_mut()) {
-            roles.retain(|role| *role != request.role);
-        }
+        auth.revoke_from_all(&request.role);
         Ok(())
     })
     .await?;
@@ -311,7 +309,7 @@ pub(crate) async fn role_grant_permission(
     }
     change(&call, &|auth| match request.name.as_str() {
         ROOT => Ok(()),
-        name => role(auth, name).map(|role| role.grant(grant.clone())),
+        name => change_role(auth, name, |role| role.grant(grant.clone())),
     })
     .await?;
     Ok(pb::AuthRoleGrantPermissionResponse { header: call.current_header() })
@@ -326,7 +324,7 @@ pub(crate) async fn role_revoke_permission(
         if request.role == ROOT {
             return Err(invalid_management());
         }
-        let had_it = role(auth, &request.role)?.revoke(&keys);
+        let had_it = change_role(auth, &request.role, |role| role.revoke(&keys))?;
         if had_it { Ok(()) } else { Err(error::precondition("permission is not granted to the role")) }
     })
     .await?;

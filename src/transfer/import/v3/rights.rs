@@ -41,7 +41,7 @@ pub(super) fn of_v3(users: &Users, warnings: &mut Vec<String>) -> Auth {
             .insert(name.clone(), User { password, roles: Some(user.roles.iter().map(renamed).collect()) });
     }
     for (name, saved) in users.roles.iter().filter(|(name, _)| *name != ROOT) {
-        let role = auth.roles.entry(renamed(name)).or_default();
+        let mut role = Role::default();
         for right in &saved.permissions {
             let keys = KeyRange::new(&right.key, &right.range_end);
             // etcd can list a range twice, and then grants both rights.
@@ -55,6 +55,7 @@ pub(super) fn of_v3(users: &Users, warnings: &mut Vec<String>) -> Auth {
                 role.grant(Grant { keys, read, write });
             }
         }
+        auth.roles.insert(renamed(name), role);
     }
     if auth.enabled {
         auth.roles.insert(GUEST.to_owned(), Role::default());
