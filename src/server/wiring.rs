@@ -85,11 +85,10 @@ impl StartedMember {
         let disk_monitor = shared.disk_monitor(config, data_dir, ends.stopped.clone());
         disk_monitor.check();
         // Checkpoints and snapshots leave half of the reserve free for the log.
-        let log_reserve_bytes = shared.space.reserve_bytes() / 2;
-        storage.checkpoints.set_reserve_bytes(log_reserve_bytes);
-        let snapshots = shared.snapshot_receiver(config, data_dir, log_reserve_bytes, settings.memory);
+        storage.checkpoints.set_reserve_bytes(shared.space.reserve_bytes() / 2);
 
         let (log, checkpoints) = (Arc::new(storage.log), Arc::new(storage.checkpoints));
+        let snapshots = shared.snapshot_receiver(config, &checkpoints, settings.memory);
         let shared_log = SharedLog::new(&log);
         let log_reader = shared.log_reader(&identity, &log, ends.log_reads);
         let log_thread = shared.log_thread(log, &checkpoints, ends.disk_jobs, ends.stopped);
@@ -223,8 +222,7 @@ impl Shared {
     fn snapshot_receiver(
         &self,
         config: &Config,
-        data_dir: &Arc<DataDir>,
-        reserve_bytes: u64,
+        checkpoints: &Arc<Checkpoints>,
         memory: MemoryBudget,
     ) -> SnapshotReceiver {
         let builder = StateBuilder {
@@ -233,7 +231,7 @@ impl Shared {
             published: Arc::clone(&self.published),
             memory,
         };
-        SnapshotReceiver::new(data_dir, reserve_bytes, builder)
+        SnapshotReceiver::new(checkpoints, builder)
     }
 
     fn log_reader(&self, identity: &Identity, log: &Arc<Log>, reads: Receiver<LogRead>) -> LogReader {

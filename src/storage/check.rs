@@ -13,6 +13,7 @@ use super::files;
 use super::log::{Log, LogSummary};
 use super::log_meta::SyncedBatch;
 use super::recovery::{check_log, recover};
+use super::unread_log::UnreadLog;
 
 /// The result of [`check`].
 #[derive(Debug, Clone, PartialEq, Default)]
@@ -86,8 +87,9 @@ pub(crate) fn read_stopped<T>(path: &Path, build: impl Fn(Records) -> T) -> Resu
     let copy = copy_log(&log_path)?;
     let checkpoints = Checkpoints::read_only(&data_dir.state_path());
     let failed = |error: StorageError| error.with_original_path(copy.path(), &log_path);
-    let log = Log::open(copy.path()).map_err(failed)?;
-    let recovered = recover(cluster_id, &checkpoints, &log, build).map_err(failed)?;
+    let mut log = UnreadLog::open(copy.path()).map_err(failed)?;
+    let recovered = recover(cluster_id, &checkpoints, &mut log, build).map_err(failed)?;
+    let log = log.verify().map_err(failed)?;
     Ok(Stopped { content: recovered.map(|found| found.checkpoint.content), log, _copy: copy })
 }
 

@@ -1,7 +1,8 @@
 //! Checkpoints of the applied state. Each is an immutable sled database in a separate directory.
 //!
 //! A checkpoint is written to a temporary directory, which is fsynced, gets a manifest, and is
-//! renamed. After a crash, there are only complete checkpoints and temporary directories.
+//! renamed. After a crash, there are only complete checkpoints and temporary directories. The snapshot
+//! of a leader takes the same steps, but all except the last while it arrives; see `incoming`.
 //!
 //! Two checkpoints are kept. Before the next one is written, the newest is verified and the older
 //! one is removed, to limit the disk space.
@@ -13,6 +14,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use super::database::{self, Records};
 use super::error::{IoContext, StorageError};
 use super::files::{self, TMP_SUFFIX};
+use super::incoming::{IncomingCheckpoint, ReceivedCheckpoint};
 use super::manifest::{ADVICE_CHECKPOINT, Manifest};
 use crate::proto::state::{Record, record::Body};
 use crate::replica::LogPosition;
@@ -30,6 +32,8 @@ pub struct Checkpoints {
     dir: PathBuf,
     /// The positions of the complete checkpoints, ascending.
     kept: Mutex<Vec<LogPosition>>,
+    /// A snapshot that waits for [`Self::adopt`].
+    received: Mutex<Option<ReceivedCheckpoint>>,
     reserve_bytes: u64,
     /// Whether no file in `dir` may be changed.
     read_only: bool,
@@ -70,12 +74,18 @@ impl Checkpoints {
             .map(|manifest| manifest.at())
             .collect();
         kept.sort_unstable();
-        Ok(Checkpoints { dir: dir.to_path_buf(), kept: Mutex::new(kept), reserve_bytes: 0, read_only: false })
+        Ok(Checkpoints { kept: Mutex::new(kept), read_only: false, ..Self::read_only(dir) })
     }
 
     /// Opens the checkpoints in `dir` for reading, without changing any file.
     pub(crate) fn read_only(dir: &Path) -> Checkpoints {
-        Checkpoints { dir: dir.to_path_buf(), kept: Mutex::default(), reserve_bytes: 0, read_only: true }
+        Checkpoints {
+            dir: dir.to_path_buf(),
+            kept: Mutex::default(),
+            received: Mutex::default(),
+            reserve_bytes: 0,
+            read_only: true,
+        }
     }
 
     /// Sets the disk space that is reserved for the log, in bytes. Checkpoints do not use it.
@@ -96,26 +106,69 @@ impl Checkpoints {
         if kept.contains(&at) {
             return Ok(());
         }
+        drop(self.take_received_if(|received| received.at.index <= at.index));
         self.remove_older(&mut kept)?;
         tracing::debug!("removed the older checkpoints");
-        let path = self.dir.join(dir_name(at.index));
-        let tmp = files::with_suffix(&path, TMP_SUFFIX);
-        let written = self.write(&tmp, at, records).and_then(|()| {
-            if path.exists() {
-                self.rename_damaged(&path)?;
-            }
-            fs::rename(&tmp, &path).context("renaming a checkpoint to", &path)
-        });
-        if let Err(e) = written {
+        let tmp = files::with_suffix(&self.dir.join(dir_name(at.index)), TMP_SUFFIX);
+        let saved = self.write(&tmp, at, records).and_then(|()| self.rename_complete(&tmp, at, &mut kept));
+        if saved.is_err() {
             let _ = files::remove(&tmp);
-            return Err(e);
         }
+        saved
+    }
+
+    /// Makes a complete and durable directory the checkpoint at `at`.
+    fn rename_complete(
+        &self,
+        tmp: &Path,
+        at: LogPosition,
+        kept: &mut Vec<LogPosition>,
+    ) -> Result<(), StorageError> {
+        let path = self.dir.join(dir_name(at.index));
+        if path.exists() {
+            self.rename_damaged(&path)?;
+        }
+        fs::rename(tmp, &path).context("renaming a checkpoint to", &path)?;
         crash_point!("checkpoint.renamed");
         files::sync_dir(&self.dir)?;
         crash_point!("checkpoint.durable");
         kept.push(at);
         kept.sort_unstable();
         Ok(())
+    }
+
+    /// Creates the directory for a snapshot that arrives. Removes that of an earlier snapshot, so that
+    /// only one needs disk space.
+    pub(crate) fn begin_receiving(&self) -> Result<IncomingCheckpoint, StorageError> {
+        self.set_received(None);
+        IncomingCheckpoint::create(&self.dir, self.reserve_bytes)
+    }
+
+    /// Keeps a snapshot for [`Self::adopt`], and removes the previous one.
+    pub(crate) fn set_received(&self, received: Option<ReceivedCheckpoint>) {
+        drop(self.take_received_if(|_| true));
+        *self.received.lock().unwrap_or_else(PoisonError::into_inner) = received;
+    }
+
+    /// Like [`Self::save`], but renames the received snapshot. Returns `false` if there is none with this
+    /// position and digest.
+    pub(crate) fn adopt(&self, at: LogPosition, digest: u64) -> Result<bool, StorageError> {
+        let received = self.take_received_if(|received| (received.at, received.digest) == (at, digest));
+        let Some(received) = received else { return Ok(false) };
+        let mut kept = self.lock();
+        if !kept.contains(&at) {
+            self.remove_older(&mut kept)?;
+            crash_point!("incoming.adopting");
+            self.rename_complete(received.dir.path(), at, &mut kept)?;
+        }
+        Ok(true)
+    }
+
+    fn take_received_if(
+        &self,
+        is_wanted: impl FnOnce(&ReceivedCheckpoint) -> bool,
+    ) -> Option<ReceivedCheckpoint> {
+        self.received.lock().unwrap_or_else(PoisonError::into_inner).take_if(|received| is_wanted(received))
     }
 
     /// Does the first step of [`Self::save`]. Returns [`Self::oldest_kept`] if that has changed.

@@ -20,10 +20,6 @@ impl Checksum {
         self.hash.update(record);
     }
 
-    pub(crate) fn records(&self) -> u64 {
-        self.records
-    }
-
     pub(crate) fn tail(&self) -> Tail {
         Tail { records: self.records, checksum: self.hash.digest() }
     }

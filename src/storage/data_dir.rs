@@ -15,10 +15,9 @@ use super::error::{IoContext, StorageError, is_out_of_space};
 use super::files;
 use super::identity::Identity;
 use super::layout;
-use super::log::Log;
 use super::log_dir::{self, LogDir};
 use super::recovery::{Recovered, Storage, recover};
-use super::spool::Spool;
+use super::unread_log::UnreadLog;
 
 /// Time to wait for the lock. After a member has stopped, a process that its program has just created still
 /// holds the lock until it executes another program.
@@ -193,11 +192,20 @@ impl DataDir {
         &self,
         build: impl Fn(Records) -> T,
     ) -> Result<(Storage, Option<Recovered<T>>), StorageError> {
+        let (log, checkpoints, recovered) = self.open_for_replay(build)?;
+        Ok((Storage { log: log.verify()?, checkpoints }, recovered))
+    }
+
+    /// Like [`Self::open_storage`], for a caller that applies the entries after the checkpoint.
+    pub(crate) fn open_for_replay<T>(
+        &self,
+        build: impl Fn(Records) -> T,
+    ) -> Result<(UnreadLog, Checkpoints, Option<Recovered<T>>), StorageError> {
         let checkpoints = Checkpoints::open(&self.state_path())?;
-        let log = Log::open(&self.log_path())?;
+        let mut log = UnreadLog::open(&self.log_path())?;
         let cluster_id = self.identity()?.map(|identity| identity.cluster_id);
-        let recovered = recover(cluster_id, &checkpoints, &log, build)?;
-        Ok((Storage { log, checkpoints }, recovered))
+        let recovered = recover(cluster_id, &checkpoints, &mut log, build)?;
+        Ok((log, checkpoints, recovered))
     }
 
     /// Fails if the member has lost its log.
@@ -211,13 +219,6 @@ impl DataDir {
         files::remove(&self.log_path())?;
         files::sync_parent(&self.log)?;
         files::remove(&self.state_path())
-    }
-
-    /// Creates a temporary file for a snapshot that is being received.
-    ///
-    /// Keeps `reserve_bytes` of the disk free for the log.
-    pub fn spool(&self, reserve_bytes: u64) -> Result<Spool, StorageError> {
-        Spool::create(&self.member, reserve_bytes)
     }
 
     pub(crate) fn identity_path(&self) -> PathBuf {

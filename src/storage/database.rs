@@ -10,7 +10,7 @@
 
 use std::fs::OpenOptions;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -74,35 +74,104 @@ pub(crate) fn write(
     records: impl Iterator<Item = Record>,
     reserve_bytes: u64,
 ) -> Result<(), StorageError> {
-    let failed = |e| sled_error("writing", dir, e);
-    let db = config(dir).open().map_err(failed)?;
-    let mut checksum = Checksum::default();
-    let mut writer = ItemWriter::new(&db).map_err(failed)?;
-    let mut unchecked_bytes = SPACE_CHECK_BYTES;
-    let mut stream: Vec<u8> = Vec::with_capacity(2 * ITEM_LEN);
+    let mut writer = Writer::create(dir, reserve_bytes)?;
     for record in records {
-        let start = append_record(dir, &mut stream, &record)?;
-        checksum.add(&stream[start..]);
-        let full_items_len = stream.len() - stream.len() % ITEM_LEN;
-        for item in stream[..full_items_len].chunks(ITEM_LEN) {
-            unchecked_bytes += ITEM_LEN as u64;
-            if unchecked_bytes >= SPACE_CHECK_BYTES {
-                unchecked_bytes = 0;
-                files::check_space("writing a checkpoint in", dir, reserve_bytes)?;
+        writer.append(&record)?;
+    }
+    writer.finish()?.close()
+}
+
+/// Appends records to a new database; see [`write()`].
+pub(super) struct Writer {
+    items: ItemWriter,
+    written: Written,
+    checksum: Checksum,
+    /// Bytes that do not fill an item yet.
+    stream: Vec<u8>,
+    reserve_bytes: u64,
+    /// Bytes since the last check of the free space.
+    unchecked_bytes: u64,
+}
+
+impl Writer {
+    pub(super) fn create(dir: &Path, reserve_bytes: u64) -> Result<Self, StorageError> {
+        let failed = |e| sled_error("writing", dir, e);
+        let db = config(dir).open().map_err(failed)?;
+        Ok(Self {
+            items: ItemWriter::new(&db).map_err(failed)?,
+            written: Written { db, dir: dir.to_path_buf() },
+            checksum: Checksum::default(),
+            stream: Vec::with_capacity(2 * ITEM_LEN),
+            reserve_bytes,
+            unchecked_bytes: SPACE_CHECK_BYTES,
+        })
+    }
+
+    fn append(&mut self, record: &Record) -> Result<(), StorageError> {
+        self.append_with(record.encoded_len(), |stream| {
+            record.encode(stream).expect("a vector grows as needed");
+        })
+    }
+
+    pub(super) fn append_encoded(&mut self, record: &[u8]) -> Result<(), StorageError> {
+        self.append_with(record.len(), |stream| stream.extend_from_slice(record))
+    }
+
+    /// Appends the length prefix, and the `len` bytes of a record that `encode` adds.
+    fn append_with(&mut self, len: usize, encode: impl FnOnce(&mut Vec<u8>)) -> Result<(), StorageError> {
+        let too_long = |e| io::Error::new(io::ErrorKind::FileTooLarge, e);
+        let prefix =
+            u32::try_from(len).map_err(too_long).context("writing a record in", &self.written.dir)?;
+        self.stream.extend_from_slice(&prefix.to_be_bytes());
+        let start = self.stream.len();
+        encode(&mut self.stream);
+        self.checksum.add(&self.stream[start..]);
+        self.write_items(self.stream.len() - self.stream.len() % ITEM_LEN)
+    }
+
+    /// Moves the first `len` bytes of the stream to the database.
+    fn write_items(&mut self, len: usize) -> Result<(), StorageError> {
+        let dir = &self.written.dir;
+        for item in self.stream[..len].chunks(ITEM_LEN) {
+            self.unchecked_bytes += ITEM_LEN as u64;
+            if self.unchecked_bytes >= SPACE_CHECK_BYTES {
+                self.unchecked_bytes = 0;
+                files::check_space("writing a checkpoint in", dir, self.reserve_bytes)?;
             }
-            writer.write(item).map_err(failed)?;
+            self.items.write(item).map_err(|e| sled_error("writing", dir, e))?;
         }
-        stream.drain(..full_items_len);
+        self.stream.drain(..len);
+        Ok(())
     }
-    append_record(dir, &mut stream, &Record { body: Some(Body::Tail(checksum.tail())) })?;
-    files::check_space("writing a checkpoint in", dir, reserve_bytes)?;
-    for item in stream.chunks(ITEM_LEN) {
-        writer.write(item).map_err(failed)?;
+
+    /// Appends the tail.
+    pub(super) fn finish(mut self) -> Result<Written, StorageError> {
+        self.append(&Record { body: Some(Body::Tail(self.checksum.tail())) })?;
+        files::check_space("writing a checkpoint in", &self.written.dir, self.reserve_bytes)?;
+        self.write_items(self.stream.len())?;
+        self.written.db.flush().map_err(|e| sled_error("writing", &self.written.dir, e))?;
+        Ok(self.written)
     }
-    drop(writer);
-    db.flush().map_err(failed)?;
-    drop(db);
-    wait_until_closed(dir)
+}
+
+/// A database that has all its records, and is still open.
+pub(super) struct Written {
+    db: sled::Db,
+    dir: PathBuf,
+}
+
+impl Written {
+    /// Like [`read`], but needs no copy.
+    pub(super) fn read<T>(&self, build: impl FnOnce(Records) -> T) -> Result<T, StorageError> {
+        read_records(&self.dir, self.db.clone(), build)
+    }
+
+    pub(super) fn close(self) -> Result<(), StorageError> {
+        // A read can make sled write, and dropping the database would hide the error.
+        self.db.flush().map_err(|e| sled_error("writing", &self.dir, e))?;
+        drop(self.db);
+        wait_until_closed(&self.dir)
+    }
 }
 
 /// Appends items to a new tree.
@@ -143,7 +212,13 @@ fn evict_older(tree: &sled::Tree, item: u64) -> sled::Result<()> {
 ///
 /// `dir` must be a copy. sled writes to it, and removes it at the end.
 pub(crate) fn read<T>(dir: &Path, build: impl FnOnce(Records) -> T) -> Result<T, StorageError> {
-    let mut reader = RecordReader::open(dir)?;
+    // Otherwise sled would fsync the whole copy.
+    let db = config(dir).temporary(true).open().map_err(|e| sled_error("reading", dir, e))?;
+    read_records(dir, db, build)
+}
+
+fn read_records<T>(dir: &Path, db: sled::Db, build: impl FnOnce(Records) -> T) -> Result<T, StorageError> {
+    let mut reader = RecordReader::new(dir, db)?;
     let mut has_failed = false;
     let records = std::iter::from_fn(move || match (!has_failed).then(|| reader.next_record())? {
         Ok(record) => record.map(|(record, bytes)| (Ok(record), bytes)),
@@ -177,10 +252,8 @@ struct RecordReader<'a> {
 }
 
 impl<'a> RecordReader<'a> {
-    fn open(dir: &'a Path) -> Result<Self, StorageError> {
+    fn new(dir: &'a Path, db: sled::Db) -> Result<Self, StorageError> {
         let failed = |e| sled_error("reading", dir, e);
-        // Otherwise sled would fsync the whole copy.
-        let db = config(dir).temporary(true).open().map_err(failed)?;
         // Skip sled's default tree, which is empty.
         let mut names: Vec<sled::IVec> = db.tree_names().into_iter().filter(|name| name.len() == 8).collect();
         names.sort_unstable();
@@ -233,17 +306,6 @@ impl<'a> RecordReader<'a> {
     fn damaged(&self, reason: &str) -> StorageError {
         StorageError::corrupt(self.dir, format!("{reason}; {ADVICE_CHECKPOINT}"))
     }
-}
-
-/// Appends a record with its length prefix. Returns the offset of the record in `stream`.
-fn append_record(dir: &Path, stream: &mut Vec<u8>, record: &Record) -> Result<usize, StorageError> {
-    let too_long =
-        |e| StorageError::io("writing a record in", dir, io::Error::new(io::ErrorKind::FileTooLarge, e));
-    let len = u32::try_from(record.encoded_len()).map_err(too_long)?;
-    stream.extend_from_slice(&len.to_be_bytes());
-    let start = stream.len();
-    record.encode(stream).expect("a vector grows as needed");
-    Ok(start)
 }
 
 /// Removes the first record from the stream and returns it. Returns `None` if it is not complete

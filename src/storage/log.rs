@@ -15,7 +15,6 @@ use super::files;
 use super::log_damage::{engine_error, files_with_suffix, log_files, missing_batches, open_error};
 use super::log_file_system::{CUT_SUFFIX, Health, LogFileSystem};
 use super::log_meta::{LogMeta, SyncedBatch};
-use super::read_ahead::read_ahead;
 use crate::replica::LogPosition;
 
 /// raft-engine can store many logs, which it calls regions. Quorate uses one.
@@ -23,7 +22,7 @@ const REGION: u64 = 1;
 const META_KEY: &[u8] = b"meta";
 
 /// Size of the engine's files, in bytes. Compaction frees space by removing whole files.
-const FILE_SIZE_DEFAULT: u64 = 16 << 20;
+pub(super) const FILE_SIZE_DEFAULT: u64 = 16 << 20;
 
 /// Size of the entries that are read at once, in bytes.
 const READ_BYTES: usize = 4 << 20;
@@ -75,19 +74,8 @@ impl std::fmt::Debug for Log {
 }
 
 impl Log {
-    /// Opens the log in `dir`, or creates one.
-    ///
-    /// Removes an incomplete write at the end. The other entries are durable, also if the previous
-    /// process was killed before its last fsync, or stopped because this fsync failed.
-    ///
-    /// # Errors
-    ///
-    /// Fails with [`StorageError::Corrupt`] if acknowledged data is damaged or missing.
-    pub fn open(dir: &Path) -> Result<Log, StorageError> {
-        Log::open_sized(dir, FILE_SIZE_DEFAULT)
-    }
-
-    pub(crate) fn open_sized(dir: &Path, file_size: u64) -> Result<Log, StorageError> {
+    /// Opens the engine, which does not verify the entries.
+    pub(super) fn open_unread(dir: &Path, file_size: u64) -> Result<Log, StorageError> {
         files::create_dir(dir)?;
         sync_and_evict(dir)?;
         let health = Arc::new(Health::default());
@@ -108,20 +96,24 @@ impl Log {
         if let Some(acknowledged) = synced.load().filter(|batch| *batch > meta.batch) {
             return Err(missing_batches(dir, acknowledged, &meta));
         }
-        let batch = meta.batch;
         let state = Mutex::new(State { meta, synced, unsynced: false });
-        let log = Log { dir: dir.to_path_buf(), engine, health, state };
-        // Verifies all entries, before the log is changed.
-        log.entries().try_for_each(|entry| entry.map(drop))?;
-        // The cache now has only what was read from the disk, and the replay reads it again.
-        sync_files(dir, |_| Ok(()))?;
-        for cut in files_with_suffix(dir, CUT_SUFFIX) {
+        Ok(Log { dir: dir.to_path_buf(), engine, health, state })
+    }
+
+    /// Removes what a crash has left. All entries must have been verified, because the repair of a
+    /// damaged log needs these remains.
+    pub(super) fn finish_opening(&self) -> Result<(), StorageError> {
+        for path in log_files(&self.dir) {
+            sync_file(&path, false)?;
+        }
+        files::sync_dir(&self.dir)?;
+        for cut in files_with_suffix(&self.dir, CUT_SUFFIX) {
             files::remove(&cut)?;
         }
-        log.lock().synced.save(batch);
-        log.check_health()?;
-        log.remove_stale_entries()?;
-        Ok(log)
+        let batch = self.lock().meta.batch;
+        self.lock().synced.save(batch);
+        self.check_health()?;
+        self.remove_stale_entries()
     }
 
     /// Returns the range of the entries, and the hard state.
@@ -137,25 +129,11 @@ impl Log {
         self.entries_following(self.summary().base)
     }
 
-    /// Passes the entries after a position of the log to `apply`, while another thread reads the next ones.
-    ///
-    /// # Errors
-    ///
-    /// The first error of the log or of `apply`.
-    pub(crate) fn replay<E: From<StorageError>>(
+    /// Like [`Self::entries`], after a position of the log.
+    pub(super) fn entries_following(
         &self,
-        after: LogPosition,
-        mut apply: impl FnMut(Entry) -> Result<(), E>,
-    ) -> Result<(), E> {
-        let entries = self.entries_following(after).map(|entry| {
-            let bytes = entry.as_ref().map_or(0, |entry| entry.data.len());
-            (entry, bytes)
-        });
-        let applied = read_ahead(entries, |mut entries| (&mut entries).try_for_each(|entry| apply(entry?)));
-        applied.context("starting a thread to read", &self.dir)?
-    }
-
-    fn entries_following(&self, position: LogPosition) -> impl Iterator<Item = Result<Entry, StorageError>> {
+        position: LogPosition,
+    ) -> impl Iterator<Item = Result<Entry, StorageError>> {
         let (mut previous, last) = (Some(position), self.summary().last);
         let chunks = std::iter::from_fn(move || {
             let after = previous.take().filter(|previous| *previous != last)?;
@@ -444,20 +422,27 @@ fn on_new_thread<T: Send>(
     })
 }
 
-/// Fsyncs all files of the log and removes them from the page cache, so that the next read returns
-/// what is on the disk.
+/// Fsyncs all files of the log, and removes the newest ones from the page cache, so that the next read
+/// returns what is on the disk.
 ///
 /// After a failed fsync, Linux keeps the data in the page cache, but does not write it again: the
-/// next fsync succeeds although the data is not on the disk.
+/// next fsync succeeds although the data is not on the disk. This can only concern the newest file of
+/// each kind: the engine fsyncs a file before it creates the next one, and [`LogFileSystem`] creates
+/// none after a failure.
 fn sync_and_evict(dir: &Path) -> Result<(), StorageError> {
-    sync_files(dir, crate::system::evict)
-}
-
-fn sync_files(dir: &Path, advise: fn(&File) -> std::io::Result<()>) -> Result<(), StorageError> {
-    for path in log_files(dir) {
-        let file = File::open(&path).context("opening", &path)?;
-        file.sync_data().context("flushing", &path)?;
-        advise(&file).context("advising the cache of", &path)?;
+    for suffix in [".raftlog", ".rewrite"] {
+        let paths = files_with_suffix(dir, suffix);
+        for path in &paths {
+            sync_file(path, Some(path) == paths.last())?;
+        }
     }
     files::sync_dir(dir)
+}
+
+/// Fsyncs a file. Removes it from the page cache if `must_evict`, or if the fsync fails.
+fn sync_file(path: &Path, must_evict: bool) -> Result<(), StorageError> {
+    let file = File::open(path).context("opening", path)?;
+    let synced = file.sync_data().context("flushing", path);
+    let evicted = if must_evict || synced.is_err() { crate::system::evict(&file) } else { Ok(()) };
+    synced.and(evicted.context("advising the cache of", path))
 }

@@ -11,7 +11,7 @@
 //!     log/synced            number of the last fsynced batch, to detect a truncated log
 //!     log                   with `-wal-dir`: a file with the path of that directory
 //!     state/INDEX/          a checkpoint: an immutable sled database and its MANIFEST
-//!     incoming-ID.tmp       a snapshot that is being received
+//!     state/NAME.tmp/       an unfinished checkpoint, or a snapshot that is being received
 //!     snap                  a file that keeps an etcd from starting empty
 //!     snap.etcd/, wal.etcd/ the files of an etcd that the member has taken over; not used any more
 //! DATA-DIR/proxy            keeps that etcd from starting
@@ -43,6 +43,7 @@ mod error;
 mod fence;
 mod files;
 mod identity;
+mod incoming;
 mod layout;
 mod log;
 mod log_damage;
@@ -57,9 +58,9 @@ mod recovery;
 mod salvage;
 #[cfg(feature = "server")]
 mod set_aside;
-mod spool;
 #[cfg(test)]
 mod tests;
+mod unread_log;
 
 pub(crate) use check::read_stopped;
 pub use check::{CheckReport, check};
@@ -72,6 +73,7 @@ pub(crate) use fence::ETCD_DATABASE;
 pub use files::{DiskSpace, disk_space};
 pub(crate) use files::{TMP_SUFFIX, read_verified, sync_parent, with_suffix, write_atomically};
 pub use identity::{Identity, PrivateKey};
+pub(crate) use incoming::{CompleteCheckpoint, IncomingCheckpoint};
 pub(crate) use layout::{
     BACKUP_NAME, check_not_lost_after_takeover, etcd_path, find_etcd, has_etcd_log, inspect_beside_etcd,
 };
@@ -81,7 +83,6 @@ pub(crate) use owner::Owner;
 #[cfg(feature = "server")]
 pub(crate) use read_ahead::read_ahead;
 pub use recovery::{Recovered, Storage};
-pub use spool::{Spool, SpoolReader};
 #[cfg(feature = "server")]
 pub(crate) use {
     fence::{fence_etcd, is_fenced},

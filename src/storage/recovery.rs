@@ -13,6 +13,7 @@ use super::checkpoint::{Checkpoints, LoadedCheckpoint};
 use super::database::Records;
 use super::error::{ADVICE_REJOIN, StorageError};
 use super::log::{Log, LogSummary};
+use super::unread_log::UnreadLog;
 use crate::replica::LogPosition;
 
 /// The open storage of a member.
@@ -45,11 +46,14 @@ pub struct Recovered<T> {
 pub(crate) fn recover<T>(
     cluster_id: Option<u64>,
     checkpoints: &Checkpoints,
-    log: &Log,
+    unread: &mut UnreadLog,
     build: impl Fn(Records) -> T,
 ) -> Result<Option<Recovered<T>>, StorageError> {
-    let found = check_log(log)?;
-    let Some(checkpoint) = checkpoints.load_newest(found.base.index, build)? else {
+    let found = check_log(unread.log())?;
+    // The entries after the checkpoint are verified when they are applied.
+    let newest = checkpoints.newest().unwrap_or_default();
+    let loaded = unread.verify_during(newest.index, || checkpoints.load_newest(found.base.index, build))?;
+    let Some(checkpoint) = loaded? else {
         if found == LogSummary::default() {
             return Ok(None);
         }
@@ -68,10 +72,10 @@ pub(crate) fn recover<T>(
         hard_state.vote = 0;
     }
     hard_state.commit = hard_state.commit.max(at.index);
-    if is_replaced(checkpoints, at, log)? {
+    if is_replaced(checkpoints, at, unread.log())? {
         tracing::warn!("the log ends at {}; it is reset to the snapshot at {at}", found.last);
         crash_point!("recover.resetting");
-        log.reset(at, &hard_state)?;
+        unread.reset(at, &hard_state)?;
         crash_point!("recover.reset");
     }
     Ok(Some(Recovered { checkpoint, hard_state }))

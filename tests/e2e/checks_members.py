@@ -285,7 +285,7 @@ def snapshot_resumes(ctx):
     expect_all_written(ctx, fresh, acknowledged)
     for number in (0, 63):
         expect(ctx.get(fresh, f"/large/{number}").node["value"] == value, f"/large/{number} on the new member")
-    left = [path.name for path in (fresh.data / "member").iterdir() if path.name.startswith("incoming")]
+    left = [path.name for path in (fresh.data / "member/state").iterdir() if path.name.startswith("quorate-")]
     expect_equal(left, [], "temporary files of the snapshot")
 
 

@@ -81,7 +81,11 @@ pub const POINTS: &[(&str, &[Phase])] = &[
     ("snapshot.sending", &[SendingSnapshot(Leader)]),
     ("snapshot.sent", &[SendingSnapshot(Leader)]),
     ("snapshot.receiving", &[SendingSnapshot(Follower), Joining]),
-    ("snapshot.received", &[SendingSnapshot(Follower), Joining]),
+    // The installation may already have ended here. So a joining member would need no further snapshot.
+    ("snapshot.received", &[SendingSnapshot(Follower)]),
+    ("incoming.written", &[SendingSnapshot(Follower)]),
+    ("incoming.sealed", &[SendingSnapshot(Follower), Joining]),
+    ("incoming.adopting", &[SendingSnapshot(Follower)]),
     ("install.checkpointed", &[SendingSnapshot(Follower), Joining]),
     ("install.reset", &[SendingSnapshot(Follower)]),
     ("install.done", &[SendingSnapshot(Follower)]),

@@ -251,6 +251,10 @@ impl Driver {
             DriverInput::DropKeys { message, head, reply } => {
                 drop(reply.send(self.drop_keys(&message, &head)));
             }
+            DriverInput::Snapshot { message, state, reply } => {
+                self.take_replica_input(now, Input::Snapshot { message, state })?;
+                _ = reply.send(self.replica.is_installing_snapshot());
+            }
             DriverInput::RequestsWaiting => {} // `take_batch` takes them afterwards
             DriverInput::Report { reply } => drop(reply.send(self.replica.report())),
             DriverInput::CloneState { reply } => {

@@ -28,6 +28,8 @@ pub(crate) enum DriverInput {
     Change { change: Change, reply: ChangeReply },
     /// A snapshot needs the memory of the present keys. `head` is its state without keys.
     DropKeys { message: Box<Message>, head: Box<State>, reply: oneshot::Sender<DroppedKeys> },
+    /// A snapshot has arrived. The reply is `false` if the log thread will not install it.
+    Snapshot { message: Box<Message>, state: Box<State>, reply: oneshot::Sender<bool> },
     /// A checkpoint is on disk. The log is not needed up to this position.
     CheckpointDone { upto: LogPosition },
     /// A checkpoint could not be written.

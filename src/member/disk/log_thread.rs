@@ -213,6 +213,10 @@ impl LogThread {
         let at = state.applied;
         let bytes = state.store.byte_count();
         self.retry_while_disk_is_full(self.checkpoints.dir(), bytes, || {
+            // Usually, it was written while it arrived.
+            if self.checkpoints.adopt(at, state.store.digest())? {
+                return Ok(());
+            }
             let progress = Progress::start("saving a snapshot", "keys");
             self.checkpoints
                 .save(at, state.as_ref().clone().into_records().inspect(|record| progress.count(record)))

@@ -79,7 +79,7 @@ impl Replica {
         if !self.participant.takes_part() {
             return DroppedKeys::Unneeded;
         }
-        if self.log.has_incoming_snapshot() || self.log.writes().is_installing() {
+        if self.is_installing_snapshot() {
             return DroppedKeys::Busy;
         }
 
@@ -97,6 +97,11 @@ impl Replica {
 
         let Some(old) = self.node.drop_keys(message.from) else { return DroppedKeys::Unneeded };
         DroppedKeys::Dropped { old: Box::new(old), empty: Box::new(self.state().store.clone()) }
+    }
+
+    /// Whether a snapshot was accepted, and is not on disk yet.
+    pub fn is_installing_snapshot(&self) -> bool {
+        self.log.has_incoming_snapshot() || self.log.writes().is_installing()
     }
 
     /// False from [`Self::drop_keys`] until the snapshot is installed. Meanwhile, the store of

@@ -11,7 +11,7 @@ use crate::replica::{COMMAND_VERSION, CommandVersions, Recovered, Replay, State}
 use crate::server::StartError;
 use crate::server::config::Config;
 use crate::server::memory::LOG_HELD_BYTES;
-use crate::storage::{DataDir, Identity, Records};
+use crate::storage::{DataDir, Identity, Records, Storage};
 use crate::store::{ClusterTime, HistoryLimits};
 
 /// Recovers the member to which the directory belongs.
@@ -21,8 +21,9 @@ pub(super) fn resume(
     limits: HistoryLimits,
 ) -> Result<RecoveredMember, StartError> {
     let progress = Progress::start("loading the checkpoint", "keys");
-    let (storage, found) = dir
-        .open_storage(|records| build_state(&mut records.inspect(|record| progress.count(record)), limits))?;
+    let (log, checkpoints, found) = dir.open_for_replay(|records| {
+        build_state(&mut records.inspect(|record| progress.count(record)), limits)
+    })?;
     drop(progress);
     let found =
         found.ok_or_else(|| StartError::Damaged("it contains an identity but no checkpoint".into()))?;
@@ -35,11 +36,11 @@ pub(super) fn resume(
         keyless::convert_state(&mut state);
     }
     // Followers get earlier entries from the disk. Those of a keyless directory must be converted first.
-    let base = if was_keyless { storage.log.summary().base } else { found.checkpoint.at };
+    let base = if was_keyless { log.base() } else { found.checkpoint.at };
     let mut replay = Replay::new(identity.member_id, state, base, found.hard_state, LOG_HELD_BYTES);
     let mut new_log_bytes = 0;
     let progress = Progress::start("reading the log", "entries");
-    storage.log.replay(base, |mut entry| {
+    let log = log.replay(base, |mut entry| {
         progress.add(1);
         if entry.index > found.checkpoint.at.index {
             new_log_bytes += entry.data.len() as u64;
@@ -67,7 +68,7 @@ pub(super) fn resume(
         keyless::forget_first_entry(&mut recovered);
         keyless::convert_identity(dir, &mut identity)?;
     }
-    Ok(RecoveredMember { identity, storage, recovered, new_log_bytes })
+    Ok(RecoveredMember { identity, storage: Storage { log, checkpoints }, recovered, new_log_bytes })
 }
 
 fn build_state(records: Records, limits: HistoryLimits) -> Result<State, StartError> {

@@ -1,8 +1,11 @@
 use std::fs;
 use std::path::PathBuf;
 
+use prost::Message as _;
+
 use super::{CLUSTER_ID, at, collect, content, copy_dir, damaged_path, flip, state};
 use crate::proto::state::{Node, Page, Record, record::Body};
+use crate::replica::LogPosition;
 use crate::storage::{Checkpoints, LoadedCheckpoint};
 
 fn saved(positions: &[(u64, u64)]) -> (tempfile::TempDir, Checkpoints) {
@@ -236,4 +239,46 @@ fn a_value_that_was_built_from_wrong_records_is_not_returned() {
         copy_dir(&path, &copy);
         assert_eq!(damaged_path(crate::storage::database::read(&copy, |records| records.next())), copy);
     }
+}
+
+fn receive(checkpoints: &Checkpoints, position: LogPosition, digest: u64) {
+    let (mut incoming, records) = (checkpoints.begin_receiving().unwrap(), state(position, 300));
+    for record in &records {
+        incoming.append(&record.encode_to_vec().into()).unwrap();
+    }
+    let complete = incoming.complete().unwrap();
+    assert_eq!(complete.read(collect).unwrap(), records);
+    checkpoints.set_received(Some(complete.seal(position, digest).unwrap()));
+}
+
+#[test]
+fn a_received_snapshot_is_a_checkpoint_only_after_it_is_adopted() {
+    let (dir, checkpoints) = saved(&[(10, 1), (20, 1)]);
+    receive(&checkpoints, at(30, 2), 7);
+    let crashed = tempfile::tempdir().unwrap();
+    copy_dir(dir.path(), crashed.path());
+    assert_eq!(Checkpoints::open(crashed.path()).unwrap().newest(), Some(at(20, 1)));
+    assert_eq!(names(&crashed).len(), 2);
+
+    assert!(!checkpoints.adopt(at(30, 2), 8).unwrap() && !checkpoints.adopt(at(30, 3), 7).unwrap());
+    assert!(checkpoints.adopt(at(30, 2), 7).unwrap());
+    assert_eq!((checkpoints.oldest_kept(), names(&dir).len()), (Some(at(20, 1)), 2));
+    let loaded = Checkpoints::open(dir.path()).unwrap().load_newest(0, collect).unwrap().unwrap();
+    assert_eq!(loaded.content, state(at(30, 2), 300));
+}
+
+#[test]
+fn a_snapshot_that_is_not_adopted_frees_its_space() {
+    let (dir, mut checkpoints) = saved(&[]);
+    receive(&checkpoints, at(30, 2), 7);
+    drop(checkpoints.begin_receiving().unwrap());
+    assert_eq!(names(&dir), [""; 0]);
+    receive(&checkpoints, at(30, 2), 7);
+    checkpoints.save(at(40, 2), state(at(40, 2), 1).into_iter()).unwrap();
+    assert_eq!(names(&dir).len(), 1);
+
+    checkpoints.set_reserve_bytes(u64::MAX);
+    let refused = checkpoints.begin_receiving().unwrap().append(&vec![0; 100_000].into());
+    assert!(refused.unwrap_err().is_out_of_space());
+    assert_eq!(names(&dir).len(), 1);
 }

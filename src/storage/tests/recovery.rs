@@ -265,3 +265,42 @@ fn a_check_of_a_running_member_fails() {
     let _data_dir = DataDir::open(dir.path()).unwrap();
     assert!(matches!(check(dir.path()), Err(StorageError::Locked { .. })));
 }
+
+#[test]
+fn a_replay_finds_damage_before_and_after_the_checkpoint() {
+    for damaged in [None, Some(15), Some(25)] {
+        let dir = tempfile::tempdir().unwrap();
+        let data_dir = DataDir::open(dir.path()).unwrap();
+        let (storage, _) = data_dir.open_storage(collect).unwrap();
+        save(&storage, at(10, 1));
+        storage.log.reset(at(10, 1), &hard_state(1, 7, 10)).unwrap();
+        for index in 11..=30 {
+            // So large that a read takes only a few of them.
+            let mut data = vec![0; 1 << 20];
+            data[..6].copy_from_slice(if damaged == Some(index) { b"marked" } else { b"intact" });
+            let entry = Entry { index, term: 2, data: data.into(), ..Entry::default() };
+            storage.log.append(&[entry], Some(&hard_state(2, 7, index)), false).unwrap();
+        }
+        save(&storage, at(20, 2));
+        let log_dir = storage.log.dir().to_path_buf();
+        drop(storage);
+        for (path, bytes) in super::content(&log_dir) {
+            if let Some(offset) = memchr::memmem::find(&bytes, b"marked") {
+                flip(&path, offset);
+            }
+        }
+
+        let mut applied = Vec::new();
+        let replayed = data_dir.open_for_replay(collect).and_then(|(log, ..)| {
+            log.replay(at(20, 2), |entry| {
+                applied.push(entry.index);
+                Ok(())
+            })
+        });
+        if damaged.is_some() {
+            assert_eq!(super::damaged_path(replayed).extension().unwrap(), "raftlog");
+        } else {
+            assert_eq!((replayed.unwrap().summary().last, applied), (at(30, 2), (21..=30).collect()));
+        }
+    }
+}
