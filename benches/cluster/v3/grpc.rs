@@ -120,12 +120,15 @@ impl Connection {
     fn begin(&mut self, path: &'static str, is_unary: bool) -> u32 {
         // `:method: POST` and `:scheme: http` are in the static table.
         let mut block = vec![0x83, 0x86];
-        for field in [
+        let fields = [
             (":path", path),
             (":authority", "bench"),
             ("content-type", "application/grpc"),
             ("te", "trailers"),
-        ] {
+        ];
+        // The frames of a stream depend on the library, and this client stands for that of etcd.
+        let agent = (!is_unary).then_some(("user-agent", "grpc-go/1.75.0"));
+        for field in fields.into_iter().chain(agent) {
             if let Some(age) = self.fields.iter().rev().position(|known| *known == field) {
                 block.push(0x80 + 62 + age as u8);
                 continue;

@@ -20,24 +20,25 @@ const RESUMING_AGENTS: [&str; 3] = [GO, "grpc-node-js/", OWN];
 
 /// Whether the library of a client opens a stream of keep-alives again that ends as unavailable.
 pub(crate) fn resumes_keep_alives(headers: &HeaderMap) -> bool {
-    RESUMING_AGENTS.iter().any(|agent| has_agent(headers, agent))
+    has_agent(headers, &RESUMING_AGENTS)
 }
 
 /// The same for a watch.
 pub(crate) fn resumes_watches(headers: &HeaderMap) -> bool {
     // This client logs in for each new stream, and ends all its watches if that fails once.
-    let is_go_with_password = has_agent(headers, GO) && headers.contains_key("token");
+    let is_go_with_password = has_agent(headers, &[GO]) && headers.contains_key("token");
     resumes_keep_alives(headers) && !is_go_with_password
 }
 
 /// Whether the client is one of our tools, or our crate. These resume a watch after every error.
 pub(crate) fn is_own_client(headers: &HeaderMap) -> bool {
-    has_agent(headers, OWN)
+    has_agent(headers, &[OWN])
 }
 
-fn has_agent(headers: &HeaderMap, name: &str) -> bool {
+/// Whether a product in the header `User-Agent` begins with one of these names.
+pub(crate) fn has_agent(headers: &HeaderMap, names: &[&str]) -> bool {
     let agent = headers.get(USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default();
-    agent.split(' ').any(|product| product.starts_with(name))
+    agent.split(' ').any(|product| names.iter().any(|name| product.starts_with(name)))
 }
 
 /// How long a member is cut off before it ends a stream. This paces clients that come back to it.

@@ -257,6 +257,8 @@ fn start_call(
             stream.end(result);
         });
     }
+    // A short call has only one message.
+    let framing = if stream.is_short { Framing::Bytes } else { Framing::of_call(&head.headers) };
     let unread = body.unread();
     let (body, memory) = if is_upload {
         let (body, memory) = upload::wait_for_memory(
@@ -277,7 +279,7 @@ fn start_call(
     spawner.spawn(stream.is_short, async move {
         let Streams { unsent, window, .. } = &*stream.streams;
         let while_blocked = || window.extend(&unread, unsent);
-        let result = response::send(response, reply, Framing::GRPC, unsent, while_blocked).await;
+        let result = response::send(response, reply, framing, unsent, while_blocked).await;
         stream.end(result);
     });
 }
