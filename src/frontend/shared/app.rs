@@ -6,6 +6,7 @@ use super::client_memory::ClientMemory;
 use super::config::ServeConfig;
 use super::granted::Granted;
 use super::new_tokens::NewTokens;
+use super::queue_order::QueueOrders;
 use super::rates::Rates;
 use super::state::ConnectionState;
 use super::statistics::activity::Activity;
@@ -57,6 +58,7 @@ pub(crate) struct App {
     pub(crate) auth_source: AuthSource,
     pub(crate) new_tokens: NewTokens,
     pub(crate) granted: Granted,
+    pub(crate) queue_orders: QueueOrders,
     /// Forwards requests during a migration from an etcd.
     pub(crate) forwarder: Forwarder,
     cluster_id: OnceLock<HeaderValue>,
@@ -90,6 +92,7 @@ impl App {
             auth_source: Arc::new(move |revision| auth_backend.auth_if_changed(revision)),
             new_tokens: NewTokens::default(),
             granted: Granted::default(),
+            queue_orders: QueueOrders::default(),
             forwarder: Forwarder::new(config.client_tls.clone()),
             cluster_id: OnceLock::new(),
             ids: OnceLock::new(),

@@ -12,6 +12,7 @@ mod granted;
 pub(super) mod grpc_status;
 pub(super) mod new_tokens;
 pub(super) mod peer_urls;
+pub(super) mod queue_order;
 pub(super) mod rates;
 pub(super) mod readiness;
 pub(super) mod registry;

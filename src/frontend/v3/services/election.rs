@@ -19,7 +19,7 @@ use tonic::Status;
 pub(crate) async fn campaign(call: Call, request: pb::CampaignRequest) -> Result<pb::CampaignResponse> {
     validate::write_size(&request, &call.app.config)?;
     let pb::CampaignRequest { name, lease, value } = request;
-    let (place, revision) = Queue::named(&name).acquire(&call, lease, Some(value)).await?;
+    let (place, revision) = Queue::named(&call, &name).acquire(&call, lease, Some(value)).await?;
     let leader = pb::LeaderKey { name, key: place.key, rev: place.create_revision, lease: place.lease };
     Ok(pb::CampaignResponse { header: call.header(revision), leader: Some(leader) })
 }
@@ -61,10 +61,10 @@ async fn change(call: &Call, place: &Place, op: Op) -> Result<Applied> {
 }
 
 pub(crate) async fn leader(call: Call, request: pb::LeaderRequest) -> Result<pb::LeaderResponse> {
-    let queue = Queue::named(&request.name);
+    let queue = Queue::named(&call, &request.name);
     let (view, _) = call.read(Consistency::Linearizable, &|permit| queue.allows_read(permit)).await?;
-    let leader = queue.owner(&call, &view).await?.ok_or_else(|| Status::unknown("election: no leader"))?;
-    Ok(response(&call, view.store.revision(), &leader))
+    let (leader, revision) = queue.owner(&call, &view).await?;
+    Ok(response(&call, revision, &leader.ok_or_else(|| Status::unknown("election: no leader"))?))
 }
 
 fn response(call: &Call, revision: i64, leader: &Node) -> pb::LeaderResponse {
@@ -72,7 +72,7 @@ fn response(call: &Call, revision: i64, leader: &Node) -> pb::LeaderResponse {
 }
 
 pub(crate) async fn observe(call: Call, request: pb::LeaderRequest) -> Result<Messages<pb::LeaderResponse>> {
-    let queue = Queue::named(&request.name);
+    let queue = Queue::named(&call, &request.name);
     let (_, permit) = call.read(Consistency::Linearizable, &|permit| queue.allows_read(permit)).await?;
     let permit = permit.into();
     let observer = Observer { call, queue, permit, changes: None, leader: None, unsent: VecDeque::new() };
@@ -84,7 +84,7 @@ struct Observer {
     call: Call,
     queue: Queue,
     permit: WaitingPermit,
-    /// The changes of the queue. `None` if the leader must be read.
+    /// The changes of the leader, or of a queue that was empty. `None` if the leader must be read.
     changes: Option<WatchStream>,
     leader: Option<bytes::Bytes>,
     unsent: VecDeque<pb::LeaderResponse>,
@@ -109,10 +109,13 @@ impl Observer {
     async fn read_leader(&mut self) -> Result<()> {
         let mut changes = self.call.app.member.watch_v3();
         let view = self.queue.read_again(&self.call, &mut self.permit, Consistency::Local).await?;
-        changes.add(&view.store, 0, self.queue.keys.clone(), 0);
-        let leader = self.queue.owner(&self.call, &view).await?;
-        self.unsent.extend(leader.as_ref().map(|leader| response(&self.call, view.store.revision(), leader)));
-        (self.changes, self.leader) = (Some(changes), leader.map(|leader| leader.to_key().to_bytes()));
+        let (leader, revision) = self.queue.owner(&self.call, &view).await?;
+        self.unsent.extend(leader.as_ref().map(|leader| response(&self.call, revision, leader)));
+        self.leader = leader.map(|leader| leader.to_key().to_bytes());
+        // While there is a leader, new candidates need not wake the observers.
+        let keys = self.leader.clone().map_or_else(|| self.queue.keys.clone(), KeyRange::single);
+        changes.add(&view.store, 0, keys, revision + 1);
+        self.changes = Some(changes);
         Ok(())
     }
 

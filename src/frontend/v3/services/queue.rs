@@ -20,6 +20,7 @@
 use super::{lease, render};
 use crate::auth::Access;
 use crate::frontend::shared::access::{Permit, WaitingPermit};
+use crate::frontend::shared::queue_order::{Order, SharedOrder};
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::member::long_work::Work;
@@ -43,6 +44,17 @@ const WITHDRAWAL_ATTEMPTS: usize = 8;
 #[derive(Clone)]
 pub(super) struct Queue {
     pub(super) keys: KeyRange,
+    order: Arc<SharedOrder>,
+}
+
+/// Where the key of a client is.
+enum Position {
+    Owner {
+        revision: i64,
+    },
+    /// Right after this key.
+    Behind(Bytes),
+    Gone,
 }
 
 /// The key of a client in a queue.
@@ -54,28 +66,41 @@ pub(super) struct Place {
 }
 
 impl Queue {
-    pub(super) fn named(name: &[u8]) -> Self {
-        Self { keys: KeyRange::prefix([name, b"/"].concat().into()) }
+    pub(super) fn named(call: &Call, name: &[u8]) -> Self {
+        let keys = KeyRange::prefix([name, b"/"].concat().into());
+        Self { order: call.app.queue_orders.of(&keys), keys }
     }
 
     pub(super) fn allows_read(&self, permit: &Permit) -> bool {
         permit.allows_range(Access::Read, self.keys.start(), self.keys.end().map_or(b"\0", |end| end))
     }
 
-    pub(super) async fn owner(&self, call: &Call, view: &Arc<View>) -> Result<Option<Node>> {
-        let (keys, view) = (self.keys.clone(), Arc::clone(view));
-        let oldest =
-            move |_: &_| Ok(view.store.pairs(&keys).min_by_key(|node| node.create_revision()).cloned());
-        call.compute(Work::Long, oldest).await
+    /// Returns the owner, and the revision at which it was read. That is at least the one of `view`.
+    pub(super) async fn owner(&self, call: &Call, view: &Arc<View>) -> Result<(Option<Node>, i64)> {
+        self.read_order(call, view, |order| (order.owner().cloned(), order.revision())).await
     }
 
-    async fn predecessor(&self, call: &Call, view: &Arc<View>, create_revision: i64) -> Result<Option<Node>> {
-        let (keys, view) = (self.keys.clone(), Arc::clone(view));
-        call.compute(Work::Long, move |_| {
-            let older = view.store.pairs(&keys).filter(|node| node.create_revision() < create_revision);
-            Ok(older.max_by_key(|node| node.create_revision()).cloned())
+    /// Finds a client in the queue, at the revision of `view` or a later one.
+    async fn position(&self, call: &Call, view: &Arc<View>, place: &Place) -> Result<Position> {
+        let Place { key, create_revision, .. } = place.clone();
+        self.read_order(call, view, move |order| match order.predecessor(create_revision) {
+            _ if !order.contains(&key, create_revision) => Position::Gone,
+            Some(predecessor) => Position::Behind(predecessor.clone()),
+            None => Position::Owner { revision: order.revision() },
         })
         .await
+    }
+
+    async fn read_order<T: Send + 'static>(
+        &self,
+        call: &Call,
+        view: &Arc<View>,
+        read: impl FnOnce(&Order) -> T + Send + 'static,
+    ) -> Result<T> {
+        let (order, view) = (Arc::clone(&self.order), Arc::clone(view));
+        let (memory, client) = (Arc::clone(&call.app.client_memory), call.connection.id());
+        let reserve = move |bytes| memory.try_reserve(client, bytes);
+        call.compute(Work::Long, move |_| Ok(order.read(&view.store, reserve, read))).await
     }
 
     /// Waits until the client is the owner, and returns a revision at which it was. With a `value`,
@@ -211,14 +236,12 @@ impl Queue {
         loop {
             let mut changes = call.app.member.watch_v3();
             let view = self.read_again(call, &mut permit, consistency).await?;
-            if view.store.pair(&place.key).is_none_or(|node| node.create_revision() != place.create_revision)
-            {
-                return Ok(None);
-            }
-            let Some(predecessor) = self.predecessor(call, &view, place.create_revision).await? else {
-                return Ok(Some(view.store.revision()));
+            let predecessor = match self.position(call, &view, place).await? {
+                Position::Owner { revision } => return Ok(Some(revision)),
+                Position::Behind(predecessor) => predecessor,
+                Position::Gone => return Ok(None),
             };
-            changes.add(&view.store, 0, KeyRange::single(predecessor.to_key().to_bytes()), 0);
+            changes.add(&view.store, 0, KeyRange::single(predecessor), 0);
             changes.add(&view.store, 1, KeyRange::single(place.key.clone()), 0);
             drop(view);
             changes.next().await.ok_or(BackendError::Stopped)?;
