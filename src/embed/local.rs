@@ -5,7 +5,7 @@ use super::operations::{Condition, Depth, Lookup, Read, Write};
 use super::tasks::read_ahead;
 use super::types::{Event, Node};
 use crate::frontend::{Front, check_peer_urls};
-use crate::member::{BackendError, ClockReading, Consistency, Member, WatchItem, WatchRequest};
+use crate::member::{BackendError, ClockReading, Member, WatchItem, WatchRequest};
 use crate::member::{Handle, Watch};
 use crate::replica::MemberChange;
 use crate::server::Releases;
@@ -46,8 +46,7 @@ pub(super) async fn until_stopped<T>(
 }
 
 pub(super) async fn read(handle: &Handle, key: &str, stale: bool, depth: Depth) -> Result<Lookup, Error> {
-    let consistency = if stale { Consistency::Local } else { Consistency::Linearizable };
-    let view = handle.read(consistency).await.map_err(|error| Error::from_member(&error, false))?;
+    let view = handle.read_for_program(!stale).await.map_err(|error| Error::from_member(&error, false))?;
     let key = Key::parse(key.as_bytes());
     let node = match view.store.get(&key) {
         Ok(node) => node,

@@ -2,6 +2,7 @@
 //!
 //! Requests wait in queues: for threads, for memory, for a connection. If that happened inside the
 //! program's future, a turn could be granted to a future that nobody polls, and block all others.
+//! Only small requests to an embedded member need no task, because they wait for no turn.
 
 use super::error::Error;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -15,6 +16,16 @@ impl Error {
     pub(super) fn of_task(error: &JoinError) -> Self {
         Self::Unavailable(error.to_string())
     }
+}
+
+/// Lets a task poll a future. Dropping the result cancels that.
+#[cfg(feature = "v3")]
+pub(super) async fn in_task<T: Send + 'static>(
+    work: impl Future<Output = T> + Send + 'static,
+) -> Result<T, JoinError> {
+    let mut task = JoinSet::new();
+    task.spawn(work);
+    task.join_next().await.expect("the set has a task")
 }
 
 /// Lets a task poll a stream, at most one item ahead. Dropping the result cancels that.

@@ -5,16 +5,19 @@ use super::remote::Remote;
 use crate::embed::error::Error;
 use crate::embed::local::{self, Local};
 use crate::embed::operations::{Depth, Lookup};
-use crate::embed::tasks::read_ahead;
-use crate::frontend::InProcess;
+use crate::embed::tasks::{in_task, read_ahead};
+use crate::frontend::{InProcess, KvRequest};
 use crate::v2_client;
 use crate::v3_client::{Call, Kind, Messages, decode};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use prost::Message;
 use std::fmt;
 use std::sync::Arc;
-use tokio::task::{JoinError, JoinSet};
+use tokio::runtime::Handle;
+use tokio::task::JoinError;
 use tonic::Status;
+use tracing::Instrument as _;
 
 /// Reads, writes and watches keys with the v3 API. Created by [`Client::v3`](crate::Client::v3).
 ///
@@ -39,13 +42,18 @@ pub struct Client(Transport);
 
 #[derive(Clone)]
 enum Transport {
-    Member(Local, InProcess),
+    Member(Arc<Embedded>),
     Grpc(Arc<Remote>),
+}
+
+struct Embedded {
+    member: Local,
+    services: InProcess,
 }
 
 impl Client {
     pub(in crate::embed) fn embedded(member: Local, services: InProcess) -> Self {
-        Self(Transport::Member(member, services))
+        Self(Transport::Member(Arc::new(Embedded { member, services })))
     }
 
     /// With `given`, the client looks for new members, and always keeps these endpoints.
@@ -59,7 +67,7 @@ impl Client {
 
     pub(super) fn local(&self) -> Option<Local> {
         match &self.0 {
-            Transport::Member(member, _) => Some(member.clone()),
+            Transport::Member(embedded) => Some(embedded.member.clone()),
             Transport::Grpc(_) => None,
         }
     }
@@ -70,7 +78,9 @@ impl Client {
     pub(super) async fn has_v2_ttl(&self, key: &[u8]) -> bool {
         let Ok(key) = str::from_utf8(key) else { return false };
         let found = match &self.0 {
-            Transport::Member(member, _) => local::read(&member.handle, key, false, Depth::Node).await,
+            Transport::Member(embedded) => {
+                local::read(&embedded.member.handle, key, false, Depth::Node).await
+            }
             Transport::Grpc(remote) => {
                 crate::embed::remote::read(&remote.settings, key, false, Depth::Node).await
             }
@@ -89,7 +99,8 @@ impl Client {
     /// Returns the first response, and the later ones.
     pub(super) async fn start(&self, call: &Call) -> Result<(Bytes, Messages), Error> {
         match &self.0 {
-            Transport::Member(member, services) => {
+            Transport::Member(embedded) => {
+                let Embedded { member, services } = &**embedded;
                 member.serving()?;
                 let responses = services.call(call.path, call.requests());
                 let responses = read_ahead(responses, &member.span, |error| Err(interrupted(error)));
@@ -98,10 +109,7 @@ impl Client {
             Transport::Grpc(remote) => {
                 remote.follow_members();
                 let (remote, sent) = (Arc::clone(remote), call.clone());
-                // See `tasks`. Dropping the set cancels the call.
-                let mut task = JoinSet::new();
-                task.spawn(async move { remote.start(&sent).await });
-                let ended = task.join_next().await.expect("the set has a task");
+                let ended = in_task(async move { remote.start(&sent).await }).await;
                 ended.map_err(|error| call::failed(call, &interrupted(&error)))?
             }
         }
@@ -117,6 +125,25 @@ impl Client {
         let call = Call::new(path, kind, request);
         let (response, _) = self.start(&call).await?;
         decode(response).map_err(|status| call::failed(&call, &status))
+    }
+
+    /// Like [`Self::call`], but an embedded member gets the request without encoding.
+    pub(super) async fn call_kv<Q: KvRequest>(&self, kind: Kind, request: Q) -> Result<Q::Response, Error> {
+        let Transport::Member(embedded) = &self.0 else {
+            return Box::pin(self.call(Q::PATH, kind, &request)).await;
+        };
+        embedded.member.serving()?;
+        let span = embedded.member.span.clone();
+        // Simple requests also work with other executors.
+        let response = if embedded.services.is_light(&request) || Handle::try_current().is_err() {
+            embedded.services.serve(request).instrument(span).await
+        } else {
+            let services = embedded.services.clone();
+            let served: BoxFuture<'_, _> =
+                Box::pin(async move { services.serve(request).await }.instrument(span));
+            in_task(served).await.unwrap_or_else(|error| Err(interrupted(&error)))
+        };
+        response.map_err(|status| call::error(&status, kind == Kind::Write))
     }
 }
 

@@ -100,8 +100,8 @@ impl Range {
     }
 
     async fn send(self) -> Result<RangeResult, Error> {
-        let response = self.client.call("/etcdserverpb.KV/Range", Kind::Repeatable, &self.request).await?;
-        Ok(RangeResult::new(&self.request, response))
+        let revision = self.request.revision;
+        Ok(RangeResult::new(revision, self.client.call_kv(Kind::Repeatable, self.request).await?))
     }
 }
 
@@ -156,7 +156,7 @@ impl Put {
     }
 
     async fn send(self) -> Result<PutResult, Error> {
-        self.client.call("/etcdserverpb.KV/Put", Kind::Write, &self.request).await.map(PutResult::new)
+        self.client.call_kv(Kind::Write, self.request).await.map(PutResult::new)
     }
 }
 
@@ -176,10 +176,7 @@ impl Delete {
     }
 
     async fn send(self) -> Result<DeleteResult, Error> {
-        self.client
-            .call("/etcdserverpb.KV/DeleteRange", Kind::Write, &self.request)
-            .await
-            .map(DeleteResult::new)
+        self.client.call_kv(Kind::Write, self.request).await.map(DeleteResult::new)
     }
 }
 

@@ -74,7 +74,7 @@ impl Txn {
 
     async fn send(self) -> Result<TxnResult, Error> {
         let kind = if only_reads(&self.request) { Kind::Repeatable } else { Kind::Write };
-        let response: pb::TxnResponse = self.client.call("/etcdserverpb.KV/Txn", kind, &self.request).await?;
+        let response = self.client.call_kv(kind, self.request.clone()).await?;
         let revision = types::revision(response.header);
         Ok(TxnResult::new(&self.request, response, revision))
     }

@@ -156,10 +156,10 @@ impl KeyValue {
 }
 
 impl RangeResult {
-    pub(super) fn new(request: &pb::RangeRequest, response: pb::RangeResponse) -> Self {
+    pub(super) fn new(requested_revision: i64, response: pb::RangeResponse) -> Self {
         Self {
             // The header has the newest revision, also if an older one was read.
-            revision: if request.revision > 0 { request.revision } else { revision(response.header) },
+            revision: if requested_revision > 0 { requested_revision } else { revision(response.header) },
             kvs: response.kvs.into_iter().map(KeyValue::new).collect(),
             count: response.count.try_into().unwrap_or(0),
             more: response.more,
@@ -192,7 +192,7 @@ impl TxnResult {
         let results = ops.iter().zip(response.responses).filter_map(|(op, result)| {
             Some(match (op.request.as_ref()?, result.response?) {
                 (Request::RequestRange(range), Response::ResponseRange(response)) => {
-                    OpResult::Range(RangeResult::new(range, response))
+                    OpResult::Range(RangeResult::new(range.revision, response))
                 }
                 (_, Response::ResponsePut(response)) => OpResult::Put(PutResult::new(response)),
                 (_, Response::ResponseDeleteRange(response)) => OpResult::Delete(DeleteResult::new(response)),

@@ -8,15 +8,19 @@ use crate::member::Consistency;
 use crate::member::long_work::Work;
 use crate::store::v3::Command;
 
+/// Whether a write is large, or may take long.
+pub(super) fn needs_turn(command: &Command) -> bool {
+    command.memory_bytes() > SMALL_WRITE_BYTES || command.visits_ranges()
+}
+
 /// Returns `None` at once for an ordinary write. The caller must have checked the client's rights.
 pub(super) async fn turn(app: &App, connection: &ConnectionState, command: &Command) -> Result<Option<Turn>> {
-    let (bytes, visits_ranges) = (command.memory_bytes(), command.visits_ranges());
-    if bytes <= SMALL_WRITE_BYTES && !visits_ranges {
+    if !needs_turn(command) {
         return Ok(None);
     }
     Box::pin(async {
-        let mut visits = command.directory_visits();
-        if visits_ranges {
+        let (bytes, mut visits) = (command.memory_bytes(), command.directory_visits());
+        if command.visits_ranges() {
             let (view, command) = (app.member.read(Consistency::Local).await?, command.clone());
             let estimate = move |_: &_| Result::Ok(view.store.cost(&command)?);
             visits += app.compute(connection, Work::Estimate(bytes), estimate).await?;

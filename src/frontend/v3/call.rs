@@ -86,7 +86,12 @@ impl Call {
             self.connection.affinity().note(Work::Local);
         }
         loop {
-            let (view, permit) = gate::read(&self.app, &self.caller, consistency, is_allowed).await?;
+            let view = match self.format {
+                Format::Typed => self.app.member.read_for_program(consistency != Consistency::Local).await?,
+                _ => self.app.member.read(consistency).await?,
+            };
+            let (view, permit) =
+                gate::check_view(&self.app, &self.caller, consistency, view, is_allowed).await?;
             if view.store.revision() != 0 {
                 return Ok((view, permit));
             }

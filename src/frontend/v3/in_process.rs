@@ -1,25 +1,37 @@
 //! Calls of the program that embeds the member. They use the same services as gRPC, without a socket.
+//!
+//! The calls for keys pass their messages without encoding them. Most of them are also *light*: they take
+//! microseconds, and need no share of threads, memory or the core. These can run in the future of the
+//! program. All others need a task, or a future that nobody polls could keep its share for ever.
 
-use super::error;
-use super::invoke::invoke;
-use super::messages::{Format, Messages, split};
+use super::admission;
+use super::call::Call;
+use super::error::{self, Result};
+use super::invoke::{begin, invoke};
+use super::messages::{Encoded, Format, Messages, split};
 use super::methods;
+use super::services::kv;
+use super::validate;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::config::ServeConfig;
 use crate::frontend::shared::state::{Client, ConnectionState};
 use crate::member::Handle;
+use crate::proto::v3::etcdserverpb as pb;
+use crate::store::v3::{Command, Op, Txn};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use hyper::HeaderMap;
+use prost::Message;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use tonic::Status;
-
-type Start = dyn Fn(&'static str, Messages<Bytes>) -> Messages<Bytes> + Send + Sync;
+use tonic::{Code, Status};
 
 /// The v3 services of one member, with the rights of root.
 #[derive(Clone)]
-pub(crate) struct InProcess(Arc<Start>);
+pub(crate) struct InProcess {
+    app: Arc<App>,
+    connection: ConnectionState,
+}
 
 impl InProcess {
     /// The calls have their own memory limit, so clients of the port cannot take it from them.
@@ -29,16 +41,7 @@ impl InProcess {
         let root =
             Client { certified_user: Some("root".into()), ..Client::plain(Ipv4Addr::LOCALHOST.into()) };
         let connection = ConnectionState::new(Arc::default(), Arc::clone(&app.client_memory), root);
-        Self(Arc::new(move |path, requests| {
-            let (app, connection) = (Arc::clone(&app), connection.clone());
-            let responses = async move {
-                let method = methods::find(path).ok_or_else(|| Status::unimplemented(path))?;
-                invoke(&app, &method, &HeaderMap::new(), &connection, Format::Grpc, requests).await
-            };
-            // Copies large responses, because the program would keep their share of the memory.
-            let messages = |frames: Bytes| stream::iter(split(Vec::from(frames).into()).map(Ok));
-            stream::once(responses).try_flatten().map_ok(messages).try_flatten().boxed()
-        }))
+        Self { app, connection }
     }
 
     /// Whether a stream has only ended because the users have changed, so that a new call can continue it.
@@ -46,8 +49,100 @@ impl InProcess {
         status.message() == error::login_ended().message()
     }
 
-    /// Calls a method, such as `/etcdserverpb.KV/Range`. The messages are protobuf without a prefix.
+    /// Calls a method, such as `/etcdserverpb.Watch/Watch`. The messages are protobuf without a prefix.
     pub(crate) fn call(&self, path: &'static str, requests: Messages<Bytes>) -> Messages<Bytes> {
-        self.0(path, requests)
+        let Self { app, connection } = self.clone();
+        let responses = async move {
+            let method = methods::find(path).ok_or_else(|| Status::unimplemented(path))?;
+            invoke(&app, &method, &HeaderMap::new(), &connection, Format::Grpc, requests).await
+        };
+        // Copies large responses, because the program would keep their share of the memory.
+        let messages = |frames: Bytes| stream::iter(split(Vec::from(frames).into()).map(Ok));
+        stream::once(responses).try_flatten().map_ok(messages).try_flatten().boxed()
     }
+
+    /// Whether [`Self::serve`] keeps nothing that others need while it waits.
+    pub(crate) fn is_light(&self, request: &impl KvRequest) -> bool {
+        // Before the announcement, each call takes one of the places for waiting requests.
+        self.app.is_announced() && request.is_light(&self.app.config)
+    }
+
+    /// Serves a request for keys. Unless it [is light](Self::is_light), this must run in a task.
+    pub(crate) async fn serve<Q: KvRequest>(&self, request: Q) -> Result<Q::Response> {
+        let method = methods::find(Q::PATH).ok_or_else(|| Status::unimplemented(Q::PATH))?;
+        let call = begin(&self.app, &method, &HeaderMap::new(), &self.connection, Format::Typed).await?;
+        let observed = Arc::clone(&call.observed);
+        let response = request.serve(call).await.and_then(Encoded::into_typed);
+        observed.finish(response.as_ref().map_or_else(Status::code, |_| Code::Ok));
+        response
+    }
+}
+
+/// A request of the service KV.
+pub(crate) trait KvRequest: Message + Sized + 'static {
+    type Response: Message + Default + 'static;
+    const PATH: &'static str;
+
+    /// Whether its service takes no share, and no other thread.
+    fn is_light(&self, config: &ServeConfig) -> bool;
+
+    fn serve(self, call: Call) -> impl Future<Output = Result<Encoded>> + Send;
+}
+
+impl KvRequest for pb::RangeRequest {
+    type Response = pb::RangeResponse;
+    const PATH: &'static str = "/etcdserverpb.KV/Range";
+
+    fn is_light(&self, _: &ServeConfig) -> bool {
+        validate::range(self).is_ok_and(|range| range.is_cheap())
+    }
+
+    fn serve(self, call: Call) -> impl Future<Output = Result<Encoded>> + Send {
+        kv::range(call, self)
+    }
+}
+
+impl KvRequest for pb::PutRequest {
+    type Response = pb::PutResponse;
+    const PATH: &'static str = "/etcdserverpb.KV/Put";
+
+    fn is_light(&self, _: &ServeConfig) -> bool {
+        validate::put(self).is_ok_and(|put| is_light(Txn::of(Op::Put(put))))
+    }
+
+    fn serve(self, call: Call) -> impl Future<Output = Result<Encoded>> + Send {
+        kv::put(call, self)
+    }
+}
+
+impl KvRequest for pb::DeleteRangeRequest {
+    type Response = pb::DeleteRangeResponse;
+    const PATH: &'static str = "/etcdserverpb.KV/DeleteRange";
+
+    fn is_light(&self, _: &ServeConfig) -> bool {
+        validate::keys(&self.key, &self.range_end).is_ok_and(|keys| is_light(Txn::of(Op::Delete(keys))))
+    }
+
+    fn serve(self, call: Call) -> impl Future<Output = Result<Encoded>> + Send {
+        kv::delete_range(call, self)
+    }
+}
+
+impl KvRequest for pb::TxnRequest {
+    type Response = pb::TxnResponse;
+    const PATH: &'static str = "/etcdserverpb.KV/Txn";
+
+    fn is_light(&self, config: &ServeConfig) -> bool {
+        validate::total_ops(self) <= kv::SMALL_TXN_OPS
+            && validate::txn(self, config.max_txn_ops).is_ok_and(is_light)
+    }
+
+    async fn serve(self, call: Call) -> Result<Encoded> {
+        validate::decoded_txn(&self, call.app.config.max_txn_ops)?;
+        kv::txn(call, self).await
+    }
+}
+
+fn is_light(txn: Txn) -> bool {
+    txn.is_cheap() && !admission::needs_turn(&Command::Txn(txn))
 }

@@ -30,8 +30,33 @@ pub(super) async fn invoke(
     format: Format,
     requests: Messages<Bytes>,
 ) -> Result<Responses> {
+    let call = begin(app, method, headers, connection, format).await?;
+    let requests = if matches!(method.kind, CallType::BidiStream) {
+        at_rate(Arc::clone(app), call.caller.clone(), requests)
+    } else {
+        requests
+    };
+    let timeout = headers.get("grpc-timeout").and_then(|value| parse_timeout(value.to_str().ok()?));
+    let interruption = interruption(&call, method, timeout);
+    let (observed, counter) = (Arc::clone(&call.observed), Arc::clone(&call.observed));
+    let requests = requests.inspect_ok(move |request| counter.received(request.len())).boxed();
+    let messages = Some((method.run)(call, requests));
+    Ok(Responses { messages, interruption, observed, is_unary: matches!(method.kind, CallType::Unary) })
+}
+
+/// Admits a call. The caller must run its service, and report the result to `observed`.
+pub(super) async fn begin(
+    app: &Arc<App>,
+    method: &Method,
+    headers: &HeaderMap,
+    connection: &ConnectionState,
+    format: Format,
+) -> Result<Call> {
     let caller = Caller::of_v3(headers, connection);
-    let observed = Arc::new(ObservedCall::begin(app, method.path, method.kind, caller.address()));
+    let observed = Arc::new(match format {
+        Format::Typed => ObservedCall::only_logged(app, method.path, method.kind, caller.address()),
+        _ => ObservedCall::begin(app, method.path, method.kind, caller.address()),
+    });
     if tracing::enabled!(target: "access", tracing::Level::DEBUG)
         && let Some(user) = caller.known_user(app)
     {
@@ -41,29 +66,13 @@ pub(super) async fn invoke(
     admit(app, method, interruptions.needs_leader)
         .await
         .inspect_err(|status| observed.finish(status.code()))?;
-    let requests = if matches!(method.kind, CallType::BidiStream) {
-        at_rate(Arc::clone(app), caller.clone(), requests)
-    } else if let Some(refusal) = gate::refuse_flood(app, &caller, gate::Cost::Request) {
+    if !matches!(method.kind, CallType::BidiStream)
+        && let Some(refusal) = gate::refuse_flood(app, &caller, gate::Cost::Request)
+    {
         observed.finish(Code::ResourceExhausted);
         return Err(Status::resource_exhausted(refusal.await.to_string()));
-    } else {
-        requests
-    };
-
-    let timeout = headers.get("grpc-timeout").and_then(|value| parse_timeout(value.to_str().ok()?));
-    let call = Call {
-        app: Arc::clone(app),
-        caller,
-        connection: connection.clone(),
-        observed: Arc::clone(&observed),
-        format,
-        interruptions,
-    };
-    let interruption = interruption(&call, method, timeout);
-    let counter = Arc::clone(&observed);
-    let requests = requests.inspect_ok(move |request| counter.received(request.len())).boxed();
-    let messages = Some((method.run)(call, requests));
-    Ok(Responses { messages, interruption, observed, is_unary: matches!(method.kind, CallType::Unary) })
+    }
+    Ok(Call { app: Arc::clone(app), caller, connection: connection.clone(), observed, format, interruptions })
 }
 
 /// Delays the messages of a stream that exceed the rate of its user.

@@ -7,6 +7,7 @@ use bytes::{Buf as _, BufMut as _, Bytes};
 use futures_util::stream::BoxStream;
 use prost::Message;
 use prost_reflect::MessageDescriptor;
+use std::any::Any;
 use tonic::Status;
 
 /// gRPC puts a compression flag and a length before each message.
@@ -22,6 +23,8 @@ pub(crate) enum Format {
     Json(MessageDescriptor),
     /// One line for each message, in the form `{"result":...}`.
     JsonLines(MessageDescriptor),
+    /// The only response is not encoded, because it stays in this process.
+    Typed,
 }
 
 /// Responses in the format of their call. A service returns this instead of a message if it has to
@@ -33,6 +36,8 @@ pub(crate) struct Encoded {
     pub(super) count: u64,
     /// The client's share of the memory, if the messages are large.
     pub(super) memory: Option<Box<Share>>,
+    /// The response in [`Format::Typed`].
+    pub(super) typed: Option<Box<dyn Any + Send + Sync>>,
 }
 
 impl AsRef<[u8]> for Encoded {
@@ -47,6 +52,11 @@ impl Encoded {
         if self.memory.is_some() { Bytes::from_owner(self) } else { self.bytes.into() }
     }
 
+    pub(super) fn into_typed<T: 'static>(self) -> Result<T> {
+        let response = self.typed.and_then(|response| response.downcast().ok());
+        response.map(|response| *response).ok_or_else(|| Status::internal("the response has another type"))
+    }
+
     /// Adds a message. After an error, the bytes must not be sent.
     pub(super) fn push(&mut self, message: &impl Message, format: &Format) -> Result<()> {
         self.count += 1;
@@ -54,6 +64,7 @@ impl Encoded {
             Format::Grpc => self.push_frame(message),
             Format::Json(descriptor) => self.push_json(message, descriptor, "", ""),
             Format::JsonLines(descriptor) => self.push_json(message, descriptor, "{\"result\":", "}\n"),
+            Format::Typed => None,
         };
         encoded.ok_or_else(|| Status::internal("the response cannot be encoded"))
     }
@@ -110,7 +121,10 @@ impl Reply for Encoded {
 impl<T: Message + 'static> Reply for T {
     fn into_encoded(self, format: &Format) -> Result<Encoded> {
         let mut encoded = Encoded::default();
-        encoded.push(&self, format)?;
+        match format {
+            Format::Typed => encoded.typed = Some(Box::new(self)),
+            _ => encoded.push(&self, format)?,
+        }
         Ok(encoded)
     }
 }

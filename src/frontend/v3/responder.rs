@@ -44,7 +44,7 @@ impl<'a> Responder<'a> {
         let attempt = if is_cheap {
             // Rendering shares the values, but encoding copies them.
             let response = render(call, &Cancellation::default())?;
-            let bytes = response.encoded_len();
+            let bytes = encoded_len(call, &response);
             if bytes <= SMALL_MESSAGE_BYTES {
                 return call.encode(response).map(Some);
             }
@@ -101,8 +101,13 @@ pub(super) fn memory_bytes(call: &Call, protobuf_bytes: usize) -> usize {
     if matches!(call.format, Format::Grpc) { protobuf_bytes } else { protobuf_bytes * JSON_FACTOR }
 }
 
+/// A response that is not encoded copies no value. It belongs to the program at once, so no limit counts it.
+fn encoded_len(call: &Call, response: &impl Message) -> usize {
+    if matches!(call.format, Format::Typed) { 0 } else { response.encoded_len() }
+}
+
 fn encode(call: &Call, response: impl Message + 'static, memory: Option<Share>) -> Result<Attempt> {
-    let bytes = memory_bytes(call, response.encoded_len());
+    let bytes = memory_bytes(call, encoded_len(call, &response));
     if bytes <= SMALL_MESSAGE_BYTES {
         return call.encode(response).map(Ok);
     }

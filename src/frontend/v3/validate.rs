@@ -45,6 +45,12 @@ pub(super) fn encoded_txn(wire: &[u8], ops_max: usize) -> Result<()> {
     Ok(())
 }
 
+/// The same for a transaction that was never encoded.
+pub(super) fn decoded_txn(request: &pb::TxnRequest, ops_max: usize) -> Result<()> {
+    let is_allowed = total_ops(request) <= ops_max.saturating_mul(NESTED_OPS_FACTOR);
+    if is_allowed { Ok(()) } else { Err(Error::TooManyOps.into()) }
+}
+
 /// Takes the next field that has a length.
 fn next_message<'a>(wire: &mut &'a [u8]) -> Result<Option<(u32, &'a [u8])>> {
     let malformed = || tonic::Status::internal("grpc: error unmarshalling request: invalid transaction");

@@ -240,6 +240,7 @@ impl Driver {
                 let waiter = if fail_fast { Waiter::ImpatientRead } else { Waiter::Read };
                 Input::Read { token: self.waiters.add(waiter(reply, taken)) }
             }
+            Request::Barrier(reply) => Input::Read { token: self.waiters.add(Waiter::Barrier(reply)) },
         };
         self.replica.step(now, input);
     }

@@ -4,6 +4,7 @@
 //! driver takes inputs from two queues: `input`, and `request_queue` for the requests of clients.
 //! After each batch it publishes the applied state (`published`), then answers clients (`waiters`).
 
+mod barrier;
 pub(crate) mod change;
 pub(crate) mod clock;
 pub(crate) mod context;

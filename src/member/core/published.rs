@@ -69,6 +69,21 @@ impl Published {
         }
     }
 
+    /// Like [`Self::view`], but the future keeps no state alive if nobody polls it.
+    pub(crate) async fn view_when_polled(&self) -> Result<Arc<View>, BackendError> {
+        loop {
+            if let Some(view) = self.try_view() {
+                return Ok(view);
+            }
+            let answer = self.ask_driver()?;
+            let published = async { answer.await.unwrap_or(Err(BackendError::Stopped)).map(drop) };
+            match tokio::runtime::Handle::try_current() {
+                Ok(runtime) => runtime.spawn(published).await.unwrap_or(Err(BackendError::Stopped))?,
+                Err(_) => published.await?,
+            }
+        }
+    }
+
     /// [`Self::view`] for threads outside of a runtime.
     pub(crate) fn blocking_view(&self) -> Result<Arc<View>, BackendError> {
         match self.try_view() {

@@ -9,6 +9,7 @@
 //! Invariant: the driver takes all requests at its next batch. This batch starts at the latest when
 //! the timeout of the driver's sleep expires.
 
+use super::barrier::{Barrier, BarrierReply};
 use super::input::{DriverInput, QUEUE_MAX};
 use super::waiters::{TimedReadReply, WriteReply, WriteV3Reply};
 use crate::member::BackendError;
@@ -43,6 +44,8 @@ pub(crate) enum Request {
         /// See [`Consistency::FailFast`](crate::member::Consistency).
         fail_fast: bool,
     },
+    /// A read for all readers that have [joined](RequestQueue::join_barrier) it.
+    Barrier(BarrierReply),
 }
 
 /// The queue, for the threads that serve clients.
@@ -57,14 +60,26 @@ struct Waiting {
     count: WakeThresholds,
     /// When to wake the driver. `None` if it is awake; then it checks the queue before it sleeps.
     wake_thresholds: Option<WakeThresholds>,
+    /// That of the [`Request::Barrier`] in `requests`.
+    barrier: Option<Barrier>,
     /// The driver has stopped.
     closed: bool,
 }
 
 impl Waiting {
+    fn check_room(&self) -> Result<(), BackendError> {
+        if self.closed {
+            return Err(BackendError::Stopped);
+        }
+        if self.requests.len() >= QUEUE_MAX {
+            return Err(BackendError::Overloaded);
+        }
+        Ok(())
+    }
+
     fn push(&mut self, request: Request) {
         match &request {
-            Request::Read { .. } => self.count.reads += 1,
+            Request::Read { .. } | Request::Barrier(_) => self.count.reads += 1,
             Request::WriteV3 { write, .. } => match write.command {
                 v3::Command::KeepAlive(_) => self.count.renewals += 1,
                 _ => self.count.writes += 1 + write.bytes() / BYTES_PER_WRITE,
@@ -91,6 +106,7 @@ impl RequestQueue {
             requests: Vec::new(),
             count: WakeThresholds::ZERO,
             wake_thresholds: None,
+            barrier: None,
             closed: false,
         };
         Self { waiting: Mutex::new(waiting), driver }
@@ -101,14 +117,29 @@ impl RequestQueue {
     /// # Errors
     /// The queue is full, or the driver has stopped.
     pub(crate) fn submit(&self, request: Request) -> Result<(), BackendError> {
-        let mut waiting = self.lock();
-        if waiting.closed {
-            return Err(BackendError::Stopped);
-        }
-        if waiting.requests.len() >= QUEUE_MAX {
-            return Err(BackendError::Overloaded);
-        }
+        let waiting = self.lock();
+        waiting.check_room()?;
+        self.add(waiting, request);
+        Ok(())
+    }
 
+    /// Returns a barrier whose read has not begun yet.
+    ///
+    /// # Errors
+    /// As for [`Self::submit`].
+    pub(crate) fn join_barrier(&self) -> Result<Barrier, BackendError> {
+        let mut waiting = self.lock();
+        if let Some(barrier) = &waiting.barrier {
+            return Ok(Arc::clone(barrier));
+        }
+        let barrier = Barrier::default();
+        waiting.check_room()?;
+        waiting.barrier = Some(Arc::clone(&barrier));
+        self.add(waiting, Request::Barrier(BarrierReply(Arc::clone(&barrier))));
+        Ok(barrier)
+    }
+
+    fn add(&self, mut waiting: MutexGuard<'_, Waiting>, request: Request) {
         waiting.push(request);
         // Only the request that reaches a threshold wakes the driver, and it releases the lock first.
         let wake = waiting.wake_thresholds.as_ref().is_some_and(|thresholds| waiting.reaches(thresholds));
@@ -120,7 +151,6 @@ impl RequestQueue {
             // If the channel is full, the driver is awake.
             let _ = self.driver.try_send(DriverInput::RequestsWaiting);
         }
-        Ok(())
     }
 
     fn lock(&self) -> MutexGuard<'_, Waiting> {
@@ -143,7 +173,7 @@ impl RequestReceiver {
     /// Takes all requests. Until the next [`Self::try_park`], no request wakes the driver.
     pub(crate) fn take_all(&mut self) -> Vec<Request> {
         let mut waiting = self.queue.lock();
-        (waiting.count, waiting.wake_thresholds) = (WakeThresholds::ZERO, None);
+        (waiting.count, waiting.wake_thresholds, waiting.barrier) = (WakeThresholds::ZERO, None, None);
         std::mem::replace(&mut waiting.requests, std::mem::take(&mut self.spare))
     }
 
@@ -169,7 +199,7 @@ impl RequestReceiver {
 impl Drop for RequestReceiver {
     fn drop(&mut self) {
         let mut waiting = self.queue.lock();
-        waiting.closed = true;
+        (waiting.closed, waiting.barrier) = (true, None);
         let requests = std::mem::take(&mut waiting.requests);
         drop(waiting);
         drop(requests);
@@ -225,6 +255,23 @@ mod tests {
         let taken = receiver.take_all();
         receiver.recycle(taken);
         assert!(receiver.try_park(enough), "the requests were taken");
+    }
+
+    #[test]
+    fn readers_share_a_barrier_only_until_the_driver_takes_it() {
+        let queue = Arc::new(RequestQueue::new(mpsc::channel(1).0));
+        let mut receiver = RequestReceiver::new(Arc::clone(&queue));
+        let early = [queue.join_barrier().unwrap(), queue.join_barrier().unwrap()];
+        let Ok([Request::Barrier(reply)]) = <[_; 1]>::try_from(receiver.take_all()) else {
+            panic!("the readers have one request");
+        };
+        let late = queue.join_barrier().unwrap();
+        reply.send(Ok(()));
+        assert_eq!([early[0].get(), early[1].get(), late.get()], [Some(&Ok(())), Some(&Ok(())), None]);
+
+        drop(receiver);
+        assert_eq!(late.get(), Some(&Err(BackendError::Stopped)));
+        assert_eq!(queue.join_barrier().err(), Some(BackendError::Stopped));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The clients that wait for a reply of the replica, by the token of their request.
 
+use super::barrier::BarrierReply;
 use super::change::{ChangeReply, Changed};
 use super::slow_requests::{SlowWrites, Timing};
 use super::view::member;
@@ -33,6 +34,7 @@ pub(crate) enum Waiter {
     Read(TimedReadReply, Instant),
     /// A read with [`Consistency::FailFast`](crate::member::Consistency).
     ImpatientRead(TimedReadReply, Instant),
+    Barrier(BarrierReply),
     Change(ChangeReply),
 }
 
@@ -92,12 +94,16 @@ impl Waiters {
                     let _ = reply.send(result.map_err(V3Error::Store));
                 }
             }
-            Reply::Read { token } => {
-                let waiter = self.by_token.remove(&token);
-                if let Some(Waiter::Read(reply, taken) | Waiter::ImpatientRead(reply, taken)) = waiter {
+            Reply::Read { token } => match self.by_token.remove(&token) {
+                Some(Waiter::Read(reply, taken) | Waiter::ImpatientRead(reply, taken)) => {
                     let _ = reply.send(Ok((view(), taken)));
                 }
-            }
+                Some(Waiter::Barrier(reply)) => {
+                    view(); // publishes the state again if it was withdrawn
+                    reply.send(Ok(()));
+                }
+                _ => {}
+            },
             Reply::Announced { token } => self.answer_change(token, Changed::Applied),
             Reply::AuthChanged { token, applied } => {
                 self.answer_change(token, if applied { Changed::Applied } else { Changed::Outdated });
@@ -133,7 +139,7 @@ impl Waiter {
             Self::Write(reply, timing) => reply.is_closed() && timing.age() >= ABANDONED_AFTER,
             Self::WriteV3(reply, timing) => reply.is_closed() && timing.age() >= ABANDONED_AFTER,
             Self::Change(reply) => reply.is_closed(),
-            Self::Read(..) | Self::ImpatientRead(..) => false,
+            Self::Read(..) | Self::ImpatientRead(..) | Self::Barrier(_) => false,
         }
     }
 
@@ -142,6 +148,7 @@ impl Waiter {
             Self::Write(reply, _) => drop(reply.send(Err(error))),
             Self::WriteV3(reply, _) => drop(reply.send(Err(error.into()))),
             Self::Read(reply, _) | Self::ImpatientRead(reply, _) => drop(reply.send(Err(error))),
+            Self::Barrier(reply) => reply.send(Err(error)),
             Self::Change(reply) => drop(reply.send(Err(error))),
         }
     }

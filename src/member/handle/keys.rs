@@ -72,6 +72,21 @@ impl Handle {
         self.submit_read(consistency).await.map(|(view, _)| view)
     }
 
+    /// Like [`Self::read`], for a future of the embedding program. It keeps no state alive if the program
+    /// stops polling it. Concurrent linearizable reads share one request to the core.
+    pub(crate) async fn read_for_program(&self, is_linearizable: bool) -> Result<Arc<View>, BackendError> {
+        // Otherwise, a loop of local reads would never let other tasks of its thread run.
+        tokio::task::coop::consume_budget().await;
+        if let Some(refusal) = self.refusal() {
+            return Err(refusal);
+        }
+        let running = self.running()?;
+        if is_linearizable {
+            running.requests.join_barrier()?.wait().await.clone()?;
+        }
+        running.published.view_when_polled().await
+    }
+
     /// Like [`Self::read`], for a client that reads `key`. The member may log the key if this is slow.
     pub async fn read_for_client(
         &self,

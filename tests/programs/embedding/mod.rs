@@ -2,6 +2,7 @@
 
 mod alike;
 mod alone;
+mod calls;
 mod healing;
 mod lifecycle;
 mod outages;

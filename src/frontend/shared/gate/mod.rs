@@ -19,6 +19,8 @@ pub(crate) use super::rates::Cost;
 pub(crate) use paths::{
     Depth, Previous, Write, check_command, check_key, is_forwarded, read_path, watch_path, write,
 };
+#[cfg(feature = "v3")]
+pub(crate) use ranges::check_view;
 pub(crate) use ranges::{admit, permit, read, write_txn};
 #[cfg(feature = "v3")]
 pub(crate) use rates::refuse_login;

@@ -13,7 +13,17 @@ pub(crate) async fn read(
     consistency: Consistency,
     is_allowed: impl Fn(&Permit) -> bool + Send,
 ) -> Result<(Arc<View>, Permit), Refusal> {
-    let mut view = app.member.read(consistency).await?;
+    check_view(app, caller, consistency, app.member.read(consistency).await?, is_allowed).await
+}
+
+/// The same for a state that the caller has got already.
+pub(crate) async fn check_view(
+    app: &App,
+    caller: &Caller,
+    consistency: Consistency,
+    mut view: Arc<View>,
+    is_allowed: impl Fn(&Permit) -> bool + Send,
+) -> Result<(Arc<View>, Permit), Refusal> {
     refuse_copy(&view.summary)?;
     if caller.has_unknown_password(app, &view.summary.auth) {
         // It can wait long for its turn. The view would keep replaced keys in memory meanwhile.

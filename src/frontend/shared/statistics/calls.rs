@@ -19,7 +19,9 @@ const WAITING_CALLS: [&str; 2] = ["/v3lockpb.Lock/Lock", "/v3electionpb.Election
 /// A call in progress. It ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct ObservedCall {
-    counters: Arc<MethodCounters>,
+    path: &'static str,
+    /// `None` if the call is [only logged](Self::only_logged).
+    counters: Option<Arc<MethodCounters>>,
     activity: Arc<Activity>,
     /// Its number among the running requests. Streams are not listed there, like watches of v2.
     number: Option<u64>,
@@ -29,30 +31,45 @@ pub(crate) struct ObservedCall {
     slow: Option<Duration>,
     code: OnceLock<Code>,
     user: OnceLock<Arc<str>>,
+    /// Has the key of a call that is only logged.
+    unlisted: OnceLock<RunningRequest>,
 }
 
 impl ObservedCall {
     /// `path` is that of gRPC, also for a call through the gateway.
     pub(crate) fn begin(app: &App, path: &'static str, kind: CallType, client: IpAddr) -> Self {
-        let (counters, started) = (app.counters.calls.of(path, kind), Instant::now());
+        let (mut call, counters) =
+            (Self::only_logged(app, path, kind, client), app.counters.calls.of(path, kind));
         counters.started.fetch_add(1, Ordering::Relaxed);
-        let request = RunningRequest::new(counters.names().1, b"", started);
-        let number = (kind == CallType::Unary).then(|| app.activity.begin_call(request, client));
+        let request = RunningRequest::new(counters.names().1, b"", call.started);
+        call.number = (kind == CallType::Unary).then(|| app.activity.begin_call(request, client));
+        call.counters = Some(counters);
+        call
+    }
+
+    /// A call of the embedding program. The metrics and `etcdctl top` only show the clients of the port.
+    pub(crate) fn only_logged(app: &App, path: &'static str, kind: CallType, client: IpAddr) -> Self {
         let slow = app.config.slow_call.filter(|_| kind == CallType::Unary && !WAITING_CALLS.contains(&path));
         Self {
-            counters,
+            path,
+            counters: None,
             activity: Arc::clone(&app.activity),
-            number,
+            number: None,
             client,
-            started,
+            started: Instant::now(),
             slow,
             code: OnceLock::new(),
             user: OnceLock::new(),
+            unlisted: OnceLock::new(),
         }
     }
 
     /// Counts a request for a key, or for a range that begins with it.
     pub(crate) fn key(&self, key: &[u8]) {
+        if self.counters.is_none() {
+            _ = self.unlisted.set(RunningRequest::new("", key, self.started));
+            return;
+        }
         self.activity.count(self.client, key, Instant::now());
         if let Some(number) = self.number {
             self.activity.name_call(number, key);
@@ -66,14 +83,16 @@ impl ObservedCall {
 
     /// Counts a message of the client.
     pub(crate) fn received(&self, bytes: usize) {
-        self.counters.received.fetch_add(1, Ordering::Relaxed);
-        self.counters.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        let Some(counters) = &self.counters else { return };
+        counters.received.fetch_add(1, Ordering::Relaxed);
+        counters.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Counts messages to the client.
     pub(crate) fn sent(&self, messages: u64, bytes: usize) {
-        self.counters.sent.fetch_add(messages, Ordering::Relaxed);
-        self.counters.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        let Some(counters) = &self.counters else { return };
+        counters.sent.fetch_add(messages, Ordering::Relaxed);
+        counters.sent_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Sets the result. Without one, the call counts as canceled by the client.
@@ -85,21 +104,22 @@ impl ObservedCall {
 impl Drop for ObservedCall {
     fn drop(&mut self) {
         let (code, took) = (*self.code.get().unwrap_or(&Code::Cancelled) as usize, self.started.elapsed());
-        self.counters.handled[code].fetch_add(1, Ordering::Relaxed);
-        let durations =
-            if code == Code::Ok as usize { &self.counters.succeeded } else { &self.counters.failed };
-        durations.record(took);
+        if let Some(counters) = &self.counters {
+            counters.handled[code].fetch_add(1, Ordering::Relaxed);
+            let durations = if code == Code::Ok as usize { &counters.succeeded } else { &counters.failed };
+            durations.record(took);
+        }
         let request = self.number.and_then(|number| self.activity.end_call(number));
-        let key = || request.as_ref().map(|request| shown_key(request.name()));
+        let key = || request.as_ref().or(self.unlisted.get()).map(|request| shown_key(request.name()));
         if self.slow.is_some_and(|slow| took > slow) && self.activity.slow_log.allows() {
             // The message of etcd, by which operators search for slow requests.
-            tracing::warn!(client = %self.client, method = self.counters.path, key = key(), status = CODES[code], took_ms = took.as_millis() as u64, "request stats");
+            tracing::warn!(client = %self.client, method = self.path, key = key(), status = CODES[code], took_ms = took.as_millis() as u64, "request stats");
         }
         tracing::debug!(
             target: "access",
             client = %self.client,
             user = self.user.get().map(|user| &**user),
-            method = self.counters.path,
+            method = self.path,
             key = key(),
             status = CODES[code],
             took_ms = took.as_millis() as u64,

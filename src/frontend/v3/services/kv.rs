@@ -23,7 +23,7 @@ use tonic::{Code, Status};
 /// Memory for an operation of a transaction that is served: in the request, the command and its copy.
 const OP_BYTES: usize = size_of::<pb::RequestOp>() + 2 * size_of::<Op>();
 /// The memory of a transaction with more operations is counted.
-const SMALL_TXN_OPS: usize = 16;
+pub(crate) const SMALL_TXN_OPS: usize = 16;
 
 pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Encoded> {
     let (mut responder, keys_only) = (Responder::new(&call), request.keys_only);

@@ -1,0 +1,89 @@
+//! Requests to an embedded member that run in the future of the program.
+
+use super::{config, soon, start};
+use futures_util::FutureExt as _;
+use quorate::Error;
+use quorate::v3::{Compare, Keys};
+
+#[tokio::test]
+async fn forgotten_requests_block_no_others() -> Result<(), Error> {
+    let dir = tempfile::tempdir().unwrap();
+    let server = start(config(dir.path())).await;
+    let (v3, large) = (server.client().v3(), vec![1; 1 << 20]);
+    v3.put("/large", &large).await?;
+    // Each kind needs more than all shares of the program: of the core, of threads, or of memory.
+    let requests = || {
+        [
+            v3.put("/large", &large).into_future().map(|result| result.map(drop)).boxed(),
+            v3.put("/small", "").into_future().map(|result| result.map(drop)).boxed(),
+            v3.range("/large").into_future().map(|result| result.map(drop)).boxed(),
+            v3.range(Keys::all()).into_future().map(|result| result.map(drop)).boxed(),
+            v3.delete(Keys::prefix("/none/")).into_future().map(|result| result.map(drop)).boxed(),
+            (v3.txn().when(Compare::exists(Keys::all())).then(v3.put("/small", "")).into_future())
+                .map(|result| result.map(drop))
+                .boxed(),
+        ]
+    };
+    let mut forgotten: Vec<_> = (0..10).flat_map(|_| requests()).collect();
+    // Some requests take their share only after the first wait.
+    for _ in 0..3 {
+        forgotten.retain_mut(|request| request.now_or_never().is_none());
+        for request in requests() {
+            soon(request).await?;
+        }
+    }
+    for request in forgotten {
+        soon(request).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_loop_of_local_reads_lets_other_tasks_run() -> Result<(), Error> {
+    let dir = tempfile::tempdir().unwrap();
+    let server = start(config(dir.path())).await;
+    let client = server.client();
+    client.v3().put("/k", "").await?;
+    for is_v2 in [false, true] {
+        let other = tokio::spawn(async {});
+        for _ in 0..1000 {
+            if is_v2 {
+                client.get("/k").allow_stale().await?;
+            } else {
+                client.v3().range("/k").allow_stale().await?;
+            }
+        }
+        assert!(other.is_finished());
+    }
+    Ok(())
+}
+
+/// The readers share requests to the core, and none may get the answer to an earlier one.
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_reads_see_the_writes_of_another_member() -> Result<(), Error> {
+    let dir = tempfile::tempdir().unwrap();
+    let cluster = ["a", "b", "c"].map(|name| (name, ("127.0.0.1", crate::support::process::free_port())));
+    let mut servers = Vec::new();
+    for (name, url) in cluster {
+        let config = quorate::Config::new(name, dir.path().join(name)).peer_url(url).initial_cluster(cluster);
+        servers.push(quorate::Server::start(config.without_client_port()).await.unwrap());
+    }
+    for server in &servers {
+        soon(server.ready()).await.unwrap();
+    }
+    let mut tasks = tokio::task::JoinSet::new();
+    for task in 0..30 {
+        let (writer, reader) = (servers[task % 3].client().v3(), servers[(task + 1) % 3].client().v3());
+        tasks.spawn(async move {
+            for _ in 0..20 {
+                // A busy machine can cause an election.
+                let Ok(written) = writer.put(format!("/{task}"), "").await else { continue };
+                let Ok(read) = reader.get(format!("/{task}")).await else { continue };
+                assert!(read.is_some_and(|kv| kv.mod_revision >= written.revision));
+            }
+        });
+    }
+    soon(tasks.join_all()).await;
+    assert_eq!(soon(servers[0].client().v3().range(Keys::all()).count_only()).await?.count, 30);
+    Ok(())
+}
