@@ -83,7 +83,7 @@ def voters_die(ctx):
 @check("healing-switched-off", timeout=300)
 def switched_off(ctx):
     """A fleet starts again without its discovery service, and its first machines name the voters that they wait for."""
-    fleet = Fleet(ctx, flags=("-cluster-vote-delay", NEVER))
+    fleet = Fleet(ctx, vote_delay=NEVER)
     machines = fleet.start(5)
     fleet.write("/first")
     wait_for_reserve(fleet, 1, 2)
@@ -105,9 +105,12 @@ def switched_off(ctx):
     # These two were a majority of the founders.
     for machine in stopped[:2]:
         machine.start()
-    wait_for_log(stopped[:1], AWAITED)
-    line = [line for line in stopped[0].output().splitlines() if AWAITED in line][-1]
-    expect(all(f"{voter.name} (" in line for voter in (stopped[2], *heirs)), f"the awaited voters: {line}")
+
+    def names_the_last_voters():
+        lines = [line for line in stopped[0].output().splitlines() if AWAITED in line]
+        return any(all(f"{voter.name} (" in line for voter in (stopped[2], *heirs)) for line in lines)
+
+    wait_for(names_the_last_voters, f"{stopped[0].name} names the voters that have stopped after it")
     expect(not any(machine.leads() for machine in stopped[:2]), "former voters have elected a leader")
     for machine in (*reversed(heirs), stopped[2]):
         machine.start()
@@ -121,6 +124,26 @@ def switched_off(ctx):
     for machine in order:
         machine.kill()
         machine.start()
+    fleet.write("/third")
+    fleet.expect_keys(["/first", "/second", "/third"])
+
+
+@check("healing-quorum-with-an-unknown-voter", timeout=300)
+def unknown_voter(ctx):
+    """A voter returns when all members that it knows are dead. It forms a quorum with one that has joined meanwhile."""
+    fleet = Fleet(ctx, vote_delay=NEVER)
+    stopping, dying, away = fleet.start(3)
+    fleet.write("/first")
+    fleet.expect_keys(["/first"])
+    away.kill()
+    newcomer = fleet.join()
+    wait_for_reserve(fleet, 0, 1)
+    fleet.wait_for_token([newcomer])
+    stopping.stop(PATIENCE)
+    fleet.wait_for_voters(among=[dying, away, newcomer])
+    fleet.write("/second")
+    dying.kill()
+    away.start()
     fleet.write("/third")
     fleet.expect_keys(["/first", "/second", "/third"])
 
@@ -273,7 +296,7 @@ def zones(ctx):
 @check("healing-full-cluster", timeout=300)
 def full_cluster(ctx):
     """Standbys connect only to voters. A further machine forwards its clients, and takes the place of a dead standby."""
-    fleet = Fleet(ctx, size=1, flags=("-cluster-max-members", 3, "-cluster-sync-interval", 1))
+    fleet = Fleet(ctx, size=1, flags=("-cluster-max-members", 3, "-cluster-sync-interval", 1), vote_delay=NEVER)
     voter, standbys = fleet.join(), fleet.start(2)
     further = fleet.join()
     wait_for_log([further], "forwarding clients to its members")
@@ -290,11 +313,21 @@ def full_cluster(ctx):
     # A newcomer asks any member for its place, and that connection ends a little later.
     wait_for(lambda: all(peers_of(standby) == [voter.name] for standby in standbys), "the standbys connect only to the voter")
 
+    dropped_id = fleet.ids(standbys[0])
     standbys[0].kill()
+    healing(fleet, "--vote-delay", f"{VOTE_DELAY}s")
     fleet.wait_for_members([voter, standbys[1], further])
     wait_for_log([voter], "it was silent, and the cluster was full")
     fleet.expect_keys(["/v2", "/v3"])
     expect_equal(ctx.http("GET", f"{further.url}/v2/stats/self").json["name"], further.name, "the member that answers")
+
+    # The dropped machine finds the cluster full too. It keeps its data and its ID until it has a place.
+    healing(fleet, "--vote-delay", f"{NEVER}s")
+    wait_for_log([standbys[0].start()], "forwarding clients to its members")
+    fleet.expect_keys(["/v2", "/v3"], standbys[:1])
+    healing(fleet, "--max-members", "4")
+    fleet.wait_for_members([voter, *standbys, further])
+    expect_equal(fleet.ids(standbys[0]), dropped_id, "the ID after the return")
 
 
 @check("healing-replacements", timeout=400)

@@ -27,8 +27,7 @@ def expect_as_documented(ctx, member, block):
 @check("healing-settings", timeout=300)
 def settings(ctx):
     """The commands of the manual, the routes of etcd 0.4, and wrong values."""
-    fleet = Fleet(ctx)
-    fleet.flags = ["-discovery", fleet.token]
+    fleet = Fleet(ctx, vote_delay=None)
     machines = fleet.start(4)
     [standby] = fleet.standbys()
     for block in blocks("See how safe the cluster is") + blocks("Change the settings"):
@@ -76,8 +75,8 @@ def settings(ctx):
 def turned_on(ctx):
     """Self-healing is off in the edition and in a static cluster. The latter gets it, and a token, as the manual says."""
     _, url = plain_service(ctx)
-    for size, flags, program in ((1, (), launchers(ctx) / "etcd"), (1, ("-self-healing=false",), None)):
-        alone = Fleet(ctx, size, flags, discovery=("-discovery", new_token(ctx, url, size))).join(program=program)
+    for flags, program in (((), launchers(ctx) / "etcd"), (("-self-healing=false",), None)):
+        alone = Fleet(ctx, 1, flags, discovery=("-discovery", new_token(ctx, url, 1))).join(program=program)
         quorate(ctx, "healing", *endpoints([alone]), says="self-healing:  off")
         alone.kill()
 

@@ -98,9 +98,7 @@ def through_peers(ctx):
     standby = fleet.join("-peers", f"127.0.0.1:{free_port()},127.0.0.1:{founder.peer_port}")
     fleet.join("-peers", f"127.0.0.1:{standby.peer_port}")
     fleet.expect_keys(["/key"])
-    for machine in fleet.machines[1:]:
-        machine.kill()
-    ctx.expect_refusal(wrong, "another discovery token", timeout=PATIENCE, one_line=False)
+    wait_for_log([wrong], "another discovery token")
     fleet.wait_for_members(fleet.machines)
 
 
@@ -163,9 +161,7 @@ def previous_release_as_service(ctx):
 def upgraded(ctx):
     """A machine joins a cluster of 0.3.0. The cluster heals only after its upgrade is finished and the operator has asked for it."""
     old, new = ctx.programs["previous-quorate"], ctx.programs["quorate"]
-    fleet = Fleet(ctx)
-    # The old program does not know the vote delay.
-    fleet.flags = ["-discovery", fleet.token]
+    fleet = Fleet(ctx, vote_delay=None)
     founders = fleet.start(3, program=old)
     fleet.write("/old")
     old_standby, newcomer = fleet.join(program=old), fleet.join()

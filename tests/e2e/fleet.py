@@ -54,15 +54,15 @@ def wipe(machine):
 
 class Fleet:
     """The machines of one token. `flags` are for all of them. Without `discovery`, the flags for the token, the fleet starts
-    a service of its own."""
+    a service of its own. Without `vote_delay`, the machines have the default."""
 
-    def __init__(self, ctx, size=3, flags=(), discovery=None, host="127.0.0.1"):
+    def __init__(self, ctx, size=3, flags=(), discovery=None, host="127.0.0.1", vote_delay=VOTE_DELAY):
         self.ctx, self.size, self.host, self.machines, self.paused = ctx, size, host, [], []
         if not discovery:
             self.service, url = plain_service(ctx, host)
             self.token = new_token(ctx, url, size)
             discovery = ("-discovery", self.token)
-        self.flags = [*discovery, "-cluster-vote-delay", VOTE_DELAY, *flags]
+        self.flags = [*discovery, *(["-cluster-vote-delay", vote_delay] if vote_delay else []), *flags]
 
     def create(self, *flags, **options):
         """Returns a further machine, which is not started. The options are those of `Context.member`."""

@@ -46,7 +46,7 @@ def sent_bytes(voters):
 
 
 def measure(ctx, machines, members, seconds):
-    fleet = Fleet(ctx, flags=("-cluster-vote-delay", 30, "-cluster-max-members", members))
+    fleet = Fleet(ctx, flags=("-cluster-max-members", members), vote_delay=None)
     while (missing := machines - len(fleet.machines)) > 0:
         fleet.start(min(GROUP, missing))
     voters, standbys = fleet.wait_for_voters(), fleet.standbys()
