@@ -157,6 +157,8 @@ func (c *cluster) start(state string, members ...*member) error {
 			"--heartbeat-interval=50", "--election-timeout=500", "--snapshot-count=100", "--watch-progress-notify-interval=200ms")
 		command.Env = []string{"LD_PRELOAD=" + c.library, "FAULTY_DISK=" + m.diskControl()}
 		command.Stdout, command.Stderr = log, log
+		// Linux can divide the processors by session. On a busy machine, the members would starve in that of the clients.
+		command.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 		err = command.Start()
 		log.Close()
 		if err != nil {
