@@ -163,8 +163,10 @@ def empty_disks(ctx):
         for other in others:
             expect(other.alive and not other.healthy() and not can_write(other, "/empty"), f"{other.name} serves without data")
 
-    for machine in founders:
-        machine.kill()
+    # After a crash without a quorum, a member may not know that its last entries are committed.
+    keeper.stop(PATIENCE)
+    for other in others:
+        other.kill()
     for other in others:
         other.data.rename(f"{other.data}.aside")
         other.start()
