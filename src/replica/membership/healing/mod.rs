@@ -27,9 +27,9 @@ use std::time::Duration;
 /// A standby is stable after it has answered for this time, or for a third of the vote delay if that is less.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
 
-/// A leader that must give up its vote tries to hand over once in this many election timeouts. It proposes
-/// no writes during an attempt.
-const TRANSFER_EVERY_TIMEOUTS: u64 = 5;
+/// A leader that must give up its vote first hands over. A new voter may ignore that, so the second attempt
+/// follows after one election timeout. Each attempt holds up writes, so the interval doubles up to this.
+const TRANSFER_INTERVAL_MAX_TIMEOUTS: u64 = 8;
 
 /// The answers of one member to the heartbeats of this leader, in ticks.
 #[derive(Debug)]
@@ -49,6 +49,8 @@ pub(super) struct Healer {
     /// Whether the plan may have a step. An idle cluster plans once per tick.
     is_due: bool,
     next_transfer: u64,
+    /// The interval between the last attempt to hand over and `next_transfer`, in election timeouts.
+    transfer_interval: u64,
 }
 
 impl Healer {
@@ -93,7 +95,8 @@ impl Healer {
     pub(super) fn take_transfer(&mut self, node: &RaftNode) -> bool {
         let is_due = node.ticks() >= self.next_transfer;
         if is_due {
-            self.next_transfer = node.ticks() + TRANSFER_EVERY_TIMEOUTS * node.election_ticks();
+            self.transfer_interval = (2 * self.transfer_interval).clamp(1, TRANSFER_INTERVAL_MAX_TIMEOUTS);
+            self.next_transfer = node.ticks() + self.transfer_interval * node.election_ticks();
         }
         is_due
     }
