@@ -7,8 +7,8 @@ use crate::invariants::durability::quorum;
 use crate::member::Member;
 use quorate::internals::proto::command::ChangeKind;
 use quorate::internals::replica::{
-    Description, HEALING_VERSION, Healed, HealingSettings, Input, MemberChange, Newcomer, Presence, Replica,
-    State, Token,
+    Description, HEALING_VERSION, Healed, HealingSettings, Input, MemberChange, Newcomer, Participation,
+    Presence, Problem, Replica, State, Token,
 };
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
@@ -299,6 +299,18 @@ impl World {
         assert!(is_near || self.options.has_operator, "there are {voters} voters instead of {size}");
     }
 
+    /// Whether a lie has suspended a member, and the liar is lost. The cluster drops the liar, and then no
+    /// member can refute it. Only an operator can help.
+    pub(super) fn is_suspended_by_lost_liar(&self, id: u64) -> bool {
+        let (member, lost) = (&self.members[(id - 1) as usize], &self.operator.lost);
+        let has_conflict = member.replica.as_ref().is_some_and(|replica| {
+            replica.participation() == Participation::Suspended(Problem::Conflict)
+                && replica.state().membership.voters.iter().any(|voter| lost.contains(voter))
+        });
+        let has_objection = !member.disk.objectors.is_disjoint(lost);
+        self.heals() && self.options.faulty_follower && (has_conflict || has_objection)
+    }
+
     /// Describes what self-healing has still to do, after the faults have ended.
     pub(super) fn unhealed(&self) -> Option<String> {
         let state = self.newest_state()?;
@@ -311,7 +323,8 @@ impl World {
             return (!self.options.has_operator).then(|| "self-healing is off".to_owned());
         }
         let is_lost = |id: &u64| self.operator.lost.contains(id);
-        let has_successor = state.members.iter().any(|(id, info)| info.may_get_vote() && !is_lost(id));
+        let works = |id: &u64| !is_lost(id) && !self.is_suspended_by_lost_liar(*id);
+        let has_successor = state.members.iter().any(|(id, info)| info.may_get_vote() && works(id));
         let voters = &state.membership.voters;
         let intended = state.members.values().filter(|info| !info.standby).count();
         if voters.len() > healing.size

@@ -162,7 +162,8 @@ impl World {
         let expected = newest
             .iter()
             .copied()
-            .filter(|id| !self.operator.lost.contains(id) && (self.heals() || knows_some(*id)));
+            .filter(|id| !self.operator.lost.contains(id) && !self.is_suspended_by_lost_liar(*id))
+            .filter(|id| self.heals() || knows_some(*id));
         expected.map(|id| (id - 1) as usize).collect()
     }
 
