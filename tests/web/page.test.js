@@ -37,6 +37,14 @@ function stateOf(page, member) {
   return page.locator(`[data-member=${member.name}] .state`);
 }
 
+test("the page says how many failures the cluster survives", async () => {
+  const page = await openPage(browser, cluster.members[0].url);
+  const number = page.locator(".numbers div").filter({ hasText: "Failures it survives" }).locator("dd");
+  await number.getByText("1", { exact: true }).waitFor();
+  assert.deepEqual(page.errors, []);
+  await page.context().close();
+});
+
 test("a key that is set elsewhere appears without a reload", async () => {
   await cluster.keys("PUT", "/services/web/a", { value: "10.0.0.1:80" });
   const page = await openPage(browser, `${cluster.members[0].url}/#/keys/services/web`);
