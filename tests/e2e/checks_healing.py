@@ -163,10 +163,12 @@ def empty_disks(ctx):
         for other in others:
             expect(other.alive and not other.healthy() and not can_write(other, "/empty"), f"{other.name} serves without data")
 
-    # After a crash without a quorum, a member may not know that its last entries are committed.
-    keeper.stop(PATIENCE)
-    for other in others:
-        other.kill()
+    # After a crash without a quorum, a local read may lack the last writes. They must return with the quorum.
+    for key in ("/later", "/last"):
+        fleet.write(key)
+        fleet.expect_keys([key])
+    for machine in founders:
+        machine.kill()
     for other in others:
         other.data.rename(f"{other.data}.aside")
         other.start()
@@ -182,7 +184,7 @@ def empty_disks(ctx):
     shutil.move(f"{found.data}.aside", found.data)
     found.start()
     ctx.wait_healthy(founders, PATIENCE)
-    fleet.expect_keys(["/kept"])
+    fleet.expect_keys(["/kept", "/later", "/last"])
     fleet.wait_for_members(founders)
     fleet.wait_for_voters()
     wait_for_log(founders, "another member has its name or address")
