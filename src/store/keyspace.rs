@@ -229,7 +229,7 @@ impl Keyspace {
         let (mut rest, mut pairs) = (self.nodes.clone(), Vec::with_capacity(totals.files));
         let runs = rest.cut(span);
         for run in &runs {
-            run.add_pairs_to(&mut pairs);
+            run.visit_pairs(&mut |node| pairs.push(node.clone()));
         }
         let prefix_len = span.0.map_or(0, <[u8]>::len);
         // Any further directory is empty, or contains only empty ones. Those stay.

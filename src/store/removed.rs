@@ -16,26 +16,27 @@ pub struct Removed {
     runs: Vec<Run>,
     /// Detached pages of the indexes, which refer to the same nodes.
     index_pages: Vec<Run>,
-    sorted: OnceLock<Vec<Node>>,
-    has_hidden: OnceLock<bool>,
+    sorted: OnceLock<Sorted>,
     pub(super) totals: Totals,
+}
+
+/// The removed keys in byte order.
+#[derive(Debug)]
+struct Sorted {
+    pairs: Vec<Node>,
+    has_hidden: bool,
 }
 
 impl Removed {
     pub(super) fn new(runs: Vec<Run>, index_pages: Vec<Run>, totals: Totals) -> Self {
-        Self { runs, index_pages, sorted: OnceLock::new(), has_hidden: OnceLock::new(), totals }
+        Self { runs, index_pages, sorted: OnceLock::new(), totals }
     }
 
     /// `pairs` must be in byte order.
     pub(super) fn from_sorted(pairs: Vec<Node>) -> Self {
         let totals = Totals::of_all(&pairs);
-        Self {
-            runs: Vec::new(),
-            index_pages: Vec::new(),
-            sorted: pairs.into(),
-            has_hidden: OnceLock::new(),
-            totals,
-        }
+        let sorted = Sorted { has_hidden: pairs.iter().any(Node::is_hidden), pairs };
+        Self { runs: Vec::new(), index_pages: Vec::new(), sorted: sorted.into(), totals }
     }
 
     /// The number of keys, without directories.
@@ -50,19 +51,34 @@ impl Removed {
         self.len() == 0
     }
 
-    /// The keys in byte order. The first call may have to sort them.
+    /// The keys in byte order. The first call visits them all.
     pub fn pairs(&self) -> &[Node] {
-        self.sorted.get_or_init(|| {
-            let mut pairs = Vec::with_capacity(self.len());
-            self.runs.iter().for_each(|run| run.add_pairs_to(&mut pairs));
-            pairs.sort_by(|left, right| left.key().cmp(right.key()));
-            pairs
-        })
+        &self.sorted().pairs
     }
 
-    /// Whether one of the keys is hidden. The first call visits them.
+    /// Whether one of the keys is hidden.
     pub(super) fn has_hidden(&self) -> bool {
-        *self.has_hidden.get_or_init(|| self.pairs().iter().any(Node::is_hidden))
+        self.sorted().has_hidden
+    }
+
+    /// Usually needs one pass: most of its time is spent waiting for memory, and the tree of paths is
+    /// in byte order except around some directories.
+    fn sorted(&self) -> &Sorted {
+        self.sorted.get_or_init(|| {
+            let mut pairs: Vec<Node> = Vec::with_capacity(self.len());
+            let (mut is_sorted, mut has_hidden) = (true, false);
+            for run in &self.runs {
+                run.visit_pairs(&mut |node| {
+                    is_sorted = is_sorted && pairs.last().is_none_or(|last| last.key() < node.key());
+                    has_hidden = has_hidden || node.is_hidden();
+                    pairs.push(node.clone());
+                });
+            }
+            if !is_sorted {
+                pairs.sort_by(|left, right| left.key().cmp(right.key()));
+            }
+            Sorted { pairs, has_hidden }
+        })
     }
 
     /// Whether [`Self::expiring_directories`] is complete.

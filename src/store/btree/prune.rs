@@ -24,8 +24,8 @@ pub(in crate::store) type Run = Arc<dyn Nodes>;
 pub(in crate::store) trait Nodes: Debug + Send + Sync {
     fn nodes(&self) -> Box<dyn Iterator<Item = &Node> + '_>;
     fn totals(&self) -> Totals;
-    /// Appends the nodes that are no directories.
-    fn add_pairs_to(&self, pairs: &mut Vec<Node>);
+    /// Visits the nodes that are no directories.
+    fn visit_pairs(&self, visit: &mut dyn FnMut(&Node));
 }
 
 impl<O: Order> Nodes for Page<O> {
@@ -37,14 +37,16 @@ impl<O: Order> Nodes for Page<O> {
         Self::totals(self)
     }
 
-    fn add_pairs_to(&self, pairs: &mut Vec<Node>) {
+    fn visit_pairs(&self, visit: &mut dyn FnMut(&Node)) {
         let count = self.totals().files + self.totals().flat;
         match self {
             _ if count == 0 => {}
             Self::Leaf(leaf) => {
-                pairs.extend(leaf.nodes.iter().filter(|node| !node.is_dir()).take(count).cloned());
+                // The processor loads the nodes at the same time only if no visit lies between them.
+                let pairs = leaf.nodes.iter().filter(|node| !node.is_dir()).take(count);
+                pairs.collect::<ArrayVec<_, SLOTS>>().into_iter().for_each(visit);
             }
-            Self::Branch(branch) => branch.children.iter().for_each(|child| child.add_pairs_to(pairs)),
+            Self::Branch(branch) => branch.children.iter().for_each(|child| child.visit_pairs(visit)),
         }
     }
 }
@@ -58,8 +60,8 @@ impl Nodes for Vec<Node> {
         Totals::of_all(self)
     }
 
-    fn add_pairs_to(&self, pairs: &mut Vec<Node>) {
-        pairs.extend(self.iter().filter(|node| !node.is_dir()).cloned());
+    fn visit_pairs(&self, visit: &mut dyn FnMut(&Node)) {
+        self.iter().filter(|node| !node.is_dir()).for_each(visit);
     }
 }
 
