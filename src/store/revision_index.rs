@@ -2,12 +2,16 @@
 //!
 //! The first reader of a block sorts its changes by key. So writes pay nothing for the index.
 
+use super::key::common_prefix_len;
 use super::key_range::KeyRange;
 use std::ops::Range;
 
 /// A block ends with the revision that gives it this many events. A reader scans about as many at both
 /// ends of the history.
 pub(super) const BLOCK_EVENTS: usize = 1024;
+
+/// Maximum length of the common prefix that an index keeps, in bytes.
+const PREFIX_BYTES_MAX: usize = 128;
 
 /// Where an event is: the revision in its block, the change in the revision, and the key in the change.
 #[derive(Clone, Copy, Debug)]
@@ -21,10 +25,14 @@ pub(super) struct Effect {
     pub is_hidden: bool,
 }
 
-/// The index of one block. It has only positions, so it keeps no revision in memory.
+/// The index of one block. It refers to events by position, so it keeps no revision in memory.
 #[derive(Debug)]
 pub(super) struct BlockIndex {
     by_key: Box<[Place]>,
+    /// All keys begin with these bytes.
+    prefix: Box<[u8]>,
+    /// For each position of `by_key`: the next four bytes of its key. Most steps of a search need only these.
+    abbreviations: Box<[u32]>,
     /// For each position of `by_key` and for its end: the growth by the events before it, without hidden keys.
     growth_before: Box<[i16]>,
     has_hidden: bool,
@@ -40,7 +48,12 @@ impl BlockIndex {
             *sum += if effect.is_hidden { 0 } else { i16::from(effect.growth) };
             Some(*sum)
         });
+        let [first, last] =
+            [places.first(), places.last()].map(|place| place.map_or(&[][..], |(key, ..)| key));
+        let prefix = &first[..common_prefix_len(first, last).min(PREFIX_BYTES_MAX)];
         Self {
+            prefix: prefix.into(),
+            abbreviations: places.iter().map(|(key, ..)| abbreviate(&key[prefix.len()..])).collect(),
             by_key: places.iter().map(|(_, place, _)| *place).collect(),
             growth_before: std::iter::once(0).chain(sums).collect(),
             has_hidden: places.iter().any(|(.., effect)| effect.is_hidden),
@@ -48,8 +61,19 @@ impl BlockIndex {
         }
     }
 
+    /// The positions whose abbreviations do not show whether their keys come before `key`.
+    fn near(&self, key: &[u8]) -> Range<usize> {
+        let Some(wanted) = key.strip_prefix(&*self.prefix).map(abbreviate) else {
+            let at = if *key < *self.prefix { 0 } else { self.by_key.len() };
+            return at..at;
+        };
+        let start = self.abbreviations.partition_point(|other| *other < wanted);
+        start..start + self.abbreviations[start..].partition_point(|other| *other == wanted)
+    }
+
     fn positions<'a>(&self, keys: &KeyRange, key: impl Fn(Place) -> &'a [u8]) -> Range<usize> {
-        let start = self.by_key.partition_point(|place| *key(*place) < keys.start()[..]);
+        let near = self.near(keys.start());
+        let start = near.start + self.by_key[near].partition_point(|place| *key(*place) < keys.start()[..]);
         let rest = &self.by_key[start..];
         match rest.first() {
             Some(first) if keys.ends_after(key(*first)) => {
@@ -84,5 +108,39 @@ impl BlockIndex {
         let mut offsets: Vec<u16> = found.chain(self.large.iter().copied()).collect();
         offsets.sort_unstable();
         offsets
+    }
+}
+
+/// The first four bytes as a number. A smaller number means a smaller key.
+fn abbreviate(bytes: &[u8]) -> u32 {
+    u32::from_be_bytes(std::array::from_fn(|at| bytes.get(at).copied().unwrap_or(0)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn key() -> impl Strategy<Value = Vec<u8>> {
+        proptest::collection::vec(prop_oneof![Just(0), Just(b'a'), Just(255)], 1..9)
+    }
+
+    proptest! {
+        #[test]
+        fn a_search_finds_the_same_keys_as_a_scan(
+            prefix in key(),
+            rests in proptest::collection::vec(key(), 0..40),
+            (kept, start, end) in (0..9_usize, key(), key()),
+        ) {
+            let keys: Vec<_> = rests.iter().map(|rest| [&prefix[..], rest].concat()).collect();
+            let effect = Effect { growth: 1, is_hidden: false };
+            let places = keys.iter().zip(0..).map(|(key, at)| (&key[..], Place(at, 0, 0), effect));
+            let index = BlockIndex::new(places.collect(), Vec::new());
+
+            let [start, end] = [start, end].map(|rest| [&prefix[..kept.min(prefix.len())], &rest].concat());
+            let range = KeyRange::new(start.into(), end.into());
+            let scanned = (0..).zip(&keys).filter_map(|(at, key)| range.contains(key).then_some(at));
+            prop_assert_eq!(index.find(&range, |place| &keys[usize::from(place.0)]), scanned.collect::<Vec<u16>>());
+        }
     }
 }

@@ -19,6 +19,9 @@ const QUEUED_BYTES_MAX: u64 = 256 * 1024;
 /// Maximum number of further watches that share a batch. It bounds the time of one call.
 const SHARERS_MAX: usize = 128;
 
+/// Maximum number of blocks of the history that a watch searches before the next one has its turn.
+const BLOCKS_PER_TURN: usize = 8;
+
 /// Identifies a stream within one hub.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StreamId(u64);
@@ -147,7 +150,13 @@ impl Stream {
             Entry::Compacted(oldest) => return Some(WatchItem::Compacted { id, oldest }),
             Entry::ReadHistory if watch.next < oldest => return Some(WatchItem::Compacted { id, oldest }),
             Entry::ReadHistory => {
-                let found = watch.read(history);
+                let mut found = Vec::new();
+                for _ in 0..BLOCKS_PER_TURN {
+                    found = watch.read(history);
+                    if !found.is_empty() || !watch.is_behind {
+                        break;
+                    }
+                }
                 if watch.is_behind {
                     self.queue.push_back((id, Entry::ReadHistory));
                 }
