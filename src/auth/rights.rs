@@ -52,7 +52,13 @@ impl Auth {
             return self.allows(user, access, key, false);
         }
         let wanted = KeyRange::new(key, range_end);
-        // A user can have thousands of rights, so only those that may overlap the range are copied and sorted.
+        self.is_root(user) || self.ranges_near(user, access, &wanted).iter().any(|keys| keys.covers(&wanted))
+    }
+
+    /// Like [`Self::ranges`] for a user who is not root, but complete only within `wanted`. A user can have
+    /// thousands of rights, so only those that may overlap it are copied and sorted.
+    #[must_use]
+    pub fn ranges_near(&self, user: Option<&str>, access: Access, wanted: &KeyRange) -> Vec<KeyRange> {
         let is_near_pattern = |pattern: &&String| {
             let start = pattern.strip_suffix('*').unwrap_or(pattern).as_bytes();
             wanted.start.starts_with(start) || wanted.contains(start)
@@ -64,7 +70,14 @@ impl Auth {
                 .filter(|keys| keys.contains(&wanted.start) || wanted.contains(&keys.start));
             patterns.filter_map(|pattern| KeyRange::of_pattern(pattern)).chain(ranges.cloned())
         });
-        self.is_root(user) || KeyRange::merged(near.collect()).iter().any(|keys| keys.covers(&wanted))
+        KeyRange::merged(near.collect())
+    }
+
+    /// An upper bound of the number of [`Self::ranges`], without visiting them.
+    #[must_use]
+    pub fn ranges_max(&self, user: Option<&str>, access: Access) -> usize {
+        let count = |role: &Role| role.patterns(access).len() + role.ranges.len();
+        if self.is_root(user) { 0 } else { self.roles_of(user).map(count).sum() }
     }
 
     /// The keys that a user may access, sorted and without overlaps. `None` for root.

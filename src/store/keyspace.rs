@@ -410,6 +410,15 @@ impl Keyspace {
         self.leased.range(Bound::Included((lease, start))).take_while(move |node| node.lease() == lease)
     }
 
+    /// The last key of a lease in byte order.
+    pub(super) fn last_leased(&self, lease: i64) -> Option<&Node> {
+        let last = match lease.checked_add(1) {
+            Some(next) => self.leased.before((next, &[])),
+            None => self.leased(lease, &[]).last(),
+        };
+        last.filter(|node| node.lease() == lease)
+    }
+
     /// The number of keys of a lease.
     pub(super) fn leased_count(&self, lease: i64) -> usize {
         let before = |lease: Option<i64>| self.leased.rank(lease.map(|lease| (lease, &[][..])));

@@ -128,19 +128,20 @@ impl Call {
         for _ in 0..WRITE_ATTEMPTS {
             let permit = gate::admit(&self.app, &self.caller, is_allowed).await?;
             let _turn = super::admission::turn(&self.app, &self.connection, &command).await?;
-            let mut rights = if leases.is_empty() { None } else { permit.write_ranges() };
-            let long = rights.take_if(|rights| !lease_rights::is_short(rights));
-            if let Some(all) = &long {
+            let has_many = !leases.is_empty() && permit.write_ranges_max() > lease_rights::SHORT_COUNT;
+            let mut rights = if leases.is_empty() || has_many { None } else { permit.write_ranges() };
+            let is_long = has_many || rights.take_if(|rights| !lease_rights::is_short(rights)).is_some();
+            if is_long {
                 let view = Box::pin(self.app.member.read_v3(Consistency::Linearizable)).await?;
                 if view.summary.auth.revision != permit.auth.revision {
                     continue;
                 }
                 for lease in &leases {
-                    let needed = lease_rights::needed_for(&view.store, *lease, all)?;
+                    let needed = lease_rights::needed_for(&view.store, *lease, &permit)?;
                     rights = matches!(command, Command::Revoke(_)).then_some(needed);
                 }
             }
-            let is_partial = long.is_some() && rights.is_some();
+            let is_partial = is_long && rights.is_some();
             // Renewals are frequent, and change no key.
             let user = permit.user().filter(|_| !matches!(command, Command::KeepAlive(_)));
             let write = Write {

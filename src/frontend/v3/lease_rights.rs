@@ -6,6 +6,7 @@
 //! Only a revocation then carries rights, those to the keys that it deletes.
 
 use crate::auth;
+use crate::frontend::shared::access::Permit;
 use crate::store::Store;
 use crate::store::v3::{Command, Error, KeyRange, Op, Txn};
 use std::collections::BTreeSet;
@@ -15,6 +16,9 @@ const SHORT_BYTES: usize = 512;
 
 /// The size of a right in the log without its keys, in bytes.
 const RIGHT_BYTES: usize = 8;
+
+/// A list of more rights counts as long, so that nobody has to sort it.
+pub(super) const SHORT_COUNT: usize = SHORT_BYTES / RIGHT_BYTES;
 
 /// The leases that a command may use, in any branch.
 pub(super) fn leases(command: &Command) -> BTreeSet<i64> {
@@ -43,12 +47,12 @@ pub(super) fn is_short(rights: &[auth::KeyRange]) -> bool {
     rights.iter().map(bytes).sum::<usize>() <= SHORT_BYTES
 }
 
-/// Returns those of the sorted `rights` that contain a key of a lease. Fails if a key is in none.
-pub(super) fn needed_for(
-    store: &Store,
-    lease: i64,
-    rights: &[auth::KeyRange],
-) -> Result<Vec<auth::KeyRange>, Error> {
+/// Returns the rights to write that contain a key of a lease. Fails if a key is in none.
+pub(super) fn needed_for(store: &Store, lease: i64, permit: &Permit) -> Result<Vec<auth::KeyRange>, Error> {
+    let Some((first, last)) = store.lease_keys(lease).next().zip(store.last_lease_key(lease)) else {
+        return Ok(Vec::new());
+    };
+    let rights = permit.write_ranges_near(&auth::KeyRange::new(first.key(), &[last.key(), b"\0"].concat()));
     let (mut needed, mut unchecked) = (Vec::new(), Some(&[][..]));
     while let Some(node) = unchecked.and_then(|start| store.lease_keys_from(lease, start).next()) {
         let key = node.key();

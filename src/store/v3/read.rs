@@ -108,6 +108,12 @@ impl Store {
         self.nodes.leased(id, start)
     }
 
+    /// The last of the [`Self::lease_keys`].
+    #[must_use]
+    pub fn last_lease_key(&self, id: i64) -> Option<&Node> {
+        self.nodes.last_leased(id)
+    }
+
     /// The number of [`Self::lease_keys`].
     #[must_use]
     pub fn lease_key_count(&self, id: i64) -> usize {

@@ -7,7 +7,7 @@ use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::member::{BackendError, Consistency};
 use crate::store::{Key, Store};
-use hyper::header::AUTHORIZATION;
+use hyper::header::{AUTHORIZATION, HeaderName};
 use hyper::{HeaderMap, Request, StatusCode};
 use std::borrow::Cow;
 use std::net::IpAddr;
@@ -18,6 +18,8 @@ use std::sync::atomic::Ordering;
 const DENIED: &str = "Insufficient credentials";
 const MIGRATING: &str = "this cluster copies the keys of an etcd; the v3 API starts after the cut-over";
 const TOO_MANY_LOGINS: &str = "too many passwords were wrong; try again later";
+
+static TOKEN: HeaderName = HeaderName::from_static("token");
 
 /// The credentials of a request, the address of the client, and the end of the path.
 #[derive(Clone)]
@@ -88,7 +90,7 @@ impl Caller {
     /// The client of a call of the v3 API.
     pub(crate) fn of_v3(headers: &HeaderMap, connection: &ConnectionState) -> Self {
         let header =
-            headers.get("token").or_else(|| headers.get(AUTHORIZATION)).filter(|header| !header.is_empty());
+            headers.get(&TOKEN).or_else(|| headers.get(AUTHORIZATION)).filter(|header| !header.is_empty());
         let token = |text: &[u8]| Token::new(text.strip_prefix(b"Bearer ").unwrap_or(text));
         Self {
             token: header.map(|header| Arc::new(token(header.as_bytes()))),
@@ -227,6 +229,16 @@ impl Permit {
     /// The keys that the user may change; `None` for all.
     pub(crate) fn write_ranges(&self) -> Option<Vec<KeyRange>> {
         if self.auth.enabled { self.auth.ranges(self.user.as_deref(), Access::Write) } else { None }
+    }
+
+    /// An upper bound of the number of [`Self::write_ranges`].
+    pub(crate) fn write_ranges_max(&self) -> usize {
+        if self.auth.enabled { self.auth.ranges_max(self.user.as_deref(), Access::Write) } else { 0 }
+    }
+
+    /// Those of the [`Self::write_ranges`] that may overlap `keys`. There must be some restriction.
+    pub(crate) fn write_ranges_near(&self, keys: &KeyRange) -> Vec<KeyRange> {
+        self.auth.ranges_near(self.user.as_deref(), Access::Write, keys)
     }
 
     /// The revision that a write with this permit carries.
