@@ -84,6 +84,13 @@ pub enum Input {
         /// Identifies the request in [`Reply::Read`].
         token: Token,
     },
+    /// Like [`Self::Read`], for several clients that share one reply.
+    SharedRead {
+        /// Identifies the request in [`Reply::Read`].
+        token: Token,
+        /// The number of clients. A round waits for more reads only if there are many.
+        readers: usize,
+    },
     /// Enables all commands that all members support, because the operator has finished an upgrade.
     FinishUpgrade {
         /// Identifies the request in [`Reply::Announced`].

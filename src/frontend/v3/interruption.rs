@@ -5,10 +5,15 @@ use crate::frontend::shared::resuming;
 use crate::frontend::shared::state::ConnectionState;
 use crate::member::BackendError;
 use hyper::HeaderMap;
+use hyper::header::HeaderName;
 use tonic::Status;
 
 pub(super) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
+
+/// The names in gRPC and at the gateway.
+static HAS_LEADER: [HeaderName; 2] =
+    [HeaderName::from_static("hasleader"), HeaderName::from_static("grpc-metadata-hasleader")];
 
 /// A call with `hasleader` ends after this number of election timeouts without a leader, as in etcd.
 const LEADERLESS_TIMEOUTS: u32 = 3;
@@ -48,8 +53,8 @@ pub(super) struct Interruptions {
 
 impl Interruptions {
     pub(super) fn of(path: &str, headers: &HeaderMap) -> Self {
-        let is_set = |name: &str| headers.get(name).is_some_and(|value| value == "true");
-        let needs_leader = is_set("hasleader") || is_set("grpc-metadata-hasleader");
+        let needs_leader =
+            HAS_LEADER.iter().any(|name| headers.get(name).is_some_and(|value| value == "true"));
         let resumes = match path {
             WATCH => !needs_leader && resuming::resumes_watches(headers),
             KEEP_ALIVE => resuming::resumes_keep_alives(headers),

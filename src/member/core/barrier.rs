@@ -14,6 +14,11 @@ pub(crate) type Barrier = Arc<SetOnce<Result<(), BackendError>>>;
 pub(crate) struct BarrierReply(pub(super) Barrier);
 
 impl BarrierReply {
+    /// The number of readers that still wait.
+    pub(super) fn readers(&self) -> usize {
+        Arc::strong_count(&self.0) - 1
+    }
+
     pub(super) fn send(self, result: Result<(), BackendError>) {
         _ = self.0.set(result);
     }

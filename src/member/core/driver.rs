@@ -240,7 +240,10 @@ impl Driver {
                 let waiter = if fail_fast { Waiter::ImpatientRead } else { Waiter::Read };
                 Input::Read { token: self.waiters.add(waiter(reply, taken)) }
             }
-            Request::Barrier(reply) => Input::Read { token: self.waiters.add(Waiter::Barrier(reply)) },
+            Request::Barrier(reply) => {
+                let readers = reply.readers();
+                Input::SharedRead { token: self.waiters.add(Waiter::Barrier(reply)), readers }
+            }
         };
         self.replica.step(now, input);
     }

@@ -56,7 +56,7 @@ pub(crate) struct RequestQueue {
 
 struct Waiting {
     requests: Vec<Request>,
-    /// Number of requests of each kind in `requests`; a large write counts more than once.
+    /// Number of requests of each kind in `requests`; a large write and a shared barrier count more than once.
     count: WakeThresholds,
     /// When to wake the driver. `None` if it is awake; then it checks the queue before it sleeps.
     wake_thresholds: Option<WakeThresholds>,
@@ -129,8 +129,10 @@ impl RequestQueue {
     /// As for [`Self::submit`].
     pub(crate) fn join_barrier(&self) -> Result<Barrier, BackendError> {
         let mut waiting = self.lock();
-        if let Some(barrier) = &waiting.barrier {
-            return Ok(Arc::clone(barrier));
+        if let Some(barrier) = waiting.barrier.clone() {
+            waiting.count.reads += 1;
+            self.wake_if_due(waiting);
+            return Ok(barrier);
         }
         let barrier = Barrier::default();
         waiting.check_room()?;
@@ -141,7 +143,11 @@ impl RequestQueue {
 
     fn add(&self, mut waiting: MutexGuard<'_, Waiting>, request: Request) {
         waiting.push(request);
-        // Only the request that reaches a threshold wakes the driver, and it releases the lock first.
+        self.wake_if_due(waiting);
+    }
+
+    /// Only the request that reaches a threshold wakes the driver, and it releases the lock first.
+    fn wake_if_due(&self, mut waiting: MutexGuard<'_, Waiting>) {
         let wake = waiting.wake_thresholds.as_ref().is_some_and(|thresholds| waiting.reaches(thresholds));
         if wake {
             waiting.wake_thresholds = None;
@@ -262,10 +268,12 @@ mod tests {
         let queue = Arc::new(RequestQueue::new(mpsc::channel(1).0));
         let mut receiver = RequestReceiver::new(Arc::clone(&queue));
         let early = [queue.join_barrier().unwrap(), queue.join_barrier().unwrap()];
+        assert!(!receiver.try_park(WakeThresholds { reads: 2, ..WakeThresholds::default() }), "each counts");
         let Ok([Request::Barrier(reply)]) = <[_; 1]>::try_from(receiver.take_all()) else {
             panic!("the readers have one request");
         };
         let late = queue.join_barrier().unwrap();
+        assert_eq!(reply.readers(), 2);
         reply.send(Ok(()));
         assert_eq!([early[0].get(), early[1].get(), late.get()], [Some(&Ok(())), Some(&Ok(())), None]);
 

@@ -22,7 +22,10 @@ impl Replica {
             Input::Tick => self.tick(now),
 
             // Requests of local clients. All but reads become requests in the log.
-            Input::Read { token } => self.requests.add_read(&self.node, &mut self.effects, now, token),
+            Input::Read { token } => self.requests.add_read(&self.node, &mut self.effects, now, token, 1),
+            Input::SharedRead { token, readers } => {
+                self.requests.add_read(&self.node, &mut self.effects, now, token, readers);
+            }
             Input::Write { token, command } => {
                 let write = Write { embedded: true, ..codec::encode(command) };
                 self.add_request(now, token, Body::Write(write));
@@ -111,6 +114,7 @@ impl Replica {
             | Input::ChangeTokens { token, .. }
             | Input::ChangeLimit { token, .. }
             | Input::Read { token }
+            | Input::SharedRead { token, .. }
             | Input::Announce { token, .. }
             | Input::Migrate { token, .. }
             | Input::FinishUpgrade { token }

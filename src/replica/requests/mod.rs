@@ -79,11 +79,18 @@ impl Requests {
         }
     }
 
-    pub(crate) fn add_read(&mut self, node: &RaftNode, effects: &mut Effects, now: Duration, token: Token) {
+    pub(crate) fn add_read(
+        &mut self,
+        node: &RaftNode,
+        effects: &mut Effects,
+        now: Duration,
+        token: Token,
+        readers: usize,
+    ) {
         if self.reads.len() >= PENDING_MAX {
             effects.fail(token, Failure::Overloaded);
         } else {
-            self.reads.add(token, now, node.config().request_timeout);
+            self.reads.add(token, readers, now, node.config().request_timeout);
         }
     }
 

@@ -43,7 +43,13 @@ const RETRY_TICKS: u32 = 2;
 #[derive(Debug)]
 struct Waiting {
     token: Token,
+    /// The number of clients that share this read.
+    clients: usize,
     deadline: Duration,
+}
+
+fn clients(reads: &[Waiting]) -> usize {
+    reads.iter().map(|read| read.clients).sum()
 }
 
 #[derive(Debug)]
@@ -85,24 +91,26 @@ impl Reads {
         }
     }
 
-    pub(crate) fn add(&mut self, token: Token, now: Duration, timeout: Duration) {
+    pub(crate) fn add(&mut self, token: Token, clients: usize, now: Duration, timeout: Duration) {
         let max_wait = if self.batcher.recent_peak() > FEW_READS { READ_MAX_WAIT } else { Duration::ZERO };
         self.batcher.add(max_wait, now);
         let deadline = now + timeout;
-        self.waiting.push(Waiting { token, deadline });
+        self.waiting.push(Waiting { token, clients, deadline });
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.waiting.len()
-            + self.rounds.iter().map(|r| r.readers.len()).sum::<usize>()
-            + self.confirmed.iter().map(|(_, readers)| readers.len()).sum::<usize>()
+        self.groups().map(Vec::len).sum()
+    }
+
+    /// The confirmed reads, those of each open round, and those that wait for a round.
+    fn groups(&self) -> impl Iterator<Item = &Vec<Waiting>> {
+        let confirmed = self.confirmed.iter().map(|(_, readers)| readers);
+        confirmed.chain(self.rounds.iter().map(|round| &round.readers)).chain([&self.waiting])
     }
 
     /// The earliest deadline of all reads.
     pub(crate) fn first_deadline(&self) -> Option<Duration> {
-        let confirmed = self.confirmed.iter().map(|(_, readers)| readers);
-        let all = confirmed.chain(self.rounds.iter().map(|round| &round.readers)).chain([&self.waiting]);
-        all.filter_map(|readers| Some(readers.first()?.deadline)).min()
+        self.groups().filter_map(|readers| Some(readers.first()?.deadline)).min()
     }
 
     /// The earliest time for the next round.
@@ -117,13 +125,13 @@ impl Reads {
     /// Starts a round if reads are due, or if the open rounds may be lost. Returns its context.
     pub(crate) fn begin(&mut self, now: Duration) -> Option<Vec<u8>> {
         let is_due = !self.waiting.is_empty()
-            && self.batcher.is_due(self.waiting.len(), now)
-            && now >= self.pause_end();
+            && now >= self.pause_end()
+            && self.batcher.is_due(clients(&self.waiting), now);
         let is_retry = !self.rounds.is_empty() && now >= self.retry_at;
         if !is_due && !is_retry {
             return None;
         }
-        self.batcher.on_sent(self.len());
+        self.batcher.on_sent(self.groups().map(|reads| clients(reads)).sum());
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         self.last_begun = now;
@@ -143,7 +151,7 @@ impl Reads {
         match self.waiting.len() {
             0 => 1,
             _ if self.rounds.len() >= ROUNDS_AT_ONCE => usize::MAX,
-            waiting => self.batcher.recent_peak().saturating_sub(waiting).max(1),
+            _ => self.batcher.recent_peak().saturating_sub(clients(&self.waiting)).max(1),
         }
     }
 
@@ -236,10 +244,10 @@ mod tests {
     #[test]
     fn a_round_serves_all_waiting_reads_after_its_index_is_applied() {
         let mut reads = Reads::new(9, MS * 100);
-        reads.add(Token(1), Duration::ZERO, MS * 7000);
-        reads.add(Token(2), Duration::ZERO, MS * 7000);
+        reads.add(Token(1), 1, Duration::ZERO, MS * 7000);
+        reads.add(Token(2), 1, Duration::ZERO, MS * 7000);
         let context = reads.begin(MS).unwrap();
-        reads.add(Token(3), Duration::ZERO, MS * 7000);
+        reads.add(Token(3), 1, Duration::ZERO, MS * 7000);
         reads.confirm(&context, 10);
         assert_eq!(ready(&mut reads, 9), Vec::<u64>::new());
         assert_eq!(ready(&mut reads, 10), vec![1, 2]);
@@ -248,14 +256,27 @@ mod tests {
     }
 
     #[test]
+    fn a_shared_read_counts_with_all_its_clients() {
+        let mut reads = Reads::new(9, MS * 100);
+        reads.add(Token(1), 100, MS, MS * 7000);
+        let context = reads.begin(MS).unwrap();
+        reads.confirm(&context, 1);
+        assert_eq!(ready(&mut reads, 1), [1]);
+        reads.add(Token(2), 30, MS, MS * 7000);
+        assert_eq!((reads.begin(MS), reads.wake_threshold()), (None, 70));
+        reads.add(Token(3), 70, MS, MS * 7000);
+        assert!(reads.begin(MS).is_some());
+    }
+
+    #[test]
     fn with_many_concurrent_reads_a_round_waits_for_more() {
         let mut reads = Reads::new(9, MS * 100);
         let many = FEW_READS as u64 + 1;
-        (0..many).for_each(|token| reads.add(Token(token), MS, MS * 7000));
+        (0..many).for_each(|token| reads.add(Token(token), 1, MS, MS * 7000));
         let context = reads.begin(MS).unwrap();
         reads.confirm(&context, 1);
         assert_eq!(ready(&mut reads, 1).len(), FEW_READS + 1);
-        (1..many).for_each(|token| reads.add(Token(token), MS * 2, MS * 7000));
+        (1..many).for_each(|token| reads.add(Token(token), 1, MS * 2, MS * 7000));
         assert_eq!(reads.begin(MS * 2), None);
         assert_eq!((reads.wake_at(true), reads.wake_at(false)), (Some(MS * 2 + READ_MAX_WAIT), None));
         assert!(reads.begin(MS * 2 + READ_MAX_WAIT).is_some(), "one client sends no more reads");
@@ -265,12 +286,12 @@ mod tests {
     fn an_answer_confirms_the_reads_before_its_round_however_late_it_is() {
         for (answered, expected) in [(0, vec![1]), (1, vec![1]), (2, vec![1, 2])] {
             let mut reads = Reads::new(9, MS * 100);
-            reads.add(Token(1), Duration::ZERO, MS * 7000);
+            reads.add(Token(1), 1, Duration::ZERO, MS * 7000);
             let first = reads.begin(MS).unwrap();
             assert_eq!((reads.begin(MS * 200), reads.wake_at(true)), (None, Some(MS * 201)));
             let retry = reads.begin(MS * 201).unwrap();
             assert_ne!(first, retry);
-            reads.add(Token(2), MS * 900, MS * 7000);
+            reads.add(Token(2), 1, MS * 900, MS * 7000);
             let contexts = [first, retry, reads.begin(MS * 900).unwrap()];
             reads.confirm(&contexts[answered], 1);
             assert_eq!(ready(&mut reads, 1), expected);
@@ -280,7 +301,7 @@ mod tests {
     #[test]
     fn a_read_fails_at_its_deadline() {
         let mut reads = Reads::new(9, MS * 100);
-        reads.add(Token(1), Duration::ZERO, MS * 100);
+        reads.add(Token(1), 1, Duration::ZERO, MS * 100);
         let context = reads.begin(MS).unwrap();
         let mut failed = Vec::new();
         reads.tick(MS * 300, |t| failed.push(t.0));
