@@ -93,7 +93,8 @@ pub struct ServeConfig {
     pub auth_token_ttl: Duration,
     /// The keys for signed tokens. Their lifetime replaces `auth_token_ttl`.
     pub jwt: Option<Arc<Jwt>>,
-    /// Maximum number of calls at the same time on one connection with HTTP/2.
+    /// Maximum number of calls at the same time on one connection with HTTP/2. With 0, it follows
+    /// from `client_memory_bytes`.
     pub max_streams: u32,
     /// How often a client with HTTP/2 gets a ping. At least a second is used, and zero means never.
     pub ping_interval: Duration,
@@ -157,7 +158,7 @@ impl Default for ServeConfig {
             needs_stable_peers: false,
             auth_token_ttl: Duration::from_secs(300),
             jwt: None,
-            max_streams: 10_000,
+            max_streams: 0,
             ping_interval: Duration::from_secs(2 * 3600), // the defaults of etcd
             ping_timeout: Duration::from_secs(20),
             max_txn_ops: 128,

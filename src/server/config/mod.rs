@@ -210,7 +210,8 @@ pub struct Config {
     pub report_v3: bool,
     /// How long a token of the v3 API is valid after its last use.
     pub auth_token_ttl: Duration,
-    /// Maximum number of calls at the same time on one gRPC connection.
+    /// Maximum number of calls at the same time on one gRPC connection. 0 means 4,096 for each GiB of
+    /// memory, but at least 10,000.
     pub max_streams: u32,
     /// How often a client with HTTP/2 gets a ping. At least a second is used, and zero means never.
     pub grpc_keepalive_interval: Duration,

@@ -393,6 +393,18 @@ async fn streams_beyond_the_limits_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_number_of_streams_follows_the_memory() {
+    const MAX_CONCURRENT_STREAMS: [u8; 2] = [0, 3];
+    for (client_memory_bytes, expected) in [(32 << 20, 10_000_u32), (2 << 30, 65_536)] {
+        let (_cluster, address) =
+            start_port(ServeConfig { client_memory_bytes, ..ServeConfig::default() }).await;
+        let settings = Frames::connect(address).await.next(SETTINGS).await.unwrap();
+        let limit = settings.chunks(6).find_map(|setting| setting.strip_prefix(&MAX_CONCURRENT_STREAMS));
+        assert_eq!(limit, Some(&expected.to_be_bytes()[..]));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_takes_no_responses_loses_its_connection() {
     let (_cluster, address) =
         start_port(ServeConfig { client_memory_bytes: 4 << 20, ..ServeConfig::default() }).await;

@@ -145,7 +145,7 @@ async fn serve_streams(
         let stream = OpenStream::new(&streams, app, &request, is_grpc, placement);
         start_call(app, state, &spawner, stream, request, reply);
     };
-    let streams_max = if state.is_monitor() { FREE_STREAMS as u32 } else { app.config.max_streams };
+    let streams_max = if state.is_monitor() { FREE_STREAMS as u32 } else { streams_max(&app.config) };
     let connection = accept_calls(socket, &app.config, streams_max, &streams, &must_close, on_call);
     let (mut connection, must_move) = (pin!(connection), || state.affinity().must_move());
     // `Window::extend` counts what stalled streams have received beyond this.
@@ -169,6 +169,14 @@ async fn serve_streams(
         () = streams.idle(app.config.header_timeout) => {} // the client ignores GOAWAY
         _ = async { tasks.run(pin!(socket.drive(connection)), must_move).await } => {}
     }
+}
+
+/// Maximum number of streams on a connection. A client whose streams all wait for a lock cannot release
+/// that lock, so the default is about as high as the share of the memory for one connection allows.
+fn streams_max(config: &ServeConfig) -> u32 {
+    const DEFAULT_MIN: u32 = 10_000;
+    let by_memory = u32::try_from(config.client_memory_bytes / 2 / STREAM_BYTES).unwrap_or(u32::MAX);
+    if config.max_streams > 0 { config.max_streams } else { by_memory.max(DEFAULT_MIN) }
 }
 
 /// Runs the protocol until the connection ends or the client is dead. Sends GOAWAY when it finds `must_close` set.

@@ -166,7 +166,7 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "NUMBER",
         |c| c.max_streams.to_string(),
         "3.4",
-        "Maximum number of calls at the same time on one connection with HTTP/2",
+        "Maximum number of calls at the same time on one connection with HTTP/2; 0: 4096 for each GiB of memory, at least 10000",
         |d, v| {
             d.config.max_streams = positive(d, "max-concurrent-streams", v).unwrap_or(d.config.max_streams);
             Ok(())
