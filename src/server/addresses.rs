@@ -58,7 +58,7 @@ async fn stop_if_copied(handle: &Handle, peers: &Peers, driver: &mpsc::Sender<Dr
     let (id, summary) = (handle.status().id, handle.summary());
     let Some(member) = summary.members.get(&id).filter(|_| summary.members.len() > 1) else { return };
     if let Some(url) = peers.find_copy(&member.peer_urls).await {
-        let _ = driver.send(DriverInput::Fatal(StartError::Copied { id, url }.to_string())).await;
+        let _ = driver.send(DriverInput::Fatal(StartError::Copied { id, url }.for_operator())).await;
     }
 }
 

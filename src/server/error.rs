@@ -1,33 +1,31 @@
 //! Errors of the start of a member, and of its departure.
 
-use super::config::ConfigError;
+use super::config::{ConfigError, for_programs};
 use crate::discovery::DiscoveryError;
 use crate::member::ServerError;
 use crate::storage::StorageError;
 use crate::tls::TlsError;
-use std::io;
+use std::error::Error;
+use std::{fmt, io};
 
 /// The reason why a member cannot start. Each message is one line with the problem and a solution.
-#[derive(Debug, thiserror::Error)]
+///
+/// The messages name the fields of [`Config`](super::config::Config) and the methods of
+/// [`Client`](crate::Client). The program `quorate` prints its flags and commands instead.
+#[derive(Debug)]
 #[non_exhaustive]
 pub enum StartError {
     /// The configuration is invalid.
-    #[error(transparent)]
-    Config(#[from] ConfigError),
+    Config(ConfigError),
     /// The TLS files cannot be used.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
+    Tls(TlsError),
     /// The data directory cannot be used.
-    #[error(transparent)]
-    Storage(#[from] StorageError),
+    Storage(StorageError),
     /// Discovery of the other members failed.
-    #[error(transparent)]
-    Discovery(#[from] DiscoveryError),
+    Discovery(DiscoveryError),
     /// The DNS could not be asked for the members.
-    #[error("cannot find the members with -discovery-srv: {0}")]
     Dns(String),
     /// The member cannot listen on an address.
-    #[error("cannot listen on {address} for {what}: {source}{}", advice(source, what))]
     Listen {
         /// Host and port.
         address: String,
@@ -37,12 +35,6 @@ pub enum StartError {
         source: io::Error,
     },
     /// The state differs from the state of the other members.
-    #[error(
-        "a majority of the other members confirmed that the state in {path} differs from theirs at log index {index}: it \
-         must not be served. Remove this member from the cluster, keep the directory for a bug report, and let the \
-         member join again with an empty one. If this state is the right one after all, start the member once with \
-         -accept-state-at {index}"
-    )]
     Diverged {
         /// The data directory.
         path: String,
@@ -50,19 +42,12 @@ pub enum StartError {
         index: String,
     },
     /// Files in the data directory are damaged.
-    #[error("the data directory is damaged: {0}; move it away, and let the member join the cluster again")]
     Damaged(String),
     /// The backup cannot be restored.
-    #[error("cannot restore the backup: {0}")]
     Backup(String),
     /// A newer version of the program wrote the data directory.
-    #[error("{0}; start the version that wrote the data directory, or a newer one")]
     Newer(String),
     /// The running cluster does not know this member.
-    #[error(
-        "the running cluster does not know a member at {urls}: add it with `quorate ctl member add {name} --peer-urls={urls}`, then \
-         start this member again"
-    )]
     NotAdded {
         /// The name of this member.
         name: String,
@@ -70,38 +55,22 @@ pub enum StartError {
         urls: String,
     },
     /// This member has no data, and the one with this peer URL belongs to an etcd.
-    #[error(
-        "this member has no data, but {0} belongs to an etcd, which Quorate cannot join. To swap a member, start it with \
-         the data directory of its etcd; check --data-dir and its mount. To add or replace one, start etcd here first, \
-         or swap the others first"
-    )]
     AmongEtcds(String),
     /// No member of the running cluster answered.
-    #[error("no member of the running cluster answers, so this member cannot join it: {0}")]
     NoAnswer(String),
     /// The cluster has as many members with data as it allows.
-    #[error(
-        "the cluster is full with {members} members. Connect to it with `Client::new` instead of starting a member, or \
-         raise its limit with `quorate healing --max-members`"
-    )]
     Full {
         /// The number of its members.
         members: usize,
     },
     /// The running cluster does not let this machine join.
-    #[error("the running cluster refuses this machine: {0}")]
     Refused(String),
     /// This member lost log entries that it acknowledged.
-    #[error("{}", crate::member::peers::participation::replaced_message(*id))]
     Replaced {
         /// The id of this member.
         id: u64,
     },
     /// Another process uses a copy of the data directory.
-    #[error(
-        "member {id:x} already runs at {url}, with a copy of this data directory. Stop one of the two: both would vote. \
-         To add another member, use `quorate ctl member add`, and start it with an empty data directory"
-    )]
     Copied {
         /// The id of this member.
         id: u64,
@@ -109,8 +78,100 @@ pub enum StartError {
         url: String,
     },
     /// A thread could not be started.
-    #[error("cannot start a thread: {0}")]
     Thread(io::Error),
+}
+
+impl StartError {
+    /// The message with flags and commands.
+    pub(crate) fn for_operator(&self) -> String {
+        match self {
+            Self::Config(error) => error.to_string(),
+            Self::Tls(error) => error.to_string(),
+            Self::Storage(error) => error.to_string(),
+            Self::Discovery(error) => error.to_string(),
+            Self::Dns(reason) => format!("cannot find the members with -discovery-srv: {reason}"),
+            Self::Listen { address, what, source } => {
+                format!("cannot listen on {address} for {what}: {source}{}", advice(source, what))
+            }
+            Self::Diverged { path, index } => format!(
+                "a majority of the other members confirmed that the state in {path} differs from theirs at log index {index}: it \
+                 must not be served. Remove this member from the cluster, keep the directory for a bug report, and let the \
+                 member join again with an empty one. If this state is the right one after all, start the member once with \
+                 -accept-state-at {index}"
+            ),
+            Self::Damaged(reason) => format!(
+                "the data directory is damaged: {reason}; move it away, and let the member join the cluster again"
+            ),
+            Self::Backup(reason) => format!("cannot restore the backup: {reason}"),
+            Self::Newer(reason) => {
+                format!("{reason}; start the version that wrote the data directory, or a newer one")
+            }
+            Self::NotAdded { name, urls } => format!(
+                "the running cluster does not know a member at {urls}: add it with `quorate ctl member add {name} \
+                 --peer-urls={urls}`, then start this member again"
+            ),
+            Self::AmongEtcds(url) => format!(
+                "this member has no data, but {url} belongs to an etcd, which Quorate cannot join. To swap a member, start it \
+                 with the data directory of its etcd; check --data-dir and its mount. To add or replace one, start etcd here \
+                 first, or swap the others first"
+            ),
+            Self::NoAnswer(reason) => {
+                format!("no member of the running cluster answers, so this member cannot join it: {reason}")
+            }
+            Self::Full { members } => format!(
+                "the cluster is full with {members} members. Connect to it with `Client::new` instead of starting a member, or \
+                 raise its limit with `quorate healing --max-members`"
+            ),
+            Self::Refused(reason) => format!("the running cluster refuses this machine: {reason}"),
+            Self::Replaced { id } => crate::member::peers::participation::replaced_message(*id),
+            Self::Copied { id, url } => format!(
+                "member {id:x} already runs at {url}, with a copy of this data directory. Stop one of the two: both would \
+                 vote. To add another member, use `quorate ctl member add`, and start it with an empty data directory"
+            ),
+            Self::Thread(error) => format!("cannot start a thread: {error}"),
+        }
+    }
+}
+
+impl fmt::Display for StartError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&for_programs(&self.for_operator()))
+    }
+}
+
+impl Error for StartError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::Tls(error) => error.source(),
+            Self::Storage(error) => error.source(),
+            Self::Listen { source, .. } => Some(source),
+            _ => None,
+        }
+    }
+}
+
+impl From<ConfigError> for StartError {
+    fn from(error: ConfigError) -> Self {
+        Self::Config(error)
+    }
+}
+
+impl From<TlsError> for StartError {
+    fn from(error: TlsError) -> Self {
+        Self::Tls(error)
+    }
+}
+
+impl From<StorageError> for StartError {
+    fn from(error: StorageError) -> Self {
+        Self::Storage(error)
+    }
+}
+
+impl From<DiscoveryError> for StartError {
+    fn from(error: DiscoveryError) -> Self {
+        Self::Discovery(error)
+    }
 }
 
 /// The reason why [`Server::leave`](super::Server::leave) has failed. The member has stopped anyway.

@@ -53,7 +53,10 @@ async fn launch(config: Config, cancel: &CancellationToken) -> Result<Server, St
         started = Box::pin(Server::launch(config, warnings, watch::Sender::default(), &mut tasks)) => started,
     };
     tasks.shutdown().await;
-    started
+    started.map_err(|error| match error {
+        StartError::Config(error) => error.for_programs().into(),
+        other => other,
+    })
 }
 
 fn abandoned_start(data_dir: &Path) -> Option<CancellationToken> {

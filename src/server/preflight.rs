@@ -12,7 +12,7 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 /// Checks the settings, the TLS files and the data directory, and adds to `warnings`. With
 /// `-strict-config`, the warnings become the error.
 pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(), StartError> {
-    config.validate()?;
+    config.validate_for_operator()?;
     warnings.extend(tls::inspect(config)?);
     let takes_over = saved_data::etcd_log_to_take_over(config).is_some();
     let is_new = !takes_over && !storage::has_member(&config.data_dir());

@@ -59,7 +59,7 @@ pub(super) fn run(args: Vec<OsString>, is_etcd3: bool, head: &str) -> ExitCode {
                 print_problem(tracing::Level::WARN, warning);
             }
             let shown = show(&text);
-            checked.map_or_else(usage, |()| shown)
+            checked.map_or_else(|error| usage(error.for_operator()), |()| shown)
         }
     })
 }

@@ -55,7 +55,8 @@ impl Tool for Args {
             Self::Check { flags } => check(&flags),
             Self::Back { discard_writes, mut flags } => {
                 let is_among_flags = flags.extract_if(.., |flag| flag == "--discard-writes").count() > 0;
-                let text = match go_back(&configure(&flags)?.0, discard_writes || is_among_flags).await? {
+                let aside = go_back(&configure(&flags)?.0, discard_writes || is_among_flags).await;
+                let text = match aside.map_err(|error| error.for_operator())? {
                     Some(aside) => {
                         format!("etcd can start again. The files of Quorate are in {}.", aside.display())
                     }
@@ -84,7 +85,7 @@ fn check(flags: &[String]) -> Result<(), Failure> {
     if let Some(path) = &snapshot {
         save_snapshot(&config, path)?;
     }
-    let found = rehearse(&config, snapshot.as_deref(), &mut warnings);
+    let found = rehearse(&config, snapshot.as_deref(), &mut warnings).map_err(|error| error.for_operator());
     for warning in &warnings {
         warn(warning);
     }

@@ -18,6 +18,7 @@ mod healing;
 mod port;
 mod validate;
 mod warnings;
+mod wording;
 
 pub use crate::url::{HttpUrl, UrlError};
 #[cfg(feature = "server")]
@@ -25,6 +26,7 @@ pub(crate) use cli::suggestion;
 #[cfg(feature = "server")]
 pub use cli::{Invocation, ReadFile, UsageError, command, parse, parse_as_etcd3, read_text};
 pub(super) use port::Port;
+pub(super) use wording::for_programs;
 
 use crate::discovery::{DiscoveryService, V3Settings, redact};
 use crate::frontend::ServeConfig;
@@ -420,8 +422,7 @@ pub enum Bootstrap {
     },
 }
 
-/// The reason why a [`Config`] is invalid. The messages name the flags. Checks that etcd has too
-/// use its messages.
+/// The reason why a [`Config`] is invalid. The message names the setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ConfigError(pub(crate) String);

@@ -12,9 +12,21 @@ const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 /// Under load, the log, the histories and a checkpoint need most of this.
 const MEMORY_BYTES_MIN: u64 = 256 << 20;
 
+impl ConfigError {
+    /// Names the fields of [`Config`] instead of flags.
+    pub(crate) fn for_programs(self) -> Self {
+        Self(super::for_programs(&self.0))
+    }
+}
+
 impl Config {
     /// Checks the settings that every start needs.
     pub fn validate(&self) -> Result<(), ConfigError> {
+        self.validate_for_operator().map_err(ConfigError::for_programs)
+    }
+
+    /// Like [`Self::validate`], but the error names the flag. Checks that etcd has too use its messages.
+    pub(in crate::server) fn validate_for_operator(&self) -> Result<(), ConfigError> {
         self.check().map_err(ConfigError)
     }
 

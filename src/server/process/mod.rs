@@ -106,7 +106,7 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
         let server = tokio::select! {
             server = launch => match server {
                 Ok(server) => server,
-                Err(error) => return fail(&error.to_string()),
+                Err(error) => return fail(&error.for_operator()),
             },
             _ = terminate.recv() => return ExitCode::SUCCESS,
             _ = interrupt.recv() => return ExitCode::SUCCESS,

@@ -56,8 +56,14 @@ pub enum RestoreError {
     #[error("{0} contains the data of a member; use an empty directory")]
     NotEmpty(String),
     /// The data directory cannot be written.
-    #[error(transparent)]
-    Start(#[from] StartError),
+    #[error("{}", .0.for_operator())]
+    Start(StartError),
+}
+
+impl From<StartError> for RestoreError {
+    fn from(error: StartError) -> Self {
+        Self::Start(error)
+    }
 }
 
 /// Where `quorate restore` and `etcdutl` differ.

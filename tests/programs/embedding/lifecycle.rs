@@ -4,6 +4,7 @@ use super::{LONG, config, eventually, soon, start};
 use crate::support::cluster::configs;
 use crate::support::process::free_port;
 use futures_util::FutureExt as _;
+use quorate::config::HttpUrl;
 use quorate::v3::Keys;
 use quorate::{Client, Error, Server, StartError, StopCause};
 use std::time::Duration;
@@ -126,6 +127,32 @@ async fn waiting_calls_end_with_a_removal() {
         eventually(async || servers[1].client().remove_member(id).await.is_ok() || servers[0].is_removed());
     soon(expect_end(&servers[0].client(), StopCause::Removed, removal)).await;
     assert_eq!(servers[0].ready().await.unwrap_err().cause(), StopCause::Removed);
+}
+
+#[tokio::test]
+async fn errors_of_a_start_name_the_fields_of_the_config() {
+    let dir = tempfile::tempdir().unwrap();
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let mut hasty = config(dir.path());
+    hasty.election_timeout = hasty.heartbeat_interval;
+    assert!(hasty.validate().unwrap_err().to_string().starts_with("`Config::election_timeout`"));
+    let Err(StartError::Config(cause)) = Server::start(hasty).await else { panic!("another result") };
+    assert!(cause.to_string().starts_with("`Config::election_timeout`"), "{cause}");
+
+    let mut keyless = config(dir.path()).client_url("https://127.0.0.1:0".parse::<HttpUrl>().unwrap());
+    keyless.client_tls.cert = Some("cert.pem".into());
+    let in_use = config(dir.path()).peer_url(taken.local_addr().unwrap());
+    let file = dir.path().join("backup");
+    let server = start(config(&dir.path().join("source"))).await;
+    server.client().backup(&file).await.unwrap();
+    for (config, expected) in [
+        (keyless, "`Config::client_tls.cert` needs `Config::client_tls.key`"),
+        (in_use, "choose another address with `Config::peer_url` or `Config::listen_peer_urls`"),
+        (config(&file), "`Config::data_dir` must name a directory"),
+    ] {
+        let message = Server::start(config).await.unwrap_err().to_string();
+        assert!(message.contains(expected), "{message}");
+    }
 }
 
 #[tokio::test]

@@ -128,7 +128,7 @@ impl Inputs<'_> {
         }
         let config;
         (config, *warnings) = draft.resolve();
-        config.validate().map_err(|error| error.to_string())?;
+        config.validate_for_operator().map_err(|error| error.to_string())?;
         warnings.extend(config.warnings());
         Ok((config, settings))
     }

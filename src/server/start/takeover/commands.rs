@@ -39,7 +39,7 @@ pub(crate) fn rehearse(
     let wal_dir = etcd_log_to_take_over(config)
         .ok_or_else(|| refusal(config, "it has no database and log of an etcd that is still to be swapped; check --data-dir and --wal-dir"))?;
     let mut obstacles =
-        Vec::from_iter(dry_run(config.clone(), warnings).err().map(|error| error.to_string()));
+        Vec::from_iter(dry_run(config.clone(), warnings).err().map(|error| error.for_operator()));
     let started = Instant::now();
     let data = Data::read(config, &wal_dir, snapshot, warnings)?;
     let pause = started.elapsed() * PAUSE_FACTOR + config.election_timeout;

@@ -393,7 +393,10 @@ fn an_embedded_config_is_checked_too() {
         ),
     ];
     for (config, expected) in cases {
-        assert_eq!(config.validate().map_err(|error| error.to_string()), Err(expected.to_owned()));
+        assert_eq!(
+            config.validate_for_operator().map_err(|error| error.to_string()),
+            Err(expected.to_owned())
+        );
     }
 }
 
