@@ -186,6 +186,10 @@ impl Report {
                 format!("the member {id} has never joined"),
                 "Start it, or swap it if it still runs etcd. If it is lost, replace it (members.md).",
             ),
+            (None, false) if !member.is_learner && self.ready_standbys.is_some_and(|count| count > 0) => self.add(
+                format!("{name} ({id}) is down or cut off{reason}"),
+                "Wait: unless it returns, a standby gets its vote (healing.md).",
+            ),
             (None, false) => self.add(
                 format!("{name} ({id}) is down or cut off{reason}"),
                 "Start it, or check its network. If it is lost, replace it (members.md).",
@@ -297,9 +301,15 @@ impl Report {
 #[test]
 fn each_problem_is_named_once() {
     type Fault = fn(&mut Vec<Answer>);
-    let cases: [(Fault, &str); 9] = [
+    fn lose_b(all: &mut Vec<Answer>, ready_standbys: Option<u32>) {
+        all.truncate(1);
+        (all[0].members[1].connected, all[0].ready_standbys) = (Some(false), ready_standbys);
+    }
+    let cases: [(Fault, &str); 11] = [
         (|_| (), ""),
         (|all| all.truncate(1), ""), // it has no client port
+        (|all| lose_b(all, Some(0)), "If it is lost, replace it"),
+        (|all| lose_b(all, Some(1)), "a standby gets its vote"),
         (|all| all[0].members[1].connected = Some(false), "a cannot connect to b"),
         (|all| all[1].alarms = vec!["QUOTA".to_owned()], "b has the alarm QUOTA"),
         (|all| all[1].healthy = false, "b is not healthy"),
