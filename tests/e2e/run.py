@@ -177,8 +177,9 @@ def main():
         checks = [entry for entry in checks if not entry[0].startswith("previous-release-")]
     if arguments.only:
         checks = [entry for entry in checks if any(entry[0].startswith(only) for only in arguments.only)]
-        if not checks:
-            sys.exit(f"e2e: no check starts with {' or '.join(arguments.only)}")
+        for only in arguments.only:
+            if not any(entry[0].startswith(only) for entry in checks):
+                sys.exit(f"e2e: no check of this mode starts with {only}")
     if arguments.list:
         print("\n".join(entry[0] for entry in checks))
         return 0
