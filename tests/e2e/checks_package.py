@@ -189,9 +189,7 @@ def use(network, member):
     """Runs the commands that need a running cluster."""
     [_, wait] = blocks("Remove a member")
     network.run(wait)
-    # The second line starts a member in the foreground.
-    new_token = blocks("How the members find each other")[0].splitlines()[0]
-    for block in [*blocks("Logs"), *blocks("Discovery URLs"), new_token]:
+    for block in [*blocks("Logs"), *blocks("Discovery URLs")]:
         network.run(block.replace("HOST", "10.0.0.1"))
     [file] = blocks("Configuration files")
     member.write("/tmp/n1.yml", file.encode())

@@ -1,4 +1,4 @@
-"""The tutorial and the Compose file."""
+"""The tutorial, the examples for a cluster from a token, and the Compose file."""
 
 import json
 import os
@@ -6,27 +6,44 @@ import pathlib
 import re
 
 from checking import check, expect, expect_equal
+from checks_documented import blocks
 
 DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
-# A person is slower than the members. This waits until `quorate status` prints the last line that the page shows.
-PATIENCE = """for _ in $(seq 100); do quorate status 2> /dev/null | tail -1 | grep -qF '{}' && break; sleep 0.2; done\n"""
+# A person is slower than the members. So these commands are repeated until they print what the page shows.
+PATIENT = ("quorate status", "curl --silent $url")
+REPEAT = "for _ in $(seq 300); do {{ {0}\n}} > {1}.out; grep --quiet --null-data --perl-regexp \"$(cat {1}.pattern)\" {1}.out && break; sleep 0.2; done\n"
+# A person also needs longer to type the next command than a member needs to open its ports.
+AWAIT_PORT = "until curl --silent --output /dev/null http://{}/version; do sleep 0.1; done\n"
+
+
+def expect_session(ctx, text, timeout):
+    """Runs the commands after `$` in one shell, which has the addresses 10.0.0.x. Each must print the lines below it."""
+    steps = re.findall(r"^\$ (.+)\n((?:[^$\n].*\n)*)", text, re.MULTILINE)
+    expect(len(steps) > 20, "the pages have their commands")
+    script, patterns = f"ip link set lo up\nip address add 10.0.0.0/24 dev lo\ncd {ctx.dir}\n", []
+    for at, (command, shown) in enumerate(steps):
+        patterns.append(rf"(?s)\A\s*{re.escape(shown.strip()).replace(re.escape('...'), '.+')}\s*\Z".replace("\\\n", r"\n"))
+        (ctx.dir / f"{at}.pattern").write_text(patterns[-1])
+        script += REPEAT.format(command, at) if command.startswith(PATIENT) else f"{{ {command}\n}} > {at}.out\n"
+        if started := re.fullmatch(r"quorate -name .* -addr (\S+) .*&", command):
+            script += AWAIT_PORT.format(started[1])
+    path = f"{os.path.dirname(ctx.programs['quorate'])}:{os.environ['PATH']}"
+    done = ctx.run("unshare", "--net", "--pid", "--mount-proc", "--kill-child", "bash", "-c", script, env={"PATH": path}, timeout=timeout)
+    for at, (command, _) in enumerate(steps):
+        printed = (ctx.dir / f"{at}.out").read_text()
+        expect(re.match(patterns[at], printed), f"{command} prints {printed!r}: {done.stderr}")
 
 
 @check("tutorial")
 def tutorial(ctx):
-    steps = re.findall(r"^    \$ (.+)\n((?:    [^$].*\n)*)", (DEPLOY / "start.md").read_text(), re.MULTILINE)
-    expect(len(steps) > 20, "the tutorial has its commands")
-    script = f"ip link set lo up\ncd {ctx.dir}\n"
-    for at, (command, shown) in enumerate(steps):
-        if command == "quorate status":
-            script += PATIENCE.format(shown.splitlines()[-1].strip())
-        script += f"{{ {command}\n}} > {at}.out\n"
-    path = f"{os.path.dirname(ctx.programs['quorate'])}:{os.environ['PATH']}"
-    done = ctx.run("unshare", "--net", "--pid", "--mount-proc", "--kill-child", "bash", "-c", script, env={"PATH": path}, timeout=100)
-    for at, (command, shown) in enumerate(steps):
-        printed = (ctx.dir / f"{at}.out").read_text().strip()
-        pattern = re.escape(re.sub(r"(?m)^    ", "", shown).strip()).replace(re.escape("..."), ".+")
-        expect(re.fullmatch(pattern, printed, re.DOTALL), f"{command} prints {printed!r}: {done.stderr}")
+    indented = re.findall(r"^    (.+\n)", (DEPLOY / "start.md").read_text(), re.MULTILINE)
+    expect_session(ctx, "".join(indented), timeout=100)
+
+
+@check("tutorial-for-a-token", timeout=300)
+def with_a_token(ctx):
+    sections = ("Form a cluster from a token", "Lose a machine", "Restore the fleet from a backup")
+    expect_session(ctx, "".join(block for section in sections for block in blocks(section)), timeout=280)
 
 
 @check("compose-file")
