@@ -142,13 +142,13 @@ async fn errors_of_a_start_name_the_fields_of_the_config() {
     let mut keyless = config(dir.path()).client_url("https://127.0.0.1:0".parse::<HttpUrl>().unwrap());
     keyless.client_tls.cert = Some("cert.pem".into());
     let in_use = config(dir.path()).peer_url(taken.local_addr().unwrap());
-    let file = dir.path().join("backup");
+    let saved = tempfile::tempdir().unwrap();
     let server = start(config(&dir.path().join("source"))).await;
-    server.client().backup(&file).await.unwrap();
+    server.client().backup(saved.path().join("data")).await.unwrap();
     for (config, expected) in [
         (keyless, "`Config::client_tls.cert` needs `Config::client_tls.key`"),
         (in_use, "choose another address with `Config::peer_url` or `Config::listen_peer_urls`"),
-        (config(&file), "`Config::data_dir` must name a directory"),
+        (config(saved.path()), "`Config::data_dir` must name a directory"),
     ] {
         let message = Server::start(config).await.unwrap_err().to_string();
         assert!(message.contains(expected), "{message}");
