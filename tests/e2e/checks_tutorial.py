@@ -42,8 +42,17 @@ def tutorial(ctx):
 
 @check("tutorial-for-a-token", timeout=300)
 def with_a_token(ctx):
-    sections = ("Form a cluster from a token", "Lose a machine", "Restore the fleet from a backup")
-    expect_session(ctx, "".join(block for section in sections for block in blocks(section)), timeout=280)
+    session = blocks("Form a cluster from a token") + blocks("Lose a machine") + blocks("Restore the fleet from a backup")
+    expect_session(ctx, "".join(session), timeout=280)
+
+
+@check("tutorial-without-a-token")
+def without_a_token(ctx):
+    """A member accepts the flags of the other ways to form a cluster."""
+    for block in blocks("How the members find each other"):
+        script = f"ip link set lo up; ip address add 10.0.0.1/32 dev lo; cd {ctx.dir}; {ctx.programs['quorate']} config"
+        done = ctx.run("unshare", "--net", "bash", "-c", script + block.removeprefix("quorate"))
+        expect_equal(done.returncode, 0, f"the exit code of {block}: {done.stderr}")
 
 
 @check("compose-file")
