@@ -55,8 +55,9 @@ impl Auth {
         self.is_root(user) || self.ranges_near(user, access, &wanted).iter().any(|keys| keys.covers(&wanted))
     }
 
-    /// Like [`Self::ranges`] for a user who is not root, but complete only within `wanted`. A user can have
-    /// thousands of rights, so only those that may overlap it are copied and sorted.
+    /// The rights of a user that may overlap `wanted`, sorted and without overlaps.
+    ///
+    /// A user can have thousands of rights, so this skips the others. It ignores the role `root`.
     #[must_use]
     pub fn ranges_near(&self, user: Option<&str>, access: Access, wanted: &KeyRange) -> Vec<KeyRange> {
         let is_near_pattern = |pattern: &&String| {

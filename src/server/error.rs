@@ -58,7 +58,7 @@ pub enum StartError {
     AmongEtcds(String),
     /// No member of the running cluster answered.
     NoAnswer(String),
-    /// The cluster has as many members with data as it allows.
+    /// The cluster has reached its limit of members.
     Full {
         /// The number of its members.
         members: usize,

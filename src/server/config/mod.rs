@@ -128,7 +128,7 @@ pub struct Config {
     /// This field and those that begin with `cluster_` are the first settings of the cluster. They have no
     /// effect once it has some; `quorate healing` changes them then.
     pub self_healing: Option<bool>,
-    /// The number of voters that self-healing keeps. `None`: as many as the cluster has.
+    /// The number of voters that self-healing keeps. With `None`, it keeps the present number.
     pub cluster_active_size: Option<u32>,
     /// The number of members with data at which a cluster that heals itself is full. At most 64.
     pub cluster_max_members: u32,

@@ -130,7 +130,7 @@ impl World {
             }
             kind => {
                 let (id, standby) = (self.add_machine(), kind == 3);
-                // An older command version does not record who has added a standby.
+                // Before command version 5, the log does not show that an operator added a standby.
                 let state = self.members[at].replica.as_ref().map(Replica::state);
                 let is_recorded = state.is_some_and(|state| state.enabled_version >= HEALING_VERSION);
                 self.fleet.manual.extend((standby && is_recorded).then_some(id));

@@ -236,7 +236,7 @@ impl Permit {
         if self.auth.enabled { self.auth.ranges_max(self.user.as_deref(), Access::Write) } else { 0 }
     }
 
-    /// Those of the [`Self::write_ranges`] that may overlap `keys`. There must be some restriction.
+    /// Those of the [`Self::write_ranges`] that may overlap `keys`. Call it only if those are `Some`.
     pub(crate) fn write_ranges_near(&self, keys: &KeyRange) -> Vec<KeyRange> {
         self.auth.ranges_near(self.user.as_deref(), Access::Write, keys)
     }
