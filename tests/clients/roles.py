@@ -17,9 +17,9 @@ interface. `tests/e2e/checks_real_clients.py` runs all of them and checks their 
 A request without a response may have been executed, and even twice if the library retries. So every written
 value is unique, and after a lost response the process reads the key to find out.
 
-The holder of the lock, and the leader, create a directory in SCRATCH. They delete it before they release the
-key, or before its TTL ends according to their own clock. If the directory already exists, two processes have
-the lock or the leadership at the same time.
+The holder of the lock, and the leader, create a symbolic link in SCRATCH, whose target is their name. They delete
+it before they release the key, or before its TTL ends according to their own clock. If the link already exists,
+two processes have the lock or the leadership at the same time.
 """
 
 import json
@@ -92,12 +92,12 @@ class Guard:
 
     def enter(self, name):
         try:
-            os.mkdir(self.path)
+            os.symlink(name, self.path)
         except FileExistsError:
             say(violation=f"{name} has the {os.path.basename(self.path)} key, but another process has it too")
 
     def leave(self):
-        os.rmdir(self.path)
+        os.unlink(self.path)
 
 
 def refused(code, call, *arguments, **options):

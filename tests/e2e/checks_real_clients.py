@@ -15,6 +15,8 @@ from watching import Stream, Waiter
 CLIENTS = pathlib.Path(__file__).resolve().parent.parent / "clients"
 # In seconds. Each process must make progress within this time.
 PROGRESS_TIMEOUT = 40.0
+# Twelve interpreters start at once, and share one part of the processors.
+START_TIMEOUT = 120.0
 KEEP_TTL = 10
 
 
@@ -51,6 +53,13 @@ class Role(threading.Thread):
         self.process.kill()
         self.process.wait()
 
+    def ending(self):
+        return f"exit code {self.process.returncode} of {self.label}: {self.errors.read_text(errors='replace')[-1500:]}"
+
+    def expect_running(self):
+        if self.process.poll() is not None:
+            expect(False, self.ending())
+
     def expect_over(self, timeout=15):
         try:
             code = self.process.wait(timeout)
@@ -58,7 +67,7 @@ class Role(threading.Thread):
             expect(False, f"{self.label} still runs after {timeout} s")
         self.join(5)
         # The role `basics` also fails if the library does not receive a response in time.
-        expect_unless_busy(code == 0, f"exit code {code} of {self.label}: {self.errors.read_text(errors='replace')[-1500:]}")
+        expect_unless_busy(code == 0, self.ending())
 
 
 # The output that shows the progress of a role.
@@ -95,7 +104,7 @@ class Crowd:
     def of(self, name):
         return [role for role in self.roles if role.name == name]
 
-    def expect_progress(self, since, when):
+    def expect_progress(self, since, when, timeout=PROGRESS_TIMEOUT):
         """Checks that every process makes progress. Of the roles that take turns, one process is enough."""
         for name, what in PROGRESS.items():
             taking_turns = name in ("lock", "elect")
@@ -103,9 +112,11 @@ class Crowd:
             for group in groups:
 
                 def moved(group=group, what=what):
+                    for role in group:
+                        role.expect_running()
                     return any(at > since for role in group for at, _ in role.done(what))
 
-                eventually(moved, PROGRESS_TIMEOUT, f"{group[0].label} makes progress {when}")
+                eventually(moved, timeout, f"{group[0].label} makes progress {when}")
 
     def expect_no_violation(self):
         for role in self.roles:
@@ -123,7 +134,7 @@ def drive(ctx, command, env=None):
     crowd = Crowd(ctx, (command, (env or {}) | ctx.client_settings), members)
     crowd.basics()
     crowd.start()
-    crowd.expect_progress(0, "at first")
+    crowd.expect_progress(0, "at first", START_TIMEOUT)
 
     leader = ctx.leader(members)
     killed = time.monotonic()
@@ -159,20 +170,21 @@ def drive(ctx, command, env=None):
 
 def expect_succession(ctx, crowd):
     """Kills the elected process. The other one must be elected after the key has expired."""
+    link, candidates = ctx.dir / "leader", {role.label: role for role in crowd.of("elect")}
 
-    def leads(role):
-        done = [line for _, line in list(role.lines) if "elected" in line or "resigned" in line]
-        return done and "elected" in done[-1]
+    def elected():
+        for role in candidates.values():
+            role.expect_running()
+        with contextlib.suppress(FileNotFoundError):
+            return os.readlink(link).partition(".")[0]
+        return None
 
-    victim = eventually(lambda: next((role for role in crowd.of("elect") if leads(role)), None), PROGRESS_TIMEOUT, "a process is elected")
+    victim = candidates.pop(eventually(elected, PROGRESS_TIMEOUT, "a process is elected"))
     victim.kill()
-    killed = time.monotonic()
-    with contextlib.suppress(FileNotFoundError):
-        os.rmdir(ctx.dir / "leader")
-    successor = next(role for role in crowd.of("elect") if role is not victim)
-    eventually(
-        lambda: any(at > killed for at, _ in successor.done("elected")), PROGRESS_TIMEOUT, "another process is elected after the kill"
-    )
+    # Its term may have ended just before the kill. Then the link belongs to the other process.
+    if elected() == victim.label:
+        link.unlink()
+    eventually(lambda: elected() in candidates, PROGRESS_TIMEOUT, "another process is elected after the kill")
 
 
 def expect_expiry(ctx, expiry, keeper):

@@ -71,16 +71,16 @@ function wait(key, from, ms) {
 }
 
 const guard = (name) => {
-  const directory = path.join(scratch, name);
+  const link = path.join(scratch, name);
   return {
     enter(owner) {
       try {
-        fs.mkdirSync(directory);
+        fs.symlinkSync(owner, link);
       } catch {
         say({ violation: `${owner} has the ${name} key, but another process has it too` });
       }
     },
-    leave: () => fs.rmdirSync(directory),
+    leave: () => fs.unlinkSync(link),
   };
 };
 

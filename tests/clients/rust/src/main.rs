@@ -352,13 +352,13 @@ impl Role {
     }
 
     fn enter(&self, guard: &str, name: &str) {
-        if fs::create_dir(self.scratch.join(guard)).is_err() {
+        if std::os::unix::fs::symlink(name, self.scratch.join(guard)).is_err() {
             violation(&format!("{name} has the {guard} key, but another process has it too"));
         }
     }
 
     fn leave(&self, guard: &str) {
-        fs::remove_dir(self.scratch.join(guard)).expect("the directory of the guard exists");
+        fs::remove_file(self.scratch.join(guard)).expect("the link of the guard exists");
     }
 
     fn lock(&mut self) {
@@ -389,7 +389,7 @@ impl Role {
                 std::thread::scope(|scope| {
                     scope.spawn(|| self.refresh_leader(&name, &leading));
                     leading.last(&ending);
-                    fs::remove_dir(guard).expect("the directory of the guard exists");
+                    fs::remove_file(guard).expect("the link of the guard exists");
                     say(&json!({ "resigned": node.created_index }));
                     leading.over.store(true, Ordering::Relaxed);
                 });
