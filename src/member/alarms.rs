@@ -35,6 +35,8 @@ pub(crate) struct Alarms {
     pub split: AtomicBool,
     /// Clients should go to another member. Health checks name the cause instead.
     pub cut_off: watch::Sender<bool>,
+    /// Set when this member knows a leader for the first time since its start.
+    pub found_leader: SetOnce<()>,
     /// The voters that were missing for a quorum in the last survey.
     pub awaited_voters: ArcSwap<Vec<String>>,
 }

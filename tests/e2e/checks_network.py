@@ -1,14 +1,17 @@
 """Real clients while links between members are cut. benches/network has the slow networks."""
 
+import concurrent.futures
 import contextlib
 import functools
+import json
 import pathlib
 import re
 import time
 
 import gateway
-from checking import BRIDGE, check, eventually, expect, expect_equal
+from checking import BOTH, BRIDGE, check, eventually, expect, expect_equal
 from checks_sick import repeating
+from cluster import request
 from hosts import Hosts
 from operating import metric, shell_settings
 from programs import etcdctl, etcdctl_command, start, v3_directory
@@ -222,3 +225,57 @@ def election(ctx):
     leader.pause()
     ctx.put(ctx.leader(others), "/key", "v")
     expect_equal([member.output().count(CUT_OFF) for member in others], before, "how often the others were cut off")
+
+
+@check("network-a-restart-ends-no-watch", targets=BOTH, modes=("plain", "users"), timeout=240)
+def restart(ctx):
+    """`etcdctl watch` requires a leader. It reconnects while its member has not found one yet."""
+    members = ctx.static_cluster()
+    member, *others = sorted(members, key=lambda member: member.leads())
+    etcdctl(ctx, [member], "put", "/key", "before")
+    watcher = start(ctx, "watch", *etcdctl_command(ctx, [member]), "watch", "/key", "--rev=1")
+    eventually(lambda: "before" in watcher.output(), 60, "the first event")
+    restart_alone(member, others)
+    time.sleep(5)
+    if not ctx.is_etcd and not ctx.user:
+        eventually(lambda: metric(member.url, ENDED_WATCHES), 60, "the member refuses the watch", interval=0.2)
+    for other in others:
+        other.resume()
+    ctx.wait_healthy(members)
+    etcdctl(ctx, [member], "put", "/key", "after")
+    eventually(lambda: "after" in watcher.output() or not watcher.alive, 60, "the second event")
+    events = [line for line in watcher.output().splitlines() if not line.startswith("{")]  # without its log
+    expect_equal(events, ["PUT", "/key", "before", "PUT", "/key", "after"], "the output of the watcher")
+
+
+@check("network-calls-wait-for-the-first-leader")
+def first_leader(ctx):
+    member, *others = sorted(ctx.static_cluster(), key=lambda member: member.leads())
+    gateway.put(member, "/key", "v")
+    restart_alone(member, others)
+    eventually(lambda: "continues with this state" in member.output(), 30, "the member has read its data")
+    expect_equal(gateway.pairs(member, "/key", serializable=True), {"/key": "v"}, "a local read")
+
+    def read():
+        body = json.dumps({"key": gateway.b64("/key"), "serializable": True}).encode()
+        began = time.monotonic()
+        answer = request("POST", f"{member.url}/v3/kv/range", body=body, headers={"Grpc-Metadata-Hasleader": "true"}, timeout=60)
+        waited = time.monotonic() - began
+        expect(answer.status == 200 or ("no leader" in answer.text and waited > 5), f"after {waited:.1f} s: {answer.text}")
+        return answer.status
+
+    expect_equal(read(), 503, "the status without a leader")
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        waiting = pool.submit(read)
+        time.sleep(0.5)
+        for other in others:
+            other.resume()
+        # On a busy machine, the election can take longer than the timeout of one call.
+        expect(waiting.result() == 200 or read() == 200, "the call succeeds after the election")
+
+
+def restart_alone(member, others):
+    member.stop()
+    for other in others:
+        other.pause()
+    member.start()

@@ -65,7 +65,7 @@ pub(crate) struct App {
     ids: OnceLock<(u64, u64)>,
     /// Whether clients are served, see [`Self::wait_until_announced`].
     is_announced: AtomicBool,
-    /// Limits the requests that wait for it.
+    /// Limits the requests in [`Self::hold_until`].
     held_requests: Semaphore,
 }
 
@@ -123,14 +123,20 @@ impl App {
         if self.waits_for_swap() {
             return Err(BackendError::NoLeader);
         }
-        let announced = self.member.announced();
-        let Ok(_permit) = self.held_requests.try_acquire() else { return Err(BackendError::Overloaded) };
-        if tokio::time::timeout(self.config.request_timeout, announced).await.is_err() {
-            let has_leader = self.member.status().leader != 0;
-            return Err(if has_leader { BackendError::Timeout } else { BackendError::NoLeader });
-        }
+        self.hold_until(self.member.announced()).await?;
         self.is_announced.store(true, Ordering::Relaxed);
         Ok(())
+    }
+
+    /// Lets a request wait for a step of this member's start.
+    ///
+    /// # Errors
+    /// The step takes longer than the timeout for requests, or too many requests wait already.
+    pub(crate) async fn hold_until(&self, step: impl Future<Output = ()>) -> Result<(), BackendError> {
+        let Ok(_permit) = self.held_requests.try_acquire() else { return Err(BackendError::Overloaded) };
+        tokio::time::timeout(self.config.request_timeout, step).await.map_err(|_| {
+            if self.member.status().leader == 0 { BackendError::NoLeader } else { BackendError::Timeout }
+        })
     }
 
     /// Computes something for a client, on a thread that suits the work. Dropping the future cancels it.

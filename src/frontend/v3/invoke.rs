@@ -90,13 +90,41 @@ fn at_rate(app: Arc<App>, caller: Caller, requests: Messages<Bytes>) -> Messages
 }
 
 async fn admit(app: &App, method: &Method, needs_leader: bool) -> Result<()> {
-    if !app.is_announced() && !method.path.starts_with("/grpc.health.") {
-        Box::pin(app.wait_until_announced()).await?;
+    if !app.is_announced() || (needs_leader && !app.member.has_found_leader()) {
+        Box::pin(admit_during_start(app, method, needs_leader)).await?;
     }
     if needs_leader && (app.member.status().leader == 0 || app.member.is_cut_off()) {
         return Err(BackendError::NoLeader.into());
     }
     Ok(())
+}
+
+/// etcd accepts no connection before it has a leader. So its clients never get "no leader" from a member that
+/// starts, and its Go client gives a watch up after this error.
+async fn admit_during_start(app: &App, method: &Method, needs_leader: bool) -> Result<()> {
+    if method.path.starts_with("/grpc.health.") {
+        return Ok(());
+    }
+    let is_stream = matches!(method.kind, CallType::BidiStream);
+    let admitted = async {
+        if !app.is_announced() {
+            app.wait_until_announced().await?;
+        }
+        if !needs_leader || app.member.has_found_leader() {
+            Ok(())
+        } else if is_stream || app.member.refusal().is_some() {
+            // A keep-alive must not wait here, because another member may be able to answer it.
+            Err(BackendError::NoLeader)
+        } else {
+            app.hold_until(app.member.found_leader()).await
+        }
+    };
+    admitted.await.map_err(|error| match error {
+        BackendError::NoLeader if is_stream => {
+            Status::unavailable("etcdserver: this member has not found a leader since its start, ask another")
+        }
+        error => error.into(),
+    })
 }
 
 /// Returns a future that waits for a reason to end a long call.

@@ -182,6 +182,10 @@ pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired:
     };
     drop(known);
     context.status.store(Arc::new(KnownStatus { status, leader_since }));
+    // Only now, because the clients that wait for it read the status.
+    if leader_changed && now.leader != 0 {
+        _ = context.alarms.found_leader.set(());
+    }
 }
 
 fn log_disk(disk: DiskHealth) {

@@ -113,6 +113,16 @@ impl Handle {
         }
     }
 
+    /// Whether this member has known a leader since its start.
+    pub(crate) fn has_found_leader(&self) -> bool {
+        self.running().is_ok_and(|running| running.alarms.found_leader.initialized())
+    }
+
+    /// Waits for [`Self::has_found_leader`].
+    pub(crate) async fn found_leader(&self) {
+        self.0.running.wait().await.alarms.found_leader.wait().await;
+    }
+
     /// Waits until the cluster knows the client URLs of this member. Clients are not served before.
     pub async fn announced(&self) {
         let mut known = self.0.running.wait().await.client_urls_known.clone();
