@@ -4,7 +4,7 @@
 //! every subtree is a contiguous range, so no function recurses into directories. The root is not
 //! stored. A second set contains the flat keys. A flat key never has the name of a file that v3 sees.
 
-use super::btree::{Iter, Order, Run, Span, Totals, Tree};
+use super::btree::{CreationSearch, Iter, Order, Run, Span, Totals, Tree};
 use super::byte_order;
 use super::emptied::{Emptied, directories_within};
 use super::key::{self, Key, KeyRef};
@@ -378,6 +378,13 @@ impl Keyspace {
             start.push(byte);
         }
         self.walk_from(keys, start.as_slice().max(&keys.start()[..])).filter(|node| keys.shows(node))
+    }
+
+    /// Runs a search among the [`Self::pairs`]. It may visit all keys that have their common prefix.
+    pub(super) fn search<'a>(&'a self, keys: &KeyRange, search: &mut CreationSearch<'a>) {
+        let (prefix, shows) = (keys.common_prefix(), |node: &Node| keys.shows(node));
+        self.nodes.search((Some(prefix), key::after_prefix(prefix).as_deref()), &shows, search);
+        self.flat.search((Some(&keys.start()[..]), keys.end().map(|end| &end[..])), &shows, search);
     }
 
     /// The number of [`Self::pairs`]. Visits them only if the range may show a hidden file, and has one.

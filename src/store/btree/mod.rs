@@ -12,6 +12,7 @@
 //! Invariants, checked by `Tree::check` in tests:
 //! - nodes are in strictly ascending order of their keys;
 //! - each page knows how many nodes below it [count](Order::counts);
+//! - the [revisions of creation](by_creation) that a page remembers are those of its nodes;
 //! - only the root may be empty, and all leaves have the same depth;
 //! - a separator is greater than every key on its left, and less than or equal to every key on its
 //!   right;
@@ -25,6 +26,8 @@
 //! [`keyspace`](super::keyspace) builds directories and deadlines on top of this tree.
 
 mod abbreviated_keys;
+mod by_creation;
+mod created;
 mod iter;
 mod order;
 mod page;
@@ -36,6 +39,8 @@ mod tests;
 mod totals;
 mod tree;
 
+pub(super) use by_creation::CreationSearch;
+pub(super) use created::Created;
 pub(super) use iter::Iter;
 pub(super) use order::Order;
 pub(super) use prune::{Run, Select, Span};

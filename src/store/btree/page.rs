@@ -1,12 +1,13 @@
 //! The pages of the tree: leaves contain nodes, and branches contain other pages.
 
 use super::abbreviated_keys::{AbbreviatedKeys, SLOTS};
+use super::created::Created;
 use super::order::Order;
 use super::totals::{LeafTotals, Totals};
 use crate::store::node::Node;
 use arrayvec::ArrayVec;
 use std::marker::PhantomData;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// A page that uses fewer slots than this is merged with a neighbour, if both fit into
 /// [`MERGED_MAX`] slots.
@@ -31,6 +32,7 @@ pub(super) struct Leaf<O> {
     pub(super) nodes: ArrayVec<Node, SLOTS>,
     counted: usize,
     totals: LeafTotals,
+    pub(super) created: OnceLock<Created>,
     order: PhantomData<fn() -> O>,
 }
 
@@ -43,6 +45,7 @@ pub(super) struct Branch<O: Order> {
     pub(super) children: ArrayVec<Page<O>, SLOTS>,
     pub(super) counted: usize,
     pub(super) totals: Totals,
+    pub(super) created: OnceLock<Created>,
 }
 
 impl<O: Order> Default for Leaf<O> {
@@ -55,7 +58,15 @@ impl<O: Order> Leaf<O> {
     pub(super) fn new(nodes: ArrayVec<Node, SLOTS>) -> Self {
         let keys = AbbreviatedKeys::new::<O>(nodes.len(), |slot| O::key(&nodes[slot]));
         let counted = nodes.iter().filter(|node| O::counts(node)).count();
-        Self { keys, totals: LeafTotals::new(Totals::of_all(&nodes)), nodes, counted, order: PhantomData }
+        let totals = LeafTotals::new(Totals::of_all(&nodes));
+        Self { keys, nodes, counted, totals, created: OnceLock::new(), order: PhantomData }
+    }
+
+    /// Prepares a page for a change. Copies it if it is shared.
+    pub(super) fn edit(page: &mut Arc<Self>) -> &mut Self {
+        let page = Arc::make_mut(page);
+        page.created.take();
+        page
     }
 
     /// Returns the slot of a key. The error is the slot where the key would be inserted.
@@ -106,7 +117,14 @@ impl<O: Order> Branch<O> {
         let keys = AbbreviatedKeys::new::<O>(separators.len(), |slot| O::separator_key(&separators[slot]));
         let counted = children.iter().map(Page::counted).sum();
         let totals = children.iter().map(Page::totals).sum();
-        Self { keys, separators, children, counted, totals }
+        Self { keys, separators, children, counted, totals, created: OnceLock::new() }
+    }
+
+    /// See [`Leaf::edit`].
+    pub(super) fn edit(page: &mut Arc<Self>) -> &mut Self {
+        let page = Arc::make_mut(page);
+        page.created.take();
+        page
     }
 
     /// The index of the child whose range includes a key.
@@ -202,14 +220,14 @@ impl<O: Order> Page<O> {
     pub(super) fn insert(&mut self, node: Node) -> (Option<Node>, Split<O>) {
         match self {
             Self::Leaf(leaf) => {
-                let leaf = Arc::make_mut(leaf);
+                let leaf = Leaf::edit(leaf);
                 match leaf.find(O::key(&node)) {
                     Ok(slot) => (Some(leaf.replace(slot, node)), None),
                     Err(slot) => (None, leaf.insert_or_split(slot, node)),
                 }
             }
             Self::Branch(branch) => {
-                let branch = Arc::make_mut(branch);
+                let branch = Branch::edit(branch);
                 let child = branch.child_of(O::key(&node));
                 let page = &mut branch.children[child];
                 branch.counted -= page.counted();
@@ -226,7 +244,7 @@ impl<O: Order> Page<O> {
     pub(super) fn remove(&mut self, key: O::Key<'_>) -> Node {
         match self {
             Self::Leaf(leaf) => {
-                let leaf = Arc::make_mut(leaf);
+                let leaf = Leaf::edit(leaf);
                 let slot = leaf.find(key).expect("the node exists");
                 leaf.keys.remove(slot);
                 leaf.counted -= usize::from(O::counts(&leaf.nodes[slot]));
@@ -234,7 +252,7 @@ impl<O: Order> Page<O> {
                 leaf.nodes.remove(slot)
             }
             Self::Branch(branch) => {
-                let branch = Arc::make_mut(branch);
+                let branch = Branch::edit(branch);
                 let child = branch.child_of(key);
                 branch.counted -= branch.children[child].counted();
                 let old = branch.children[child].remove(key);
@@ -252,13 +270,13 @@ impl<O: Order> Page<O> {
     fn append(&mut self, separator: O::Separator, right: &Self) {
         match (self, right) {
             (Self::Leaf(left), Self::Leaf(right)) => {
-                let left = Arc::make_mut(left);
+                let left = Leaf::edit(left);
                 let mut nodes = std::mem::take(&mut left.nodes);
                 nodes.extend(right.nodes.iter().cloned());
                 *left = Leaf::new(nodes);
             }
             (Self::Branch(left), Self::Branch(right)) => {
-                let left = Arc::make_mut(left);
+                let left = Branch::edit(left);
                 let (mut separators, mut children) =
                     (std::mem::take(&mut left.separators), std::mem::take(&mut left.children));
                 separators.push(separator);
@@ -299,6 +317,7 @@ impl<O: Order> Page<O> {
         leaf_depths: &mut std::collections::BTreeSet<usize>,
     ) -> usize {
         assert!(depth == 0 || self.len() > 0, "an empty page");
+        self.check_created();
         match self {
             Self::Leaf(leaf) => {
                 leaf_depths.insert(depth);

@@ -15,9 +15,9 @@ impl<O: Order> Page<O> {
     /// They must be new and in ascending order. `end` is the separator after this page.
     pub(super) fn splice(&mut self, nodes: &mut IntoIter<Node>, end: Option<O::Key<'_>>) -> Siblings<O> {
         match self {
-            Self::Leaf(leaf) => Arc::make_mut(leaf).splice(nodes, end),
+            Self::Leaf(leaf) => Leaf::edit(leaf).splice(nodes, end),
             Self::Branch(branch) => {
-                let branch = Arc::make_mut(branch);
+                let branch = Branch::edit(branch);
                 let child = branch.child_of(O::key(&nodes.as_slice()[0]));
                 let page = &mut branch.children[child];
                 branch.counted -= page.counted();

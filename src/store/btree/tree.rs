@@ -1,5 +1,6 @@
 //! The tree and its public operations.
 
+use super::by_creation::CreationSearch;
 use super::iter::Iter;
 use super::order::Order;
 use super::page::{Branch, Leaf, Page};
@@ -180,6 +181,16 @@ impl<O: Order> Tree<O> {
                 }
             }
         }
+    }
+
+    /// Continues a search with the pairs of a span. `shows` must reject those outside of it.
+    pub(in crate::store) fn search<'a>(
+        &'a self,
+        span: Span<O::Key<'_>>,
+        shows: &impl Fn(&Node) -> bool,
+        search: &mut CreationSearch<'a>,
+    ) {
+        self.root.search(span, shows, search);
     }
 
     /// All nodes, in order.

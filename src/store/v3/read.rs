@@ -5,6 +5,7 @@ use super::cancellation::Cancellation;
 use super::command::{Error, Op, Range, SortBy, Txn};
 use super::plan::{KEYS_MAX, Plan, Planner, Step, check_revision};
 use super::result::{OpResult, RangeResult, TxnResult};
+use crate::store::btree::{Created, CreationSearch};
 use crate::store::byte_order::merge;
 use crate::store::key_range::KeyRange;
 use crate::store::leases::Lease;
@@ -17,6 +18,8 @@ use std::cmp::Ordering;
 
 /// Reading this many pairs is about as fast as the search that would skip them.
 const SPARE_PAIRS: usize = 512;
+/// For a higher limit, a search for the oldest or newest pairs would visit most pages.
+const SEARCHED_PAIRS_MAX: usize = 16;
 
 impl Store {
     /// The present revision; 0 while v3 is off.
@@ -164,6 +167,12 @@ impl Store {
             let pairs = self.nodes.last_pairs(&range.keys, range.pairs_max() + 1, SPARE_PAIRS);
             return self.select(range, pairs.take_while(goes_on), count);
         }
+        if count > SPARE_PAIRS
+            && let Some(mut search) = creation_search(range)
+        {
+            self.nodes.search(&range.keys, &mut search);
+            return self.select(range, search.into_pairs(), count);
+        }
         self.select(range, self.pairs(&range.keys).take_while(goes_on), count)
     }
 
@@ -253,6 +262,23 @@ impl Store {
         });
         Ok(TxnResult { succeeded: plan.succeeded, results: results.collect::<Result<_, _>>()? })
     }
+}
+
+/// Returns a search if a range asks for the few oldest or newest keys with a prefix, as the waiters of a lock do.
+fn creation_search<'a>(range: &Range) -> Option<CreationSearch<'a>> {
+    let is_searchable = range.sort_by == SortBy::Create
+        && (1..=SEARCHED_PAIRS_MAX).contains(&range.pairs_max())
+        && (range.min_mod_revision, range.max_mod_revision) == (0, 0)
+        && range.keys == KeyRange::prefix(range.keys.start().clone());
+    is_searchable.then(|| {
+        let last = if range.max_create_revision == 0 { i64::MAX } else { range.max_create_revision };
+        // One further pair shows that there are more.
+        CreationSearch::new(
+            Created { first: range.min_create_revision, last },
+            range.descending,
+            range.pairs_max() + 1,
+        )
+    })
 }
 
 fn passes_filters(node: &Node, range: &Range) -> bool {

@@ -4,7 +4,7 @@ use super::*;
 use crate::store::Node;
 use crate::store::revision_index::BLOCK_EVENTS;
 use crate::store::tests::{LIMITS, check_invariants, ok, set};
-use crate::store::v3::{Cancellation, Compare, Next, Relation, Target, WatchHub, WatchItem};
+use crate::store::v3::{Cancellation, Compare, Next, Relation, SortBy, Target, WatchHub, WatchItem};
 use rand::{RngExt as _, SeedableRng as _};
 
 const LONG: HistoryLimits = HistoryLimits { v3_bytes: 1 << 30, ..LIMITS };
@@ -216,4 +216,54 @@ fn the_last_keys_of_a_large_range_include_the_hidden_ones_that_it_shows() {
             assert_eq!((usize::try_from(found.count), found.more), (Ok(all.len()), all.len() > limit));
         }
     }
+}
+
+/// Without a limit, a read sorts the whole range.
+#[test]
+fn the_oldest_and_newest_keys_of_a_queue_are_those_that_a_sort_finds() {
+    let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(1);
+    // Paths, their neighbours in both orders, hidden keys, and flat keys.
+    let queues = ["/q/", "/q.", "/q/_", "q/"];
+    let (mut store, mut old) = (started(), started());
+    for step in 0..8000 {
+        let name = format!("{}{:x}", queues[rng.random_range(0..4)], rng.random_range(0..2000));
+        let put = |key: String| Op::Put(Put { key: key.into(), ..Put::default() });
+        let command = match rng.random_range(0..1000) {
+            0..3 => Some(delete(prefix(&name[..name.len().min(5)]))),
+            3..10 => {
+                let success = (0..40).map(|at| put(format!("{name}-/a/b/c/d/{at}"))).collect();
+                Some(Command::Txn(Txn { success, ..Txn::default() }))
+            }
+            10..150 => Some(delete(KeyRange::single(bytes(&name)))),
+            150..300 if name.starts_with('/') => None,
+            _ => Some(Command::Txn(Txn::of(put(name.clone())))),
+        };
+        match command {
+            Some(command) => drop(apply(&mut store, command).unwrap()),
+            None => drop(ok(&mut store, &set(&name, "v2"))),
+        }
+        if step % 1000 == 0 {
+            check_invariants(&store);
+            old = store.clone();
+        }
+        if step < 3000 || step % 10 != 0 {
+            continue;
+        }
+
+        let store = if step % 100 == 0 { &old } else { &store };
+        let mut revision = || [0, 0, rng.random_range(-1..=store.revision())][rng.random_range(0..3)];
+        let whole = Range {
+            min_create_revision: revision(),
+            max_create_revision: revision(),
+            keys: prefix(["/q/", "/q.", "/q/_", "q/", "/q", ""][rng.random_range(0..6)]),
+            sort_by: SortBy::Create,
+            descending: rng.random(),
+            ..Range::default()
+        };
+        let (all, limit) = (store.range(&whole).unwrap(), [1_u8, 1, 2, 16][rng.random_range(0..4)]);
+        let found = store.range(&Range { limit: limit.into(), ..whole.clone() }).unwrap();
+        assert!(found.pairs.iter().eq(all.pairs.iter().take(limit.into())), "step {step}: {whole:?}");
+        assert_eq!((found.count, found.more), (all.count, all.pairs.len() > limit.into()), "step {step}");
+    }
+    check_invariants(&store);
 }
