@@ -43,9 +43,7 @@ impl Role {
     pub fn revoke(&mut self, keys: &KeyRange) -> bool {
         let mut removed = self.ranges.extract_if(.., |grant| grant.keys == *keys).count();
         for patterns in [&mut self.permissions.read, &mut self.permissions.write].into_iter().flatten() {
-            removed += patterns
-                .extract_if(.., |pattern| KeyRange::of_pattern(pattern).as_ref() == Some(keys))
-                .count();
+            removed += patterns.extract_if(.., |pattern| keys.is_of_pattern(pattern)).count();
         }
         removed > 0
     }

@@ -41,11 +41,17 @@ impl KeyRange {
         }
     }
 
+    /// Whether a pattern has exactly these keys. A role can have thousands, so most must be rejected quickly.
+    pub(super) fn is_of_pattern(&self, pattern: &str) -> bool {
+        let start = pattern.strip_suffix('*').unwrap_or(pattern).as_bytes().max(NUL);
+        start == self.start && Self::of_pattern(pattern).as_ref() == Some(self)
+    }
+
     /// The pattern with exactly these keys, if there is one.
     pub(super) fn to_pattern(&self) -> Option<String> {
         let start = str::from_utf8(&self.start).ok()?;
         let candidates = ["*".to_owned(), start.to_owned(), format!("{start}*")];
-        candidates.into_iter().find(|pattern| Self::of_pattern(pattern).as_ref() == Some(self))
+        candidates.into_iter().find(|pattern| self.is_of_pattern(pattern))
     }
 
     /// The end in the notation of the v3 API.
