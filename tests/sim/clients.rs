@@ -302,8 +302,10 @@ impl Client {
         invariants: &mut Invariants,
     ) -> (Operation, Input) {
         let kind = if forced { 0 } else { rng.random_range(0..12) };
-        if kind >= 7 {
-            return (Operation::Read, Input::Read { token });
+        match kind {
+            7..=10 => return (Operation::Read, Input::Read { token }),
+            11 => return (Operation::Read, Input::SharedRead { token, readers: 1 + number * 20 }),
+            _ => {}
         }
         self.writes += 1;
         let shared = |rng: &mut ChaCha8Rng| key(&format!("/shared/{}", rng.random_range(0..SHARED_KEYS)));

@@ -304,7 +304,7 @@ impl World {
             }
             for input in std::mem::take(&mut self.members[at].backlog) {
                 match input {
-                    Input::Read { token } if self.may_read_by_bug(at) => {
+                    Input::Read { token } | Input::SharedRead { token, .. } if self.may_read_by_bug(at) => {
                         self.answer(at, Reply::Read { token });
                     }
                     input => self.input(at, input),
