@@ -352,6 +352,29 @@ pub struct AuthChange {
     pub deleted_users: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "3")]
     pub deleted_roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "4")]
+    pub edited_roles: ::prost::alloc::vec::Vec<RoleEdit>,
+}
+/// Replaces the middle of each list of a role. Ignored if there is no such role.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RoleEdit {
+    /// The name, and the items between those that stay. The role loses a list of patterns that is absent here.
+    #[prost(message, optional, tag = "1")]
+    pub middle: ::core::option::Option<Role>,
+    #[prost(message, optional, tag = "2")]
+    pub read: ::core::option::Option<Kept>,
+    #[prost(message, optional, tag = "3")]
+    pub write: ::core::option::Option<Kept>,
+    #[prost(message, optional, tag = "4")]
+    pub ranges: ::core::option::Option<Kept>,
+}
+/// How many items stay at each end of a list.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Kept {
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    #[prost(uint64, tag = "2")]
+    pub last: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 #[prost(skip_debug)]

@@ -1,7 +1,7 @@
 //! The rights of a role as ranges, which is how the v3 API shows and changes them.
 
 use super::key_range::KeyRange;
-use super::roles::{Grant, Permissions, Role};
+use super::roles::{Grant, Pattern, Permissions, Role};
 use std::collections::BTreeMap;
 
 impl Role {
@@ -33,8 +33,9 @@ impl Role {
         {
             if is_granted {
                 let patterns = patterns.get_or_insert_default();
-                patterns.push(pattern.clone());
-                patterns.sort_unstable();
+                patterns.push(pattern.as_str().into());
+                // Unlike `sort_unstable`, this is fast for a sorted list with one more item.
+                patterns.sort();
             }
         }
     }
@@ -55,7 +56,7 @@ impl Role {
             let Some(pattern) = grant.keys.to_pattern() else { continue };
             for (is_granted, patterns) in [(grant.read, &mut shown.read), (grant.write, &mut shown.write)] {
                 if is_granted {
-                    patterns.get_or_insert_default().push(pattern.clone());
+                    patterns.get_or_insert_default().push(pattern.as_str().into());
                 }
             }
         }
@@ -73,8 +74,10 @@ impl Role {
     pub(super) fn set_patterns(&mut self, mut shown: Permissions) {
         self.ranges.retain_mut(|grant| {
             let Some(pattern) = grant.keys.to_pattern() else { return true };
-            let take = |patterns: &mut Option<Vec<String>>| {
-                patterns.as_mut().is_some_and(|all| all.extract_if(.., |other| *other == pattern).count() > 0)
+            let take = |patterns: &mut Option<Vec<Pattern>>| {
+                patterns
+                    .as_mut()
+                    .is_some_and(|all| all.extract_if(.., |other| **other == *pattern).count() > 0)
             };
             grant.read = grant.read && take(&mut shown.read);
             grant.write = grant.write && take(&mut shown.write);

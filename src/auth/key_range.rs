@@ -74,6 +74,12 @@ impl KeyRange {
         *self.start <= *key && self.end.as_deref().is_none_or(|end| key < end)
     }
 
+    /// Bytes with which all keys of the range begin.
+    pub(super) fn common_prefix(&self) -> &[u8] {
+        let end = self.end.as_deref().unwrap_or_default();
+        &self.start[..self.start.iter().zip(end).take_while(|(one, other)| one == other).count()]
+    }
+
     pub(super) fn covers(&self, other: &Self) -> bool {
         let reaches = |end: &Vec<u8>| other.end.as_ref().is_some_and(|other| other <= end);
         self.contains(&other.start) && self.end.as_ref().is_none_or(reaches)

@@ -24,7 +24,7 @@ mod users;
 pub use error::AuthError;
 pub use key_range::KeyRange;
 pub use rights::Access;
-pub use roles::{Grant, Permissions, Role};
+pub use roles::{Grant, Pattern, Permissions, Role};
 pub use table::{Size, Table};
 pub use tokens::{TokenChange, TokenHash, Tokens};
 pub use users::{User, check_password};

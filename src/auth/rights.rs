@@ -1,7 +1,7 @@
 //! Decides which keys a user may read and write.
 
 use super::key_range::KeyRange;
-use super::{Auth, GUEST, ROOT, Role};
+use super::{Auth, GUEST, Pattern, ROOT, Role};
 
 /// What a request does with a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,9 +60,12 @@ impl Auth {
     /// A user can have thousands of rights, so this skips the others. It ignores the role `root`.
     #[must_use]
     pub fn ranges_near(&self, user: Option<&str>, access: Access, wanted: &KeyRange) -> Vec<KeyRange> {
-        let is_near_pattern = |pattern: &&String| {
+        let common = wanted.common_prefix();
+        let is_near_pattern = |pattern: &&Pattern| {
             let start = pattern.strip_suffix('*').unwrap_or(pattern).as_bytes();
-            wanted.start.starts_with(start) || wanted.contains(start)
+            // The first comparison is only a shortcut.
+            let length = start.len().min(common.len());
+            start[..length] == common[..length] && (wanted.start.starts_with(start) || wanted.contains(start))
         };
         let near = self.roles_of(user).flat_map(|role| {
             let patterns = role.patterns(access).iter().filter(is_near_pattern);
@@ -119,7 +122,7 @@ impl Role {
         granted.map(|grant| &grant.keys)
     }
 
-    fn patterns(&self, access: Access) -> &[String] {
+    fn patterns(&self, access: Access) -> &[Pattern] {
         let patterns = match access {
             Access::Read => &self.permissions.read,
             Access::Write => &self.permissions.write,

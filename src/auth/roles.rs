@@ -3,6 +3,10 @@
 use super::key_range::KeyRange;
 use super::{Auth, AuthError, GUEST, ROOT};
 use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The text of a pattern. It is shared, because each change of a role copies all its patterns.
+pub type Pattern = Arc<str>;
 
 /// A role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,16 +33,23 @@ pub struct Grant {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Permissions {
     /// The keys that may be read and watched.
-    pub read: Option<Vec<String>>,
+    pub read: Option<Vec<Pattern>>,
     /// The keys that may be changed.
-    pub write: Option<Vec<String>>,
+    pub write: Option<Vec<Pattern>>,
 }
 
 impl Permissions {
+    /// The rights to read and to write the keys of these patterns.
+    #[must_use]
+    pub fn new(read: Option<Vec<String>>, write: Option<Vec<String>>) -> Self {
+        let shared = |texts: Vec<String>| texts.into_iter().map(Pattern::from).collect();
+        Self { read: read.map(shared), write: write.map(shared) }
+    }
+
     /// The right to read and write all keys.
     #[must_use]
     pub fn all() -> Self {
-        let all = || Some(vec!["/*".to_owned()]);
+        let all = || Some(vec!["/*".into()]);
         Self { read: all(), write: all() }
     }
 
@@ -125,20 +136,20 @@ impl Auth {
 
 fn add(
     access: &'static str,
-    patterns: Option<Vec<String>>,
-    added: Option<&[String]>,
-) -> Result<Vec<String>, AuthError> {
-    let mut patterns: BTreeSet<String> = patterns.unwrap_or_default().into_iter().collect();
+    patterns: Option<Vec<Pattern>>,
+    added: Option<&[Pattern]>,
+) -> Result<Vec<Pattern>, AuthError> {
+    let mut patterns: BTreeSet<Pattern> = patterns.unwrap_or_default().into_iter().collect();
     for pattern in added.unwrap_or_default() {
-        if !patterns.insert(pattern.clone()) {
-            return Err(AuthError::PermissionGranted { access, pattern: pattern.clone() });
+        if !patterns.insert(Arc::clone(pattern)) {
+            return Err(AuthError::PermissionGranted { access, pattern: (**pattern).to_owned() });
         }
     }
     Ok(patterns.into_iter().collect())
 }
 
-fn remove(patterns: Option<Vec<String>>, removed: Option<&[String]>) -> Vec<String> {
+fn remove(patterns: Option<Vec<Pattern>>, removed: Option<&[Pattern]>) -> Vec<Pattern> {
     let removed = removed.unwrap_or_default();
-    let patterns: BTreeSet<String> = patterns.unwrap_or_default().into_iter().collect();
+    let patterns: BTreeSet<Pattern> = patterns.unwrap_or_default().into_iter().collect();
     patterns.into_iter().filter(|pattern| !removed.contains(pattern)).collect()
 }

@@ -26,8 +26,8 @@ impl Size for Role {
     }
 }
 
-fn list_bytes(texts: Option<&[String]>) -> usize {
-    texts.unwrap_or_default().iter().map(|text| text.len() + 4).sum()
+fn list_bytes(texts: Option<&[impl AsRef<str>]>) -> usize {
+    texts.unwrap_or_default().iter().map(|text| text.as_ref().len() + 4).sum()
 }
 
 /// Users or roles in the order of their names. A clone takes constant time, and a change of the clone

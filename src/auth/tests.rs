@@ -5,7 +5,7 @@ fn texts(texts: &[&str]) -> Vec<String> {
 }
 
 fn permissions(read: &[&str], write: &[&str]) -> Permissions {
-    Permissions { read: Some(texts(read)), write: Some(texts(write)) }
+    Permissions::new(Some(texts(read)), Some(texts(write)))
 }
 
 fn hash() -> String {
@@ -157,7 +157,7 @@ fn a_range_is_stored_as_a_pattern_if_there_is_one() {
         let mut role = Role::default();
         role.grant(Grant { write: true, ..grant.clone() });
         role.grant(grant.clone());
-        assert_eq!(role.permissions.read, pattern.map(|pattern| texts(&[pattern])), "{key:?}");
+        assert_eq!(role.permissions.read, pattern.map(|pattern| vec![Pattern::from(pattern)]), "{key:?}");
         assert_eq!(role.grants(), std::slice::from_ref(&grant), "the second grant replaces the first");
         assert_eq!(grant.keys.range_end(), range_end.as_bytes());
         assert!(role.revoke(&grant.keys) && !role.revoke(&grant.keys) && role.grants().is_empty());

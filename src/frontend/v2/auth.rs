@@ -224,7 +224,7 @@ async fn put_role(
     }
     let permissions = |body: Option<PermissionsBody>| {
         let patterns = body.unwrap_or_default().kv.unwrap_or_default();
-        Permissions { read: patterns.read, write: patterns.write }
+        Permissions::new(patterns.read, patterns.write)
     };
     let given = permissions(body.permissions);
     let [grant, revoke] = [body.grant, body.revoke].map(|body| body.map(|body| permissions(Some(body))));
@@ -335,8 +335,8 @@ fn write_grant(out: &mut BytesMut, Grant { keys, read, write }: &Grant) {
     out.put_slice(format!(",\"read\":{read},\"write\":{write}}}").as_bytes());
 }
 
-fn write_texts(out: &mut BytesMut, texts: Option<&[String]>) {
-    write_list(out, texts, |out, text| json::string(out, text.as_bytes()));
+fn write_texts(out: &mut BytesMut, texts: Option<&[impl AsRef<str>]>) {
+    write_list(out, texts, |out, text| json::string(out, text.as_ref().as_bytes()));
 }
 
 /// Writes a JSON array, or `null`.

@@ -6,10 +6,11 @@
 //! Before command version 5, a change contains all users and roles. So does each change that enables
 //! authentication, because an archive gets no passwords while it is disabled; see `archived`.
 
-use crate::auth::{Auth, Grant, KeyRange, Permissions, Role, TokenChange, TokenHash, Tokens, User};
+use crate::auth::{Auth, TokenChange, TokenHash, Tokens, User};
 use crate::proto::command::request::Body;
 use crate::proto::{command, state};
 use crate::replica::state::State;
+use crate::replica::state::roles::{decode_edit, decode_role, encode_edit, encode_role};
 use crate::replica::state::version::AUTH_CHANGES_VERSION;
 use crate::store::{ErrorCode, StoreError};
 use bytes::Bytes;
@@ -74,6 +75,9 @@ impl State {
         for (name, role) in next.roles.into_iter().map(decode_role) {
             auth.roles.insert(name, role);
         }
+        for (name, edit) in change.edited_roles.into_iter().map(decode_edit) {
+            auth.roles.update(&name, edit);
+        }
         true
     }
 
@@ -137,9 +141,10 @@ fn difference(before: &Auth, after: &Auth) -> command::AuthChange {
         }
     }
     for (name, role) in before.roles.changes_to(&after.roles) {
-        match role {
-            Some(role) => next.roles.push(encode_role(name, role)),
-            None => change.deleted_roles.push(name.clone()),
+        match (before.roles.get(name), role) {
+            (Some(old), Some(role)) => change.edited_roles.push(encode_edit(name, old, role)),
+            (None, Some(role)) => next.roles.push(encode_role(name, role)),
+            (_, None) => change.deleted_roles.push(name.clone()),
         }
     }
     command::AuthChange { next: Some(next), ..change }
@@ -151,20 +156,11 @@ fn encode_settings(&Auth { revision, enabled, has_added_root, .. }: &Auth) -> co
 }
 
 fn encode_user(name: &str, User { password, roles }: &User) -> command::User {
-    command::User { name: name.to_owned(), password: password.clone(), roles: roles.clone().map(text_list) }
-}
-
-fn encode_role(name: &str, Role { permissions, ranges }: &Role) -> command::Role {
-    command::Role {
+    command::User {
         name: name.to_owned(),
-        read: permissions.read.clone().map(text_list),
-        write: permissions.write.clone().map(text_list),
-        ranges: ranges.iter().map(encode_grant).collect(),
+        password: password.clone(),
+        roles: roles.clone().map(|texts| command::TextList { texts }),
     }
-}
-
-fn text_list(texts: Vec<String>) -> command::TextList {
-    command::TextList { texts }
 }
 
 pub(crate) fn decode(auth: command::Auth) -> Auth {
@@ -179,21 +175,6 @@ pub(crate) fn decode(auth: command::Auth) -> Auth {
 
 fn decode_user(user: command::User) -> (String, User) {
     (user.name, User { password: user.password, roles: user.roles.map(|list| list.texts) })
-}
-
-fn decode_role(role: command::Role) -> (String, Role) {
-    let [read, write] = [role.read, role.write].map(|list| list.map(|list| list.texts));
-    let ranges = role.ranges.iter().map(decode_grant).collect();
-    (role.name, Role { permissions: Permissions { read, write }, ranges })
-}
-
-fn encode_grant(Grant { keys, read, write }: &Grant) -> command::RangeRight {
-    let (key, range_end) = (keys.start.clone().into(), Bytes::copy_from_slice(keys.range_end()));
-    command::RangeRight { key, range_end, read: *read, write: *write }
-}
-
-fn decode_grant(right: &command::RangeRight) -> Grant {
-    Grant { keys: KeyRange::new(&right.key, &right.range_end), read: right.read, write: right.write }
 }
 
 pub(crate) fn encode_token_change(
@@ -232,7 +213,7 @@ pub(crate) fn decode_tokens(records: &[state::UserTokens]) -> Result<Tokens, Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::auth::{AuthError, ROOT};
+    use crate::auth::{AuthError, Permissions, ROOT};
     use crate::replica::MemberInfo;
     use crate::store::HistoryLimits;
 

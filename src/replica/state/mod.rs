@@ -20,6 +20,7 @@ mod quotas;
 pub(crate) mod records;
 pub(crate) mod records_v3;
 mod renumbering;
+mod roles;
 pub(crate) mod sessions;
 pub(crate) mod v3;
 pub(crate) mod version;

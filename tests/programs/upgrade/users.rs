@@ -11,9 +11,15 @@ use std::path::Path;
 /// Each kind of change. The archive gets the password of `early` only when authentication is enabled.
 const BEFORE_ENABLING: [&str; 4] =
     ["user add root:secret", "user add early:first", "role add gone", "auth enable"];
-const AFTER_ENABLING: [&str; 10] = [
+const AFTER_ENABLING: [&str; 16] = [
     "role add app",
+    "role grant-permission app --prefix readwrite /a/",
+    "role grant-permission app --prefix read /z/",
+    "role grant-permission app write b bz",
+    "role grant-permission app read d dz",
     "role grant-permission app --prefix readwrite /app/",
+    "role revoke-permission app --prefix /a/",
+    "role revoke-permission app d dz",
     "user add late:second",
     "user add gone --no-password",
     "user grant-role early gone",
@@ -65,6 +71,10 @@ fn check_sample(sample: &Path) {
         let run = |line| quorate(&member.data_dir, &member.client_url, line).unwrap();
         assert_eq!(run("ctl user list --user root:secret"), "early\nlate\nroot\n");
         assert_eq!(run("ctl role list --user root:secret"), "app\nroot\n");
+        let rights = run("ctl role get app --user root:secret");
+        let read = "\t[/app/, /app0) (prefix /app/)\n\t[/z/, /z0) (prefix /z/)\n";
+        let write = "\t[/app/, /app0) (prefix /app/)\n\t[b, bz)\n";
+        assert_eq!(rights, format!("Role app\nKV Read:\n{read}KV Write:\n{write}"));
         assert_eq!(run("ctl user get early --user root:secret"), "User: early\nRoles: app\n");
         assert_eq!(run("ctl get /app/key --user early:first"), "/app/key\nvalue\n");
         assert_eq!(run("ctl get /app/key --user late:second"), "/app/key\nvalue\n");

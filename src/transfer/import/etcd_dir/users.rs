@@ -41,7 +41,7 @@ pub(super) fn read(store: &Store) -> Result<Auth, String> {
     for node in store.children(&Key::parse(b"/2/roles")) {
         let (name, SavedRole { permissions }) = parse(&node)?;
         let Patterns { read, write } = permissions.kv;
-        auth.roles.insert(name, Role { permissions: Permissions { read, write }, ranges: Vec::new() });
+        auth.roles.insert(name, Role { permissions: Permissions::new(read, write), ranges: Vec::new() });
     }
     auth.roles.remove(ROOT);
     // Members take revision 0 to mean that there never were any users.
