@@ -33,9 +33,8 @@ impl Role {
         {
             if is_granted {
                 let patterns = patterns.get_or_insert_default();
-                patterns.push(pattern.as_str().into());
-                // Unlike `sort_unstable`, this is fast for a sorted list with one more item.
-                patterns.sort();
+                let at = patterns.partition_point(|other| **other < *pattern);
+                patterns.insert(at, pattern.as_str().into());
             }
         }
     }

@@ -43,8 +43,8 @@ impl KeyRange {
 
     /// Whether a pattern has exactly these keys. A role can have thousands, so most must be rejected quickly.
     pub(super) fn is_of_pattern(&self, pattern: &str) -> bool {
-        let start = pattern.strip_suffix('*').unwrap_or(pattern).as_bytes().max(NUL);
-        start == self.start && Self::of_pattern(pattern).as_ref() == Some(self)
+        let start = pattern.strip_suffix('*').unwrap_or(pattern).as_bytes();
+        (start.is_empty() || start == self.start) && Self::of_pattern(pattern).as_ref() == Some(self)
     }
 
     /// The pattern with exactly these keys, if there is one.
