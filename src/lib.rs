@@ -128,6 +128,7 @@
 #[macro_use]
 mod crash;
 
+#[path = "core/auth/mod.rs"]
 mod auth;
 mod discovery;
 mod embed;
@@ -139,10 +140,13 @@ mod limits;
 mod logging;
 mod member;
 mod proto;
+#[path = "core/replica/mod.rs"]
 mod replica;
 mod server;
 mod storage;
+#[path = "core/store/mod.rs"]
 mod store;
+#[path = "core/strict.rs"]
 mod strict;
 mod system;
 mod text;

@@ -6,7 +6,7 @@ pub mod archive {
     include!("../proto/generated/quorate.archive.rs");
 }
 pub mod command {
-    include!("../proto/generated/quorate.command.rs");
+    include!("core/proto/quorate.command.rs");
 }
 pub mod etcd {
     include!("../proto/generated/quorate.etcd.rs");
@@ -32,7 +32,7 @@ pub mod peer {
     }
 }
 pub mod state {
-    include!("../proto/generated/quorate.state.rs");
+    include!("core/proto/quorate.state.rs");
 }
 pub mod undo {
     include!("../proto/generated/quorate.undo.rs");

@@ -106,9 +106,10 @@ fn find_files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     found
 }
 
-/// The source files below a folder of `src`, without tests.
+/// The source files below a folder of `src` or of `src/core`, without tests.
 fn source_files(folder: &str) -> Vec<PathBuf> {
-    let mut files = find_files(&root().join("src").join(folder), "rs");
+    let folders = ["src", "src/core"].map(|base| root().join(base).join(folder));
+    let mut files = find_files(folders.iter().find(|folder| folder.is_dir()).unwrap(), "rs");
     files.retain(|path| !is_test(path));
     files
 }
@@ -213,7 +214,8 @@ fn resolve(src: &Path, file: &Path, path: &str) -> Option<PathBuf> {
     for segment in path.split("::").map(str::trim) {
         match segment {
             "crate" => {
-                src.clone_into(&mut dir);
+                let core = src.join("core");
+                dir = if file.starts_with(&core) { core } else { src.to_owned() };
                 target = Some(src.join("main.rs")).filter(|main| main.is_file());
             }
             "self" => {}
@@ -327,7 +329,7 @@ fn the_front_end_imports_only_lower_layers() {
 #[test]
 fn only_the_folder_core_sees_all_parts_of_the_replica() {
     let src = root().join("src");
-    let core = src.join("replica/core");
+    let core = src.join("core/replica/core");
     for path in source_files("replica").into_iter().filter(|path| !path.starts_with(&core)) {
         assert!(
             !imports(&src, &path).iter().any(|used| used.starts_with(&core)),
@@ -400,7 +402,7 @@ fn the_reference_has_all_routes_parameters_and_error_codes() {
     for (source, begin, end, in_page) in [
         ("frontend/http/route/mod.rs", "b\"/v2", '"', "/v2"),
         ("frontend/v2/keys/fields.rs", "            b\"", '"', "`"),
-        ("store/v2/error.rs", " = ", ',', "| "),
+        ("core/store/v2/error.rs", " = ", ',', "| "),
     ] {
         let code = read(source);
         let names: Vec<&str> = code.split(begin).skip(1).filter_map(|rest| rest.split(end).next()).collect();
@@ -418,7 +420,8 @@ fn imports_are_found() {
     let driver = imports(&src, &src.join("member/core/driver.rs"));
     assert!(driver.contains(&src.join("member/core/context.rs")));
     assert!(driver.contains(&src.join("member/watch/mod.rs")));
-    assert!(driver.contains(&src.join("store/mod.rs")));
+    let state = imports(&src, &src.join("core/replica/state/mod.rs"));
+    assert!(state.contains(&src.join("core/store/mod.rs")));
 }
 
 /// The targets of the links in a Markdown text: `[text](target)`.

@@ -92,4 +92,5 @@ pub use state::v3::V3_VERSION;
 pub use state::version::{
     AUTH_CHANGES_VERSION, COMMAND_VERSION, CommandVersions, ORIGINS_VERSION, Unreadable,
 };
+pub use ttl::renewal_queue::RenewalQueue;
 pub use ttl::renewals::is_renewal;

@@ -60,6 +60,7 @@ mod clock;
 mod leader_clock;
 pub(crate) mod lessor;
 mod promises;
+pub(crate) mod renewal_queue;
 pub(crate) mod renewals;
 mod revocations;
 mod shortest_ttl;

@@ -4,7 +4,7 @@
 use super::World;
 use super::sickness::write_v3;
 use crate::bugs::Bug;
-use quorate::internals::member::RenewalQueue;
+use quorate::internals::replica::RenewalQueue;
 use quorate::internals::store::v3::Command;
 use std::collections::{BTreeMap, VecDeque};
 
