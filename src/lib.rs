@@ -128,8 +128,6 @@
 #[macro_use]
 mod crash;
 
-#[path = "core/auth/mod.rs"]
-mod auth;
 mod discovery;
 mod embed;
 mod frontend;
@@ -140,14 +138,8 @@ mod limits;
 mod logging;
 mod member;
 mod proto;
-#[path = "core/replica/mod.rs"]
-mod replica;
 mod server;
 mod storage;
-#[path = "core/store/mod.rs"]
-mod store;
-#[path = "core/strict.rs"]
-mod strict;
 mod system;
 mod text;
 mod tls;
@@ -161,6 +153,8 @@ mod url;
 mod v2_client;
 #[cfg(feature = "v3")]
 mod v3_client;
+
+use quorate_core::{auth, replica, store, strict};
 
 /// The commit of the source, if this program was built from a git repository. It ends with `+` if the
 /// source may contain later changes.

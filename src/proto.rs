@@ -2,37 +2,18 @@
 
 #![allow(missing_docs, clippy::all, clippy::pedantic)]
 
+pub use quorate_core::proto::{command, state};
+
 pub mod archive {
     include!("../proto/generated/quorate.archive.rs");
-}
-pub mod command {
-    include!("core/proto/quorate.command.rs");
 }
 pub mod etcd {
     include!("../proto/generated/quorate.etcd.rs");
 }
 pub mod peer {
+    pub use quorate_core::proto::peer::*;
+
     include!("../proto/generated/quorate.peer.rs");
-
-    /// Maximum length of [`LeaderStatus::refused_requests`]. If a number is dropped, the peer
-    /// sends the request again.
-    const REFUSED_REQUESTS_MAX: usize = 1 << 14;
-
-    impl LeaderStatus {
-        /// Replaces an older status that was not sent yet, and takes over its refused requests.
-        pub(crate) fn merge_unsent(mut self, before: Option<Self>) -> Self {
-            let same = |before: &Self| self.refused_requests.is_empty() || before.session == self.session;
-            if let Some(before) = before.filter(|before| !before.refused_requests.is_empty()).filter(same) {
-                self.session = before.session;
-                self.refused_requests.extend(before.refused_requests);
-                self.refused_requests.truncate(REFUSED_REQUESTS_MAX);
-            }
-            self
-        }
-    }
-}
-pub mod state {
-    include!("core/proto/quorate.state.rs");
 }
 pub mod undo {
     include!("../proto/generated/quorate.undo.rs");

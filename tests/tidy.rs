@@ -385,6 +385,43 @@ fn requests_for_keys_pass_the_gate() {
     }
 }
 
+/// A method of the core must be public before the root crate can call it. If the root crate exports its type,
+/// users can call it too, and it can never change again. So make it a function.
+#[test]
+fn the_exported_types_of_the_core_have_only_their_released_methods() {
+    let exported = [
+        "Action",
+        "ChangeError",
+        "ClusterTime",
+        "Command",
+        "Compare",
+        "ErrorCode",
+        "Key",
+        "MemberChange",
+        "StoreError",
+    ];
+    let mut methods = Vec::new();
+    // The v3 API has other types with some of these names.
+    for path in source_files("core").iter().filter(|path| !path.starts_with(root().join("src/core/store/v3")))
+    {
+        let mut owner = None;
+        for line in read_without_tests(path).lines() {
+            if line.starts_with("impl") || line == "}" {
+                let name =
+                    line.trim_end_matches(" {").rsplit(' ').next().and_then(|name| name.split('<').next());
+                owner = exported.into_iter().find(|exported| Some(*exported) == name);
+            } else if let Some(owner) = owner
+                && let Some(rest) =
+                    line.strip_prefix("    pub fn ").or(line.strip_prefix("    pub const fn "))
+            {
+                methods.push(format!("{owner}::{}", rest.split(['(', '<']).next().unwrap()));
+            }
+        }
+    }
+    methods.sort();
+    assert_eq!(methods, include_str!("programs/released_api/core_methods.txt").lines().collect::<Vec<_>>());
+}
+
 #[test]
 fn handlers_choose_no_thread() {
     for path in ["v2", "v3", "admin"].iter().flat_map(|name| source_files(&format!("frontend/{name}"))) {

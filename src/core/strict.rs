@@ -4,8 +4,12 @@
 //! panic stops the member before it writes a wrong number.
 
 /// Like `strict_add` and `strict_sub`, which need Rust 1.91.
-pub(crate) trait Strict {
+pub trait Strict {
+    /// Returns the sum.
+    #[must_use]
     fn plus(self, other: Self) -> Self;
+    /// Returns the difference.
+    #[must_use]
     fn minus(self, other: Self) -> Self;
 }
 

@@ -4,7 +4,7 @@ use super::error::Error;
 use super::operations::{Condition, Depth, Lookup, Read, Write};
 use super::types::{Event, Node};
 use crate::member::Member;
-use crate::store::{Action, ErrorCode};
+use crate::store::{ErrorCode, action_named};
 use crate::v2_client::{self, Client, DeleteOptions, GetOptions, Response, SetOptions};
 use futures_util::stream::{BoxStream, StreamExt as _};
 use std::time::Duration;
@@ -140,7 +140,7 @@ fn member(member: v2_client::Member) -> Result<Member, Error> {
 }
 
 pub(super) fn convert_event(response: Response) -> Result<Event, Error> {
-    let action = Action::from_name(&response.action)
+    let action = action_named(&response.action)
         .ok_or_else(|| Error::Unavailable(format!("unknown event {:?}", response.action)))?;
     Ok(Event { action, node: response.node.into(), prev_node: response.prev_node.map(Node::from) })
 }

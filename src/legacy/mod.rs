@@ -43,8 +43,3 @@ pub mod unstable {
     #[doc(hidden)]
     pub use super::stored_node::Node;
 }
-
-impl Key {
-    /// The longest key that the first version accepted from clients, in bytes.
-    pub const MAX_LEN: usize = 16 * 1024;
-}

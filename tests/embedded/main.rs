@@ -7,5 +7,6 @@ mod attacks;
 mod diverged;
 mod http_server;
 mod own_state;
+mod real_disk;
 #[path = "../support/mod.rs"]
 mod support;

@@ -1,31 +1,52 @@
-//! Generates the Rust code for the `.proto` files in `proto/generated`, or in the folder that is
-//! given as an argument:
+//! Generates the Rust code for the `.proto` files, in `proto/generated` and `src/core/proto`:
 //!
 //! ```text
 //! cargo run --manifest-path proto/generate/Cargo.toml
 //! ```
+//!
+//! With a folder as the argument, it writes to the same paths below that folder.
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
+/// The files with the messages of the crate `quorate-core`.
+const CORE_FILES: [&str; 3] = ["command.proto", "peer.proto", "state.proto"];
+
 fn main() -> Result<(), Box<dyn Error>> {
     let proto = PathBuf::from(std::env::var("CARGO_MANIFEST_DIR")?).with_file_name("");
-    let out = std::env::args_os().nth(1).map_or_else(|| proto.join("generated"), PathBuf::from);
+    let root = std::env::args_os().nth(1).map_or_else(|| proto.join(".."), PathBuf::from);
+    let (core_out, out) = (root.join("src/core/proto"), root.join("proto/generated"));
+    std::fs::create_dir_all(&core_out)?;
     std::fs::create_dir_all(&out)?;
+    generate_core(&proto, &core_out)?;
     generate_own(&proto, &out)?;
     generate_v3(&proto.join("v3"), &out)
 }
 
-/// The log, the checkpoints, and the protocol between members.
-fn generate_own(folder: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
+/// The log, the checkpoints, and the messages between members.
+fn generate_core(folder: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
     tonic_prost_build::configure()
         .bytes(".")
+        .build_client(false)
+        .build_server(false)
         // `replica::state` implements `Debug` for these without their passwords.
         .skip_debug([
             ".quorate.command.User",
             ".quorate.command.MigrationSource",
             ".quorate.state.Migration",
         ])
+        .out_dir(out)
+        .compile_fds(protox::compile(CORE_FILES, [folder])?)?;
+    Ok(())
+}
+
+/// The service between members, and the files of the tools.
+fn generate_own(folder: &Path, out: &Path) -> Result<(), Box<dyn Error>> {
+    tonic_prost_build::configure()
+        .bytes(".")
+        .extern_path(".quorate.command", "crate::proto::command")
+        .extern_path(".quorate.peer", "crate::proto::peer")
+        .extern_path(".quorate.state", "crate::proto::state")
         .out_dir(out)
         .compile_fds(protox::compile(files_in(folder)?, [folder])?)?;
     Ok(())

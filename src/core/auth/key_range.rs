@@ -70,7 +70,8 @@ impl KeyRange {
         !self.contains(&self.start)
     }
 
-    pub(crate) fn contains(&self, key: &[u8]) -> bool {
+    /// Whether a key is in this range.
+    pub fn contains(&self, key: &[u8]) -> bool {
         *self.start <= *key && self.end.as_deref().is_none_or(|end| key < end)
     }
 

@@ -79,15 +79,15 @@ pub use log::replay::Replay;
 pub use participation::verdict::{Participation, ParticipationChange, Problem, Split, SplitSign};
 pub use state::State;
 pub use state::alarms::{AlarmKind, RaisedAlarm};
-pub(crate) use state::archived::{clocks_of, without_passwords};
-pub(crate) use state::auth::encode as auth_record;
+pub use state::archived::{clocks_of, without_passwords};
+pub use state::auth::encode as auth_record;
 pub use state::healed::Healed;
 pub use state::healing::{HEALING_VERSION, Healing};
 pub use state::limits::{LIMITS_MAX, LIMITS_VERSION, TenantLimits, UserLimit};
-pub(crate) use state::members::MEMBERS_MAX;
+pub use state::members::MEMBERS_MAX;
 pub use state::members::{ChangeError, MemberChange, MemberInfo, Refused, Roster};
-pub(crate) use state::records::{membership as membership_record, node_pages};
-pub(crate) use state::records_v3::head as v3_head;
+pub use state::records::{membership as membership_record, node_pages};
+pub use state::records_v3::head as v3_head;
 pub use state::v3::V3_VERSION;
 pub use state::version::{
     AUTH_CHANGES_VERSION, COMMAND_VERSION, CommandVersions, ORIGINS_VERSION, Unreadable,

@@ -36,26 +36,27 @@ impl Action {
         }
     }
 
-    /// The action with this name.
-    pub(crate) fn from_name(name: &str) -> Option<Self> {
-        [
-            Self::Set,
-            Self::Create,
-            Self::Update,
-            Self::CompareAndSwap,
-            Self::Delete,
-            Self::CompareAndDelete,
-            Self::Expire,
-        ]
-        .into_iter()
-        .find(|action| action.name() == name)
-    }
-
     /// Whether the action removes the node.
     #[must_use]
     pub fn removes(self) -> bool {
         matches!(self, Self::Delete | Self::CompareAndDelete | Self::Expire)
     }
+}
+
+/// The action with this name.
+#[must_use]
+pub fn action_named(name: &str) -> Option<Action> {
+    [
+        Action::Set,
+        Action::Create,
+        Action::Update,
+        Action::CompareAndSwap,
+        Action::Delete,
+        Action::CompareAndDelete,
+        Action::Expire,
+    ]
+    .into_iter()
+    .find(|action| action.name() == name)
 }
 
 /// One applied change.
@@ -77,7 +78,7 @@ pub struct Event {
 
 impl Event {
     /// Size of the key and the values, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         self.node.size() as usize + self.prev_node.as_ref().map_or(0, Node::value_len)
     }
 

@@ -21,6 +21,10 @@ pub struct Key<B = Bytes>(B);
 pub type KeyRef<'a> = Key<&'a [u8]>;
 
 impl Key {
+    /// The longest key that the first version accepted from clients, in bytes.
+    #[deprecated(note = "use `quorate::Server` and `quorate::Client`")]
+    pub const MAX_LEN: usize = 16 * 1024;
+
     /// Cleans a path as Go's `path.Clean("/" + raw)` does: the result is absolute, without empty
     /// and `.` segments, and with `..` resolved, never above the root. Copies the bytes.
     #[must_use]
@@ -42,14 +46,7 @@ impl Key {
     /// Uses `path` without copying it. Returns `None` if [`Self::parse`] would change it.
     #[must_use]
     pub fn from_clean(path: Bytes) -> Option<Self> {
-        Self::is_clean(&path).then_some(Self(path))
-    }
-
-    /// Whether [`Self::parse`] would not change a path.
-    pub(crate) fn is_clean(path: &[u8]) -> bool {
-        let is_name = |segment: &[u8]| !matches!(segment, b"" | b"." | b"..");
-        path.strip_prefix(b"/")
-            .is_some_and(|rest| rest.is_empty() || rest.split(|byte| *byte == b'/').all(is_name))
+        is_clean_path(&path).then_some(Self(path))
     }
 
     /// The key of a node. That of a flat key need not be a path, so only its bytes have a meaning.
@@ -129,6 +126,14 @@ impl Key {
     }
 }
 
+/// Whether [`Key::parse`] would not change a path.
+#[must_use]
+pub fn is_clean_path(path: &[u8]) -> bool {
+    let is_name = |segment: &[u8]| !matches!(segment, b"" | b"." | b"..");
+    path.strip_prefix(b"/")
+        .is_some_and(|rest| rest.is_empty() || rest.split(|byte| *byte == b'/').all(is_name))
+}
+
 impl<'a> KeyRef<'a> {
     pub(super) fn borrowed(path: &'a [u8]) -> Self {
         Self(path)
@@ -169,14 +174,6 @@ impl<B: Deref<Target = [u8]>> Key<B> {
         self.0.get(from..).is_some_and(|rest| rest.windows(2).any(|pair| pair == b"/_"))
     }
 
-    /// The smallest key that is greater than this key and all its descendants.
-    ///
-    /// It ends in a zero byte, which sorts directly after `/`. No key sorts between `/a/...` and
-    /// `/a\0`.
-    pub(crate) fn after_subtree(&self) -> Key {
-        Key(Bytes::from([self.stem(), b"\0"].concat()))
-    }
-
     /// The path, or an empty slice for the root. The path of a child is the stem, `/` and the name.
     pub(super) fn stem(&self) -> &[u8] {
         if self.is_root() { b"" } else { &self.0 }
@@ -185,6 +182,15 @@ impl<B: Deref<Target = [u8]>> Key<B> {
     fn last_slash(&self) -> usize {
         self.0.iter().rposition(|byte| *byte == b'/').unwrap_or(0)
     }
+}
+
+/// The smallest key that is greater than this key and all its descendants.
+///
+/// It ends in a zero byte, which sorts directly after `/`. No key sorts between `/a/...` and
+/// `/a\0`.
+#[must_use]
+pub fn after_subtree<B: Deref<Target = [u8]>>(key: &Key<B>) -> Key {
+    Key(Bytes::from([key.stem(), b"\0"].concat()))
 }
 
 impl<B: Deref<Target = [u8]> + Eq> Ord for Key<B> {
@@ -410,7 +416,7 @@ mod tests {
         #[test]
         fn a_subtree_is_a_contiguous_range(dir in raw_path(), other in raw_path()) {
             let (dir, other) = (Key::parse(&dir), Key::parse(&other));
-            let within = dir <= other && (dir.is_root() || other < dir.after_subtree());
+            let within = dir <= other && (dir.is_root() || other < after_subtree(&dir));
             prop_assert_eq!(within, dir.contains(&other));
             let above = other.ancestors().any(|ancestor| ancestor == dir) || other == dir;
             prop_assert_eq!(above, dir.contains(&other));

@@ -7,7 +7,7 @@
 use super::btree::{CreationSearch, Iter, Order, Run, Span, Totals, Tree};
 use super::byte_order;
 use super::emptied::{Emptied, directories_within};
-use super::key::{self, Key, KeyRef};
+use super::key::{self, Key, KeyRef, after_subtree};
 use super::key_range::KeyRange;
 use super::node::{Fields, NODE_BYTES, Node, Parts};
 use super::orders::{ByBytes, ByDeadline, ByKey, ByLease};
@@ -185,7 +185,7 @@ impl Keyspace {
 
     /// Removes all nodes below a directory, but not the directory itself.
     pub(super) fn remove_below(&mut self, dir: &Key) -> Removed {
-        let (start, end) = ([dir.stem(), b"/"].concat(), dir.after_subtree());
+        let (start, end) = ([dir.stem(), b"/"].concat(), after_subtree(dir));
         let runs = self.nodes.cut((Some(&start), Some(end.as_bytes())));
         self.on_pruned(runs, |node| !node.is_flat() && node.key().starts_with(&start))
     }
@@ -259,14 +259,14 @@ impl Keyspace {
     fn remove_chain(&mut self, last: &Key) {
         let path: Vec<(usize, Key)> = last.ancestors().skip(1).chain([last.clone()]).enumerate().collect();
         let has_others = |(at, dir): &(usize, Key)| {
-            self.nodes.totals((Some(dir.as_bytes()), Some(dir.after_subtree().as_bytes()))).nodes
+            self.nodes.totals((Some(dir.as_bytes()), Some(after_subtree(dir).as_bytes()))).nodes
                 > path.len() - at
         };
         let chain = &path[path.partition_point(has_others)..];
         let nodes = self.nodes.range(Bound::Included(chain[0].1.as_bytes())).take(chain.len());
         let kept = nodes.enumerate().filter(|(_, node)| !node.is_by_v3()).last().map_or(0, |(at, _)| at + 1);
         let (_, top) = &chain[kept];
-        let runs = self.nodes.cut((Some(top.as_bytes()), Some(top.after_subtree().as_bytes())));
+        let runs = self.nodes.cut((Some(top.as_bytes()), Some(after_subtree(top).as_bytes())));
         self.on_pruned(runs, |node| node.is_dir() && top.contains(&node.path()));
     }
 
@@ -550,7 +550,7 @@ impl<'a> Iterator for Children<'a> {
                 return Some(node);
             }
             // This node is below the child returned last. Continue after that child's subtree.
-            let next = self.dir.child_towards(&node.to_key()).after_subtree();
+            let next = after_subtree(&self.dir.child_towards(&node.to_key()));
             self.rest = Some(self.nodes.range(Bound::Included(next.as_bytes())));
         }
     }

@@ -27,7 +27,7 @@ const INLINE_KEY_MAX: usize = 128;
 
 /// What the quota and the other limits count for a node besides its key and its value, in bytes. It
 /// includes the node's places in the trees. All members must use the same value.
-pub(crate) const NODE_BYTES: u64 = 200;
+pub const NODE_BYTES: u64 = 200;
 
 const DIR: u16 = 1;
 const FLAT: u16 = 1 << 1;

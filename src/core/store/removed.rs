@@ -3,6 +3,7 @@
 //! There may be millions. The thread that applies the log neither sorts nor frees them.
 
 use super::btree::{Run, Totals};
+use super::free::free_elsewhere;
 use super::key_range::KeyRange;
 use super::node::Node;
 use std::sync::OnceLock;
@@ -108,14 +109,4 @@ impl Drop for Removed {
             free_elsewhere(nodes);
         }
     }
-}
-
-/// Drops a value on another thread, or on this one if none can be started.
-pub(super) fn free_elsewhere(value: impl Send + 'static) {
-    // Freeing takes longer than the removal, and must not take the cores from the writes after it.
-    let free = move || {
-        crate::system::lower_thread_priority();
-        drop(value);
-    };
-    let _ = std::thread::Builder::new().name("free".into()).spawn(free);
 }

@@ -3,11 +3,12 @@
 //! The counter and the compacted revision are replicated. How many revisions a member keeps is its
 //! own decision, so the result of a command must never depend on them.
 
+use super::free::free_elsewhere;
 use super::key_range::KeyRange;
 use super::later_changes::LaterChanges;
 use super::node::{NODE_BYTES, Node};
 use super::origin::Origin;
-use super::removed::{FREE_INLINE_MAX, Removed, free_elsewhere};
+use super::removed::{FREE_INLINE_MAX, Removed};
 use super::revision_index::{BLOCK_EVENTS, BlockIndex, Effect, Place};
 use super::time::ClusterTime;
 use super::v2::history::HistoryLimits;
@@ -198,7 +199,7 @@ impl Revision {
     }
 
     /// The numbers of keys that were written and deleted.
-    pub(crate) fn puts_and_deletes(&self) -> (usize, usize) {
+    pub fn puts_and_deletes(&self) -> (usize, usize) {
         let puts =
             self.changes.as_slice().iter().filter(|change| matches!(change, Change::Put { .. })).count();
         (puts, self.event_count() - puts)

@@ -36,11 +36,10 @@ impl OverQuota {
 /// The beginning of the text of an [`OverQuota`].
 pub const OVER_QUOTA: &str = "etcdserver: mvcc: database space exceeded";
 
-impl StoreError {
-    /// Whether the cause is an [`OverQuota`].
-    pub(crate) fn is_over_quota(&self) -> bool {
-        self.code == ErrorCode::RaftInternal && self.cause.starts_with(OVER_QUOTA.as_bytes())
-    }
+/// Whether the cause of an error is an [`OverQuota`].
+#[must_use]
+pub fn is_over_quota(error: &StoreError) -> bool {
+    error.code == ErrorCode::RaftInternal && error.cause.starts_with(OVER_QUOTA.as_bytes())
 }
 
 impl Usage {

@@ -14,7 +14,7 @@ use super::txn::{Compare, Is};
 use super::types::{KeyValue, Lease, LeaseId, OpResult, TxnResult};
 use crate::embed::error::Error;
 use crate::proto::v3::etcdserverpb::range_request::{SortOrder, SortTarget};
-use crate::store::Key;
+use crate::store::is_clean_path;
 use bytes::Bytes;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -121,7 +121,7 @@ impl Queue {
     /// true, or `None` if the name is no path of v2, or the user may not read it.
     async fn wait_for_v2_leader(&self, if_taken: IfTaken) -> Result<Option<Compare>, Error> {
         let name = &self.prefix[..self.prefix.len() - 1];
-        if !Key::is_clean(name) {
+        if !is_clean_path(name) {
             return Ok(None);
         }
         // The `mod_revision` of the leader's key. Renewals do not change it.

@@ -1,6 +1,6 @@
 //! Finds out what a write will need in the core, and waits for its turn.
 
-use super::error::Result;
+use super::error::{self, Result};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::write_turns::{SMALL_WRITE_BYTES, Turn};
@@ -22,7 +22,7 @@ pub(super) async fn turn(app: &App, connection: &ConnectionState, command: &Comm
         let (bytes, mut visits) = (command.memory_bytes(), command.directory_visits());
         if command.visits_ranges() {
             let (view, command) = (app.member.read(Consistency::Local).await?, command.clone());
-            let estimate = move |_: &_| Result::Ok(view.store.cost(&command)?);
+            let estimate = move |_: &_| view.store.cost(&command).map_err(error::of_store);
             visits += app.compute(connection, Work::Estimate(bytes), estimate).await?;
         }
         Ok(Some(app.write_turns.take(connection.id(), bytes, visits).await?))

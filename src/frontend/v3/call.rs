@@ -137,7 +137,8 @@ impl Call {
                     continue;
                 }
                 for lease in &leases {
-                    let needed = lease_rights::needed_for(&view.store, *lease, &permit)?;
+                    let needed =
+                        lease_rights::needed_for(&view.store, *lease, &permit).map_err(error::of_store)?;
                     rights = matches!(command, Command::Revoke(_)).then_some(needed);
                 }
             }
@@ -157,6 +158,6 @@ impl Call {
                 result => return Ok(result?),
             }
         }
-        Err(Error::RightsChanged.into())
+        Err(error::of_store(Error::RightsChanged))
     }
 }

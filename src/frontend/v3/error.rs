@@ -39,31 +39,28 @@ pub(super) fn response_too_large(limit: usize) -> Status {
     etcd(Code::ResourceExhausted, &text)
 }
 
-impl From<Error> for Status {
-    fn from(error: Error) -> Self {
-        let code = match error {
-            Error::NotStarted => Code::Unavailable,
-            Error::Undecodable => Code::Internal,
-            Error::OverQuota(_) => Code::ResourceExhausted,
-            Error::Cancelled => Code::Cancelled,
-            Error::Compacted | Error::FutureRevision => Code::OutOfRange,
-            Error::LeaseNotFound => Code::NotFound,
-            Error::LeaseExists => Code::FailedPrecondition,
-            Error::PermissionDenied => Code::PermissionDenied,
-            Error::KeyNotFound
-            | Error::RightsChanged
-            | Error::EmptyKey
-            | Error::TooManyOps
-            | Error::TooLarge => Code::InvalidArgument,
-        };
-        Self::new(code, error.to_string())
-    }
+/// The status for an error of the store.
+pub(crate) fn of_store(error: Error) -> Status {
+    let code = match error {
+        Error::NotStarted => Code::Unavailable,
+        Error::Undecodable => Code::Internal,
+        Error::OverQuota(_) => Code::ResourceExhausted,
+        Error::Cancelled => Code::Cancelled,
+        Error::Compacted | Error::FutureRevision => Code::OutOfRange,
+        Error::LeaseNotFound => Code::NotFound,
+        Error::LeaseExists => Code::FailedPrecondition,
+        Error::PermissionDenied => Code::PermissionDenied,
+        Error::KeyNotFound | Error::RightsChanged | Error::EmptyKey | Error::TooManyOps | Error::TooLarge => {
+            Code::InvalidArgument
+        }
+    };
+    Status::new(code, error.to_string())
 }
 
 impl From<V3Error> for Status {
     fn from(error: V3Error) -> Self {
         match error {
-            V3Error::Store(error) => error.into(),
+            V3Error::Store(error) => of_store(error),
             V3Error::Backend(error) => error.into(),
         }
     }

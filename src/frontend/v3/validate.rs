@@ -2,7 +2,7 @@
 //!
 //! If a request has several faults, the client gets the same error as from etcd.
 
-use super::error::{Result, invalid};
+use super::error::{self, Result, invalid};
 use crate::frontend::shared::config::ServeConfig;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::store::v3::{Compare, Error, KeyRange, Op, Put, Range, Relation, SortBy, Target, Txn};
@@ -23,7 +23,7 @@ pub(super) fn message_bytes_max(config: &ServeConfig) -> usize {
 }
 
 pub(super) fn write_size(request: &impl prost::Message, config: &ServeConfig) -> Result<()> {
-    if request.encoded_len() > config.max_body_bytes { Err(Error::TooLarge.into()) } else { Ok(()) }
+    if request.encoded_len() > config.max_body_bytes { Err(error::of_store(Error::TooLarge)) } else { Ok(()) }
 }
 
 /// Counts the operations of a transaction on all levels, before decoding allocates them.
@@ -33,7 +33,7 @@ pub(super) fn encoded_txn(wire: &[u8], ops_max: usize) -> Result<()> {
     while let Some(mut txn) = next {
         // `compare` is field 1, the branches are 2 and 3, and `request_txn` is 4 in an operation.
         while let Some((list, mut op)) = next_message(&mut txn)? {
-            ops_left = ops_left.checked_sub(1).ok_or(Error::TooManyOps)?;
+            ops_left = ops_left.checked_sub(1).ok_or_else(|| error::of_store(Error::TooManyOps))?;
             while matches!(list, 2 | 3)
                 && let Some((field, inner)) = next_message(&mut op)?
             {
@@ -48,7 +48,7 @@ pub(super) fn encoded_txn(wire: &[u8], ops_max: usize) -> Result<()> {
 /// The same for a transaction that was never encoded.
 pub(super) fn decoded_txn(request: &pb::TxnRequest, ops_max: usize) -> Result<()> {
     let is_allowed = total_ops(request) <= ops_max.saturating_mul(NESTED_OPS_FACTOR);
-    if is_allowed { Ok(()) } else { Err(Error::TooManyOps.into()) }
+    if is_allowed { Ok(()) } else { Err(error::of_store(Error::TooManyOps)) }
 }
 
 /// Takes the next field that has a length.
@@ -69,12 +69,16 @@ fn next_message<'a>(wire: &mut &'a [u8]) -> Result<Option<(u32, &'a [u8])>> {
 pub(super) fn json_size(body: &[u8], ops_max: usize) -> Result<()> {
     let ops = ops_max.max(128).saturating_mul(NESTED_OPS_FACTOR);
     let count = |mark: u8| body.iter().map(|byte| usize::from(*byte == mark)).sum::<usize>();
-    if count(b'{') / 2 > ops || count(b',') / 14 > ops { Err(Error::TooManyOps.into()) } else { Ok(()) }
+    if count(b'{') / 2 > ops || count(b',') / 14 > ops {
+        Err(error::of_store(Error::TooManyOps))
+    } else {
+        Ok(())
+    }
 }
 
 pub(super) fn keys(key: &Bytes, range_end: &Bytes) -> Result<KeyRange> {
     if key.is_empty() {
-        return Err(Error::EmptyKey.into());
+        return Err(error::of_store(Error::EmptyKey));
     }
     Ok(KeyRange::new(key.clone(), range_end.clone()))
 }
@@ -108,7 +112,7 @@ pub(super) fn range(request: &pb::RangeRequest) -> Result<Range> {
 pub(super) fn put(request: &pb::PutRequest) -> Result<Put> {
     let pb::PutRequest { key, value, lease, ignore_value, ignore_lease, .. } = request.clone();
     if key.is_empty() {
-        Err(Error::EmptyKey.into())
+        Err(error::of_store(Error::EmptyKey))
     } else if ignore_value && !value.is_empty() {
         Err(invalid("value is provided"))
     } else if ignore_lease && lease != 0 {
@@ -136,7 +140,7 @@ pub(super) fn total_ops(request: &pb::TxnRequest) -> usize {
 
 fn nested_txn(request: &pb::TxnRequest, ops_max: usize) -> Result<Txn> {
     let longest = request.compare.len().max(request.success.len()).max(request.failure.len());
-    let ops_left = ops_max.checked_sub(longest).ok_or(Error::TooManyOps)?;
+    let ops_left = ops_max.checked_sub(longest).ok_or_else(|| error::of_store(Error::TooManyOps))?;
     let branch =
         |ops: &[pb::RequestOp]| ops.iter().map(|request| op(request, ops_left)).collect::<Result<_>>();
     Ok(Txn {
@@ -147,7 +151,7 @@ fn nested_txn(request: &pb::TxnRequest, ops_max: usize) -> Result<Txn> {
 }
 
 fn op(request: &pb::RequestOp, ops_max: usize) -> Result<Op> {
-    match request.request.as_ref().ok_or(Error::KeyNotFound)? {
+    match request.request.as_ref().ok_or_else(|| error::of_store(Error::KeyNotFound))? {
         Request::RequestRange(request) => range(request).map(Op::Range),
         Request::RequestPut(request) => put(request).map(Op::Put),
         Request::RequestDeleteRange(request) => keys(&request.key, &request.range_end).map(Op::Delete),

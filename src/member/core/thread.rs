@@ -21,6 +21,7 @@ impl CoreRuntime {
     /// `linger` is dropped, so that the last messages are sent.
     pub(crate) fn run(mut self, driver: Driver, linger: oneshot::Receiver<()>) {
         let Some(runtime) = &mut self.0 else { return };
+        crate::store::on_start_of_freeing(crate::system::lower_thread_priority);
         let checkpoint_thread = runtime.block_on(driver.run());
         let _ = runtime.block_on(linger);
         // Waits for the checkpoint, so that nothing writes to the data directory afterwards.

@@ -7,7 +7,7 @@ use super::Handle;
 use crate::member::error::{BackendError, V3Error};
 use crate::member::long_work::on_blocking_thread;
 use crate::member::view::{Consistency, View};
-use crate::store::{ClusterTime, Command, StoreError, Usage, v3};
+use crate::store::{ClusterTime, Command, Usage, is_over_quota, v3};
 
 /// A smaller write costs less than its trial, in bytes.
 const TRIAL_BYTES_MIN: usize = 4 << 10;
@@ -28,7 +28,7 @@ impl Handle {
     pub(super) async fn try_quotas(&self, command: &Command) -> Result<(), BackendError> {
         let try_on = |view: &View| {
             let result = view.summary.limits.apply(&mut view.store.clone(), ClusterTime(0), command);
-            result.err().filter(StoreError::is_over_quota)
+            result.err().filter(is_over_quota)
         };
         if try_on(&*self.read(Consistency::Local).await?).is_some()
             && let Some(error) = try_on(&*self.read(Consistency::Linearizable).await?)

@@ -266,17 +266,12 @@ fn found_cluster(
 }
 
 /// Adds the keys and users of a backup to the state of a new cluster.
-pub(super) fn with_data(founding: State, saved: State) -> State {
-    State {
-        store: saved.store,
-        time: saved.time,
-        auth: saved.auth,
-        limits: saved.limits,
-        command_version: saved.command_version.max(founding.command_version),
-        // The version of the old cluster. It is 0 after an import from an etcd.
-        enabled_version: saved.command_version,
-        ..founding
-    }
+pub(super) fn with_data(mut state: State, saved: State) -> State {
+    (state.store, state.time, state.auth, state.limits) = (saved.store, saved.time, saved.auth, saved.limits);
+    state.command_version = saved.command_version.max(state.command_version);
+    // The version of the old cluster. It is 0 after an import from an etcd.
+    state.enabled_version = saved.command_version;
+    state
 }
 
 /// Builds the state. Also returns the number of nodes.

@@ -190,10 +190,8 @@ fn a_page_says_if_a_checkpoint_has_lost_the_directories() {
     cluster.set("/a/dir/key", "", None);
     cluster.remove("/a");
     let limits = cluster.store.history().limits();
-    let state = State {
-        store: cluster.store.clone(),
-        ..State::founding(7, [(1, MemberInfo::default())].into(), limits)
-    };
+    let mut state = State::founding(7, [(1, MemberInfo::default())].into(), limits);
+    state.store = cluster.store.clone();
     let loaded = State::from_records(&state.into_records().collect::<Vec<_>>(), limits).unwrap().store;
     let warns = |store| {
         page(store, cluster.now, (&"/a/".into(), &Bytes::new()), Past::Revision(2), Hidden::Secret)

@@ -25,11 +25,13 @@ pub enum AlarmKind {
 impl AlarmKind {
     const ALL: [Self; 2] = [Self::NoSpace, Self::Corrupt];
 
-    pub(crate) fn from_number(number: i32) -> Option<Self> {
+    /// The alarm with this number in the v3 API.
+    pub fn from_number(number: i32) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| *kind as i32 == number)
     }
 
-    pub(crate) fn name(self) -> &'static str {
+    /// The name of the alarm in etcd.
+    pub fn name(self) -> &'static str {
         match self {
             Self::NoSpace => "NOSPACE",
             Self::Corrupt => "CORRUPT",
@@ -82,7 +84,7 @@ pub struct RaisedAlarm {
 
 impl RaisedAlarm {
     /// Returns the alarms in a store.
-    pub(crate) fn all(store: &Store) -> Vec<Self> {
+    pub fn all(store: &Store) -> Vec<Self> {
         if store.node(&DIRECTORY).is_none() {
             return Vec::new();
         }
@@ -90,7 +92,7 @@ impl RaisedAlarm {
     }
 
     /// Whether a key is reserved for alarms. Clients must not write it.
-    pub(crate) fn owns(key: &Key) -> bool {
+    pub fn owns(key: &Key) -> bool {
         DIRECTORY.contains(key)
     }
 
@@ -112,11 +114,13 @@ impl RaisedAlarm {
         DIRECTORY.child(format!("{}-{:016x}", self.kind.name(), self.member).as_bytes())
     }
 
-    pub(crate) fn raise(self) -> Command {
+    /// The command that raises this alarm.
+    pub fn raise(self) -> Command {
         Command::Set { key: self.key(), value: Bytes::new(), dir: false, ttl: None, refresh: false }
     }
 
-    pub(crate) fn disarm(self) -> Command {
+    /// The command that ends this alarm.
+    pub fn disarm(self) -> Command {
         Command::Delete { key: self.key(), dir: true, recursive: true }
     }
 }

@@ -18,13 +18,13 @@ fn decode(entry: &Entry) -> Option<CommandEntry> {
 }
 
 /// The wall clock and the cluster time of an entry, in milliseconds. Both are 0 if it has none.
-pub(crate) fn clocks_of(entry: &Entry) -> (u64, u64) {
+pub fn clocks_of(entry: &Entry) -> (u64, u64) {
     decode(entry).map_or((0, 0), |entry| (entry.wall_ms, entry.time_ms))
 }
 
 /// The data of an entry without the hashes of passwords, the password of a migration, and the number
 /// from which a member of the first release derives its key.
-pub(crate) fn without_passwords(entry: &Entry) -> Bytes {
+pub fn without_passwords(entry: &Entry) -> Bytes {
     let Some(mut decoded) = decode(entry) else { return entry.data.clone() };
     let mut has_changed = false;
     for request in decoded.batches.iter_mut().flat_map(|batch| &mut batch.requests) {
@@ -62,7 +62,7 @@ fn first_steps(entry: &CommandEntry, count: usize) -> CommandEntry {
 impl State {
     /// The head of a backup to which the next entries of the log can be applied. It has no tokens, and
     /// the hashes of passwords only while authentication is enabled.
-    pub(crate) fn base_head(&self, wall_ms: u64) -> Head {
+    pub fn base_head(&self, wall_ms: u64) -> Head {
         let mut head = Head { first_event: 0, tokens: Vec::new(), wall_ms, ..records::head(self) };
         if let Some(auth) = head.auth.as_mut().filter(|auth| !auth.enabled) {
             clear_passwords(auth);
@@ -71,7 +71,7 @@ impl State {
     }
 
     /// Applies the next entry, and returns its revisions.
-    pub(crate) fn replay_revisions(&mut self, entry: &Entry) -> Result<Vec<Arc<Revision>>, String> {
+    pub fn replay_revisions(&mut self, entry: &Entry) -> Result<Vec<Arc<Revision>>, String> {
         let entries = std::slice::from_ref(entry);
         if changes_members(entry) {
             return self.replay(entries).map(|()| Vec::new());
@@ -84,7 +84,7 @@ impl State {
     ///
     /// # Errors
     /// The entry is invalid, or needs a newer program.
-    pub(crate) fn replay_until(&mut self, entry: &Entry, revision: i64) -> Result<(), String> {
+    pub fn replay_until(&mut self, entry: &Entry, revision: i64) -> Result<(), String> {
         let before = self.clone();
         self.replay(std::slice::from_ref(entry))?;
         let reaches = self.store.revision() >= revision;

@@ -124,7 +124,8 @@ impl State {
     }
 }
 
-pub(crate) fn encode(auth: &Auth) -> command::Auth {
+/// Converts the users and roles to their record.
+pub fn encode(auth: &Auth) -> command::Auth {
     command::Auth {
         users: auth.users.iter().map(|(name, user)| encode_user(name, user)).collect(),
         roles: auth.roles.iter().map(|(name, role)| encode_role(name, role)).collect(),

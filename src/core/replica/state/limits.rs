@@ -35,7 +35,8 @@ pub struct UserLimit {
 }
 
 impl UserLimit {
-    pub(crate) fn for_user(self, user: String) -> Limit {
+    /// The change that gives this limit to a user.
+    pub fn for_user(self, user: String) -> Limit {
         let Self { per_second, bytes_per_second, leases } = self;
         Limit::Rate(Rate { user, per_second, bytes_per_second, leases })
     }
@@ -50,7 +51,8 @@ impl TenantLimits {
         limits
     }
 
-    pub(crate) fn to_records(&self) -> Vec<LimitChange> {
+    /// The changes that lead to these limits.
+    pub fn to_records(&self) -> Vec<LimitChange> {
         let quotas = self.quotas.iter().map(|(prefix, Usage { bytes, keys })| {
             Limit::Quota(Quota { prefix: prefix.clone(), bytes: *bytes, keys: *keys })
         });
@@ -83,7 +85,7 @@ impl TenantLimits {
     }
 
     /// The quotas that cover a key, from the longest prefix to the shortest.
-    pub(crate) fn quotas_of<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a Bytes, &'a Usage)> {
+    pub fn quotas_of<'a>(&'a self, key: &[u8]) -> impl Iterator<Item = (&'a Bytes, &'a Usage)> {
         let mut rest = Some(key);
         std::iter::from_fn(move || {
             loop {

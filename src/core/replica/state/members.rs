@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Maximum number of members. The leader needs a stream to each one.
-pub(crate) const MEMBERS_MAX: usize = 64;
+pub const MEMBERS_MAX: usize = 64;
 
 /// The properties of one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

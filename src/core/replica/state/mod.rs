@@ -83,9 +83,9 @@ pub struct State {
     /// The migration from an etcd, also after it has finished.
     pub migration: Option<Arc<Migration>>,
     /// What the next entry must do, after a restore.
-    pub(crate) renumbering: Renumbering,
+    pub renumbering: Renumbering,
     /// The revision before and after the last renumbering.
-    pub(crate) skipped: (i64, i64),
+    pub skipped: (i64, i64),
     pub(crate) sessions: Sessions,
 }
 

@@ -29,7 +29,7 @@ pub(super) fn node_record(node: &Node, with_value: bool) -> state::Node {
 pub(super) fn node_from(record: &state::Node) -> Node {
     let state::Node { create_revision, mod_revision, version, lease, by_v3, .. } = *record;
     let is_flat = by_v3 && record.created_index == 0;
-    let cleaned = (!is_flat && !Key::is_clean(&record.key)).then(|| Key::parse(&record.key));
+    let cleaned = (!is_flat && !crate::store::is_clean_path(&record.key)).then(|| Key::parse(&record.key));
     Node::new(Parts {
         key: cleaned.as_ref().map_or(&record.key, Key::as_bytes),
         value: (!record.directory).then_some(&record.value),

@@ -46,7 +46,7 @@ impl State {
 
 impl TenantLimits {
     /// Applies a v2 command, unless it exceeds a quota.
-    pub(crate) fn apply(
+    pub fn apply(
         &self,
         store: &mut Store,
         time: ClusterTime,
@@ -64,7 +64,7 @@ impl TenantLimits {
     }
 
     /// Applies a v3 command, unless it exceeds a quota.
-    pub(crate) fn apply_v3(
+    pub fn apply_v3(
         &self,
         store: &mut Store,
         time: ClusterTime,

@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// Converts the leases, nodes and flat keys of a store to records.
-pub(crate) fn node_pages(store: Store) -> impl Iterator<Item = Record> + Send {
+pub fn node_pages(store: Store) -> impl Iterator<Item = Record> + Send {
     records_v3::leases(store.clone()).chain(tree_pages(store.clone())).chain(records_v3::flat_pages(store))
 }
 
@@ -216,7 +216,8 @@ pub(super) fn head(state: &State) -> Head {
     }
 }
 
-pub(crate) fn membership(state: &State) -> Membership {
+/// Converts the members of a state to their record.
+pub fn membership(state: &State) -> Membership {
     let member = |(id, info): (&u64, &MemberInfo)| state::Member {
         id: *id,
         name: info.name.clone(),

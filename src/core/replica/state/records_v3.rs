@@ -10,7 +10,7 @@ use prost::Message;
 use std::sync::Arc;
 
 /// The part of the head for v3; `None` while it is off.
-pub(crate) fn head(store: &Store) -> Option<V3> {
+pub fn head(store: &Store) -> Option<V3> {
     let Counters { current, compacted, oldest, used } = store.revisions().counters();
     (current > 0).then_some(V3 { revision: current, compacted, oldest, used })
 }

@@ -51,12 +51,12 @@ fn step(number: u64, wall_ms: u64) -> u64 {
 
 impl State {
     /// Raises the numbers. `wall_ms` is the time since 1970, or 0 for a step that needs no clock.
-    pub(crate) fn renumber(&mut self, which: Renumbering, wall_ms: u64) {
+    pub fn renumber(&mut self, which: Renumbering, wall_ms: u64) {
         self.raise_numbers(which, |number| step(number, wall_ms));
     }
 
     /// Raises the numbers so little that they still fit in 31 bits, if they did before.
-    pub(crate) fn renumber_by_small_step(&mut self, which: Renumbering) {
+    pub fn renumber_by_small_step(&mut self, which: Renumbering) {
         self.raise_numbers(which, small_step);
     }
 
@@ -81,7 +81,7 @@ impl State {
     ///
     /// # Errors
     /// The result is not a valid state.
-    pub(crate) fn with_lowered_numbers(self, limits: HistoryLimits) -> Result<Self, String> {
+    pub fn with_lowered_numbers(self, limits: HistoryLimits) -> Result<Self, String> {
         let (store, root) = (&self.store, Key::root());
         let of_keys = store.nodes_after(&root).chain(store.flat_after(b"")).flat_map(|node| {
             let [created, modified] = [node.create_revision(), node.mod_revision()].map(i64::unsigned_abs);

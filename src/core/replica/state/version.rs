@@ -58,7 +58,7 @@ impl CommandVersions {
     ///
     /// # Errors
     /// A newer program wrote them, or an entry is invalid.
-    pub(crate) fn check_all(&self, state: &State, entries: &[eraftpb::Entry]) -> Result<(), FatalError> {
+    pub fn check_all(&self, state: &State, entries: &[eraftpb::Entry]) -> Result<(), FatalError> {
         if let Some(Unreadable { index, reason, .. }) =
             entries.iter().find_map(|entry| self.check(entry).err())
         {
@@ -74,7 +74,7 @@ impl CommandVersions {
     ///
     /// # Errors
     /// The reason why it cannot.
-    pub(crate) fn check(&self, entry: &eraftpb::Entry) -> Result<(), Unreadable> {
+    pub fn check(&self, entry: &eraftpb::Entry) -> Result<(), Unreadable> {
         let invalid = |reason: String| Unreadable { index: entry.index, needs: 0, reason };
         let decoded = match entry.get_entry_type() {
             EntryType::EntryNormal if entry.data.is_empty() => return Ok(()),

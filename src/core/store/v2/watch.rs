@@ -12,7 +12,7 @@
 //!
 //! The hub does not deliver events, and it does not store at which index a watcher starts.
 
-use crate::store::key::Key;
+use crate::store::key::{Key, after_subtree};
 use crate::store::state_machine::Outcome;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -140,7 +140,7 @@ impl WatcherHub {
     fn notify_below(&self, outcome: &Outcome, notify: &mut impl FnMut(WatcherId)) {
         let Some(before) = &outcome.before_removal else { return };
         let dir = outcome.event.node.to_key();
-        let subtree = (Bound::Excluded(dir.clone()), Bound::Excluded(dir.after_subtree()));
+        let subtree = (Bound::Excluded(dir.clone()), Bound::Excluded(after_subtree(&dir)));
         for (watched, watchers) in self.by_key.range(subtree).rev() {
             if before.contains(watched) {
                 for (_, id) in watchers {

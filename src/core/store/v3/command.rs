@@ -228,7 +228,7 @@ impl Txn {
     }
 
     /// Adds up the puts of all branches, at any depth.
-    pub(crate) fn sum_of_puts(&self, size: &impl Fn(&Put) -> usize) -> usize {
+    pub fn sum_of_puts(&self, size: &impl Fn(&Put) -> usize) -> usize {
         let sizes = self.ops().map(|op| match op {
             Op::Put(put) => size(put),
             Op::Txn(nested) => nested.sum_of_puts(size),
@@ -238,7 +238,7 @@ impl Txn {
     }
 
     /// About the size in the log, in bytes, or more.
-    pub(crate) fn bytes(&self) -> usize {
+    pub fn bytes(&self) -> usize {
         let compared = self.compare.iter().map(|compare| match &compare.target {
             Target::Value(value) => range_bytes(&compare.keys) + value.len(),
             _ => range_bytes(&compare.keys),

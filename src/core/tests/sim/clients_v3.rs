@@ -4,11 +4,11 @@ use crate::coverage::Coverage;
 use crate::invariants::Invariants;
 use crate::invariants::ttl::Moment;
 use bytes::Bytes;
-use quorate::internals::replica::Token;
-use quorate::internals::store::v3::{
+use quorate_core::replica::Token;
+use quorate_core::store::v3::{
     Applied, Command, Compare, Error, KeyRange, Op, OpResult, Put, Range, Relation, Target, Txn,
 };
-use quorate::internals::store::{Key, Store};
+use quorate_core::store::{Key, Store};
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 

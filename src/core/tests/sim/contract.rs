@@ -1,5 +1,6 @@
 //! Checks that the simulated disk gives the same guarantees as the real one. The same random test
-//! runs with both, and with a minimal reference implementation.
+//! runs with both, and with a minimal reference implementation. The crate `quorate` has the real
+//! disk, so its tests include this file.
 //!
 //! The guarantees:
 //! - After a crash, the disk has all acknowledged writes, and the first few of the writes in
@@ -11,22 +12,16 @@
 //!   it.
 #![allow(clippy::unwrap_used)] // helpers of tests
 
-use crate::coverage::Coverage;
-use crate::disk::{Disk, Job};
-use quorate::internals::replica::{LogPosition, LogWrite, MemberInfo, Recovered, State};
-use quorate::internals::storage::{DataDir, Storage};
-use quorate::internals::store::{ClusterTime, Command, HistoryLimits, Key};
+use quorate_core::replica::{LogPosition, LogWrite, MemberInfo, Recovered, State};
+use quorate_core::store::{ClusterTime, Command, HistoryLimits, Key};
 use raft::eraftpb::{Entry, HardState};
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::Path;
-use tempfile::TempDir;
 
-const LIMITS: HistoryLimits = HistoryLimits { events: 5, bytes: 1 << 16, v3_bytes: 1 << 16 };
+pub(crate) const LIMITS: HistoryLimits = HistoryLimits { events: 5, bytes: 1 << 16, v3_bytes: 1 << 16 };
 
-trait MemberDisk {
+pub(crate) trait MemberDisk {
     /// Creates the disk of a founding member.
     fn founding(state: &State) -> Self;
     /// Executes a write and waits until it is synced.
@@ -41,14 +36,14 @@ trait MemberDisk {
 
 /// A [`LogWrite`] that can be cloned. `install` is the position of the snapshot.
 #[derive(Clone, Debug)]
-struct Write {
+pub(crate) struct Write {
     install: Option<LogPosition>,
     entries: Vec<Entry>,
     hard_state: HardState,
 }
 
 impl Write {
-    fn log_write(&self) -> LogWrite {
+    pub(crate) fn log_write(&self) -> LogWrite {
         LogWrite {
             number: 1,
             install: self.install.map(|at| Box::new(state_at(at))),
@@ -71,7 +66,7 @@ fn state_at(at: LogPosition) -> State {
 
 /// The reference implementation.
 #[derive(Clone)]
-struct Reference {
+pub(crate) struct Reference {
     checkpoints: Vec<LogPosition>,
     base: LogPosition,
     entries: Vec<Entry>,
@@ -160,135 +155,6 @@ impl MemberDisk for Reference {
     }
 }
 
-impl MemberDisk for Disk {
-    fn founding(state: &State) -> Self {
-        Disk::founding(state, None)
-    }
-
-    fn write(&mut self, write: &Write) {
-        self.apply(&Job::Write(write.log_write()));
-    }
-
-    fn checkpoint(&mut self, state: &State) -> LogPosition {
-        self.write_checkpoint(state, LIMITS)
-    }
-
-    fn compact(&mut self, upto: LogPosition) {
-        self.apply(&Job::Compact(upto));
-    }
-
-    fn crash(&mut self, in_progress: &[Write], rng: &mut ChaCha8Rng) -> Recovered {
-        self.queue.extend(in_progress.iter().map(|write| (0, Job::Write(write.log_write()))));
-        let mut coverage = Coverage::default();
-        Disk::crash(self, rng, &mut coverage);
-        self.recover(None, rng, &mut coverage)
-    }
-}
-
-/// A real data directory.
-struct RealDisk {
-    scratch: TempDir,
-    data: Option<(DataDir, Storage)>,
-    restarts: u32,
-}
-
-impl RealDisk {
-    fn path(&self) -> std::path::PathBuf {
-        self.scratch.path().join(self.restarts.to_string())
-    }
-
-    fn open(&mut self) -> Option<(State, HardState)> {
-        let dir = DataDir::open(&self.path()).unwrap();
-        let (storage, found) =
-            dir.open_storage(|records| State::from_stream(records.map(Ok), LIMITS, None)).unwrap();
-        self.data = Some((dir, storage));
-        found.map(|found| (found.checkpoint.content.unwrap(), found.hard_state))
-    }
-
-    fn storage(&self) -> &Storage {
-        &self.data.as_ref().unwrap().1
-    }
-
-    /// Executes the first steps of a write, which has at most three.
-    fn write_steps(&self, write: &Write, steps: u32, sync: bool) {
-        let Storage { log, checkpoints, .. } = self.storage();
-        let LogWrite { install, entries, hard_state, .. } = write.log_write();
-        if let Some(state) = install {
-            let at = state.applied;
-            if steps > 0 {
-                checkpoints.save(at, state.into_records()).unwrap();
-            }
-            if steps > 1 {
-                log.reset(at, hard_state.as_ref().unwrap()).unwrap();
-            }
-        }
-        if steps > 2 {
-            log.append(&entries, hard_state.as_ref(), sync).unwrap();
-        }
-    }
-}
-
-impl MemberDisk for RealDisk {
-    fn founding(state: &State) -> Self {
-        let mut real = RealDisk { scratch: TempDir::new().unwrap(), data: None, restarts: 0 };
-        real.open();
-        let at = state.applied;
-        let hard_state = HardState { term: at.term, commit: at.index, ..HardState::default() };
-        real.storage().checkpoints.save(at, state.clone().into_records()).unwrap();
-        real.storage().log.reset(at, &hard_state).unwrap();
-        real
-    }
-
-    fn write(&mut self, write: &Write) {
-        self.write_steps(write, 3, true);
-    }
-
-    fn checkpoint(&mut self, state: &State) -> LogPosition {
-        let checkpoints = &self.storage().checkpoints;
-        checkpoints.save(state.applied, state.clone().into_records()).unwrap();
-        checkpoints.oldest_kept().unwrap()
-    }
-
-    fn compact(&mut self, upto: LogPosition) {
-        self.storage().log.compact(upto).unwrap();
-        self.storage().log.remove_unused_files().unwrap();
-    }
-
-    /// Simulates a killed process by copying the files while they are open.
-    fn crash(&mut self, in_progress: &[Write], rng: &mut ChaCha8Rng) -> Recovered {
-        if let [complete @ .., torn] = in_progress {
-            for write in complete {
-                self.write_steps(write, 3, false);
-            }
-            self.write_steps(torn, rng.random_range(0..=3), false);
-        }
-        let before = self.path();
-        self.restarts += 1;
-        copy_dir(&before, &self.path());
-        self.data = None;
-        fs::remove_dir_all(before).unwrap();
-        let (state, hard_state) = self.open().unwrap();
-        let log = &self.storage().log;
-        let (base, entries) = (log.summary().base, log.entries().map(Result::unwrap).collect());
-        Recovered { state, base, entries, hard_state, clock: None, lost_entries: false }
-    }
-}
-
-fn copy_dir(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let (path, target) = {
-            let entry = entry.unwrap();
-            (entry.path(), to.join(entry.file_name()))
-        };
-        if path.is_dir() {
-            copy_dir(&path, &target);
-        } else {
-            fs::copy(path, target).unwrap();
-        }
-    }
-}
-
 /// Draws a write that `raft` could issue next.
 fn draw_write(model: &Reference, rng: &mut ChaCha8Rng) -> Write {
     let HardState { term, vote, commit, .. } = model.hard_state;
@@ -370,7 +236,7 @@ fn matches(reference: &Reference, found: &Recovered) -> bool {
         && commit_matches
 }
 
-fn check_contract<D: MemberDisk>(seeds: std::ops::Range<u64>, steps: usize) {
+pub(crate) fn check_contract<D: MemberDisk>(seeds: std::ops::Range<u64>, steps: usize) {
     for seed in seeds {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let founding = state_at(LogPosition::FOUNDING);
@@ -411,19 +277,4 @@ fn check_contract<D: MemberDisk>(seeds: std::ops::Range<u64>, steps: usize) {
             }
         }
     }
-}
-
-#[test]
-fn the_reference_keeps_the_contract() {
-    check_contract::<Reference>(0..200, 100);
-}
-
-#[test]
-fn the_simulated_disk_keeps_the_contract() {
-    check_contract::<Disk>(0..200, 100);
-}
-
-#[test]
-fn the_real_disk_keeps_the_contract() {
-    check_contract::<RealDisk>(0..4, 60);
 }

@@ -7,10 +7,10 @@
 
 use crate::bugs::Bug;
 use crate::coverage::Coverage;
-use quorate::internals::proto::state::Membership;
-use quorate::internals::proto::state::record::Body;
-use quorate::internals::replica::{LogPosition, LogWrite, Recovered, State};
-use quorate::internals::store::{ClusterTime, HistoryLimits};
+use quorate_core::proto::state::Membership;
+use quorate_core::proto::state::record::Body;
+use quorate_core::replica::{LogPosition, LogWrite, Recovered, State};
+use quorate_core::store::{ClusterTime, HistoryLimits};
 use raft::eraftpb::{Entry, HardState};
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;

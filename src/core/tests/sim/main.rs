@@ -26,6 +26,7 @@ mod clock;
 mod contract;
 mod coverage;
 mod disk;
+mod disk_tests;
 mod invariants;
 mod member;
 mod network;
@@ -44,8 +45,8 @@ use world::World;
 /// Length of the fault phase.
 const RUN_MS: u64 = 30_000;
 
-/// Default number of seeds. An unoptimized build is 20 times as slow.
-const SEEDS: u64 = if quorate::internals::IS_OPTIMIZED { 1_000 } else { 60 };
+/// Default number of seeds.
+const SEEDS: u64 = 1_000;
 
 /// Default number of seeds with short memory.
 const MEMORY_SEEDS: u64 = SEEDS / 10;

@@ -2,12 +2,10 @@
 
 use crate::clock::Clock;
 use crate::disk::{Copy, Disk};
-use quorate::internals::proto::command::{Operation, request::Body};
-use quorate::internals::proto::peer::Report;
-use quorate::internals::replica::{
-    COMMAND_VERSION, CommandVersions, Input, LogRead, RaftStatus, Replica, State,
-};
-use quorate::internals::store::Store;
+use quorate_core::proto::command::{Operation, request::Body};
+use quorate_core::proto::peer::Report;
+use quorate_core::replica::{COMMAND_VERSION, CommandVersions, Input, LogRead, RaftStatus, Replica, State};
+use quorate_core::store::Store;
 use raft::eraftpb::{ConfState, Message};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;

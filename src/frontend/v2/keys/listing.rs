@@ -14,7 +14,7 @@ use super::render::{self, NodeRenderer, READ_PREFIX};
 use crate::frontend::http::chunks::{Aborted, Chunks};
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::views::ReadView;
-use crate::store::{Key, KeyRef, Node};
+use crate::store::{Key, KeyRef, Node, after_subtree};
 use bytes::{BufMut, Bytes};
 
 /// A chunk is complete when it has at least this size, in bytes.
@@ -124,7 +124,7 @@ impl Listing {
             let is_shown = |node: &Node| node.is_dir() && self.recursive && !self.is_hidden(node);
             let node = view.store.get(&parent).ok().filter(is_shown);
             let Some(node) = node else {
-                from = parent.after_subtree();
+                from = after_subtree(&parent);
                 break;
             };
             self.write_node(&node);
@@ -177,7 +177,7 @@ impl Listing {
                     self.write_node(node);
                 }
                 if hidden || (node.is_dir() && !self.recursive) {
-                    break Some(node.path().after_subtree());
+                    break Some(after_subtree(&node.path()));
                 }
             };
         }

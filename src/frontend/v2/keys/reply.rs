@@ -6,7 +6,7 @@ use crate::frontend::http::response::{Content, JSON, Response, with_type};
 use crate::frontend::shared::access::Refusal;
 use crate::frontend::shared::rates::OverRate;
 use crate::member::{BackendError, Summary};
-use crate::store::{ErrorCode, StoreError};
+use crate::store::{ErrorCode, StoreError, is_over_quota};
 use bytes::Bytes;
 use hyper::StatusCode;
 use hyper::header::{
@@ -81,7 +81,7 @@ pub(crate) fn backend_error(failure: &BackendError) -> Response {
     let internal = || StoreError::new(ErrorCode::RaftInternal, failure.to_string(), 0);
     match failure {
         // With a status of 500 or more, clients would drop the text, and try the other members.
-        BackendError::Store(over_quota) if over_quota.is_over_quota() => {
+        BackendError::Store(over_quota) if is_over_quota(over_quota) => {
             error_with(StatusCode::FORBIDDEN, over_quota)
         }
         BackendError::Store(store_error) => error(store_error),

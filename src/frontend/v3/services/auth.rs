@@ -23,18 +23,31 @@ use tonic::Status;
 /// doubles the time.
 const BCRYPT_COST_MAX: u32 = 14;
 
-impl From<AuthError> for Status {
+/// A status, for the functions that both APIs share.
+struct Failure(Status);
+
+impl From<AuthError> for Failure {
     fn from(error: AuthError) -> Self {
-        match error {
-            AuthError::NoRootUser => error::precondition("root user does not exist"),
-            AuthError::NoUser(_) | AuthError::NoUserToDelete(_) => error::precondition("user name not found"),
-            AuthError::UserExists(_) => error::precondition("user name already exists"),
-            AuthError::NoRole(_) | AuthError::NoRoleToDelete(_) => error::precondition("role name not found"),
-            AuthError::RoleExists(_) => error::precondition("role name already exists"),
-            AuthError::RoleNotGranted { .. } => error::precondition("role is not granted to the user"),
-            AuthError::RootUserNeeded | AuthError::RootRole => invalid_management(),
-            other => error::invalid(&other.to_string()),
-        }
+        Self(refusal(error))
+    }
+}
+
+impl From<access::Refusal> for Failure {
+    fn from(refusal: access::Refusal) -> Self {
+        Self(refusal.into())
+    }
+}
+
+fn refusal(error: AuthError) -> Status {
+    match error {
+        AuthError::NoRootUser => error::precondition("root user does not exist"),
+        AuthError::NoUser(_) | AuthError::NoUserToDelete(_) => error::precondition("user name not found"),
+        AuthError::UserExists(_) => error::precondition("user name already exists"),
+        AuthError::NoRole(_) | AuthError::NoRoleToDelete(_) => error::precondition("role name not found"),
+        AuthError::RoleExists(_) => error::precondition("role name already exists"),
+        AuthError::RoleNotGranted { .. } => error::precondition("role is not granted to the user"),
+        AuthError::RootUserNeeded | AuthError::RootRole => invalid_management(),
+        other => error::invalid(&other.to_string()),
     }
 }
 
@@ -44,7 +57,8 @@ fn invalid_management() -> Status {
 
 /// Changes the users and roles, if the client is root.
 async fn change(call: &Call, change: &(dyn Fn(&mut Auth) -> Result<()> + Sync)) -> Result<()> {
-    access::change_users(&call.app, &call.caller, change).await
+    let change = |auth: &mut Auth| change(auth).map_err(Failure);
+    access::change_users(&call.app, &call.caller, change).await.map_err(|Failure(status)| status)
 }
 
 async fn newest(call: &Call) -> Result<Arc<Auth>> {
@@ -58,7 +72,7 @@ async fn read_own(call: &Call, is_own: &(dyn Fn(&Permit) -> bool + Sync)) -> Res
 }
 
 fn change_role<T>(auth: &mut Auth, name: &str, change: impl FnOnce(&mut Role) -> T) -> Result<T> {
-    auth.roles.update(name, change).ok_or_else(|| AuthError::NoRole(name.to_owned()).into())
+    auth.roles.update(name, change).ok_or_else(|| refusal(AuthError::NoRole(name.to_owned())))
 }
 
 /// Returns the hash to store. `hashed` is empty, or a bcrypt hash in base64.
@@ -66,7 +80,7 @@ async fn password_hash(call: &Call, password: String, hashed: &str) -> Result<St
     // Others must not occupy the thread that verifies passwords.
     gate::root(&call.app, &call.caller).await?;
     if hashed.is_empty() {
-        return access::hash_password(&call.app, password).await;
+        return access::hash_password(&call.app, password).await.map_err(|Failure(status)| status);
     }
     let hash = BASE64_STANDARD.decode(hashed).ok().and_then(|hash| String::from_utf8(hash).ok());
     hash.filter(|hash| hash.parse::<bcrypt::HashParts>().is_ok_and(|hash| hash.get_cost() <= BCRYPT_COST_MAX))
@@ -78,7 +92,7 @@ async fn password_hash(call: &Call, password: String, hashed: &str) -> Result<St
 pub(crate) async fn enable(call: Call, _: pb::AuthEnableRequest) -> Result<pb::AuthEnableResponse> {
     // Unlike v2, this creates no role `guest`. Without it, guests have no rights.
     change(&call, &|auth| {
-        auth.users.get(ROOT).ok_or(AuthError::NoRootUser)?;
+        auth.users.get(ROOT).ok_or_else(|| refusal(AuthError::NoRootUser))?;
         auth.enabled = true;
         Ok(())
     })
@@ -142,13 +156,16 @@ pub(crate) async fn user_add(call: Call, request: pb::AuthUserAddRequest) -> Res
         Some(options) if options.no_password => String::new(),
         _ => password_hash(&call, request.password, &request.hashed_password).await?,
     };
-    change(&call, &|auth| Ok(auth.create_user(&request.name, Some(hash.clone()), None).map(drop)?)).await?;
+    change(&call, &|auth| {
+        auth.create_user(&request.name, Some(hash.clone()), None).map(drop).map_err(refusal)
+    })
+    .await?;
     Ok(pb::AuthUserAddResponse { header: call.current_header() })
 }
 
 pub(crate) async fn user_get(call: Call, request: pb::AuthUserGetRequest) -> Result<pb::AuthUserGetResponse> {
     let auth = read_own(&call, &|permit| permit.user.as_deref() == Some(&request.name)).await?;
-    let mut roles = auth.user(&request.name)?.roles.unwrap_or_default();
+    let mut roles = auth.user(&request.name).map_err(refusal)?.roles.unwrap_or_default();
     roles.sort_unstable();
     Ok(pb::AuthUserGetResponse { header: call.current_header(), roles })
 }
@@ -162,7 +179,7 @@ pub(crate) async fn user_delete(
     call: Call,
     request: pb::AuthUserDeleteRequest,
 ) -> Result<pb::AuthUserDeleteResponse> {
-    change(&call, &|auth| Ok(auth.delete_user(&request.name)?)).await?;
+    change(&call, &|auth| auth.delete_user(&request.name).map_err(refusal)).await?;
     Ok(pb::AuthUserDeleteResponse { header: call.current_header() })
 }
 
@@ -179,7 +196,7 @@ pub(crate) async fn user_change_password(
     };
     change(&call, &|auth| {
         let changed = auth.users.update(&request.name, |user| user.password.clone_from(&hash));
-        changed.ok_or_else(|| AuthError::NoUser(request.name.clone()).into())
+        changed.ok_or_else(|| refusal(AuthError::NoUser(request.name.clone())))
     })
     .await?;
     Ok(pb::AuthUserChangePasswordResponse { header: call.current_header() })
@@ -190,10 +207,11 @@ pub(crate) async fn user_grant_role(
     request: pb::AuthUserGrantRoleRequest,
 ) -> Result<pb::AuthUserGrantRoleResponse> {
     change(&call, &|auth| {
-        let roles = auth.user(&request.user)?.roles.unwrap_or_default();
-        auth.role(&request.role)?;
+        let roles = auth.user(&request.user).map_err(refusal)?.roles.unwrap_or_default();
+        auth.role(&request.role).map_err(refusal)?;
         if !roles.contains(&request.role) {
-            auth.update_user(&request.user, None, std::slice::from_ref(&request.role), &[])?;
+            auth.update_user(&request.user, None, std::slice::from_ref(&request.role), &[])
+                .map_err(refusal)?;
         }
         Ok(())
     })
@@ -209,7 +227,7 @@ pub(crate) async fn user_revoke_role(
         if request.name == ROOT && request.role == ROOT {
             return Err(invalid_management());
         }
-        auth.update_user(&request.name, None, &[], std::slice::from_ref(&request.role))?;
+        auth.update_user(&request.name, None, &[], std::slice::from_ref(&request.role)).map_err(refusal)?;
         Ok(())
     })
     .await?;
@@ -225,13 +243,13 @@ pub(crate) async fn role_add(call: Call, request: pb::AuthRoleAddRequest) -> Res
     change(&call, &|auth| match request.name.as_str() {
         "" => Err(error::invalid("role name is empty")),
         ROOT if auth.has_added_root && root_must_be_added(&call) => {
-            Err(AuthError::RoleExists(ROOT.into()).into())
+            Err(refusal(AuthError::RoleExists(ROOT.into())))
         }
         ROOT => {
             auth.has_added_root |= call.app.member.summary().enabled_version >= LIMITS_VERSION;
             Ok(())
         }
-        name => Ok(auth.create_role(name, Permissions::default())?),
+        name => auth.create_role(name, Permissions::default()).map_err(refusal),
     })
     .await?;
     if request.name == GUEST {
@@ -254,7 +272,7 @@ pub(crate) async fn role_get(call: Call, request: pb::AuthRoleGetRequest) -> Res
             range_end: Bytes::from_static(b"\0"),
         }],
         Some(role) => role.grants().into_iter().map(permission).collect(),
-        None => return Err(AuthError::NoRole(request.role).into()),
+        None => return Err(refusal(AuthError::NoRole(request.role))),
     };
     Ok(pb::AuthRoleGetResponse { header: call.current_header(), perm })
 }
@@ -285,7 +303,7 @@ pub(crate) async fn role_delete(
     request: pb::AuthRoleDeleteRequest,
 ) -> Result<pb::AuthRoleDeleteResponse> {
     change(&call, &|auth| {
-        auth.delete_role(&request.role)?;
+        auth.delete_role(&request.role).map_err(refusal)?;
         auth.revoke_from_all(&request.role);
         Ok(())
     })

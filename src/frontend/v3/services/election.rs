@@ -5,7 +5,7 @@ use super::render;
 use crate::auth::Access;
 use crate::frontend::shared::access::{Permit, WaitingPermit};
 use crate::frontend::v3::call::Call;
-use crate::frontend::v3::error::Result;
+use crate::frontend::v3::error::{self, Result};
 use crate::frontend::v3::messages::Messages;
 use crate::frontend::v3::validate;
 use crate::member::{BackendError, Consistency, WatchStream};
@@ -46,7 +46,7 @@ pub(crate) async fn resign(call: Call, request: pb::ResignRequest) -> Result<pb:
 fn place(leader: Option<pb::LeaderKey>) -> Result<Place> {
     let leader = leader.ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
     if leader.key.is_empty() {
-        return Err(Error::EmptyKey.into());
+        return Err(error::of_store(Error::EmptyKey));
     }
     Ok(Place { key: leader.key, create_revision: leader.rev, lease: leader.lease })
 }

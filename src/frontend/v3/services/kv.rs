@@ -31,7 +31,7 @@ pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Encod
     loop {
         let (view, range) = begin_range(&call, &request).await?;
         let attempt = responder.attempt(range.is_cheap(), move |call, stop| {
-            let result = view.store.range_until(&range, stop)?;
+            let result = view.store.range_until(&range, stop).map_err(error::of_store)?;
             drop(view);
             let response = Renderer::new(call.response_bytes_max()).range(&result, keys_only)?;
             Ok(pb::RangeResponse { header: call.header(result.revision), ..response })
@@ -45,8 +45,9 @@ pub(crate) async fn range(call: Call, request: pb::RangeRequest) -> Result<Encod
 pub(crate) async fn range_stream(call: Call, request: pb::RangeRequest) -> Result<Messages<Encoded>> {
     call.observed.key(&request.key);
     let (view, range) = begin_range(&call, &request).await?;
-    let (replaced, read) =
-        (view.store.replaced_bytes(), move |stop: &_| Ok(view.store.range_until(&range, stop)?));
+    let (replaced, read) = (view.store.replaced_bytes(), move |stop: &_| {
+        view.store.range_until(&range, stop).map_err(error::of_store)
+    });
     let RangeResult { revision, pairs, more, count } = call.compute(Work::Long, read).await?;
     let memory = call.reserve(pairs.capacity() * size_of::<Arc<()>>())?;
     let rest = Arc::new(UnsentPairs(Mutex::new(Some(pairs.into_iter()))));
@@ -154,8 +155,10 @@ async fn read_txn(call: Call, request: pb::TxnRequest, txn: Txn) -> Result<Encod
         let shared = Arc::clone(&shared);
         let attempt = responder.attempt(is_cheap, move |call, stop| {
             let (request, txn) = &*shared;
-            let (result, header) =
-                (view.store.read_txn_until(txn, stop)?, call.header(view.store.revision()));
+            let (result, header) = (
+                view.store.read_txn_until(txn, stop).map_err(error::of_store)?,
+                call.header(view.store.revision()),
+            );
             drop(view);
             let response = Renderer::new(call.response_bytes_max()).txn(request, &result)?;
             Ok(pb::TxnResponse { header, ..response })

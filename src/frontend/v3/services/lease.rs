@@ -62,7 +62,7 @@ pub(crate) async fn time_to_live(call: Call, request: pb::LeaseTimeToLiveRequest
         }
         if request.keys {
             if !permit.may_read_lease(store, id) {
-                return Err(Error::PermissionDenied.into());
+                return Err(error::of_store(Error::PermissionDenied));
             }
             let visible = store.lease_keys(id).filter(|node| !node.is_hidden());
             response.keys = visible.map(|node| node.to_key_and_value().0).collect();
@@ -80,7 +80,7 @@ pub(crate) async fn leases(call: Call, _: pb::LeaseLeasesRequest) -> Result<Enco
         let leases: Vec<_> = visible.map(|lease| pb::LeaseStatus { id: lease.id }).collect();
         // A client of etcd 3.7 can rely on a complete list.
         if call.app.config.is_etcd3 && leases.len() < view.store.leases().count() {
-            return Err(Error::PermissionDenied.into());
+            return Err(error::of_store(Error::PermissionDenied));
         }
         Ok(pb::LeaseLeasesResponse { header: call.header(view.store.revision()), leases })
     })

@@ -99,7 +99,8 @@ pub(crate) async fn hash_kv(call: Call, request: pb::HashKvRequest) -> Result<pb
         let mut hash = Xxh3::new();
         for pair in view
             .store
-            .range_until(&Range { keys: KeyRange::all(), revision, ..Range::default() }, stop)?
+            .range_until(&Range { keys: KeyRange::all(), revision, ..Range::default() }, stop)
+            .map_err(error::of_store)?
             .pairs
         {
             for bytes in [pair.key(), pair.value().unwrap_or_default()] {

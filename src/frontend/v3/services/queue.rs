@@ -22,14 +22,14 @@ use crate::auth::Access;
 use crate::frontend::shared::access::{Permit, WaitingPermit};
 use crate::frontend::shared::queue_order::{Order, SharedOrder};
 use crate::frontend::v3::call::Call;
-use crate::frontend::v3::error::Result;
+use crate::frontend::v3::error::{self, Result};
 use crate::member::long_work::Work;
 use crate::member::{BackendError, Consistency, View};
 use crate::proto::v3::etcdserverpb::LeaseGrantRequest;
 use crate::store::v3::{
     Applied, Command, Compare, Error, KeyRange, Op, OpResult, Put, Range, Relation, Target, Txn,
 };
-use crate::store::{Key, Node};
+use crate::store::{Node, is_clean_path};
 use bytes::Bytes;
 use std::sync::Arc;
 use tokio::task::JoinHandle;
@@ -161,7 +161,7 @@ impl Queue {
     async fn wait_for_v2_leader(&self, call: &Call) -> Result<Option<Compare>> {
         let mut permit =
             call.read(Consistency::Linearizable, &|permit| self.allows_read(permit)).await?.1.into();
-        let name = self.keys.start().strip_suffix(b"/").filter(|name| Key::is_clean(name));
+        let name = self.keys.start().strip_suffix(b"/").filter(|name| is_clean_path(name));
         let Some(name) = name.map(Bytes::copy_from_slice) else { return Ok(None) };
         let keys = KeyRange::single(name.clone());
         loop {
@@ -263,7 +263,7 @@ impl Queue {
 
     pub(super) fn check_right(&self, call: &Call, permit: &mut WaitingPermit) -> Result<()> {
         let is_allowed = permit.still(&call.app.member, |permit| self.allows_read(permit));
-        if is_allowed { Ok(()) } else { Err(Error::PermissionDenied.into()) }
+        if is_allowed { Ok(()) } else { Err(error::of_store(Error::PermissionDenied)) }
     }
 
     /// Deletes a key, unless another call may have reported it as the owner.

@@ -250,11 +250,9 @@ fn first_state(
         founder.members.keys().partition(|id| founder.has_voter(**id));
     // Patroni distrusts a member whose term is lower than one that it has seen in this cluster.
     let term = founder.term.max(LogPosition::FOUNDING.term + 1);
-    let founding = State {
-        applied: LogPosition { term, ..LogPosition::FOUNDING },
-        membership: ConfState::from((voters, learners)),
-        removed: etcd.membership.removed.clone().into(),
-        ..State::founding(etcd.cluster_id, members, history_limits(config))
-    };
+    let mut founding = State::founding(etcd.cluster_id, members, history_limits(config));
+    founding.applied = LogPosition { term, ..LogPosition::FOUNDING };
+    founding.membership = ConfState::from((voters, learners));
+    founding.removed = etcd.membership.removed.clone().into();
     (with_data(founding, saved), HardState { term, ..initial_hard_state() })
 }

@@ -1,8 +1,8 @@
 //! A member does not send a write to the leader after its client has given up.
 
 use bytes::Bytes;
-use quorate::internals::proto::command::{Batch, request::Body};
-use quorate::internals::replica::Token;
+use quorate_core::proto::command::{Batch, request::Body};
+use quorate_core::replica::Token;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 #[derive(Default)]

@@ -1,6 +1,6 @@
 //! A committed entry is on the disks of a quorum, and only committed entries are applied.
 
-use quorate::internals::replica::{LogPosition, RaftStatus, State};
+use quorate_core::replica::{LogPosition, RaftStatus, State};
 use raft::eraftpb::ConfState;
 
 pub struct Durability {

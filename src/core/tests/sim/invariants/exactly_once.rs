@@ -2,7 +2,7 @@
 //! client got an error that excludes this.
 
 use bytes::Bytes;
-use quorate::internals::store::Event;
+use quorate_core::store::Event;
 use std::collections::{HashMap, HashSet};
 
 #[derive(Default)]

@@ -5,7 +5,7 @@
 //! of a read at an index.
 
 use bytes::Bytes;
-use quorate::internals::store::{Event, Key, Store};
+use quorate_core::store::{Event, Key, Store};
 use std::collections::HashMap;
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //! committed in earlier terms (leader completeness).
 
 use super::same_state::SameState;
-use quorate::internals::replica::{RaftStatus, Replica};
+use quorate_core::replica::{RaftStatus, Replica};
 use std::collections::HashMap;
 
 #[derive(Default)]

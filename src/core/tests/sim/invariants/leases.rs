@@ -2,7 +2,7 @@
 //! No key outlives its lease. In the last phase of a run, all leases must expire.
 
 use super::ttl::{Moment, TimesToLive};
-use quorate::internals::replica::State;
+use quorate_core::replica::State;
 use std::collections::BTreeMap;
 
 #[derive(Default)]

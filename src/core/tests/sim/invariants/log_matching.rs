@@ -4,7 +4,7 @@
 //! disks.
 
 use prost::Message as _;
-use quorate::internals::proto::command::Entry as CommandEntry;
+use quorate_core::proto::command::Entry as CommandEntry;
 use raft::eraftpb::Entry;
 use std::collections::{HashMap, HashSet};
 use xxhash_rust::xxh3::xxh3_64;

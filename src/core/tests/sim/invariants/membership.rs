@@ -1,7 +1,7 @@
 //! All members have the same membership at each index, and it changes by simple changes only.
 //! Removed members do not return, and a learner becomes a voter only after it has caught up.
 
-use quorate::internals::replica::State;
+use quorate_core::replica::State;
 use raft::eraftpb::ConfState;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
 //! While a member runs, its term, commit index, applied index, store index and cluster time never
 //! decrease. (`promises` and `durability` check restarts.)
 
-use quorate::internals::replica::{RaftStatus, State};
+use quorate_core::replica::{RaftStatus, State};
 use std::collections::HashMap;
 
 const NAMES: [&str; 5] = ["term", "commit", "applied", "store", "time"];

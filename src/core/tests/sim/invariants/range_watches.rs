@@ -4,8 +4,8 @@
 use super::revisions::{Change, Revisions, change};
 use crate::bugs::Bug;
 use crate::coverage::Coverage;
-use quorate::internals::store::Store;
-use quorate::internals::store::v3::{KeyRange, Next, Revision, StreamId, WatchHub, WatchItem};
+use quorate_core::store::Store;
+use quorate_core::store::v3::{KeyRange, Next, Revision, StreamId, WatchHub, WatchItem};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

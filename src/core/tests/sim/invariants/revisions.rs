@@ -4,8 +4,8 @@
 //! result of each v3 read, comparison and watch.
 
 use bytes::Bytes;
-use quorate::internals::store::v3::{Event, KeyRange, Revision};
-use quorate::internals::store::{Node, Store};
+use quorate_core::store::v3::{Event, KeyRange, Revision};
+use quorate_core::store::{Node, Store};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -2,8 +2,8 @@
 //! cluster time, sessions and membership.
 
 use prost::Message as _;
-use quorate::internals::proto::state::{Head, Record, record::Body};
-use quorate::internals::replica::{LogPosition, State};
+use quorate_core::proto::state::{Head, Record, record::Body};
+use quorate_core::replica::{LogPosition, State};
 use std::collections::{BTreeMap, HashMap};
 use xxhash_rust::xxh3::xxh3_64;
 

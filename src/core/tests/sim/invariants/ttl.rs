@@ -8,7 +8,7 @@
 //! In the last phase of a run, all keys must expire. This checks that cluster time advances while
 //! there is a leader.
 
-use quorate::internals::store::{Action, Event, Key};
+use quorate_core::store::{Action, Event, Key};
 use std::collections::HashMap;
 
 /// The total time with a leader, and the total of all clock jumps.

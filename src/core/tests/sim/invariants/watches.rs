@@ -2,7 +2,7 @@
 //! continues at another member. If the next event is no longer available, it gets an error.
 
 use crate::coverage::Coverage;
-use quorate::internals::store::{Event, Store};
+use quorate_core::store::{Event, Store};
 
 pub struct Watcher {
     /// The member to which it is connected.

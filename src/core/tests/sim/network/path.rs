@@ -1,7 +1,7 @@
 //! One direction of a link with a lasting delay and a limited bandwidth. Like TCP, it loses nothing, and
 //! keeps the order of each of its two connections.
 
-use quorate::internals::replica::Outgoing;
+use quorate_core::replica::Outgoing;
 
 /// An urgent message waits at most this long behind data, in the buffer of a router.
 const ROUTER_MICROS: u64 = 100_000;

@@ -12,7 +12,7 @@ use super::{TICK_MS, World};
 use crate::invariants::durability::quorum;
 use crate::member::Member;
 use crate::network::{Packet, Wire};
-use quorate::internals::replica::{MemberChange, Participation, Replica};
+use quorate_core::replica::{MemberChange, Participation, Replica};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 

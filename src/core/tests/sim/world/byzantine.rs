@@ -7,12 +7,10 @@
 //!   as a leader, because Raft does not tolerate other faults.
 
 use super::World;
-use quorate::internals::proto::command::{
-    Batch, Entry as CommandEntry, Operation, Request, Write, request::Body,
-};
-use quorate::internals::proto::peer::{LeaderStatus, Position, Report};
-use quorate::internals::replica::{Input, LogPosition};
-use quorate::internals::store::{ClusterTime, Command, Key};
+use quorate_core::proto::command::{Batch, Entry as CommandEntry, Operation, Request, Write, request::Body};
+use quorate_core::proto::peer::{LeaderStatus, Position, Report};
+use quorate_core::replica::{Input, LogPosition};
+use quorate_core::store::{ClusterTime, Command, Key};
 use raft::eraftpb::{Entry, Message, MessageType};
 use rand::{Rng as _, RngExt as _};
 

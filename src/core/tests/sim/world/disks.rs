@@ -3,7 +3,7 @@
 use super::World;
 use crate::bugs::Bug;
 use crate::disk::Job;
-use quorate::internals::replica::{Input, LogRead, LogWrite};
+use quorate_core::replica::{Input, LogRead, LogWrite};
 use rand::RngExt as _;
 
 /// Factor for the latency of a slow disk.

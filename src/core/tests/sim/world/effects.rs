@@ -10,8 +10,8 @@ use crate::invariants::leaders::Leaders;
 use crate::invariants::membership::Membership;
 use crate::member::Member;
 use crate::network::{Packet, Wire};
-use quorate::internals::replica::{Effect, Effects, LogPosition, Reply, Token};
-use quorate::internals::store;
+use quorate_core::replica::{Effect, Effects, LogPosition, Reply, Token};
+use quorate_core::store;
 use std::collections::BTreeSet;
 
 impl World {

@@ -1,7 +1,7 @@
 //! Injects faults at random times.
 
 use super::World;
-use quorate::internals::replica::{Input, LogWrite};
+use quorate_core::replica::{Input, LogWrite};
 use rand::RngExt as _;
 use std::ops::Range;
 

@@ -5,8 +5,8 @@
 use super::{TICK_MS, World};
 use crate::invariants::durability::quorum;
 use crate::member::Member;
-use quorate::internals::proto::command::ChangeKind;
-use quorate::internals::replica::{
+use quorate_core::proto::command::ChangeKind;
+use quorate_core::replica::{
     Description, HEALING_VERSION, Healed, HealingSettings, Input, MemberChange, Newcomer, Participation,
     Presence, Problem, Replica, State, Token,
 };

@@ -5,8 +5,8 @@
 use super::World;
 use crate::bugs::Bug;
 use crate::network::{Packet, Wire};
-use quorate::internals::proto::peer::Report;
-use quorate::internals::replica::{Input, Participation, Problem, Refused, Replica, Reply, SplitSign, Token};
+use quorate_core::proto::peer::Report;
+use quorate_core::replica::{Input, Participation, Problem, Refused, Replica, Reply, SplitSign, Token};
 use raft::eraftpb::{EntryType, Message, MessageType};
 use rand::RngExt as _;
 

@@ -4,8 +4,8 @@
 use super::World;
 use super::sickness::write_v3;
 use crate::bugs::Bug;
-use quorate::internals::replica::RenewalQueue;
-use quorate::internals::store::v3::Command;
+use quorate_core::replica::RenewalQueue;
+use quorate_core::store::v3::Command;
 use std::collections::{BTreeMap, VecDeque};
 
 const FIRST_LEASE: i64 = 1 << 41;

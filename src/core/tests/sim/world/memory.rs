@@ -6,7 +6,7 @@
 use super::{TICK_MS, World};
 use crate::member::Arrived;
 use crate::network::{Packet, Wire};
-use quorate::internals::replica::{DroppedKeys, Input, Participation, Replica, State};
+use quorate_core::replica::{DroppedKeys, Input, Participation, Replica, State};
 use raft::eraftpb::Message;
 use rand::RngExt as _;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use super::{World, history_limits};
 use crate::disk::{Copy, Disk};
 use crate::invariants::durability::quorum;
 use crate::member::Member;
-use quorate::internals::replica::{ChangeError, Input, MemberChange, MemberInfo, Replica, State, Token};
+use quorate_core::replica::{ChangeError, Input, MemberChange, MemberInfo, Replica, State, Token};
 use raft::eraftpb::{ConfState, Entry, EntryType};
 use rand::{Rng as _, RngExt as _};
 use std::collections::{BTreeMap, BTreeSet};

@@ -3,7 +3,7 @@
 
 use super::{TICK_MS, World};
 use crate::invariants::same_state::SameState;
-use quorate::internals::replica::{Participation, Replica};
+use quorate_core::replica::{Participation, Replica};
 use raft::eraftpb::EntryType;
 use rand::RngExt as _;
 use std::collections::BTreeSet;

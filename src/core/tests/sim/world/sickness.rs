@@ -7,8 +7,8 @@
 use super::{TICK_MS, World};
 use crate::member::Member;
 use bytes::Bytes;
-use quorate::internals::replica::{DiskHealth, Input, RaftStatus, Replica, Reply, Token};
-use quorate::internals::store::{Command, Key, v3};
+use quorate_core::replica::{DiskHealth, Input, RaftStatus, Replica, Reply, Token};
+use quorate_core::store::{Command, Key, v3};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use std::collections::HashMap;

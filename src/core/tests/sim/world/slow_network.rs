@@ -7,8 +7,8 @@ use super::sickness::write_v3;
 use super::{TICK_MS, World};
 use crate::member::Member;
 use bytes::Bytes;
-use quorate::internals::replica::{Input, Token};
-use quorate::internals::store::{Command, Key, v3};
+use quorate_core::replica::{Input, Token};
+use quorate_core::store::{Command, Key, v3};
 use rand::RngExt as _;
 
 const ABANDONED_LEASE: i64 = 1 << 42;

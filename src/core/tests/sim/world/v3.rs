@@ -5,10 +5,10 @@ use crate::bugs::Bug;
 use crate::clients_v3::{ClientV3, Request};
 use crate::invariants::range_watches::RangeWatcher;
 use crate::options::Options;
-use quorate::internals::proto::command::{LimitChange, Quota, limit_change};
-use quorate::internals::replica::{Input, Reply, State, Token};
-use quorate::internals::store::HistoryLimits;
-use quorate::internals::store::v3::{Command, Revision, Txn, Write};
+use quorate_core::proto::command::{LimitChange, Quota, limit_change};
+use quorate_core::replica::{Input, Reply, State, Token};
+use quorate_core::store::HistoryLimits;
+use quorate_core::store::v3::{Command, Revision, Txn, Write};
 use rand::RngExt as _;
 use std::sync::Arc;
 

@@ -301,7 +301,7 @@ impl Session {
                 return Ok(None);
             }
             self.unsent = delivery.for_next_watch();
-            return Ok(self.cancel(id, reason(&Error::PermissionDenied.into())));
+            return Ok(self.cancel(id, reason(&error::of_store(Error::PermissionDenied))));
         };
         let options = watch.options;
         let rendered;

@@ -5,7 +5,7 @@
 use super::hold::{hold, release, warn_of_rival};
 use super::retry::{KEY_NOT_FOUND, TTL, connect, retry, ttl};
 use crate::embed::{self, Lease};
-use crate::store::Key;
+use crate::store::is_clean_path;
 use crate::text::printable;
 use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};
 use crate::tools::cli::flags::{Flag, Kind};
@@ -60,7 +60,7 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
             }
             let rival = async {
                 // With a clean path, v3 clients wait in the same directory.
-                if Key::is_clean(dir.as_bytes()) {
+                if is_clean_path(dir.as_bytes()) {
                     return std::future::pending().await;
                 }
                 warn_of_rival(&queue.library(), dir).await
