@@ -2,6 +2,7 @@
 
 mod additions_0_2_0;
 mod additions_0_3_0;
+mod additions_0_4_0;
 mod examples_0_3_0;
 mod examples_2e5577c;
 mod examples_8871b12;
