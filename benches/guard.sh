@@ -9,7 +9,7 @@ scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
 # valgrind needs the symbols.
-guard=$(cargo rustc --locked --release --bench guard --message-format=json -- -C strip=none 2> "$scratch/build" \
+guard=$(cargo rustc --locked --package quorate --release --bench guard --message-format=json -- -C strip=none 2> "$scratch/build" \
     | sed -n 's/.*"executable":"\([^"]*\/guard-[^"]*\)".*/\1/p' | tail -n 1) || { cat "$scratch/build" >&2; exit 1; }
 [ -x "$guard" ] || { cat "$scratch/build" >&2; echo "guard.sh: cargo built no guard" >&2; exit 1; }
 

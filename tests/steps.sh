@@ -2,14 +2,19 @@
 # Runs the functions `step_NAME` of tests/run and .ci/run, and prints their durations. They set `target`.
 
 declare -A started
-durations=$(mktemp)
+# A script that a step calls adds its own steps to the same table, below the name of that step.
+is_outermost=${STEP_DURATIONS:+no}
+export STEP_DURATIONS=${STEP_DURATIONS:-$(mktemp)}
+outer_step=${STEP_PATH:-}
 
 finish_all() {
     local code=$? pid
     for pid in "${started[@]}"; do kill -- "-$pid" 2> /dev/null || true; done
-    echo
-    cat "$durations"
-    rm "$durations"
+    if [ "$is_outermost" != no ]; then
+        printf '\nDurations of the steps. Some have run at the same time.\n'
+        cat "$STEP_DURATIONS"
+        rm "$STEP_DURATIONS"
+    fi
     if [ $code -eq 0 ]; then echo "$0: passed in $SECONDS s"; else echo "$0: failed in step: ${step:-start}" >&2; fi
 }
 trap finish_all EXIT
@@ -26,8 +31,8 @@ run() {
         printf '\n=== %s\n' "$name"
         step=$name
         began=$SECONDS
-        "step_$name"
-        printf '%5d s  %s\n' $((SECONDS - began)) "$name" >> "$durations"
+        STEP_PATH="$outer_step$name / " "step_$name"
+        printf '%5d s  %s\n' $((SECONDS - began)) "$outer_step$name" >> "$STEP_DURATIONS"
     done
 }
 

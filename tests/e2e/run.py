@@ -83,6 +83,9 @@ from cluster import Context, use_ports, use_tls, use_users
 from jobs import Job, run_all
 from tls import Certificates
 
+# `tests/run release` runs these, and CI does not.
+SLOW_FOREIGN_PROGRAMS = ("kubernetes-without-cache", "kubernetes-storage", "swap-one-by-one-under-kubernetes", "v3-patroni")
+
 
 def parse_arguments():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -98,6 +101,7 @@ def parse_arguments():
     parser.add_argument("--tls", action="store_true", help="run the checks for clients over TLS, with client certificates")
     parser.add_argument("--users", action="store_true", help="run the checks for clients with authentication enabled")
     parser.add_argument("--all-modes", action="store_true", help="run the plain checks, those of --tls, and those of --users")
+    parser.add_argument("--short", action="store_true", help="run each check in its first mode only, and leave out the slowest foreign programs")
     parser.add_argument("--jobs", metavar="N", type=int, default=1, help="run up to N checks at the same time")
     parser.add_argument("--only", metavar="NAME", action="append", help="run only checks whose name starts with NAME; may be repeated")
     parser.add_argument("--repeat", metavar="N", type=int, default=1, help="run all checks N times")
@@ -105,7 +109,7 @@ def parse_arguments():
     parser.add_argument("--ports", metavar="FIRST-LAST", default="20000-31999", help="ports for the members (default: %(default)s)")
     parser.add_argument("--list", action="store_true", help="list the checks")
     arguments = parser.parse_args()
-    if (arguments.target == "quorate" or arguments.tls or arguments.all_modes) and not arguments.quorate and not arguments.list:
+    if (arguments.target == "quorate" or arguments.tls or arguments.all_modes or arguments.short) and not arguments.quorate and not arguments.list:
         parser.error("--quorate is needed (or --target etcd without --tls)")
     try:
         first, last = map(int, arguments.ports.split("-"))
@@ -169,8 +173,10 @@ def run_in_slot(name, function, timeout, modes, programs, arguments, slot):
 def main():
     arguments = parse_arguments()
     chosen = {mode for mode in ("tls", "users") if vars(arguments)[mode]} or {"plain"}
-    rounds = [{mode} for mode in ALL_MODES] if arguments.all_modes else [chosen]
+    rounds = [{mode} for mode in ALL_MODES] if arguments.all_modes or arguments.short else [chosen]
     checks = [entry for entry in CHECKS if arguments.target in entry[1] and any(modes.issubset(entry[4]) for modes in rounds)]
+    if arguments.short:
+        checks = [(*entry[:4], entry[4][:1], entry[5]) for entry in checks if entry[0] not in SLOW_FOREIGN_PROGRAMS]
     if not arguments.old_quorate:
         checks = [entry for entry in checks if entry[0] != "upgrade-from-v2-only"]
     if not arguments.previous_quorate:
