@@ -269,7 +269,7 @@ impl Cluster {
 }
 
 /// Stops members with SIGTERM, because an instrumented program writes its profile only then (see
-/// `deploy/build.sh --pgo`). Kills those that do not stop.
+/// `deploy/package/build.sh --pgo`). Kills those that do not stop.
 fn stop(members: &mut [Member]) {
     for member in &*members {
         member.process.signal(Signal::TERM);

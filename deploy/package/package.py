@@ -50,7 +50,7 @@ def parse_arguments():
     arguments = parser.parse_args()
     arguments.run = (arguments.run or arguments.programs).resolve()
     if b"unoptimized build" in output(arguments.run / "quorate", "version"):
-        parser.error(f"{arguments.run / 'quorate'} is an unoptimized build: run deploy/build.sh")
+        parser.error(f"{arguments.run / 'quorate'} is an unoptimized build: run deploy/package/build.sh")
     return arguments
 
 
@@ -97,8 +97,8 @@ def build_tree(tree, arguments):
         ):
             install(tree, f"usr/share/{path}", output(program, "completion", shell))
     for unit in ("quorate.service", "quorate-backup.service", "quorate-backup.timer", "quorate-archive.service"):
-        install(tree, f"usr/lib/systemd/system/{unit}", DEPLOY / unit)
-    install(tree, "usr/lib/sysusers.d/quorate.conf", DEPLOY / "quorate.sysusers")
+        install(tree, f"usr/lib/systemd/system/{unit}", DEPLOY / "systemd" / unit)
+    install(tree, "usr/lib/sysusers.d/quorate.conf", DEPLOY / "systemd/quorate.sysusers")
     # `postinst` copies it to /etc/default. As a file of the package, it would stop upgrades without a terminal.
     install(tree, "usr/share/quorate/default", HERE / "default")
     install(tree, NEEDRESTART, HERE / "needrestart.conf")
@@ -109,8 +109,12 @@ def build_tree(tree, arguments):
     for page, name in pages.items():
         install(tree, f"{documents}/{name}.gz", compressed(with_packaged_links(page, pages)))
     install(tree, f"{documents}/changelog.gz", compressed((ROOT / "CHANGELOG.md").read_bytes()))
-    for example in ("alerts.yml", "dashboard.json", "cloud-config.yaml", "apache@.service", "apache-discovery@.service"):
-        install(tree, f"{documents}/examples/{example}", DEPLOY / example)
+    for folder, examples in (
+        ("monitoring", ("alerts.yml", "dashboard.json")),
+        ("systemd", ("cloud-config.yaml", "apache@.service", "apache-discovery@.service")),
+    ):
+        for example in examples:
+            install(tree, f"{documents}/examples/{example}", DEPLOY / folder / example)
 
 
 def shared_libraries(program: pathlib.Path) -> list[pathlib.Path]:

@@ -210,8 +210,8 @@ def configuration(ctx):
 
 @check("cloud-config")
 def cloud_config(ctx):
-    """The section `coreos: etcd:` in deploy/cloud-config.yaml works, with the address of the machine."""
-    document = pathlib.Path(__file__).resolve().parents[2] / "deploy/cloud-config.yaml"
+    """The section `coreos: etcd:` in deploy/systemd/cloud-config.yaml works, with the address of the machine."""
+    document = pathlib.Path(__file__).resolve().parents[2] / "deploy/systemd/cloud-config.yaml"
     content = re.search(r"path: /etc/quorate/cloud-config.yaml\n.*?content: \|\n(.*?)\n\n", document.read_text(), re.DOTALL)[1]
     service, port, peer_port = ctx.discovery_service(), free_port(), free_port()
     replaced = {"http://HOST:4001/TOKEN": ctx.new_token(service, size=1), "$private_ipv4:4001": f"$private_ipv4:{port}"}

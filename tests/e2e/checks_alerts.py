@@ -1,4 +1,4 @@
-"""The alert rules and the dashboard in deploy/, with a real Prometheus."""
+"""The alert rules and the dashboard in deploy/monitoring, with a real Prometheus."""
 
 import json
 import pathlib
@@ -18,14 +18,14 @@ RANGE = "20s"
 
 def rules():
     """The alert rules, without delays, and with short ranges and a short lag."""
-    text = (DEPLOY / "alerts.yml").read_text()
+    text = (DEPLOY / "monitoring/alerts.yml").read_text()
     text = re.sub(r"\n +for: \w+", "", text)
     text = re.sub(r"(quorate_archive_lag_seconds\S+ >) 60", r"\1 10", text)
     return re.sub(r"\[\d+[mh]\]", f"[{RANGE}]", text)
 
 
 def dashboard_expressions():
-    panels = json.loads((DEPLOY / "dashboard.json").read_text())["panels"]
+    panels = json.loads((DEPLOY / "monitoring/dashboard.json").read_text())["panels"]
     return [target["expr"].replace("$__rate_interval", RANGE) for panel in panels for target in panel["targets"]]
 
 

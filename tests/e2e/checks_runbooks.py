@@ -36,8 +36,8 @@ class Site:
         machine = self.machines[number] = Machine(self.ctx, f"n{number}")
         self.network.connect(machine, number)
         machine.copy(self.program, "/usr/bin/quorate")
-        machine.copy(DEPLOY / "quorate.service", "/usr/lib/systemd/system/quorate.service")
-        machine.copy(DEPLOY / "quorate.sysusers", "/usr/lib/sysusers.d/quorate.conf")
+        machine.copy(DEPLOY / "systemd/quorate.service", "/usr/lib/systemd/system/quorate.service")
+        machine.copy(DEPLOY / "systemd/quorate.sysusers", "/usr/lib/sysusers.d/quorate.conf")
         machine.run("chmod 755 /usr/bin/quorate; systemd-sysusers quorate.conf; systemctl daemon-reload")
         return machine
 

@@ -58,12 +58,12 @@ def without_a_token(ctx):
 @check("compose-file")
 def compose_file(ctx):
     """Compose accepts the file, and a member accepts the settings of each service."""
-    done = ctx.run("docker-compose", "--file", DEPLOY / "compose.yaml", "config", "--format", "json")
+    done = ctx.run("docker-compose", "--file", DEPLOY / "containers/compose.yaml", "config", "--format", "json")
     expect_equal((done.returncode, done.stderr), (0, ""), "the result of docker-compose")
     services = json.loads(done.stdout)["services"]
     expect_equal(list(services), ["n1", "n2", "n3"], "the services")
     image = "quorate:" + ctx.run(ctx.programs["quorate"], "version").stdout.split()[1]
-    expect(f"image: {image}\n" in (DEPLOY / "statefulset.yaml").read_text(), "the StatefulSet has another version")
+    expect(f"image: {image}\n" in (DEPLOY / "containers/statefulset.yaml").read_text(), "the StatefulSet has another version")
     for service in services.values():
         flags = [*service["command"], "-strict-config", "-data-dir", ctx.dir / "data"]
         done = ctx.run(ctx.programs["quorate"], "config", *flags, env=service["environment"])

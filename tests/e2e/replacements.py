@@ -3,7 +3,7 @@
 
     tests/e2e/replacements.py --quorate target/release/quorate --etcdctl target/release/etcdctl
 
-Each machine has a daemon with the settings of deploy/cloud-config.yaml and short delays. Beside it, one service repeats
+Each machine has a daemon with the settings of deploy/systemd/cloud-config.yaml and short delays. Beside it, one service repeats
 `etcdctl set --ttl`, one keeps a v3 lease alive, and one watches all announcements. Every second daemon ends with SIGKILL.
 Fails if an announcement of a running machine disappears, or if the voters do not become complete again. Needs the
 environment of run.py.
@@ -30,7 +30,7 @@ from programs import etcdctl_command, start, v3_directory
 
 from tls import Certificates
 
-CLOUD_CONFIG = pathlib.Path(__file__).resolve().parents[2] / "deploy/cloud-config.yaml"
+CLOUD_CONFIG = pathlib.Path(__file__).resolve().parents[2] / "deploy/systemd/cloud-config.yaml"
 PREFIX = "/machines/"
 # In seconds. The lease of the Go client has the same.
 TTL = 5
@@ -75,7 +75,7 @@ class SlowLinks:
 
 
 class CloudFleet(Fleet):
-    """Machines that get their settings from deploy/cloud-config.yaml, with other ports."""
+    """Machines that get their settings from deploy/systemd/cloud-config.yaml, with other ports."""
 
     def __init__(self, ctx, round_trip):
         super().__init__(ctx)

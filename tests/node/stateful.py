@@ -1,4 +1,4 @@
-"""Runs deploy/statefulset.yaml unchanged."""
+"""Runs deploy/containers/statefulset.yaml unchanged."""
 
 import json
 import os
@@ -52,7 +52,7 @@ def statefulset(node):
     Path("/etc/Corefile").write_text(DNS)
     start("coredns", "coredns", "-conf", "/etc/Corefile")
     create_volumes()
-    run("kubectl", "apply", "--filename", PACKAGE.parent / "statefulset.yaml")
+    run("kubectl", "apply", "--filename", PACKAGE.parent / "containers/statefulset.yaml")
     written = []
     expect_keys(written, "the cluster has formed")
     run("kubectl", "delete", "pod", PODS[1])

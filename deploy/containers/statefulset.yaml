@@ -1,5 +1,5 @@
 # Three members on Kubernetes (install.md). Clients use http://quorate-client:4001.
-#   kubectl apply --filename deploy/statefulset.yaml
+#   kubectl apply --filename deploy/containers/statefulset.yaml
 #   kubectl exec quorate-0 -- quorate status
 apiVersion: v1
 kind: Service

@@ -2,26 +2,26 @@
 # Builds the programs for this machine with the installed toolchain, and packs them into target/packages: an archive,
 # a Debian package and two container images. Needs Rust, the C build tools, Python and dpkg-deb:
 #
-#   deploy/build.sh
+#   deploy/package/build.sh
 #
 # PROFILE=dist adds link-time optimization, which takes much longer.
 #
 # For another target, with the tools that install.md lists:
 #
-#   deploy/build.sh --target aarch64-unknown-linux-musl
+#   deploy/package/build.sh --target aarch64-unknown-linux-musl
 #
 # Other targets use musl, because their programs must be static. With a static glibc, they would crash when they look
 # up a name on a host with another glibc. musl's slow allocator does not matter: src/bin/quorate.rs sets another one.
 #
 # To build only the programs, with profile-guided optimization:
 #
-#   deploy/build.sh --pgo
+#   deploy/package/build.sh --pgo
 #
 # This takes several times as long as a normal build, and prints the paths of the programs. The server needs about
 # 10 % less processor time than the one of `cargo build --profile dist`. Uses compiler flags from
 # RUSTFLAGS, but not those in cargo's configuration.
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 host=$(rustc -vV | sed -n 's/^host: //p')
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
@@ -95,7 +95,7 @@ case $* in
     '--target '*-linux-musl) build_packages "$2" ;;
     --pgo) build_with_profile ;;
     *)
-        echo "usage: deploy/build.sh [--pgo | --target PROCESSOR-unknown-linux-musl]" >&2
+        echo "usage: deploy/package/build.sh [--pgo | --target PROCESSOR-unknown-linux-musl]" >&2
         exit 2
         ;;
 esac

@@ -1,7 +1,7 @@
 # Three members on one host, for development. Load the image first (install.md).
-#   docker compose --file deploy/compose.yaml up --wait
+#   docker compose --file deploy/containers/compose.yaml up --wait
 #   quorate ctl --endpoints 127.0.0.1:4001 put /hello world
-#   docker compose --file deploy/compose.yaml exec n1 quorate status
+#   docker compose --file deploy/containers/compose.yaml exec n1 quorate status
 name: quorate
 
 x-member: &member

@@ -2,11 +2,11 @@
 # Finishes a release: checks that everything is prepared, writes the checksums, and creates the tag.
 # CONTRIBUTING.md describes the steps before and after.
 #
-#   deploy/release.sh 0.2.0
+#   deploy/package/release.sh 0.2.0
 set -euo pipefail
-cd "$(dirname "${BASH_SOURCE[0]}")/.."
+cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
-[ $# -eq 1 ] || { echo "usage: deploy/release.sh VERSION" >&2; exit 2; }
+[ $# -eq 1 ] || { echo "usage: deploy/package/release.sh VERSION" >&2; exit 2; }
 version=$1
 packages=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")/packages
 fail() {
@@ -23,11 +23,11 @@ notes=$(awk -v heading="## $version" 'index($0, "## ") == 1 { found = index($0, 
 [ -n "$notes" ] || fail "CHANGELOG.md has no section '## $version (DATE)'"
 
 for package in "$packages/quorate_${version}_"*.deb; do
-    [ -e "$package" ] || fail "$package is missing: run deploy/build.sh"
+    [ -e "$package" ] || fail "$package is missing: run deploy/package/build.sh"
     # The version of a program names its commit. `grep --quiet` would end before tar does.
     dpkg-deb --fsys-tarfile "$package" | tar --extract --to-stdout ./usr/bin/quorate \
         | grep --text --fixed-strings "$(git rev-parse --short=12 HEAD)" > /dev/null \
-        || fail "$package is not of this commit: run deploy/build.sh"
+        || fail "$package is not of this commit: run deploy/package/build.sh"
 done
 
 (cd "$packages" && sha256sum -- *"$version"*.tar* *"$version"*.deb > SHA256SUMS)
