@@ -115,7 +115,7 @@
 //! The default features are for the programs `quorate` and `etcdctl`. Other programs compile faster without them:
 //!
 //! ```toml
-//! quorate = { version = "0.4", default-features = false, features = ["v3"] }
+//! quorate = { path = "../quorate", default-features = false, features = ["v3"] }
 //! ```
 //!
 //! - `server` contains the command line, the log and other parts that only the two programs need.

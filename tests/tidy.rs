@@ -106,11 +106,11 @@ fn find_files(dir: &Path, extension: &str) -> Vec<PathBuf> {
     found
 }
 
-/// The source files below a folder of `src` or of `src/core`, without tests.
+/// The source files below a folder of `src` or of `src/core`, without tests and generated code.
 fn source_files(folder: &str) -> Vec<PathBuf> {
     let folders = ["src", "src/core"].map(|base| root().join(base).join(folder));
     let mut files = find_files(folders.iter().find(|folder| folder.is_dir()).unwrap(), "rs");
-    files.retain(|path| !is_test(path));
+    files.retain(|path| !is_test(path) && !path.to_string_lossy().contains("/proto/quorate."));
     files
 }
 
