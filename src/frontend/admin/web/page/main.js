@@ -77,7 +77,7 @@ function Page() {
       ${shown === "Cluster" && html`<${ClusterView} monitor=${monitor} />`}
       ${shown === "Keys" && html`<${KeysView} browser=${browser} monitor=${monitor} path=${argument} navigate=${showKey} />`}
       ${shown === "Events" && html`<${EventsView} events=${events} client=${client} filter=${argument.slice(1)} navigate=${filterEvents} />`}
-      ${shown === "Services" && html`<${ServicesView} services=${services} />`}
+      ${shown === "Services" && html`<${ServicesView} services=${services} monitor=${monitor} path=${argument} />`}
       ${shown === "v3" && html`<${V3View} monitor=${monitor} path=${argument} />`}
       ${isKnown && !shown && html`<h1>${title}</h1><p class="note">This view needs the v2 API, but the member runs with
         ${" "}<code>--enable-v2=false</code>. <a href="#/v3/keys">Show the keys through v3</a>.</p>`}

@@ -1,48 +1,156 @@
-// The announced services: how regularly each refreshes its key, and which one has stopped.
+// The services with the states of their instances, and how regularly each key with a TTL is refreshed.
 
-import { duration, plural, printable, timeOfDay } from "../lib/format.js";
-import { html, useEffect, useNow, useStore } from "../lib/ui.js";
-import { Commands } from "../help/commands.js";
+import { keyPath } from "../lib/client.js";
+import { count, duration, plural, printable, timeOfDay } from "../lib/format.js";
+import { html, useEffect, useMemo, useNow, useStore } from "../lib/ui.js";
+import { Commands, quote } from "../help/commands.js";
 import { Scope } from "../login.js";
+import { Catalog, KEYS_MAX } from "./catalog.js";
+import { FLAPPING_LOSSES, RECENT, isFlapping, summarize } from "./instances.js";
 import { LIMIT, MEMORY } from "./refreshes.js";
 
+const PREFIX = "/services";
 const LEVELS = { running: "good", late: "warning", stopped: "bad" };
-const COLUMNS = ["Service", "Value", "State", "Refreshes", "Every", "Expires in"];
+const INSTANCE_LEVELS = { up: "good", invalid: "bad", down: "bad", expired: "warning", removed: "neutral" };
+const REFRESH_COLUMNS = ["Refreshes", "Every", "Expires in"];
 
-export function ServicesView({ services }) {
-  const { list, error, client } = useStore(services);
+/** `services` has the refreshes of the keys with a TTL. `path` is the prefix in the URL, if there is one. */
+export function ServicesView({ services: refreshes, monitor, path }) {
+  const { list, error, client } = useStore(refreshes);
   const now = useNow();
-  useEffect(() => services.follow(), [services]);
-  const number = (state) => list.filter((service) => service.state(now) === state).length;
-  const [late, stopped] = [number("late"), number("stopped")];
-  const summary = [
-    `${plural(list.length - stopped, "service")} registered`,
-    late > 0 && `${late} late`,
-    stopped > 0 && `${stopped} stopped`,
-  ].filter(Boolean).join(", ");
+  useEffect(() => refreshes.follow(), [refreshes]);
+  const prefix = path.startsWith("/") ? path.replace(/\/+$/, "") : PREFIX;
+  const catalog = useCatalog(client, monitor, prefix);
+  const { services } = catalog;
+  const instances = services.flatMap((service) => service.instances);
+  const keys = new Set(instances.map(({ key }) => key));
+  const others = list.filter(({ key }) => !keys.has(key));
   return html`<section aria-labelledby="services-title">
-    <div class="toolbar"><h1 id="services-title">Services</h1><span role="status">${summary}</span></div>
-    <p class="note">A running service refreshes its key before the key expires. The marks show the refreshes of the last two
-      minutes, since this page was opened.${list.length >= LIMIT && ` These are the ${LIMIT} keys that expire next.`}</p>
-    <${Scope} client=${client} error=${error} />
-    ${list.length > 0 && html`<div class="table"><table class="services cards">
-      <caption>Services</caption>
-      <thead><tr>${COLUMNS.map((name) => html`<th scope="col">${name}</th>`)}</tr></thead>
-      <tbody>${list.map((service) => html`<${Row} key=${service.key} service=${service} now=${now} />`)}</tbody>
-    </table></div>`}
-    ${list.length === 0 && !error && html`<p class="note">No key has a TTL.</p>`}
+    <div class="toolbar">
+      <h1 id="services-title">Services</h1>
+      <span role="status">${services.length > 0 && html`<${Summary} catalog=${catalog} services=${services} instances=${instances} />`}</span>
+      <${PrefixChooser} prefix=${prefix} />
+    </div>
+    <${Scope} client=${client} error=${error ?? catalog.error} />
+    ${catalog.isCut && html`<p class="message warning">This prefix has too many keys. The page shows only the first ones,
+      at most ${count(KEYS_MAX)}. Use <code>quorate services</code> to see all.</p>`}
+    ${services.length > 0 && html`<${ServiceTable} services=${services} refreshes=${refreshes.byKey} catalog=${catalog} now=${now} />`}
+    ${services.length === 0 && catalog.entries && html`<p class="note">No service is registered below <code>${prefix}/</code>.</p>`}
+    <${HistoryNote} catalog=${catalog} />
+    ${others.length > 0 && (catalog.entries || catalog.error) && html`<${OtherKeys} list=${others} now=${now} />`}
+    ${list.length > 0 && html`<p class="note">The marks show the refreshes of the last two minutes, since this page was
+      opened.${list.length >= LIMIT && ` They cover the ${LIMIT} keys that expire next.`}</p>`}
     <${Commands} client=${client} items=${[
-      { what: "Register a service for 60 seconds", curl: ["/v2/keys/services/web", "-XPUT", "-d", "value=10.0.0.7:80", "-d", "ttl=60"], etcdctl: "set /services/web 10.0.0.7:80 --ttl 60" },
+      { what: "Register an instance for 60 seconds", curl: [`${keyPath(prefix)}/web/1`, "-XPUT", "-d", "value=10.0.0.7:80", "-d", "ttl=60"], etcdctl: `set ${quote(`${prefix}/web/1`)} 10.0.0.7:80 --ttl 60` },
       { what: "List the keys that expire next", curl: ["/v2/keys/?expiring=true&limit=20"] },
     ]} />
   </section>`;
 }
 
+function useCatalog(client, monitor, prefix) {
+  // A user with few rights may have opened the directory of one service.
+  const directory = client.directory.startsWith(`${prefix}/`) ? client.directory : prefix;
+  const v3Status = () => monitor.members.find(({ url }) => url === client.urls[0])?.status?.v3;
+  const catalog = useStore(useMemo(() => new Catalog(client, prefix, directory, v3Status), [client, prefix, directory]));
+  useEffect(() => catalog.follow(), [catalog]);
+  return catalog;
+}
+
+function PrefixChooser({ prefix }) {
+  const submit = (event) => {
+    event.preventDefault();
+    location.hash = `#/services/${encodeURI(new FormData(event.target).get("prefix").replace(/^\/+/, ""))}`;
+  };
+  return html`<form key=${prefix} class="prefix" onSubmit=${submit}>
+    <label>Prefix <input name="prefix" required defaultValue=${prefix || "/"} autocomplete="off" autocapitalize="none" spellcheck=${false} /></label>
+    <button type="submit">Show</button>
+  </form>`;
+}
+
+function Summary({ catalog, services, instances }) {
+  const { level, text } = summarize(instances);
+  // Instances that the page has not read may be sick.
+  const isUnsure = level === "good" && (catalog.isCut || catalog.error);
+  return html`<span class="state ${isUnsure ? "warning" : level}">${plural(services.length, "service")}: ${text}</span>`;
+}
+
+function HistoryNote({ catalog: { error, historyError, historyStart } }) {
+  if (historyError && !error) {
+    return html`<p class="message warning">The page cannot read the history, and may miss instances that have expired
+      or flap: ${historyError.message}</p>`;
+  }
+  return historyStart !== null && html`<p class="note">The history on this page reaches back to ${moment(historyStart)}. An instance
+    stays listed for ${duration(RECENT / 1000)} after it is gone. It flaps if it has gone ${FLAPPING_LOSSES} times within that time.</p>`;
+}
+
+function Head({ columns }) {
+  return html`<thead><tr>${[...columns, ...REFRESH_COLUMNS].map((name) => html`<th scope="col">${name}</th>`)}</tr></thead>`;
+}
+
+function ServiceTable({ services, refreshes, catalog, now }) {
+  return html`<div class="table"><table class="services cards">
+    <caption>Services</caption>
+    <${Head} columns=${["Instance", "Value", "State", "Since"]} />
+    ${services.map(({ name, instances }) => {
+      const { level, text } = summarize(instances);
+      return html`<tbody key=${name} data-service=${name}>
+        <tr class="service"><th scope="rowgroup" colspan="7">${printable(name)} <span class="state ${level}">${text}</span></th></tr>
+        ${instances.map((instance) => html`<${InstanceRow} key=${instance.key} instance=${instance}
+          refreshed=${refreshes.get(instance.key)} catalog=${catalog} now=${now} />`)}
+      </tbody>`;
+    })}
+  </table></div>`;
+}
+
+/** `refreshed` is missing for a key without a TTL of its own, such as one with a lease. */
+function InstanceRow({ instance, refreshed, catalog: { readAt, historyStart }, now }) {
+  const { key, state, since, value, reason, ttl, losses } = instance;
+  const exists = value !== undefined;
+  const isRefreshed = exists && refreshed && !refreshed.endedAt;
+  const unknownSince = exists && historyStart !== null ? `before ${moment(historyStart)}` : "–";
+  const seconds = ttl && duration(Math.ceil(ttl - (now - readAt) / 1000));
+  return html`<tr data-instance=${key}>
+    <${KeyCell} name=${key} />
+    <td class="preview">${(value ?? refreshed?.value ?? "").slice(0, 100)}</td>
+    <td>
+      <span class="state ${INSTANCE_LEVELS[state]}">${state}</span>
+      ${isRefreshed && refreshed.state(now) === "late" && html` <span class="state warning">late</span>`}
+      ${isFlapping(instance) && html` <span class="state warning">flapping: gone ${losses} times</span>`}
+      ${reason && html`<div class="reason">${printable(reason)}</div>`}
+    </td>
+    <td data-label="Since">${since === null ? unknownSince : moment(since)}</td>
+    <td>${refreshed && html`<${Timeline} service=${refreshed} now=${now} />`}</td>
+    <td data-label="Every">${refreshed ? regularity(refreshed) : "–"}</td>
+    <td data-label="Expires in">${isRefreshed ? html`<${Remaining} service=${refreshed} now=${now} />` : seconds || "–"}</td>
+  </tr>`;
+}
+
+/** Locks, and services that register outside the prefix. */
+function OtherKeys({ list, now }) {
+  return html`<h2>Other keys with a TTL</h2>
+    <div class="table"><table class="services cards">
+      <caption>Other keys with a TTL</caption>
+      <${Head} columns=${["Key", "Value", "State"]} />
+      <tbody>${list.map((service) => html`<${Row} key=${service.key} service=${service} now=${now} />`)}</tbody>
+    </table></div>`;
+}
+
+function KeyCell({ name }) {
+  return html`<th scope="row"><a href=${`#/keys${encodeURI(name)}`}>${printable(name)}</a></th>`;
+}
+
+/** The time of day, with the date unless it is today. */
+function moment(time) {
+  const date = new Date(time);
+  const isToday = date.toDateString() === new Date().toDateString();
+  return isToday ? timeOfDay(date) : `${date.toLocaleDateString("en-GB", { dateStyle: "medium" })}, ${timeOfDay(date)}`;
+}
+
 function Row({ service, now }) {
   const state = service.state(now);
   const ending = service.hasExpired ? "expired" : "removed";
-  return html`<tr data-service=${service.key}>
-    <th scope="row"><a href=${`#/keys${encodeURI(service.key)}`}>${printable(service.key)}</a></th>
+  return html`<tr data-key=${service.key}>
+    <${KeyCell} name=${service.key} />
     <td class="preview">${service.value.slice(0, 100)}</td>
     <td><span class="state ${LEVELS[state]}">${state === "stopped" ? `${ending} at ${timeOfDay(new Date(service.endedAt))}` : state}</span></td>
     <td><${Timeline} service=${service} now=${now} /></td>
