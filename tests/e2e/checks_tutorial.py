@@ -16,16 +16,20 @@ REPEAT = "for _ in $(seq 300); do {{ {0}\n}} > {1}.out; grep --quiet --null-data
 AWAIT_PORT = "until curl --silent --output /dev/null http://{}/version; do sleep 0.1; done\n"
 
 
-def expect_session(ctx, text, timeout):
-    """Runs the commands after `$` in one shell, which has the addresses 10.0.0.x. Each must print the lines below it."""
+def expect_session(ctx, text, timeout, is_pasted=False):
+    """Runs the commands after `$` in one shell, which has the addresses 10.0.0.x. Each must print the lines below it.
+
+    Pasted commands run once and without a pause, so the page itself must wait.
+    """
     steps = re.findall(r"^\$ (.+)\n((?:[^$\n].*\n)*)", text, re.MULTILINE)
     expect(len(steps) > 20, "the pages have their commands")
     script, patterns = f"ip link set lo up\nip address add 10.0.0.0/24 dev lo\ncd {ctx.dir}\n", []
     for at, (command, shown) in enumerate(steps):
         patterns.append(rf"(?s)\A\s*{re.escape(shown.strip()).replace(re.escape('...'), '.+')}\s*\Z".replace("\\\n", r"\n"))
         (ctx.dir / f"{at}.pattern").write_text(patterns[-1])
-        script += REPEAT.format(command, at) if command.startswith(PATIENT) else f"{{ {command}\n}} > {at}.out\n"
-        if started := re.fullmatch(r"quorate -name .* -addr (\S+) .*&", command):
+        is_repeated = command.startswith(PATIENT) and not is_pasted
+        script += REPEAT.format(command, at) if is_repeated else f"{{ {command}\n}} > {at}.out\n"
+        if not is_pasted and (started := re.fullmatch(r"quorate -name .* -addr (\S+) .*&", command)):
             script += AWAIT_PORT.format(started[1])
     path = f"{os.path.dirname(ctx.programs['quorate'])}:{os.environ['PATH']}"
     done = ctx.run("unshare", "--net", "--pid", "--mount-proc", "--kill-child", "bash", "-c", script, env={"PATH": path}, timeout=timeout)
@@ -34,10 +38,10 @@ def expect_session(ctx, text, timeout):
         expect(re.match(patterns[at], printed), f"{command} prints {printed!r}: {done.stderr}")
 
 
-@check("tutorial")
+@check("tutorial", timeout=300)
 def tutorial(ctx):
     indented = re.findall(r"^    (.+\n)", (DEPLOY / "start.md").read_text(), re.MULTILINE)
-    expect_session(ctx, "".join(indented), timeout=100)
+    expect_session(ctx, "".join(indented), timeout=280, is_pasted=True)
 
 
 @check("tutorial-for-a-token", timeout=300)
