@@ -115,7 +115,7 @@ test("a page that is opened later shows who has expired, also with a shared leas
   await set("/services/web/1", "10.0.0.1:80", 1);
   await set("/services/web/2", "10.0.0.2:80");
   await cluster.keys("DELETE", "/services/web/2");
-  const { ID: lease } = await call("lease/grant", { TTL: 5 });
+  const { ID: lease } = await call("lease/grant", { TTL: 10 });
   await put("/services/db/1", "10.0.0.3:5432", lease);
   await put("/services/mail/1", "10.0.0.3:25", lease);
   await until(async () => !(await cluster.keys("GET", "/services/mail/1")).node);

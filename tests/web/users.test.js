@@ -19,6 +19,7 @@ let cluster;
 before(async () => {
   [browser, cluster] = await Promise.all([startBrowser(), Cluster.start(3, ["-web-editing"], { tls: true })]);
   await cluster.keys("PUT", "/services/web/1", { value: "10.0.0.7:80", ttl: 600 });
+  await cluster.keys("PUT", "/services/web/_down/2", { value: '{"reason": "connection refused"}' });
   await cluster.keys("PUT", "/services/db/1", { value: "secret" });
   const rights = { kv: { read: ["/services/web/*"], write: ["/services/web/*"] } };
   await put("users/root", ROOT);
@@ -74,6 +75,8 @@ test("a user with few rights sees which one is missing, and uses the others", as
     await page.getByRole("navigation").getByRole("link", { name: view }).click();
     await page.getByRole("cell", { name: "10.0.0.8:80" }).first().waitFor();
   }
+  await page.locator("[data-instance='/services/web/2']").getByText("connection refused").waitFor();
+  await page.getByText("The history on this page reaches back").waitFor();
   assert.equal(await page.getByText("secret").count(), 0);
   assert.deepEqual(page.errors, []);
   await page.context().close();

@@ -16,6 +16,8 @@ const INTERVAL = 1000;
 /** After a slow read, the pause is this many times as long, so that the member is mostly idle. */
 const PAUSE_FACTOR = 5;
 const PAUSE_MAX = 10_000;
+/** A browser opens at most six connections to a member, and the other parts of the page need some. */
+const PARALLEL_READS = 3;
 /** Number of keys whose history one read asks for. */
 const LOOKUPS_MAX = 20;
 /** The `errorCode` for a key that does not exist. */
@@ -89,7 +91,10 @@ export class Catalog extends Store {
     const { nodes, isCut } = await this.#list(this.directory, signal);
     const directories = nodes.filter(({ dir }) => dir).map(({ key }) => key ?? "");
     // A listing omits `_down`, so each directory needs a request of its own.
-    for (const directory of directories) nodes.push(...(await this.#list(`${directory}/${DOWN}`, signal)).nodes);
+    for (let at = 0; at < directories.length; at += PARALLEL_READS) {
+      const reads = directories.slice(at, at + PARALLEL_READS).map((directory) => this.#list(`${directory}/${DOWN}`, signal));
+      nodes.push(...(await Promise.all(reads)).flatMap((listing) => listing.nodes));
+    }
     const keys = nodes.filter(({ dir }) => !dir).map(({ key = "", value = "", ttl }) => ({ key, value, ttl }));
     const flat = await this.#listFlat(signal);
     this.entries = [...keys, ...flat];
@@ -145,7 +150,8 @@ export class Catalog extends Store {
       // This is the first read, or changes were missed while nobody looked at the page.
       if (now - time > RECENT || (revision > 0 && json.earliestRevision > revision)) {
         this.#history = new History();
-        this.historyStart = now - Math.min(RECENT, (status?.historyAge ?? 0) * 1000);
+        // The age is rounded down, and the status is a little old.
+        this.historyStart = now - Math.min(RECENT, ((status?.historyAge ?? 0) + 2) * 1000);
       }
       this.#history.add(json.items);
       this.#position = { revision: json.items.at(-1)?.revision ?? revision, time: now };

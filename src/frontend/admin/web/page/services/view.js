@@ -76,8 +76,8 @@ function Summary({ catalog, services, instances }) {
 
 function HistoryNote({ catalog: { error, historyError, historyStart } }) {
   if (historyError && !error) {
-    return html`<p class="message warning">The page cannot read the history, and may miss instances that have expired
-      or flap: ${historyError.message}</p>`;
+    return html`<p class="message warning">The page cannot read the history, which needs a quorum and the v3 API. So it may miss
+      instances that have expired or flap. The last error: ${historyError.message}</p>`;
   }
   return historyStart !== null && html`<p class="note">The history on this page reaches back to ${moment(historyStart)}. An instance
     stays listed for ${duration(RECENT / 1000)} after it is gone. It flaps if it has gone ${FLAPPING_LOSSES} times within that time.</p>`;
@@ -112,13 +112,13 @@ function InstanceRow({ instance, refreshed, catalog: { readAt, historyStart }, n
   return html`<tr data-instance=${key}>
     <${KeyCell} name=${key} />
     <td class="preview">${(value ?? refreshed?.value ?? "").slice(0, 100)}</td>
-    <td>
+    <td class="wraps">
       <span class="state ${INSTANCE_LEVELS[state]}">${state}</span>
       ${isRefreshed && refreshed.state(now) === "late" && html` <span class="state warning">late</span>`}
       ${isFlapping(instance) && html` <span class="state warning">flapping: gone ${losses} times</span>`}
       ${reason && html`<div class="reason">${printable(reason)}</div>`}
     </td>
-    <td data-label="Since">${since === null ? unknownSince : moment(since)}</td>
+    <td class="wraps" data-label="Since">${since === null ? unknownSince : moment(since)}</td>
     <td>${refreshed && html`<${Timeline} service=${refreshed} now=${now} />`}</td>
     <td data-label="Every">${refreshed ? regularity(refreshed) : "–"}</td>
     <td data-label="Expires in">${isRefreshed ? html`<${Remaining} service=${refreshed} now=${now} />` : seconds || "–"}</td>
