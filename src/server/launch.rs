@@ -1,16 +1,16 @@
 //! The steps of a start: opens the ports, recovers the data, and starts the tasks.
 
-use super::addresses;
 use super::config::{Config, HttpUrl};
 use super::error::StartError;
-use super::healing::upkeep::{self, CrowdedOut};
-use super::healing::{admission, registration};
+use super::fleet::addresses;
+use super::fleet::client::Applicant;
+use super::fleet::description::{self as upkeep, CrowdedOut};
+use super::fleet::proof::Secret;
+use super::fleet::{door as admission, registration};
 use super::memory::{self, client_memory_bytes};
 use super::peer_routes;
 use super::running::{DRAIN_TIMEOUT, Releases, Server};
 use super::start::bootstrap;
-use super::start::join_client::Applicant;
-use super::start::join_protocol::Secret;
 use super::start::listen::{listen, listen_on_sockets};
 use super::start::member::RecoveredMember;
 use super::start::restore::restore_in_place;

@@ -1,10 +1,9 @@
 //! Starts and stops a member: reads its configuration, recovers its data directory or forms a
 //! cluster, creates its threads, and opens its ports.
 
-mod addresses;
 pub mod config;
 mod error;
-mod healing;
+mod fleet;
 mod hosted;
 mod launch;
 mod memory;

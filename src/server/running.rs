@@ -2,7 +2,7 @@
 
 use super::config::HttpUrl;
 use super::error::LeaveError;
-use super::healing::departure::depart;
+use super::fleet::departure::depart;
 use super::tls::TlsPorts;
 use crate::frontend;
 use crate::member::core::input::DriverInput;
@@ -103,7 +103,7 @@ pub struct Server {
     /// Cancelled before this member says that it stops.
     pub(super) departing: CancellationToken,
     #[cfg(feature = "server")]
-    pub(super) crowded_out: super::healing::upkeep::CrowdedOut,
+    pub(super) crowded_out: super::fleet::description::CrowdedOut,
     pub(super) driver: mpsc::Sender<DriverInput>,
     pub(super) peers: Peers,
     /// Keeps the connections to the peers running until the last messages are sent.

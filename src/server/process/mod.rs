@@ -1,13 +1,12 @@
 //! Runs the server as a process: signals, and messages to systemd.
 
-mod forwarding;
 mod systemd;
 
 use super::ServerError;
 use super::config::{Config, HttpUrl};
+use super::fleet::forwarder::launch_when_admitted;
 use super::running::Server;
 use crate::logging;
-use forwarding::launch_when_admitted;
 use std::process::ExitCode;
 use std::time::Duration;
 use systemd::Systemd;

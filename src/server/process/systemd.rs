@@ -1,7 +1,7 @@
 //! Tells systemd whether this member is ready, and what it is waiting for. See sd_notify(3).
 
-use super::forwarding::FORWARDING;
 use crate::member::{Member, Status, Summary, Traffic};
+use crate::server::fleet::forwarder::FORWARDING;
 use crate::system::abstract_socket;
 use std::ffi::OsString;
 use std::fmt::Write as _;

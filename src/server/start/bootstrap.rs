@@ -8,7 +8,6 @@
 use super::force_new_cluster::{force_damaged, force_new_cluster, is_repeated};
 use super::member::RecoveredMember;
 use super::resume::{check_not_diverged, resume};
-use super::token::{Found, find_cluster};
 use super::{dns, join, saved_data};
 use crate::discovery::FoundMember;
 use crate::member::{ids, notes};
@@ -16,6 +15,7 @@ use crate::proto::state::Record;
 use crate::replica::{LogPosition, MemberInfo, Recovered, State};
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, InitialMember};
+use crate::server::fleet::token::{Found, find_cluster};
 use crate::server::tls::TlsPorts;
 use crate::storage::{self, DataDir, Identity, PrivateKey, StorageError};
 use crate::store::HistoryLimits;

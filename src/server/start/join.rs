@@ -17,13 +17,13 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How long to retry while no member answers. The other members may still be starting.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to retry while no member lists this one. The members that answer may lag behind the
 /// leader.
 const NOT_LISTED_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Response header of the peer port with the id of the cluster.
 pub(crate) const CLUSTER_ID_HEADER: &str = "x-etcd-cluster-id";
@@ -109,7 +109,7 @@ pub(crate) async fn find_added(
 
 /// Gets client URLs from the member at `peer`, and adds this member through one of them as a standby.
 /// Succeeds if it was added before.
-pub(super) async fn request_standby(
+pub(crate) async fn request_standby(
     config: &Config,
     client: &PeerClient,
     peer: &str,

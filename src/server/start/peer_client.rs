@@ -9,18 +9,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// An HTTP client for peer ports.
-pub(super) struct PeerClient {
+pub(crate) struct PeerClient {
     tls: Option<Arc<ClientConfig>>,
     tcp: reqwest::Client,
 }
 
 impl PeerClient {
-    pub(super) fn new(port: Option<&TlsPort>) -> Result<Self, StartError> {
+    pub(crate) fn new(port: Option<&TlsPort>) -> Result<Self, StartError> {
         let tls = port.map(TlsPort::client_config);
         let tcp =
             Self::builder(tls.as_deref()).build().map_err(|error| StartError::NoAnswer(error.to_string()))?;
@@ -33,14 +33,14 @@ impl PeerClient {
     }
 
     /// Requests a path from the member with this peer URL.
-    pub(super) async fn get(&self, peer: &str, path: &str) -> reqwest::Result<reqwest::Response> {
+    pub(crate) async fn get(&self, peer: &str, path: &str) -> reqwest::Result<reqwest::Response> {
         let (client, base) = self.for_peer(peer, None)?;
         client.get(format!("{base}{path}")).send().await
     }
 
     /// Returns the client and the beginning of the URLs for a member. `address` is the one to use of several
     /// that its host name has.
-    pub(super) fn for_peer(
+    pub(crate) fn for_peer(
         &self,
         peer: &str,
         address: Option<SocketAddr>,
@@ -58,11 +58,11 @@ impl PeerClient {
     }
 }
 
-pub(super) async fn read_json<T: DeserializeOwned>(response: reqwest::Response) -> Result<T, String> {
+pub(crate) async fn read_json<T: DeserializeOwned>(response: reqwest::Response) -> Result<T, String> {
     serde_json::from_slice(&read_body(response).await?).map_err(|error| error.to_string())
 }
 
-pub(super) async fn read_body(mut response: reqwest::Response) -> Result<Vec<u8>, String> {
+pub(crate) async fn read_body(mut response: reqwest::Response) -> Result<Vec<u8>, String> {
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| error.to_string())? {
         if body.len() + chunk.len() > RESPONSE_BYTES_MAX {

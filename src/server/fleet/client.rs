@@ -1,12 +1,12 @@
 //! Asks the members of a running cluster for a place; see `join_protocol`.
 
-use super::join_protocol::{JoinAnswer, JoinRequest, PATH, PROOF_HEADER, Proved, Secret, Verdict};
-use super::peer_client::{PeerClient, REQUEST_TIMEOUT, read_body};
+use super::proof::{JoinAnswer, JoinRequest, PATH, PROOF_HEADER, Proved, Secret, Verdict};
 use crate::discovery::{self, DiscoveryService};
 use crate::member::ids;
 use crate::replica::COMMAND_VERSION;
 use crate::server::StartError;
 use crate::server::config::{Config, HttpUrl};
+use crate::server::start::peer_client::{PeerClient, REQUEST_TIMEOUT, read_body};
 use crate::server::tls::TlsPorts;
 use crate::text::{error_chain, printable};
 use futures_util::StreamExt as _;
@@ -42,7 +42,7 @@ pub(crate) struct Applicant {
     pub request: JoinRequest,
     /// Whether the members have certificates from an authority of their own.
     pub checks_certificates: bool,
-    pub(super) client: PeerClient,
+    pub(crate) client: PeerClient,
     service: DiscoveryService,
     secret: Secret,
     /// See [`Config::peers`].

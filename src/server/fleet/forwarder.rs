@@ -2,10 +2,10 @@
 
 use crate::server::StartError;
 use crate::server::config::{Config, HttpUrl};
+use crate::server::fleet::client::Applicant;
+use crate::server::fleet::proof::{JoinAnswer, JoinRequest, Verdict};
 use crate::server::relay::Relay;
 use crate::server::running::Server;
-use crate::server::start::join_client::Applicant;
-use crate::server::start::join_protocol::{JoinAnswer, JoinRequest, Verdict};
 use crate::server::start::listen::{listen, listen_on_sockets};
 use crate::server::tls::TlsPorts;
 use crate::unix_socket::Acceptor;
@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 /// The phase of the start while the daemon forwards.
-pub(super) const FORWARDING: &str =
+pub(crate) const FORWARDING: &str =
     "the cluster is full: forwarding clients to its members until it has a place";
 
 /// The pause after a question that no member has decided.
@@ -29,7 +29,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// Starts the member. While its cluster is full, forwards its clients instead.
 ///
 /// `returning` is the request of a member with data that has just found its cluster full.
-pub(super) async fn launch_when_admitted(
+pub(crate) async fn launch_when_admitted(
     config: &Config,
     mut warnings: Vec<String>,
     returning: Option<JoinRequest>,

@@ -1,14 +1,14 @@
-//! Answers the machines that ask for a place on the peer port; see `start::join_protocol`.
+//! Answers the machines that ask for a place on the peer port; see `fleet::proof`.
 
-use super::upkeep::awaits_first_settings;
+use super::description::awaits_first_settings;
 use crate::frontend::check_peer_urls;
 use crate::member::handle::Handle;
 use crate::member::{Consistency, MembersError, Summary};
 use crate::replica::{ChangeError, MemberChange, MemberInfo, Newcomer, Presence};
-use crate::server::start::join::same_urls;
-use crate::server::start::join_protocol::{
+use crate::server::fleet::proof::{
     AnsweredMember, JoinAnswer, JoinRequest, PATH, PROOF_HEADER, Proved, Secret, Verdict,
 };
+use crate::server::start::join::same_urls;
 use crate::transport::Certified;
 use axum::body::{Body, to_bytes};
 use axum::extract::State;

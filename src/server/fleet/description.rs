@@ -4,8 +4,8 @@ use crate::member::Summary;
 use crate::member::handle::Handle;
 use crate::replica::{ChangeError, HEALING_VERSION, HealingSettings, MemberChange};
 use crate::server::config::Config;
-use crate::server::start::join_client::Applicant;
-use crate::server::start::join_protocol::{JoinRequest, Verdict};
+use crate::server::fleet::client::Applicant;
+use crate::server::fleet::proof::{JoinRequest, Verdict};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{SetOnce, watch};
@@ -24,7 +24,7 @@ const ASK_EVERY_TIMEOUTS: u32 = 3;
 pub(crate) type CrowdedOut = Arc<SetOnce<JoinRequest>>;
 
 /// Whether a member with first settings for its cluster will still give them, without an upgrade.
-pub(super) fn awaits_first_settings(summary: &Summary) -> bool {
+pub(crate) fn awaits_first_settings(summary: &Summary) -> bool {
     summary.healing.is_none() && (summary.is_founding || summary.enabled_version >= HEALING_VERSION)
 }
 

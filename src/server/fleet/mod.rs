@@ -5,7 +5,13 @@
 //! - `admission` lets other machines join, and `registration` leads them to the members.
 //! - `departure` passes the vote on before this member stops.
 
-pub(super) mod admission;
+pub(super) mod addresses;
+pub(super) mod client;
 pub(super) mod departure;
+pub(super) mod description;
+pub(super) mod door;
+#[cfg(feature = "server")]
+pub(super) mod forwarder;
+pub(super) mod proof;
 pub(super) mod registration;
-pub(super) mod upkeep;
+pub(super) mod token;

@@ -1,19 +1,19 @@
 //! Decides what a machine without data does with a discovery token: it founds the cluster, or joins it.
 
-use super::join::{self, Joined, RETRY_INTERVAL, TIMEOUT};
-use super::join_client::{Applicant, NoAnswer};
-use super::join_protocol::{JoinAnswer, Verdict};
+use super::client::{Applicant, NoAnswer};
+use super::proof::{JoinAnswer, Verdict};
 use crate::discovery::{self, DiscoveryError, DiscoveryRequest, DiscoveryService, FoundMember, TokenOwner};
 use crate::member::ids;
 use crate::server::StartError;
 use crate::server::config::Config;
+use crate::server::start::join::{self, Joined, RETRY_INTERVAL, TIMEOUT};
 use crate::server::tls::TlsPorts;
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The part of this machine in the cluster of its token.
-pub(super) enum Found {
+pub(crate) enum Found {
     /// It is one of these founders.
     Founders(BTreeMap<u64, FoundMember>),
     Running(Joined),
@@ -23,7 +23,7 @@ pub(super) enum Found {
 ///
 /// # Errors
 /// Neither the service nor a member answers, or the cluster refuses this machine.
-pub(super) async fn find_cluster(
+pub(crate) async fn find_cluster(
     config: &Config,
     service: &DiscoveryService,
     tls: &TlsPorts,
@@ -195,7 +195,7 @@ impl Search<'_> {
         let Some(cluster) = self.applicant.request.cluster else { return Ok(None) };
         let (client, own_urls) = (&self.applicant.client, &self.founder.peer_urls);
         for peer in peers.iter().filter(|peer| !own_urls.contains(peer)) {
-            super::strangers::check_peer(client, peer).await?;
+            crate::server::start::strangers::check_peer(client, peer).await?;
             match join::request_standby(self.config, client, peer, cluster, own_urls).await {
                 Ok(()) => {
                     let peers = std::slice::from_ref(peer);
