@@ -62,6 +62,29 @@ pub fn parse_as_etcd3(
     .map_err(UsageError)
 }
 
+const EMPTY_TOKEN: &str = "-discovery is empty, so a member without data forms a cluster of its own. If it should join other \
+    machines, stop it, empty its data directory, and give it their token";
+
+/// Programs use these names of etcd 0.4 for the addresses of their etcd, and etcd 3 ignores them.
+fn drop_variables_of_clients(settings: &mut Vec<Setting>, warnings: &mut Vec<String>) {
+    let is_token = |setting: &Setting| {
+        ["discovery", "discovery-token"].contains(&setting.flag.name) && !setting.value.is_empty()
+    };
+    let has_token = settings.iter().any(is_token);
+    settings.retain(|setting| {
+        let Source::Variable(name) = &setting.source else { return true };
+        let is_of_client = match setting.flag.name {
+            "addr" => setting.value.contains("://"),
+            "peers" => !has_token,
+            _ => false,
+        };
+        warnings.extend(
+            is_of_client.then(|| format!("{name} is ignored, as in etcd 3: unset it for the member")),
+        );
+        !is_of_client
+    });
+}
+
 /// Where settings come from, besides the command line.
 struct Inputs<'a> {
     env: BTreeMap<String, String>,
@@ -123,14 +146,31 @@ impl Inputs<'_> {
         let mut draft =
             Draft { config: self.defaults.clone(), warnings: std::mem::take(warnings), ..Draft::default() };
         draft.config.initial_cluster_error = file.misplaced;
+        if self.defaults.is_etcd3 {
+            drop_variables_of_clients(&mut settings, &mut draft.warnings);
+        }
         for setting in settings.iter().filter(|setting| !setting.value.is_empty()) {
             setting.apply(&mut draft)?;
         }
         let config;
         (config, *warnings) = draft.resolve();
+        if !config.has_other_bootstrap() && !config.discovery_v3.is_set() && self.has_empty_token(&settings) {
+            warnings.push(EMPTY_TOKEN.to_owned());
+        }
         config.validate_for_operator().map_err(|error| error.to_string())?;
         warnings.extend(config.warnings());
         Ok((config, settings))
+    }
+
+    /// Whether a script has probably failed to get a token. Many configuration files have an empty `discovery:`.
+    fn has_empty_token(&self, settings: &[Setting]) -> bool {
+        let is_empty_flag = |setting: &Setting| {
+            setting.flag.name == "discovery"
+                && setting.value.is_empty()
+                && matches!(setting.source, Source::Flag(_))
+        };
+        settings.iter().any(is_empty_flag)
+            || self.env.get("ETCD_DISCOVERY").is_some_and(|url| url.trim().is_empty())
     }
 
     /// Returns the settings in environment variables.

@@ -1,6 +1,6 @@
 //! The settings of v3 discovery.
 
-use super::{bootstrap_error, config, parse_config, run, run_with_files};
+use super::{Pairs, bootstrap_error, config, parse_config, run, run_with_files};
 use crate::discovery::{DiscoveryService, V3Settings};
 use crate::server::config::{Bootstrap, Invocation};
 use std::time::Duration;
@@ -48,4 +48,31 @@ fn a_new_member_needs_the_token_and_the_endpoints() {
 fn the_report_does_not_show_the_token() {
     let Ok(Invocation::ShowConfig(text, ..)) = run(&format!("config {FLAGS}"), &[]) else { panic!() };
     assert!(text.contains("discovery-token: 01234567... "), "{text}");
+}
+
+#[test]
+fn an_empty_token_gets_a_warning_unless_it_is_in_a_file() {
+    let warns = |args, env: Pairs<'_>| match run_with_files(args, env, &[("f", "discovery:\n")]) {
+        Ok(Invocation::Serve(_, warnings)) => {
+            warnings.iter().any(|warning| warning.contains("-discovery is empty"))
+        }
+        other => panic!("{args}: {other:?}"),
+    };
+    assert!(warns("-discovery=", &[]) && warns("", &[("ETCD_DISCOVERY", "")]));
+    assert!(!warns("-config-file f", &[]) && !warns("", &[]));
+    assert!(!warns("-discovery= -initial-cluster default=http://127.0.0.1:7001", &[]));
+}
+
+#[test]
+fn the_edition_for_etcd_3_ignores_the_variables_of_clients() {
+    for name in ["ETCD_ADDR", "ETCD_PEERS"] {
+        let env = [(name.to_owned(), "http://127.0.0.1:2379".to_owned())];
+        let parsed =
+            crate::server::config::parse_as_etcd3(&[], env, &|_| Err(std::io::ErrorKind::NotFound.into()));
+        let Ok(Invocation::Serve(config, warnings)) = parsed else { panic!("{name}: {parsed:?}") };
+        assert!(
+            config.bootstrap().is_ok() && warnings.iter().any(|warning| warning.starts_with(name)),
+            "{warnings:?}"
+        );
+    }
 }
