@@ -154,7 +154,7 @@ mod v2_client;
 #[cfg(feature = "v3")]
 mod v3_client;
 
-use quorate_core::{auth, replica, store, strict};
+use quorate_core::{auth, fleet, replica, store, strict};
 
 /// The commit of the source, if this program was built from a git repository. It ends with `+` if the
 /// source may contain later changes.

@@ -12,6 +12,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("store", &[]),
     ("auth", &[]),
     ("replica", &["auth", "proto", "store"]),
+    ("fleet", &["replica"]),
     ("storage", &["proto", "replica"]),
     ("tls", &["limits"]),
     ("limits", &[]),
@@ -23,7 +24,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &["member", "auth", "discovery", "limits", "logging", "proto", "replica", "store", "tls", "transfer"],
     ),
     ("transfer", &["member", "auth", "v2_client", "proto", "replica", "storage", "store", "tls"]),
-    ("discovery", &["v2_client", "v3_client", "proto", "tls"]),
+    ("discovery", &["fleet", "v2_client", "v3_client", "proto", "tls"]),
     ("legacy", &["member", "v2_client", "replica", "server", "store"]),
     (
         "embed",
@@ -65,7 +66,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
 ];
 
 /// What the server may use: everything but the tools and the client.
-const SERVER: [&str; 13] = [
+const SERVER: [&str; 14] = [
+    "fleet",
     "member",
     "auth",
     "discovery",

@@ -41,8 +41,9 @@ pub enum DiscoveryError {
     },
     /// The token does not exist.
     #[error(
-        "discovery: size key not found: the token of {url} does not exist; check the URL, or get a new one with \
-         `curl http://HOST:4001/new?size=N` at a running member"
+        "discovery: size key not found: the token of {url} does not exist; check the URL. If its cluster runs, do not \
+         create the token: the leader restores it, and -peers finds the members meanwhile. For a new cluster, get a \
+         token with `curl http://HOST:4001/new?size=N` at a running member"
     )]
     SizeMissing {
         /// The discovery URL.
@@ -56,7 +57,8 @@ pub enum DiscoveryError {
     },
     /// The token does not exist at a service with the v3 API.
     #[error(
-        "discovery: size key not found: {url} does not exist; check -discovery-token, or create it with \
+        "discovery: size key not found: {url} does not exist; check -discovery-token. If its cluster runs, do not create \
+         the token: the leader restores it, and -peers finds the members meanwhile. For a new cluster, create it with \
          `quorate ctl put /_etcd/registry/TOKEN/_config/size N` at the service"
     )]
     TokenMissing {

@@ -45,7 +45,6 @@ pub use error::DiscoveryError;
 pub use join::{DiscoveryRequest, join};
 pub use redact::redact;
 pub(crate) use redact::{redact_arguments, redact_setting};
-pub(crate) use registry::TokenOwner;
 pub use registry::{FoundMember, parse_members};
-pub(crate) use running::{find_owner, register_cluster, try_find_owner};
+pub(crate) use running::{RunningCluster, await_token, read_token, register_cluster};
 pub use settings::{DiscoveryService, V3Settings};

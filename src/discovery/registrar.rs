@@ -50,6 +50,15 @@ impl Registrar {
         }
     }
 
+    /// Completes a token with its size, unless it has one.
+    pub(super) async fn create_size(&mut self, size: usize) -> Result<(), DiscoveryError> {
+        match self {
+            Self::V2(service) => service.create_size(size).await,
+            #[cfg(feature = "v3")]
+            Self::V3(service) => Box::pin(service.create_size(size)).await,
+        }
+    }
+
     /// Replaces the registration of the member `id`, if there is one.
     pub(super) async fn update(&mut self, id: u64, value: &str) -> Result<(), DiscoveryError> {
         match self {

@@ -1,6 +1,7 @@
 //! The registrations of a discovery URL, and the next step of the local member. Contains no I/O.
 
 use super::error::DiscoveryError;
+use crate::fleet::TokenOwner;
 use crate::url::HttpUrl;
 use crate::v2_client::Node;
 use std::collections::BTreeMap;
@@ -59,25 +60,6 @@ pub(super) struct Registry {
     pub(super) url: String,
     pub(super) size: usize,
     pub(super) registrations: Vec<Registration>,
-}
-
-/// The cluster to which a token belongs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TokenOwner {
-    /// The id of the cluster.
-    pub(crate) id: u64,
-    /// Its founders by id. Empty if it has formed in another way, and has registered at an unused token.
-    pub(crate) founders: BTreeMap<u64, FoundMember>,
-    /// The peer URLs of its members, if it has registered them.
-    pub(crate) present_urls: Option<Vec<String>>,
-}
-
-impl TokenOwner {
-    /// The URLs at which members may answer. Those of the founders matter only until the cluster registers.
-    pub(crate) fn peer_urls(&self) -> Vec<String> {
-        let of_founders = || self.founders.values().flat_map(|(_, urls)| urls.clone()).collect();
-        self.present_urls.clone().unwrap_or_else(of_founders)
-    }
 }
 
 /// The member that calls [`join`](super::join).

@@ -4,13 +4,15 @@
 //! and the value has the peer URLs of all members, under the name `quorate-cluster`. Every discovery service
 //! stores such a registration. Founders ignore it, because it is beyond the size of the cluster.
 //!
-//! The registration also says that the cluster has data. From then on, nobody founds it again.
+//! The registration also says that the cluster has data. From then on, nobody founds it again. If the
+//! service loses the token, the leader creates it again with this registration.
 
 use super::error::DiscoveryError;
 use super::registrar::Registrar;
-use super::registry::{CLUSTER_NAME, TokenOwner, registration_value};
+use super::registry::{CLUSTER_NAME, registration_value};
 use super::service::Timing;
 use super::settings::DiscoveryService;
+use crate::fleet::{Claim, Token};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -20,47 +22,68 @@ const ATTEMPT_MAX: Duration = Duration::from_secs(20);
 /// Derives the id of a cluster from those of its founders.
 type ClusterId = fn(&[u64]) -> u64;
 
-/// Returns the cluster to which a token belongs, or `None` if it still lacks founders. Waits for the
-/// service as long as a founder does.
-pub(crate) async fn find_owner(
-    service: &DiscoveryService,
-    cluster_id: ClusterId,
-) -> Result<Option<TokenOwner>, DiscoveryError> {
-    Ok(Registrar::new(service, Timing::default())?.registry().await?.0.owner(cluster_id))
+/// A cluster that wants its token to lead to its members.
+#[derive(Clone, Copy)]
+pub(crate) struct RunningCluster<'a> {
+    pub id: u64,
+    /// The size for a token that must be created again.
+    pub size: usize,
+    pub peer_urls: &'a [String],
 }
 
-/// Like [`find_owner`], but gives up if the service does not answer at once.
-pub(crate) async fn try_find_owner(
+/// Reads a token that must exist. Waits for the service as long as a founder does.
+pub(crate) async fn await_token(
     service: &DiscoveryService,
     cluster_id: ClusterId,
-) -> Result<Option<TokenOwner>, String> {
-    attempt(async { Ok(impatient(service)?.registry().await?.0.owner(cluster_id)) }).await
+) -> Result<Token, DiscoveryError> {
+    let (registry, _) = Registrar::new(service, Timing::default())?.registry().await?;
+    Ok(registry.owner(cluster_id).map_or(Token::Open, Token::Owned))
 }
 
-/// Registers the peer URLs of the cluster `id`, if the token belongs to it or is unused.
+/// Reads a token, but gives up if the service does not answer at once.
+pub(crate) async fn read_token(service: &DiscoveryService, cluster_id: ClusterId) -> Result<Token, String> {
+    attempt(async { read(&mut impatient(service)?, cluster_id).await }).await
+}
+
+/// Lets a token lead to the members of a cluster. Returns `false` if it belongs to another one.
 ///
 /// # Errors
-/// Why the token does not lead to these URLs.
+/// The service does not answer, or refuses a request.
 pub(crate) async fn register_cluster(
     service: &DiscoveryService,
     cluster_id: ClusterId,
-    id: u64,
-    peer_urls: &[String],
-) -> Result<(), String> {
-    let value = registration_value(CLUSTER_NAME, peer_urls);
-    let is_own = attempt(async {
+    cluster: RunningCluster<'_>,
+) -> Result<bool, String> {
+    let (id, value) = (cluster.id, registration_value(CLUSTER_NAME, cluster.peer_urls));
+    attempt(async {
         let mut service = impatient(service)?;
-        let (registry, _) = service.registry().await?;
-        match registry.owner(cluster_id) {
-            Some(owner) if owner.id != id => return Ok(false),
-            Some(TokenOwner { present_urls: Some(urls), .. }) if urls == peer_urls => return Ok(true),
-            Some(TokenOwner { present_urls: Some(_), .. }) => service.update(id, &value).await?,
-            None if !registry.registrations.is_empty() => return Ok(false),
-            Some(_) | None => _ = service.register(id, &value).await?,
+        match read(&mut service, cluster_id).await?.claim(id, cluster.peer_urls) {
+            Claim::Holds => return Ok(true),
+            Claim::Lost => return Ok(false),
+            Claim::Update => return service.update(id, &value).await.map(|()| true),
+            Claim::Register => _ = service.register(id, &value).await?,
+            Claim::Restore => {
+                service.register(id, &value).await?;
+                service.create_size(cluster.size).await?;
+                tracing::warn!(
+                    "the discovery service had lost the token, so this member has created it again"
+                );
+            }
         }
-        Ok(true)
-    });
-    if is_own.await? { Ok(()) } else { Err("the token belongs to another cluster".to_owned()) }
+        // Founders may have taken the last places first.
+        Ok(matches!(read(&mut service, cluster_id).await?, Token::Owned(owner) if owner.id == id))
+    })
+    .await
+}
+
+async fn read(service: &mut Registrar, cluster_id: ClusterId) -> Result<Token, DiscoveryError> {
+    match service.registry().await {
+        Ok((registry, _)) => Ok(registry.owner(cluster_id).map_or(Token::Open, Token::Owned)),
+        Err(error @ (DiscoveryError::SizeMissing { .. } | DiscoveryError::TokenMissing { .. })) => {
+            Ok(Token::Missing(error.to_string()))
+        }
+        Err(error) => Err(error),
+    }
 }
 
 fn impatient(service: &DiscoveryService) -> Result<Registrar, DiscoveryError> {

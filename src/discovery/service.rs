@@ -7,7 +7,7 @@ use super::response::{Failure, HttpResponse, Reply};
 use crate::text::error_chain;
 use crate::tls::{TlsFiles, discovery_client, explain};
 use crate::v2_client;
-use reqwest::{Client, Method, RequestBuilder, Url};
+use reqwest::{Client, Method, RequestBuilder, StatusCode, Url};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -117,6 +117,26 @@ impl Service {
     /// If the response is lost, the request is repeated and returns [`Reply::Exists`].
     pub(super) async fn register(&mut self, id: u64, value: &str) -> Result<Reply, DiscoveryError> {
         self.request(Method::PUT, &format!("/{id:x}?prevExist=false"), Some(value)).await
+    }
+
+    /// Creates the size of the token, unless the key exists. Does not retry.
+    pub(super) async fn create_size(&self, size: usize) -> Result<(), DiscoveryError> {
+        const KEY: &str = "/_config/size?prevExist=false";
+        let (size, token) = (size.to_string(), self.url.rsplit('/').next().unwrap_or_default());
+        let put = async |path: String| self.send(Method::PUT, &path, Some(&size), self.timing.request).await;
+        let mut response = put(KEY.to_owned()).await;
+        // The short URLs of `/new` only allow registrations. A Quorate also has the token among its keys.
+        if response.as_ref().is_ok_and(|response| response.status == StatusCode::METHOD_NOT_ALLOWED) {
+            response = put(format!("/../v2/keys/_etcd/registry/{token}{KEY}")).await;
+        }
+        let reason = match response.map(|response| response.decode()) {
+            Ok(Ok(Reply::Node(..) | Reply::Exists)) => return Ok(()),
+            Ok(Ok(_)) => "it does not know the key".to_owned(),
+            Ok(Err(Failure::Rejected(reason) | Failure::Temporary(reason) | Failure::NotKeysApi(reason)))
+            | Err(reason) => reason,
+        };
+        let reason = format!("it has lost the token, which cannot be created again: {reason}");
+        Err(DiscoveryError::Refused { url: self.display_url.clone(), reason })
     }
 
     /// Replaces the registration of the member `id`.

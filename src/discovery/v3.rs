@@ -96,22 +96,27 @@ impl V3Service {
     /// Creates the registration of the member `id`. Returns `false` if the key exists, also if an
     /// earlier attempt whose response was lost has created it.
     pub(super) async fn register(&mut self, id: u64, value: &str) -> Result<bool, DiscoveryError> {
-        self.put_if_created(CompareResult::Equal, id, value).await
+        self.put_if_created(CompareResult::Equal, &format!("members/{id:x}"), value).await
     }
 
     /// Replaces the registration of the member `id`, if there is one.
     pub(super) async fn update(&mut self, id: u64, value: &str) -> Result<(), DiscoveryError> {
-        self.put_if_created(CompareResult::Greater, id, value).await.map(drop)
+        self.put_if_created(CompareResult::Greater, &format!("members/{id:x}"), value).await.map(drop)
     }
 
-    /// Writes a registration if its `create_revision` has this relation to 0.
+    /// Creates the size of the token, unless the key exists.
+    pub(super) async fn create_size(&mut self, size: usize) -> Result<(), DiscoveryError> {
+        self.put_if_created(CompareResult::Equal, "_config/size", &size.to_string()).await.map(drop)
+    }
+
+    /// Writes a key of the token if its `create_revision` has this relation to 0.
     async fn put_if_created(
         &mut self,
         relation: CompareResult,
-        id: u64,
+        name: &str,
         value: &str,
     ) -> Result<bool, DiscoveryError> {
-        let key = self.key(&format!("members/{id:x}"));
+        let key = self.key(name);
         let compare = pb::Compare {
             key: key.clone(),
             result: relation.into(),

@@ -1,8 +1,10 @@
 //! The state of a member, for health checks, statistics and metrics.
 
 use super::metrics::DurationCounts;
-use crate::replica::{AlarmKind, DiskHealth, RaisedAlarm, Reserve};
+use super::view::{Member, Summary};
+use crate::replica::{AlarmKind, DiskHealth, Outlook, Probation, RaisedAlarm, Reserve};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A member's view of the cluster.
@@ -28,6 +30,12 @@ pub struct Status {
     /// How well the cluster is prepared for failures. `None` without a working leader, or if its program does
     /// not say.
     pub reserve: Option<Reserve>,
+    /// What the leader has recently reported on self-healing.
+    pub outlook: Option<Arc<Outlook>>,
+    /// Whether this member has started too recently for an update to stop its next machine.
+    pub is_on_probation: bool,
+    /// Whether this member leads, and has found that its discovery token belongs to another cluster.
+    pub has_lost_token: bool,
     /// The names and peer URLs of the voters that this member waits for, if it has found no quorum.
     pub awaited_voters: Vec<String>,
     /// The state of the disk that holds the log.
@@ -82,6 +90,33 @@ pub enum Alarm {
 }
 
 impl Status {
+    /// What a member that has just started waits for, in a cluster that protects itself against updates.
+    pub(crate) fn probation(&self, summary: &Summary) -> Option<String> {
+        let safety = self.outlook.as_ref().and_then(|outlook| outlook.safety);
+        let applies = self.is_on_probation && summary.healing_settings().guards_updates();
+        applies.then(|| Probation::describe(safety, &summary.member_infos))
+    }
+
+    /// Whether a member is a standby that has stopped or is silent, and that self-healing will drop.
+    pub(crate) fn is_gone(&self, summary: &Summary, id: u64) -> bool {
+        let is_silent = self.outlook.as_ref().is_some_and(|outlook| !outlook.silence_of(id).is_zero());
+        let is_gone =
+            |info: &crate::replica::MemberInfo| info.is_spare() && (is_silent || info.departure().is_some());
+        id != self.id
+            && summary.healing_settings().is_on
+            && summary.member_infos.get(&id).is_some_and(is_gone)
+    }
+
+    /// The members for the lists from which clients take their endpoints. Standbys that are gone have no client URLs.
+    pub(crate) fn members_for_clients(&self, summary: &Summary) -> Vec<Member> {
+        let mut members: Vec<Member> = summary.members.values().cloned().collect();
+        members
+            .iter_mut()
+            .filter(|member| self.is_gone(summary, member.id))
+            .for_each(|member| member.client_urls.clear());
+        members
+    }
+
     pub(crate) fn has_raised(&self, kind: AlarmKind) -> bool {
         self.raised.iter().any(|alarm| alarm.kind == kind)
     }

@@ -3,6 +3,7 @@
 
 use super::config::Config;
 use super::error::StartError;
+use super::fleet::agent::SharedMachine;
 use super::running::Server;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -47,10 +48,11 @@ impl Server {
 
 async fn launch(config: Config, cancel: &CancellationToken) -> Result<Server, StartError> {
     let (warnings, mut tasks) = (config.warnings(), JoinSet::new());
+    let machine = SharedMachine::new(&config, false);
     let started = tokio::select! {
         biased; // the runtime may have lost its timers
         () = cancel.cancelled() => Err(StartError::Thread(io::ErrorKind::Interrupted.into())),
-        started = Box::pin(Server::launch(config, warnings, watch::Sender::default(), &mut tasks)) => started,
+        started = Box::pin(Server::launch(config, warnings, &machine, watch::Sender::default(), &mut tasks)) => started,
     };
     tasks.shutdown().await;
     started.map_err(|error| match error {

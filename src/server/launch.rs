@@ -2,11 +2,9 @@
 
 use super::config::{Config, HttpUrl};
 use super::error::StartError;
-use super::fleet::addresses;
-use super::fleet::client::Applicant;
-use super::fleet::description::{self as upkeep, CrowdedOut};
+use super::fleet::agent::{Agent, SharedMachine};
 use super::fleet::proof::Secret;
-use super::fleet::{door as admission, registration};
+use super::fleet::{addresses, description, door, registration};
 use super::memory::{self, client_memory_bytes};
 use super::peer_routes;
 use super::running::{DRAIN_TIMEOUT, Releases, Server};
@@ -14,9 +12,9 @@ use super::start::bootstrap;
 use super::start::listen::{listen, listen_on_sockets};
 use super::start::member::RecoveredMember;
 use super::start::restore::restore_in_place;
-use super::start::saved_data::etcd_log_to_take_over;
 #[cfg(feature = "server")]
 use super::start::takeover;
+use super::start::way::Way;
 use super::tls::TlsPorts;
 use super::wiring::StartedMember;
 use crate::frontend;
@@ -24,12 +22,11 @@ use crate::member::core::thread::{CoreRuntime, register_listeners};
 use crate::member::handle::Handle;
 use crate::member::notes;
 use crate::replica::HealingSettings;
-use crate::storage::{DataDir, Identity};
+use crate::storage::DataDir;
 use crate::tls::{Listener, TlsPort};
 use crate::transfer::migration;
 use crate::transport::{Transport, TransportConfig};
 use axum::Router;
-use futures_util::future::{OptionFuture, join};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,6 +53,7 @@ impl Server {
     pub(super) async fn launch(
         mut config: Config,
         warnings: Vec<String>,
+        machine: &SharedMachine,
         phase: watch::Sender<String>,
         http: &mut JoinSet<()>,
     ) -> Result<Self, StartError> {
@@ -67,19 +65,22 @@ impl Server {
         phase.send_replace("reading the data directory".to_owned());
 
         // A directory in use must fail the start before it serves clients. That of an etcd stays unchanged for now.
-        let takes_over = etcd_log_to_take_over(&config).is_some();
-        let locked = if takes_over { None } else { Some(lock_data_dir(&config)?) };
+        let (way, locked) = match Way::of(&config) {
+            way @ Way::TakeOver(_) => (way, None),
+            _ => lock_and_choose(&config)?,
+        };
         let (core_runtime, core) = CoreRuntime::new().map_err(StartError::Thread)?;
 
         // The rest of the start may wait for long, so the client port answers health checks already.
         let serve_config = frontend::ServeConfig {
             metrics_addresses: ports.metrics_addresses,
             optional_tls_addresses: ports.optional_tls_addresses,
-            takes_over,
+            takes_over: locked.is_none(),
             core_runtime: Some(core.clone()),
             ..serve_config(&config, &tls)
         };
-        let handle = Handle::starting(phase.subscribe(), bootstrap::is_founding(&config));
+        let is_founding = matches!(way, Way::Found | Way::Seek) && config.bootstrap().is_ok();
+        let handle = Handle::starting(phase.subscribe(), is_founding);
         #[cfg(feature = "v3")]
         let v3 = frontend::InProcess::new(handle.clone(), &serve_config);
         let front = frontend::Front::new(handle.clone(), serve_config);
@@ -87,17 +88,26 @@ impl Server {
         tasks.spawn(front.serve(ports.clients, ports.client_sockets, tasks.stopped()));
         tasks.spawn_until_stopped(tls.clone().follow_files());
 
-        let (data_dir, member) = open_data(&config, locked, &ports.peers, &tls, &phase, &mut tasks).await?;
+        let agent = Agent::new(machine, &config, &tls)?;
+        let opening = Opening {
+            config: &config,
+            locked,
+            peer_listeners: &ports.peers,
+            tls: &tls,
+            agent: agent.as_ref(),
+            phase: &phase,
+        };
+        let (data_dir, member) = open_data(way, opening, &mut tasks).await?;
         let routes = Router::new();
         #[cfg(feature = "server")]
         let routes = routes.merge(takeover::routes(&data_dir, handle.clone())?);
         let first_settings = config.first_healing_settings(notes::is_founded_by_token(&data_dir)?);
-        let applicant = applicant(&config, &member.identity, &tls)?;
+        let identity = member.identity.clone();
         let started = StartedMember::start(&config, member, &data_dir, core_runtime, &handle)?;
 
         // The connections to the other members run on the core thread, beside the driver.
         let token = config.discovery_service().as_ref().map(Secret::of);
-        let routes = routes.merge(peer_routes::routes(handle.clone())).merge(admission::routes(
+        let routes = routes.merge(peer_routes::routes(handle.clone())).merge(door::routes(
             handle.clone(),
             token,
             first_settings.is_some(),
@@ -117,15 +127,35 @@ impl Server {
         started.peers.set_hints(addresses::initial_cluster(&config, &handle.summary().members));
 
         // These tasks may need a leader, so the start does not wait for them.
-        let (departing, crowded_out) = (CancellationToken::new(), CrowdedOut::default());
-        let applicant = applicant.map(|applicant| (applicant, Arc::clone(&crowded_out)));
-        let announced = tasks.keep_listed(&config, &handle, first_settings, applicant, departing.clone());
+        if machine.lock().has_served() {
+            handle.end_probation();
+        }
+        let (departing, crowded_out) = (CancellationToken::new(), CancellationToken::new());
+        let announced = tasks.keep_described(&config, &handle, first_settings, departing.clone());
+        let (introduction, introduced) = watch::channel(Vec::new());
+        if let Some((agent, service)) = agent.zip(config.discovery_service()) {
+            tasks.spawn_until_stopped(registration::keep_registered(service, handle.clone()));
+            let (handle, departing, crowded_out) = (handle.clone(), departing.clone(), crowded_out.clone());
+            tasks.spawn_until_stopped(async move {
+                let listed = Box::pin(agent.keep_listed(&identity, &handle, &introduction));
+                if departing.run_until_cancelled(listed).await.is_some() {
+                    crowded_out.cancel();
+                }
+            });
+        }
         tasks.spawn_until_stopped(migration::copy_from_etcd(handle.clone(), config.client_tls.clone()));
         tasks.close_ports_after_end(&handle);
         let (client_urls, description) = (config.advertise_client_urls.clone(), config.description());
         let transfer_timeout = config.election_timeout.max(TRANSFER_TIMEOUT_MIN);
         let (peers, driver) = (started.peers.clone(), started.driver.clone());
-        tasks.spawn(addresses::find_members(config, handle.clone(), peers, driver, tasks.stop.subscribe()));
+        tasks.spawn(addresses::find_members(
+            config,
+            handle.clone(),
+            peers,
+            driver,
+            introduced,
+            tasks.stop.subscribe(),
+        ));
 
         Ok(Self {
             handle,
@@ -153,16 +183,6 @@ impl Server {
     }
 }
 
-/// Returns how a member with a discovery token asks its cluster to take it back.
-fn applicant(config: &Config, identity: &Identity, tls: &TlsPorts) -> Result<Option<Applicant>, StartError> {
-    let Some(service) = config.discovery_service() else { return Ok(None) };
-    let mut applicant = Applicant::new(config, service, tls)?;
-    let request = &mut applicant.request;
-    (request.cluster, request.id, request.incarnation) =
-        (Some(identity.cluster_id), identity.member_id, identity.incarnation);
-    Ok(Some(applicant))
-}
-
 /// Finds the mistakes that need neither a port nor the data, and loads the certificates.
 async fn check(config: &mut Config, mut warnings: Vec<String>) -> Result<TlsPorts, StartError> {
     // The warnings often explain the error, so they are logged first.
@@ -173,7 +193,7 @@ async fn check(config: &mut Config, mut warnings: Vec<String>) -> Result<TlsPort
     checked?;
 
     let tls = TlsPorts::open(config)?;
-    if !bootstrap::has_data(config) {
+    if !Way::of(config).has_data() {
         Box::pin(super::start::strangers::check_listed(config, &tls)).await?;
     }
     Ok(tls)
@@ -213,38 +233,50 @@ impl Ports {
     }
 }
 
-fn lock_data_dir(config: &Config) -> Result<DataDir, StartError> {
-    Ok(DataDir::open_with_wal(&config.data_dir(), config.wal_dir.as_deref())?)
+/// Another process may change the directory until this one has its lock, so the choice comes second.
+fn lock_and_choose(config: &Config) -> Result<(Way, Option<DataDir>), StartError> {
+    let dir = DataDir::open_with_wal(&config.data_dir(), config.wal_dir.as_deref())?;
+    Ok(match Way::of(config) {
+        way @ Way::TakeOver(_) => (way, None),
+        way => (way, Some(dir)),
+    })
+}
+
+/// What a start needs to get the state of its member.
+struct Opening<'a> {
+    config: &'a Config,
+    /// `None` for the directory of an etcd, which stays unchanged until the takeover.
+    locked: Option<DataDir>,
+    peer_listeners: &'a [Listener],
+    tls: &'a TlsPorts,
+    agent: Option<&'a Agent>,
+    phase: &'a watch::Sender<String>,
 }
 
 /// Takes over from an etcd, restores a backup, recovers the member's own data, or forms a cluster.
 #[cfg_attr(not(feature = "server"), allow(unused_variables, reason = "only the program takes over"))]
 async fn open_data(
-    config: &Config,
-    locked: Option<DataDir>,
-    peer_listeners: &[Listener],
-    tls: &TlsPorts,
-    phase: &watch::Sender<String>,
+    way: Way,
+    Opening { config, locked, peer_listeners, tls, agent, phase }: Opening<'_>,
     tasks: &mut Tasks<'_>,
 ) -> Result<(Arc<DataDir>, RecoveredMember), StartError> {
-    #[cfg(feature = "server")]
-    let is_restart = crate::storage::has_member(&config.data_dir());
-    #[cfg(feature = "server")]
-    let taken = Box::pin(takeover::run(config, peer_listeners, tls, phase)).await?;
-    #[cfg(not(feature = "server"))]
-    let taken = None::<(_, _, ())>;
-
-    let (data_dir, member) = if let Some((data_dir, member, lock)) = taken {
-        // An etcd that was started before the takeover may still wait for the lock of its database.
-        tasks.spawn_until_stopped(hold(lock));
-        (data_dir, member)
-    } else {
-        let data_dir = locked.map_or_else(|| lock_data_dir(config), Ok)?;
-        let member = match restore_in_place(config, &data_dir)? {
-            Some(restored) => restored,
-            None => bootstrap::open(config, &data_dir, tls, phase).await?,
-        };
-        (data_dir, member)
+    let is_restart = matches!(way, Way::Resume | Way::ForceNewCluster);
+    let (member, data_dir) = match (way, locked) {
+        (Way::Resume, Some(dir)) => (bootstrap::reopen(config, &dir, false)?, dir),
+        (Way::ForceNewCluster, Some(dir)) => (bootstrap::reopen(config, &dir, true)?, dir),
+        (Way::Restore(file), Some(dir)) => (restore_in_place(config, &dir, &file)?, dir),
+        (Way::Join | Way::Found | Way::Seek, Some(dir)) => {
+            (bootstrap::create_member(config, &dir, tls, agent, phase).await?, dir)
+        }
+        #[cfg(feature = "server")]
+        (Way::TakeOver(log), None) => {
+            let (dir, member, lock) =
+                Box::pin(takeover::run(config, peer_listeners, tls, phase, log)).await?;
+            // An etcd that was started before the takeover may still wait for the lock of its database.
+            tasks.spawn_until_stopped(hold(lock));
+            (member, dir)
+        }
+        _ => unreachable!("only the program takes over, and every other start locks its directory"),
     };
 
     #[cfg(feature = "server")]
@@ -307,30 +339,21 @@ impl Tasks<'_> {
         });
     }
 
-    /// Announces this member, and keeps it in its cluster. The result says whether the cluster knows it.
+    /// Announces this member, and keeps its entry right. The result says whether the cluster knows it.
     ///
-    /// `departing` ends the tasks that would contradict a member that says that it stops.
-    fn keep_listed(
+    /// `departing` ends the task, which would contradict a member that says that it stops.
+    fn keep_described(
         &mut self,
         config: &Config,
         handle: &Handle,
         first_settings: Option<HealingSettings>,
-        applicant: Option<(Applicant, CrowdedOut)>,
         departing: CancellationToken,
     ) -> watch::Receiver<bool> {
         let (sender, announced) = watch::channel(false);
-        let described = upkeep::keep_described(config.clone(), handle.clone(), first_settings, sender);
-        let returning = applicant.map(|(applicant, crowded_out)| {
-            upkeep::return_when_lost(handle.clone(), applicant, config.election_timeout, crowded_out)
-        });
+        let described = description::keep_described(config.clone(), handle.clone(), first_settings, sender);
         self.spawn_until_stopped(async move {
-            departing
-                .run_until_cancelled(join(Box::pin(described), Box::pin(OptionFuture::from(returning))))
-                .await;
+            departing.run_until_cancelled(Box::pin(described)).await;
         });
-        if let Some(service) = config.discovery_service() {
-            self.spawn_until_stopped(registration::keep_registered(service, handle.clone()));
-        }
         announced
     }
 

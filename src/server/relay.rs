@@ -1,4 +1,4 @@
-//! Forwards TCP connections of clients to the members, in turn. TLS passes through.
+//! Forwards TCP connections of clients to fixed addresses in turn, for `etcd gateway`. TLS passes through.
 
 use crate::unix_socket::Acceptor;
 use rustix::net::sockopt;
@@ -11,7 +11,7 @@ use tokio::time::{sleep, timeout};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The pause after a failed `accept`, which mostly lacks a file descriptor.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// An idle connection is probed this often, and ends after [`PROBES_MAX`] probes without an answer. Otherwise,
 /// a watch at a dead machine would wait for hours.
@@ -29,23 +29,13 @@ pub(crate) struct Relay {
 }
 
 impl Relay {
-    pub(crate) fn new(retry_delay: Duration, report: fn(&str, bool)) -> Arc<Self> {
-        Arc::new(Self { members: Mutex::default(), retry_delay, report })
+    pub(crate) fn new(addresses: Vec<String>, retry_delay: Duration, report: fn(&str, bool)) -> Arc<Self> {
+        let members = Mutex::new(addresses.into_iter().map(|address| (address, None)).collect());
+        Arc::new(Self { members, retry_delay, report })
     }
 
     fn members(&self) -> MutexGuard<'_, Vec<(String, Option<Instant>)>> {
         self.members.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Replaces the members. Open connections stay.
-    pub(crate) fn set_members(&self, addresses: Vec<String>) {
-        let mut members = self.members();
-        members.retain(|(known, _)| addresses.contains(known));
-        for address in addresses {
-            if members.iter().all(|(known, _)| *known != address) {
-                members.push((address, None));
-            }
-        }
     }
 
     /// The order in which the next connection tries the members.
@@ -90,7 +80,7 @@ impl Relay {
     }
 }
 
-fn tune(stream: &TcpStream) -> std::io::Result<()> {
+pub(super) fn tune(stream: &TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, PROBE_INTERVAL)?;
@@ -102,9 +92,8 @@ fn tune(stream: &TcpStream) -> std::io::Result<()> {
 #[test]
 fn members_take_turns_and_a_failed_one_comes_last() {
     let orders_after_failure = |delay| {
-        let relay = Relay::new(Duration::from_secs(delay), |_, _| ());
-        assert_eq!(relay.next_order(), [""; 0]);
-        relay.set_members(["a", "b", "c"].map(str::to_owned).into());
+        let relay =
+            Relay::new(["a", "b", "c"].map(str::to_owned).into(), Duration::from_secs(delay), |_, _| ());
         let orders = || [(); 3].map(|()| relay.next_order().concat());
         assert_eq!(orders(), ["abc", "bca", "cab"]);
         relay.note("a", Some(Instant::now()));

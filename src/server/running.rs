@@ -102,8 +102,9 @@ pub struct Server {
     pub(super) description: Description,
     /// Cancelled before this member says that it stops.
     pub(super) departing: CancellationToken,
+    /// Cancelled when the cluster has dropped this member and is full, so that the daemon should forward instead.
     #[cfg(feature = "server")]
-    pub(super) crowded_out: super::fleet::description::CrowdedOut,
+    pub(super) crowded_out: CancellationToken,
     pub(super) driver: mpsc::Sender<DriverInput>,
     pub(super) peers: Peers,
     /// Keeps the connections to the peers running until the last messages are sent.

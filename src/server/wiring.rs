@@ -344,6 +344,7 @@ fn first_status(identity: &Identity) -> KnownStatus {
         id: identity.member_id,
         name: identity.name.clone(),
         cluster_id: identity.cluster_id,
+        is_on_probation: true,
         ..Status::default()
     };
     KnownStatus { status, leader_since: Instant::now() }

@@ -59,10 +59,9 @@ async fn serve(
     let listener =
         TcpListener::bind(&address).await.map_err(|error| format!("cannot listen on {address}: {error}"))?;
     eprintln!("ready to proxy client requests from {address} to {}", endpoints.join(", "));
-    let relay = Relay::new(retry_delay, |address, is_reachable| {
+    let relay = Relay::new(endpoints, retry_delay, |address, is_reachable| {
         eprintln!("{address} {}", if is_reachable { "can be reached again" } else { "cannot be reached" });
     });
-    relay.set_members(endpoints);
     tokio::select! {
         () = relay.serve(Acceptor::Tcp(listener)) => {}
         _ = terminate.recv() => {}

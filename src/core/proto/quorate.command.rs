@@ -600,7 +600,7 @@ pub struct Change {
     /// For JOIN.
     #[prost(message, optional, tag = "6")]
     pub newcomer: ::core::option::Option<Newcomer>,
-    /// For DESCRIBE.
+    /// For DESCRIBE. In a JOIN, it only helps the leader to decide whether a standby makes room.
     #[prost(message, optional, tag = "7")]
     pub description: ::core::option::Option<Description>,
     /// For CONFIGURE.

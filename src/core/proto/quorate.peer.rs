@@ -224,7 +224,7 @@ pub struct Renewed {
 }
 /// A leader sends this with its heartbeats. A follower whose disk is nearly full or slow sends only
 /// `term`, `low_space`, `slow_disk` and what it has received.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LeaderStatus {
     #[prost(uint64, tag = "1")]
     pub term: u64,
@@ -276,6 +276,48 @@ pub struct LeaderStatus {
     /// Missing if the leader runs a program before 0.4.0.
     #[prost(message, optional, tag = "17")]
     pub reserve: ::core::option::Option<Reserve>,
+    /// Missing while self-healing is off, or if the leader runs a program before 0.5.0.
+    #[prost(message, optional, tag = "18")]
+    pub outlook: ::core::option::Option<Outlook>,
+}
+/// What the leader of a cluster that heals itself knows about the members.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Outlook {
+    /// Missing if the cluster keeps fewer than three voters.
+    #[prost(message, optional, tag = "1")]
+    pub safety: ::core::option::Option<Safety>,
+    /// The members that have not answered steadily.
+    #[prost(message, repeated, tag = "2")]
+    pub attendance: ::prost::alloc::vec::Vec<Attendance>,
+}
+/// Whether an update may stop its next machine; see `replica::health::probation`.
+#[derive(serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Safety {
+    /// The voters that stay and have the log up to this index are a quorum, even without one of them.
+    #[prost(uint64, tag = "1")]
+    pub safe_index: u64,
+    /// A voter is missing, and self-healing can replace it.
+    #[prost(bool, tag = "2")]
+    pub is_repairing: bool,
+    /// The voter that is silent or stops; 0 if there is none.
+    #[prost(fixed64, tag = "3")]
+    pub awaited_voter: u64,
+}
+/// How a member has answered the heartbeats of this leader and of those before it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Attendance {
+    #[prost(fixed64, tag = "1")]
+    pub member: u64,
+    /// The time since its last answer; 0 if that is at most an election timeout.
+    #[prost(uint64, tag = "2")]
+    pub silent_ms: u64,
+    /// For how long it has answered without a gap.
+    #[prost(uint64, tag = "3")]
+    pub steady_ms: u64,
+    /// The number of its recent gaps.
+    #[prost(uint32, tag = "4")]
+    pub absences: u32,
 }
 /// How well a cluster is prepared for failures, as its leader sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

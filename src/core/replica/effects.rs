@@ -142,6 +142,8 @@ pub enum Input {
         /// The members by id.
         members: BTreeMap<u64, MemberInfo>,
     },
+    /// This process has forwarded its clients before it got its place, so its probation is over.
+    HasServed,
     /// A host looks for this member, and claims to be a member of the same cluster.
     Called {
         /// The id that it claims to have.

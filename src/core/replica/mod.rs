@@ -60,7 +60,7 @@ pub use crate::proto::command::{
     Description, HealingSettings, Import, ImportedEvent, ImportedNode, MigrationCutOver, MigrationFailure,
     MigrationFinish, MigrationSource, Newcomer, Newcomers, Presence,
 };
-pub use crate::proto::peer::Reserve;
+pub use crate::proto::peer::{Outlook, Reserve, Safety};
 pub use crate::proto::state::{Migration, MigrationPhase, StandbyKind};
 pub use admission::capacity::LowSpace;
 pub use config::{Recovered, ReplicaConfig};
@@ -73,9 +73,11 @@ pub use effects::{
 pub use failure::Failure;
 pub use fatal::FatalError;
 pub use handover::placement::HandoverReason;
+pub use health::probation::Probation;
 pub use log::latency::DiskHealth;
 pub use log::position::LogPosition;
 pub use log::replay::Replay;
+pub(crate) use membership::healing::places::gives_way;
 pub use participation::verdict::{Participation, ParticipationChange, Problem, Split, SplitSign};
 pub use state::State;
 pub use state::alarms::{AlarmKind, RaisedAlarm};

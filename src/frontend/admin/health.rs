@@ -7,7 +7,7 @@ use crate::frontend::http::route::Rejection;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::readiness::{Check, needs_cluster, readiness};
 use crate::member::{Alarm, BackendError, Status};
-use crate::replica::AlarmKind;
+use crate::replica::{AlarmKind, MemberInfo};
 use hyper::{Method, StatusCode};
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -89,7 +89,11 @@ pub(crate) fn ready(app: &App, only: Option<&[u8]>, query: Option<&str>) -> Resp
         checks.iter().filter(|(name, _)| is_part(name)).find_map(|(_, problem)| problem.clone())
     };
     let is_corrupt = status.alarms.contains(&Alarm::Corrupt) || status.has_raised(AlarmKind::Corrupt);
-    let is_learner = app.member.summary().members.get(&status.id).is_some_and(|member| member.learner);
+    // A standby of self-healing serves everything, and may never get a vote.
+    let summary = app.member.summary();
+    let is_spare = summary.healing_settings().is_on
+        && summary.member_infos.get(&status.id).is_some_and(MemberInfo::is_spare);
+    let is_learner = !is_spare && summary.members.get(&status.id).is_some_and(|member| member.learner);
     let checks_of_etcd = [
         ("data_corruption", is_corrupt.then(|| "alarm activated: CORRUPT".to_owned())),
         ("serializable_read", first_problem(|name| !needs_cluster(name))),

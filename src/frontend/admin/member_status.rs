@@ -47,8 +47,12 @@ struct MemberStatus<'a> {
     failures_survived: Option<u32>,
     /// The standbys that can take a vote now; `null` also while self-healing is off.
     ready_standbys: Option<u32>,
+    /// Whether self-healing is about to replace a voter, or to add one.
+    repairing: bool,
     /// The voters without which this member has found no quorum.
     awaited_voters: &'a [String],
+    /// Whether this member leads, and its discovery token belongs to another cluster.
+    token_lost: bool,
     /// `X-Etcd-Index`.
     index: u64,
     keys: usize,
@@ -145,7 +149,13 @@ pub(crate) fn handle(app: &App) -> Response {
         refusal: app.member.refusal().map(|refusal| refusal.to_string()),
         failures_survived: status.reserve.map(|reserve| reserve.failures),
         ready_standbys: status.reserve.filter(|_| heals).map(|reserve| reserve.standbys),
+        repairing: status
+            .outlook
+            .as_ref()
+            .and_then(|outlook| outlook.safety)
+            .is_some_and(|safety| safety.is_repairing),
         awaited_voters: &status.awaited_voters,
+        token_lost: status.has_lost_token,
         index: state.index,
         keys: state.nodes,
         keys_with_ttl: state.ttl_nodes,

@@ -133,6 +133,11 @@ fn member(metrics: &mut Metrics, app: &App) {
             reserve.standbys.into(),
         );
     }
+    gauge(
+        "quorate_token_lost",
+        "Whether this member leads, and its discovery token belongs to another cluster.",
+        status.has_lost_token.into(),
+    );
     gauge("quorate_raft_term", "Current Raft term.", status.term);
     gauge("quorate_store_index", "Current X-Etcd-Index.", state.index);
     gauge("quorate_store_nodes", "Number of keys and directories.", state.nodes as u64);

@@ -33,6 +33,7 @@ pub(crate) fn readiness(app: &App, status: &Status) -> Vec<Check> {
         ("leader", (has_started && !has_leader).then_some(leader)),
         ("disk", is_stalled.then(|| "the disk of this member does not finish its writes".to_owned())),
         ("caught-up", (has_leader && !status.healthy && !is_stalled).then(|| behind.to_owned())),
+        ("probation", status.probation(&app.member.summary()).filter(|_| status.healthy)),
         ("writes", why_writes_fail(app, status)),
     ]
 }

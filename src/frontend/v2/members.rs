@@ -61,9 +61,9 @@ pub(crate) async fn handle(
 
 /// Responds to `/v2/machines` with all client URLs. Clients of etcd 0.4 use it to find all members.
 pub(crate) fn machines(app: &App) -> Response {
-    let summary = app.member.summary();
+    let members = app.member.members_for_clients();
     let mut urls: Vec<&str> =
-        summary.members.values().flat_map(|member| &member.client_urls).map(String::as_str).collect();
+        members.iter().flat_map(|member| &member.client_urls).map(String::as_str).collect();
     urls.sort_unstable();
     response::text(StatusCode::OK, urls.join(", "))
 }
@@ -71,7 +71,7 @@ pub(crate) fn machines(app: &App) -> Response {
 fn list(app: &App) -> Response {
     let mut out = BytesMut::new();
     out.put_slice(b"{\"members\":[");
-    for (at, member) in app.member.summary().members.values().enumerate() {
+    for (at, member) in app.member.members_for_clients().iter().enumerate() {
         if at > 0 {
             out.put_u8(b',');
         }

@@ -138,6 +138,9 @@ pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired:
     let reserve = replica.reserve();
     let health_changed = (before.healthy, before.can_stop, before.disk, before.reserve)
         != (now.healthy, now.can_stop, now.disk, reserve);
+    let (outlook, is_on_probation) = (replica.outlook(), replica.is_on_probation());
+    let health_changed =
+        health_changed || (before.outlook.as_ref(), before.is_on_probation) != (outlook, is_on_probation);
     let refused_writes = before.alarms.contains(&Alarm::WritesRefused);
     let over_quota = now.low_space == Some(LowSpace::Quota);
     let refusal_changed = context.alarms.quota.swap(over_quota, Ordering::Relaxed) != over_quota
@@ -175,6 +178,8 @@ pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired:
         healthy: now.healthy,
         can_stop: now.can_stop,
         reserve,
+        outlook: outlook.cloned(),
+        is_on_probation,
         disk: now.disk,
         expired: before.expired + expired,
         alarms: now.low_space.map(|_| Alarm::WritesRefused).into_iter().collect(),

@@ -94,6 +94,12 @@ impl Handle {
         self.send(DriverInput::Replica(Input::Introduced { members }))
     }
 
+    /// Tells a member that has just started that its process has served clients before.
+    pub(crate) fn end_probation(&self) {
+        // If the queue is full, the probation ends in the usual way.
+        _ = self.send(DriverInput::Replica(Input::HasServed));
+    }
+
     /// Returns the id for a new member with these peer URLs.
     pub fn new_member_id(peer_urls: &[String]) -> u64 {
         ids::added_member_id(peer_urls, SystemTime::now())

@@ -28,7 +28,7 @@ use super::stats::ServerStats;
 use super::watch::WatchDispatcher;
 use arc_swap::ArcSwap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{SetOnce, mpsc, watch};
 
@@ -43,6 +43,8 @@ struct Shared {
     phase: watch::Receiver<String>,
     /// Whether this member creates the cluster, which has no users yet.
     is_founding: bool,
+    /// See [`Status::has_lost_token`](super::Status::has_lost_token).
+    has_lost_token: AtomicBool,
     long_work: LongWork,
 }
 
@@ -66,7 +68,13 @@ pub(crate) struct Running {
 impl Handle {
     /// Creates the handle of a member that starts. `phase` describes what it does or waits for.
     pub fn starting(phase: watch::Receiver<String>, is_founding: bool) -> Self {
-        Self(Arc::new(Shared { running: SetOnce::new(), phase, is_founding, long_work: LongWork::new() }))
+        Self(Arc::new(Shared {
+            running: SetOnce::new(),
+            phase,
+            is_founding,
+            has_lost_token: AtomicBool::new(false),
+            long_work: LongWork::new(),
+        }))
     }
 
     pub(crate) fn set_running(&self, running: Running) {

@@ -58,6 +58,7 @@ impl Handle {
             leader_contact: running.clock.since_leader_contact(),
             core_delay: running.clock.driver_delay(),
             raised: running.published.summary().raised_alarms.clone(),
+            has_lost_token: self.0.has_lost_token.load(Ordering::Relaxed),
             ..known.status.clone()
         };
         if status.reserve.is_none() && !status.healthy {
@@ -66,6 +67,15 @@ impl Handle {
         status.alarms.extend(running.alarms.all().filter_map(|(alarm, active)| active.then_some(alarm)));
         status.alarms.extend((!status.raised.is_empty()).then_some(Alarm::Raised));
         status
+    }
+
+    pub(crate) fn set_token_lost(&self, is_lost: bool) {
+        self.0.has_lost_token.store(is_lost, Ordering::Relaxed);
+    }
+
+    /// Returns the members for the lists from which clients take their endpoints.
+    pub(crate) fn members_for_clients(&self) -> Vec<crate::member::Member> {
+        self.status().members_for_clients(&self.summary())
     }
 
     /// Returns why this member refuses all requests for keys, including reads of its own state.

@@ -37,10 +37,10 @@ pub(crate) async fn find_members(
     handle: Handle,
     peers: Peers,
     driver: mpsc::Sender<DriverInput>,
+    introduced: watch::Receiver<Vec<String>>,
     mut stopped: watch::Receiver<bool>,
 ) {
     let search = async {
-        stop_if_copied(&handle, &peers, &driver).await;
         match config.discovery_service() {
             Some(service) => ask_discovery_service(service, &config, &handle, &peers).await,
             None => std::future::pending().await,
@@ -48,17 +48,32 @@ pub(crate) async fn find_members(
     };
     tokio::select! {
         () = search => {}
+        () = stop_if_copied(&handle, &peers, &driver, introduced) => {}
         _ = stopped.wait_for(|stop| *stop) => {}
     }
 }
 
 /// Stops this member if another process with a copy of its data directory answers at the address that the
 /// cluster lists. The other members reject this one anyway.
-async fn stop_if_copied(handle: &Handle, peers: &Peers, driver: &mpsc::Sender<DriverInput>) {
+///
+/// The own state may have an old address, so this looks again whenever another member has `introduced` one.
+async fn stop_if_copied(
+    handle: &Handle,
+    peers: &Peers,
+    driver: &mpsc::Sender<DriverInput>,
+    mut introduced: watch::Receiver<Vec<String>>,
+) {
     let (id, summary) = (handle.status().id, handle.summary());
-    let Some(member) = summary.members.get(&id).filter(|_| summary.members.len() > 1) else { return };
-    if let Some(url) = peers.find_copy(&member.peer_urls).await {
-        let _ = driver.send(DriverInput::Fatal(StartError::Copied { id, url }.for_operator())).await;
+    let own = summary.members.get(&id).filter(|_| summary.members.len() > 1);
+    let mut urls = own.map(|own| own.peer_urls.clone()).unwrap_or_default();
+    loop {
+        if let Some(url) = peers.find_copy(&urls).await {
+            let _ = driver.send(DriverInput::Fatal(StartError::Copied { id, url }.for_operator())).await;
+        }
+        if introduced.changed().await.is_err() {
+            return std::future::pending().await;
+        }
+        urls.clone_from(&introduced.borrow_and_update());
     }
 }
 
@@ -73,11 +88,23 @@ async fn ask_discovery_service(service: DiscoveryService, config: &Config, handl
     };
     loop {
         sleep(DISCOVERY_INTERVAL).await;
-        if handle.status().leader == 0 {
-            match discovery::exchange_addresses(&request).await {
-                Ok(urls) => peers.set_hints(urls),
-                Err(error) => tracing::warn!(%error, "cannot look for members that have moved"),
+        let (status, summary) = (handle.status(), handle.summary());
+        if status.leader != 0 {
+            continue;
+        }
+        let listed = |url: &String| summary.members.values().any(|member| member.peer_urls.contains(url));
+        let has_moved = summary.members.get(&status.id).is_some_and(|own| own.peer_urls != request.peer_urls);
+        match discovery::exchange_addresses(&request, has_moved.then_some(status.cluster_id)).await {
+            Ok(mut hints) => {
+                // The registration of the cluster does not say which member has which address.
+                let mut unknown = hints.remove(&status.cluster_id).unwrap_or_default();
+                unknown.retain(|url| !request.peer_urls.contains(url) && (has_moved || !listed(url)));
+                for voter in summary.members.values().filter(|member| !member.learner) {
+                    hints.entry(voter.id).or_default().extend_from_slice(&unknown);
+                }
+                peers.set_hints(hints);
             }
+            Err(error) => tracing::warn!(%error, "cannot look for members that have moved"),
         }
     }
 }

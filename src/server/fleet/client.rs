@@ -1,20 +1,21 @@
-//! Asks the members of a running cluster for a place; see `join_protocol`.
+//! Asks the members of a running cluster on their peer ports, with the proofs of `proof`.
 
-use super::proof::{JoinAnswer, JoinRequest, PATH, PROOF_HEADER, Proved, Secret, Verdict};
-use crate::discovery::{self, DiscoveryService};
-use crate::member::ids;
-use crate::replica::COMMAND_VERSION;
+use super::proof::{PATH, PROOF_HEADER, Proved, Secret};
+use crate::discovery::DiscoveryService;
+use crate::fleet::{Event, JoinAnswer, JoinRequest, NoAnswer, Question};
 use crate::server::StartError;
 use crate::server::config::{Config, HttpUrl};
 use crate::server::start::peer_client::{PeerClient, REQUEST_TIMEOUT, read_body};
 use crate::server::tls::TlsPorts;
 use crate::text::{error_chain, printable};
+use arc_swap::ArcSwapOption;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use rand::seq::SliceRandom as _;
 use reqwest::StatusCode;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
@@ -28,121 +29,127 @@ const EXCERPT_MAX: usize = 200;
 /// A peer URL, and which of the addresses of its host to use.
 type Contact = (String, Option<SocketAddr>);
 
-/// Why no member has answered.
-#[derive(Debug, Default)]
-pub(crate) struct NoAnswer {
-    pub reasons: Vec<String>,
-    /// The peer URLs of members that do not offer this protocol.
-    pub older: Vec<String>,
-}
-
-/// A machine that asks for a place.
-pub(crate) struct Applicant {
-    /// Has a random id, unless the caller sets that of a member with data.
-    pub request: JoinRequest,
+pub(super) struct JoinClient {
     /// Whether the members have certificates from an authority of their own.
-    pub checks_certificates: bool,
-    pub(crate) client: PeerClient,
-    service: DiscoveryService,
+    pub(super) checks_certificates: bool,
+    pub(super) http: PeerClient,
     secret: Secret,
     /// See [`Config::peers`].
     peers: Vec<HttpUrl>,
+    /// The client URLs on which this machine listens, and those that it announces.
+    own_client_urls: Vec<HttpUrl>,
     timeout: Duration,
+    /// The last challenge that a member has accepted. It saves a round trip for each check of a forwarder.
+    challenge: ArcSwapOption<(Contact, String)>,
 }
 
-impl Applicant {
-    pub(crate) fn new(
+/// What the members have said so far.
+#[derive(Default)]
+struct Answers {
+    best: Option<(String, JoinAnswer)>,
+    failures: NoAnswer,
+}
+
+impl JoinClient {
+    pub(super) fn new(
         config: &Config,
-        service: DiscoveryService,
+        service: &DiscoveryService,
         tls: &TlsPorts,
     ) -> Result<Self, StartError> {
-        let own_urls = &config.initial_advertise_peer_urls;
-        let request = JoinRequest {
-            id: rand::random_range(1..=u64::MAX),
-            name: config.name.clone(),
-            peer_urls: own_urls.iter().map(ToString::to_string).collect(),
-            command_version: COMMAND_VERSION,
-            declines_vote: !config.may_vote,
-            may_be_standby: config.standby,
-            ..JoinRequest::default()
-        };
         // `-peers` has no scheme in etcd 0.4.
-        let uses_tls = own_urls.iter().all(HttpUrl::is_https);
+        let uses_tls = config.initial_advertise_peer_urls.iter().all(HttpUrl::is_https);
         let peers = config.peers.iter().map(|url| if uses_tls { url.to_https() } else { url.clone() });
         Ok(Self {
-            request,
             checks_certificates: uses_tls && config.peer_tls.trusted_ca.is_some(),
-            client: PeerClient::new(tls.members.as_deref())?,
-            secret: Secret::of(&service),
-            service,
+            http: PeerClient::new(tls.members.as_deref())?,
+            secret: Secret::of(service),
             peers: peers.collect(),
+            own_client_urls: [&config.listen_client_urls[..], &config.advertise_client_urls[..]].concat(),
             // The member needs a read and a write for its answer.
             timeout: 2 * config.request_timeout(),
+            challenge: ArcSwapOption::empty(),
         })
     }
 
-    /// Asks the members at these URLs. If none of them decides, asks those that the discovery service lists.
-    pub(crate) async fn ask_cluster(&self, known_urls: &[String]) -> Result<JoinAnswer, NoAnswer> {
-        let first = self.ask_any(known_urls).await;
-        if first.as_ref().is_ok_and(is_decision) {
-            return first;
-        }
-        let owner = discovery::try_find_owner(&self.service, ids::cluster_id).await.ok().flatten();
-        let mut further = owner.map(|owner| owner.peer_urls()).unwrap_or_default();
-        further.retain(|url| !known_urls.contains(url));
-        self.ask_in_turn(self.others(&further)).await.or(first)
-    }
-
-    /// Asks the members at these URLs and at [`Config::peers`], until one decides.
-    pub(crate) async fn ask_any(&self, urls: &[String]) -> Result<JoinAnswer, NoAnswer> {
-        let mut contacts = self.others(urls);
-        contacts.extend(join_all(self.peers.iter().map(resolve)).await.into_iter().flatten());
-        self.ask_in_turn(contacts).await
-    }
-
-    fn others(&self, urls: &[String]) -> Vec<Contact> {
-        urls.iter()
-            .filter(|url| !self.request.peer_urls.contains(url))
-            .map(|url| (url.clone(), None))
-            .collect()
-    }
-
     /// Returns the first decision. Without one, returns the answer of a member that cannot decide now.
-    async fn ask_in_turn(&self, mut contacts: Vec<Contact>) -> Result<JoinAnswer, NoAnswer> {
+    pub(super) async fn ask(&self, question: Question) -> Event {
+        let mut answers = Answers::default();
+        let limit = question.limit.unwrap_or(Duration::MAX);
+        _ = timeout(limit, Box::pin(self.ask_in_turn(&question, &mut answers))).await;
+        let Some((url, mut answer)) = answers.best else { return Event::Unanswered(answers.failures) };
+        for member in &mut answer.members {
+            member
+                .client_urls
+                .retain(|url| url.parse().is_ok_and(|url| !is_own(&url, &self.own_client_urls)));
+        }
+        Event::Answered { url, answer: Box::new(answer) }
+    }
+
+    async fn ask_in_turn(&self, question: &Question, answers: &mut Answers) {
+        let mut contacts: Vec<Contact> = question.urls.iter().map(|url| (url.clone(), None)).collect();
+        if question.with_peers {
+            contacts.extend(join_all(self.peers.iter().map(resolve)).await.into_iter().flatten());
+        }
         contacts.shuffle(&mut rand::rng());
-        let (mut undecided, mut failures) = (None, NoAnswer::default());
+
+        let ask =
+            |contact: Contact| async move { (self.ask_one(&contact, &question.request).await, contact.0) };
         let mut asked = FuturesUnordered::new();
+        if question.at_once {
+            asked.extend(contacts.drain(..).map(ask));
+        }
         loop {
-            asked.extend(contacts.pop().map(|contact| async move { (self.ask(&contact).await, contact.0) }));
+            asked.extend(contacts.pop().map(ask));
             match timeout(NEXT_AFTER, asked.next()).await {
-                Ok(Some((Ok(Some(answer)), _))) if is_decision(&answer) => return Ok(answer),
-                Ok(Some((Ok(Some(answer)), _))) => {
-                    undecided = undecided.filter(|known: &JoinAnswer| known.heals).or(Some(answer));
+                Ok(Some((Ok(Some(answer)), url))) if answer.is_decision() => {
+                    return answers.best = Some((url, answer));
                 }
-                Ok(Some((Ok(None), url))) => failures.older.push(url),
-                Ok(Some((Err(reason), url))) => failures.reasons.push(format!("{url}: {reason}")),
-                Ok(None) => return undecided.ok_or(failures),
+                Ok(Some((Ok(Some(answer)), url))) => {
+                    answers.best =
+                        answers.best.take().filter(|(_, known)| known.heals).or(Some((url, answer)));
+                }
+                Ok(Some((Ok(None), url))) => answers.failures.older.push(url),
+                Ok(Some((Err(reason), url))) => answers.failures.reasons.push(format!("{url}: {reason}")),
+                Ok(None) => return,
                 Err(_) => {}
             }
         }
     }
 
     /// Returns `None` if the member does not offer the protocol.
-    async fn ask(&self, (peer, address): &Contact) -> Result<Option<JoinAnswer>, String> {
-        let failed = |error: reqwest::Error| error_chain(&error.without_url());
-        let (client, base) = self.client.for_peer(peer, *address).map_err(failed)?;
+    async fn ask_one(&self, contact: &Contact, request: &JoinRequest) -> Result<Option<JoinAnswer>, String> {
+        let (client, base) = self.http.for_peer(&contact.0, contact.1).map_err(describe)?;
         let url = format!("{base}{PATH}");
-        let response = client.get(&url).send().await.map_err(failed)?;
+        // The challenge may have expired, or the member may have restarted.
+        if let Some(known) =
+            self.challenge.load_full().filter(|known| request.only_checks && known.0 == *contact)
+            && let Ok(answer) = self.post(&client, &url, request, known.1.clone()).await
+        {
+            return Ok(Some(answer));
+        }
+
+        let response = client.get(&url).send().await.map_err(describe)?;
         if response.status() == StatusCode::NOT_FOUND {
             return Ok(None);
         }
         let challenge = String::from_utf8_lossy(&read_success(response).await?).into_owned();
+        let answer = self.post(&client, &url, request, challenge.clone()).await?;
+        self.challenge.store(Some(Arc::new((contact.clone(), challenge))));
+        Ok(Some(answer))
+    }
 
-        let request = JoinRequest { challenge, nonce: rand::random(), ..self.request.clone() };
+    async fn post(
+        &self,
+        client: &reqwest::Client,
+        url: &str,
+        request: &JoinRequest,
+        challenge: String,
+    ) -> Result<JoinAnswer, String> {
+        let request = JoinRequest { challenge, nonce: rand::random(), ..request.clone() };
         let body = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
         let request_proof = &self.secret.prove(Proved::Request(&body));
         let post = client.post(url).header(PROOF_HEADER, request_proof).timeout(self.timeout).body(body);
-        let response = post.send().await.map_err(failed)?;
+        let response = post.send().await.map_err(describe)?;
 
         let proof = response.headers().get(PROOF_HEADER).and_then(|proof| proof.to_str().ok());
         let proof = proof.unwrap_or_default().to_owned();
@@ -150,12 +157,24 @@ impl Applicant {
         if !self.secret.accepts(Proved::Answer { request_proof, body }, &proof) {
             return Err("it does not know the discovery token".to_owned());
         }
-        serde_json::from_slice(body).map(Some).map_err(|error| error.to_string())
+        serde_json::from_slice(body).map_err(|error| error.to_string())
     }
 }
 
-fn is_decision(answer: &JoinAnswer) -> bool {
-    !matches!(answer.verdict, Verdict::Wait { .. })
+fn describe(error: reqwest::Error) -> String {
+    error_chain(&error.without_url())
+}
+
+/// Whether a connection to the client URL of a member would lead back to this machine. The member may announce a
+/// loopback address, or may have had the address of this machine.
+fn is_own(url: &HttpUrl, own_urls: &[HttpUrl]) -> bool {
+    let is_default = |url: &HttpUrl| ["localhost", "127.0.0.1", "::1", "[::1]"].contains(&url.host());
+    own_urls.iter().filter(|own| own.port() == url.port()).any(|own| {
+        own.host() == url.host()
+            || url.is_unspecified()
+            || (url.is_loopback() && own.is_unspecified())
+            || (is_default(url) && is_default(own))
+    })
 }
 
 /// Returns one contact for each address of the host. If the lookup fails, the request reports why.
@@ -174,4 +193,22 @@ async fn read_success(response: reqwest::Response) -> Result<Vec<u8>, String> {
     }
     let excerpt: String = String::from_utf8_lossy(&body).trim().chars().take(EXCERPT_MAX).collect();
     Err(format!("{status}: {}", printable(&excerpt)))
+}
+
+#[cfg(test)]
+#[test]
+fn only_a_url_that_leads_to_this_machine_is_its_own() {
+    for (member, own, expected) in [
+        ("10.0.0.1:4001", "10.0.0.1:4001", true),
+        ("10.0.0.1:4001", "10.0.0.1:4002", false),
+        ("10.0.0.2:4001", "0.0.0.0:4001", false),
+        ("127.0.0.2:4001", "0.0.0.0:4001", true),
+        ("localhost:4001", "127.0.0.1:4001", true),
+        ("0.0.0.0:4001", "127.0.0.1:4001", true),
+        ("127.0.0.2:4001", "127.0.0.3:4001", false),
+        ("127.0.0.1:4001", "127.0.0.3:4001", false),
+    ] {
+        let url = |address| format!("http://{address}").parse::<HttpUrl>().unwrap();
+        assert_eq!(is_own(&url(member), &[url(own)]), expected, "{member} for {own}");
+    }
 }

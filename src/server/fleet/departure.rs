@@ -51,6 +51,8 @@ async fn pass_vote(handle: &Handle, description: Description) -> Result<(), &'st
         }
     };
     let had_vote = has_vote(&handle.summary());
+    // No member knows whether machines wait at a full cluster. If they do, one will soon get a place.
+    let may_get_help = has_room_for_help(&handle.summary());
     describe().await;
     if !had_vote && !has_vote(&handle.summary()) {
         return Ok(());
@@ -61,7 +63,7 @@ async fn pass_vote(handle: &Handle, description: Description) -> Result<(), &'st
         if !has_vote(&summary) {
             break;
         }
-        if !can_lose_vote(&summary, presence) {
+        if !may_get_help && !can_lose_vote(&summary, presence) {
             return Err("no standby can take its vote");
         }
         sleep(POLL_INTERVAL).await;
@@ -70,6 +72,13 @@ async fn pass_vote(handle: &Handle, description: Description) -> Result<(), &'st
     // in `replica::membership::removals`.
     describe().await;
     Ok(())
+}
+
+/// Whether the cluster is full, and has a standby that has stopped and so gives its place away.
+fn has_room_for_help(summary: &Summary) -> bool {
+    let infos = &summary.member_infos;
+    infos.len() >= summary.healing_settings().members_max
+        && infos.values().any(|info| info.is_spare() && info.departure().is_some())
 }
 
 /// Whether it is worth waiting for the leader.

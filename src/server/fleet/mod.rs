@@ -1,12 +1,19 @@
-//! The part of each member in self-healing. The leader's part is in `replica::membership::healing`, and
-//! `deploy/healing.md` has the rules.
+//! The part of each process in self-healing. `deploy/healing.md` has the rules for operators.
 //!
-//! - `upkeep` keeps the entry of this member right, and brings it back after it was dropped.
-//! - `admission` lets other machines join, and `registration` leads them to the members.
-//! - `departure` passes the vote on before this member stops.
+//! The decisions are in the core: `fleet` has those of a machine and of the member that it asks, and
+//! `replica::membership::healing` those of the leader. This folder only has their sockets and tasks.
+//!
+//! | file | task |
+//! | --- | --- |
+//! | `agent` | carries out the actions of the machine |
+//! | `client`, `door`, `proof` | the two ends of the question on the peer port, and their proofs |
+//! | `forwarder` | passes connections on while the cluster has no place for this daemon |
+//! | `description`, `departure` | tell the cluster that this member runs, and that it stops |
+//! | `registration`, `addresses` | keep the addresses of the members at the token |
 
 pub(super) mod addresses;
-pub(super) mod client;
+pub(super) mod agent;
+mod client;
 pub(super) mod departure;
 pub(super) mod description;
 pub(super) mod door;
@@ -14,4 +21,3 @@ pub(super) mod door;
 pub(super) mod forwarder;
 pub(super) mod proof;
 pub(super) mod registration;
-pub(super) mod token;

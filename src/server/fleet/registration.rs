@@ -1,51 +1,61 @@
 //! Keeps the addresses of the members at the discovery token, while this member leads a cluster that heals.
 
-use crate::discovery::{self, DiscoveryService};
+use crate::discovery::{self, DiscoveryService, RunningCluster};
 use crate::member::handle::Handle;
-use crate::member::ids;
+use crate::member::{Alarm, ids};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How often the leader looks for a change of the addresses.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often it checks a registration that should be right. A former leader may have written after it.
-const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// How often it checks the token. The service may have lost it, or a former leader may have written to it.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The pause after a failure.
-const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Problem {
+    /// The service does not answer, or refuses the request.
+    Service,
+    /// The token belongs to another cluster.
+    Lost,
+}
 
 pub(crate) async fn keep_registered(service: DiscoveryService, handle: Handle) {
-    let mut registered: Option<(Vec<String>, Instant)> = None;
-    let mut has_failed = false;
+    let mut checked: Option<(Vec<String>, Instant)> = None;
+    let mut logged: Option<Problem> = None;
     loop {
         sleep(INTERVAL).await;
         let (status, summary) = (handle.status(), handle.summary());
-        if status.leader != status.id || !summary.healing_settings().is_on {
-            registered = None;
+        let healing = summary.healing_settings();
+        // The outdated one of two clusters must not attract new machines.
+        if status.leader != status.id || !healing.is_on || status.alarms.contains(&Alarm::Split) {
+            checked = None;
+            handle.set_token_lost(false);
             continue;
         }
-        let mut urls: Vec<String> =
+        let mut peer_urls: Vec<String> =
             summary.members.values().flat_map(|member| member.peer_urls.clone()).collect();
-        urls.sort_unstable();
-        urls.dedup();
-        if registered.as_ref().is_some_and(|(known, at)| *known == urls && at.elapsed() < CHECK_INTERVAL) {
+        peer_urls.sort_unstable();
+        peer_urls.dedup();
+        if checked.as_ref().is_some_and(|(known, at)| *known == peer_urls && at.elapsed() < CHECK_INTERVAL) {
             continue;
         }
 
-        match discovery::register_cluster(&service, ids::cluster_id, status.cluster_id, &urls).await {
-            Ok(()) => {
-                if std::mem::take(&mut has_failed) {
+        let cluster = RunningCluster { id: status.cluster_id, size: healing.size, peer_urls: &peer_urls };
+        match discovery::register_cluster(&service, ids::cluster_id, cluster).await {
+            Ok(is_own) => {
+                handle.set_token_lost(!is_own);
+                if !is_own && logged.replace(Problem::Lost) != Some(Problem::Lost) {
+                    tracing::error!(url = %service, "the discovery token belongs to another cluster, which new machines will join. Stop that cluster, and give all members a new token");
+                } else if is_own && logged.take().is_some() {
                     tracing::info!(url = %service, "the discovery token leads to the present members again");
                 }
-                registered = Some((urls, Instant::now()));
             }
-            Err(reason) => {
-                if !std::mem::replace(&mut has_failed, true) {
-                    tracing::warn!(url = %service, reason, "cannot register the present members at the discovery token. New machines may need -peers to find them");
-                }
-                sleep(RETRY_INTERVAL).await;
+            Err(reason) if logged.replace(Problem::Service) != Some(Problem::Service) => {
+                tracing::warn!(url = %service, reason, "cannot register the present members at the discovery token. New machines may need -peers to find them");
             }
+            Err(_) => {}
         }
+        checked = Some((peer_urls, Instant::now()));
     }
 }

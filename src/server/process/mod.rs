@@ -2,17 +2,20 @@
 
 mod systemd;
 
-use super::ServerError;
 use super::config::{Config, HttpUrl};
-use super::fleet::forwarder::launch_when_admitted;
+use super::fleet::agent::SharedMachine;
+use super::fleet::forwarder::forward_until_admitted;
 use super::running::Server;
+use super::start::way::Way;
+use super::{ServerError, StartError};
 use crate::logging;
 use std::process::ExitCode;
 use std::time::Duration;
-use systemd::Systemd;
+use systemd::{Readiness, Systemd};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{interval, timeout};
 
 /// How often systemd gets the status of the member.
@@ -85,7 +88,7 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
             }
         };
     let mut systemd = Systemd::from_env();
-    systemd.takes_over = super::start::saved_data::etcd_log_to_take_over(&config).is_some();
+    systemd.takes_over = matches!(Way::of(&config), Way::TakeOver(_));
     // Without certificates, there is nothing to reload, and the signal ends the process when its
     // terminal closes. Catch the signal before the start, which may take long.
     let uses_tls = config.ports().iter().any(|port| port.settings().is_some());
@@ -95,13 +98,20 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
         Ok(hangup) => hangup,
         Err(error) => return fail(&format!("cannot listen for SIGHUP: {error}")),
     };
-    let (mut warnings, mut returning) = (warnings, None);
+    let machine = SharedMachine::new(&config, true);
+    let (mut warnings, mut is_full) = (warnings, false);
     loop {
         let phase = watch::Sender::default();
-        let reporter = tokio::spawn(report_start(systemd, phase.subscribe()));
-        let mut tasks = tokio::task::JoinSet::new();
-        let launch =
-            launch_when_admitted(&config, std::mem::take(&mut warnings), returning, phase, &mut tasks);
+        let reporter = tokio::spawn(report_start(systemd, phase.subscribe(), machine.clone()));
+        let mut tasks = JoinSet::new();
+        let launch = launch_when_admitted(
+            &machine,
+            &config,
+            std::mem::take(&mut warnings),
+            is_full,
+            phase,
+            &mut tasks,
+        );
         let server = tokio::select! {
             server = launch => match server {
                 Ok(server) => server,
@@ -119,16 +129,41 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
             ended = follow(&server, &mut systemd, hangup.as_mut()) => Some(ended.map(|()| "request")),
             _ = terminate.recv() => Some(Ok("SIGTERM")),
             _ = interrupt.recv() => Some(Ok("SIGINT")),
-            _ = server.crowded_out.wait() => None,
+            () = server.crowded_out.cancelled() => None,
         };
         if let Some(ended) = ended {
             return stop(server, systemd, ended).await;
         }
         // The clients of this machine are better off with the members than with its old data.
-        returning = server.crowded_out.get().cloned();
+        is_full = true;
         if let Err(error) = server.shutdown().await {
             return fail(&error.to_string());
         }
+    }
+}
+
+/// Starts the member. While its cluster `is_full`, forwards its clients instead.
+async fn launch_when_admitted(
+    machine: &SharedMachine,
+    config: &Config,
+    mut warnings: Vec<String>,
+    mut is_full: bool,
+    phase: watch::Sender<String>,
+    tasks: &mut JoinSet<()>,
+) -> Result<Server, StartError> {
+    loop {
+        if is_full {
+            Box::pin(forward_until_admitted(machine, config, &phase, tasks)).await?;
+        }
+        // The tasks of the last role have the ports.
+        tasks.shutdown().await;
+        let launch =
+            Server::launch(config.clone(), std::mem::take(&mut warnings), machine, phase.clone(), tasks);
+        match Box::pin(launch).await {
+            Err(StartError::Full { .. }) if config.standby => is_full = true,
+            launched => return launched,
+        }
+        tasks.shutdown().await;
     }
 }
 
@@ -136,7 +171,7 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
 async fn stop(server: Server, mut systemd: Systemd, ended: Result<&str, ServerError>) -> ExitCode {
     if server.is_removed() {
         // systemd would restart a service that ends before it was ready.
-        systemd.update("this member was removed from its cluster", true, Duration::ZERO);
+        systemd.update("this member was removed from its cluster", Readiness::Ready, Duration::ZERO);
     }
     systemd.stopping();
     match ended {
@@ -157,9 +192,14 @@ async fn stop(server: Server, mut systemd: Systemd, ended: Result<&str, ServerEr
 
 /// Tells systemd what a starting member is waiting for. This is a task of its own, because recovering a
 /// large data directory blocks the one that starts the member.
-async fn report_start(mut systemd: Systemd, mut phase: watch::Receiver<String>) -> Systemd {
+async fn report_start(
+    mut systemd: Systemd,
+    mut phase: watch::Receiver<String>,
+    machine: SharedMachine,
+) -> Systemd {
     loop {
-        systemd.update_start(&phase.borrow_and_update());
+        let joins = machine.lock().waits_for_running_cluster();
+        systemd.update_start(&phase.borrow_and_update(), joins);
         if let Ok(Err(_)) = timeout(systemd.interval(STATUS_INTERVAL), phase.changed()).await {
             return systemd; // the start has ended
         }
@@ -198,8 +238,9 @@ async fn follow(
         }
         if systemd.is_present() {
             let status = handle.status();
-            let text = systemd::describe(&status, &handle.summary(), &handle.traffic());
-            systemd.update(&text, is_ready, status.core_delay);
+            let summary = handle.summary();
+            let text = systemd::describe(&status, &summary, &handle.traffic());
+            systemd.update(&text, Readiness::of_member(&status, &summary, is_ready), status.core_delay);
         }
     }
 }

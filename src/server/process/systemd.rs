@@ -20,6 +20,31 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 /// A core thread that was idle for longer is stuck. Its member sends no more signs of life.
 const CORE_DELAY_MAX: Duration = Duration::from_secs(30);
 
+/// Whether systemd may start what depends on this process, and an update may go on to its next machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Readiness {
+    Ready,
+    /// The other members may not have been started yet, so systemd goes on after [`READY_DELAY_MAX`].
+    Alone,
+    /// The cluster runs, and must not lose another machine before this one is ready.
+    Needed,
+}
+
+impl Readiness {
+    pub(super) fn of_member(status: &Status, summary: &Summary, accepts_writes: bool) -> Self {
+        if status.probation(summary).is_some() {
+            if status.leader_contact.is_some() { Self::Needed } else { Self::Alone }
+        } else if accepts_writes {
+            Self::Ready
+        } else if summary.raft_index == 0 {
+            // It has joined, and waits for the data.
+            Self::Needed
+        } else {
+            Self::Alone
+        }
+    }
+}
+
 /// The connection to the service manager. Does nothing if systemd has not started this process with
 /// `Type=notify`.
 pub(super) struct Systemd {
@@ -60,24 +85,26 @@ impl Systemd {
         self.socket.is_some()
     }
 
-    /// The member is starting. `phase` is empty until it listens for clients.
-    pub(super) fn update_start(&mut self, phase: &str) {
+    /// The member is starting. `phase` is empty until it listens for clients. It `joins` if its cluster runs already.
+    pub(super) fn update_start(&mut self, phase: &str, joins: bool) {
+        let waiting = if joins { Readiness::Needed } else { Readiness::Alone };
         if !phase.is_empty() {
-            self.update(phase, phase == FORWARDING, Duration::ZERO);
+            self.update(phase, if phase == FORWARDING { Readiness::Ready } else { waiting }, Duration::ZERO);
         }
     }
 
     /// Call this function after each [`Self::interval`]. The member listens for clients. `core_delay` is the time
     /// since its core thread last did anything.
-    pub(super) fn update(&mut self, status: &str, accepts_writes: bool, core_delay: Duration) {
+    pub(super) fn update(&mut self, status: &str, readiness: Readiness, core_delay: Duration) {
         if self.socket.is_none() {
             return;
         }
         let listens_since = *self.listens_since.get_or_insert_with(Instant::now);
         let mut message = String::new();
-        if !self.is_ready && !accepts_writes && self.takes_over {
+        let is_ready = readiness == Readiness::Ready;
+        if !self.is_ready && !is_ready && (self.takes_over || readiness == Readiness::Needed) {
             let _ = writeln!(message, "EXTEND_TIMEOUT_USEC={}", READY_DELAY_MAX.as_micros());
-        } else if !self.is_ready && (accepts_writes || listens_since.elapsed() >= READY_DELAY_MAX) {
+        } else if !self.is_ready && (is_ready || listens_since.elapsed() >= READY_DELAY_MAX) {
             self.is_ready = true;
             message.push_str("READY=1\n");
         }
@@ -148,6 +175,9 @@ pub(super) fn describe(status: &Status, summary: &Summary, traffic: &Traffic) ->
     if !missing.is_empty() {
         let _ = write!(text, "; no connection to {}", missing.join(", "));
     }
+    if let Some(reason) = status.probation(summary).filter(|_| status.leader != 0) {
+        let _ = write!(text, "; {reason}");
+    }
     if !status.alarms.is_empty() {
         let alarms: Vec<_> = status.alarms.iter().map(|alarm| alarm.name()).collect();
         let _ = write!(text, "; alarms: {}", alarms.join(", "));
@@ -185,17 +215,27 @@ mod tests {
     #[test]
     fn a_member_is_ready_when_it_accepts_writes_or_after_30_seconds() {
         let (manager, mut systemd) = Manager::new("ready");
-        systemd.update("the leader is n1", true, IDLE);
+        systemd.update("the leader is n1", Readiness::Ready, IDLE);
         assert_eq!(manager.received(), "READY=1 STATUS=the leader is n1 WATCHDOG=1");
 
         let (manager, mut systemd) = Manager::new("late");
-        systemd.update_start("");
+        systemd.update_start("", false);
         assert_eq!(manager.received(), "", "it does not listen yet");
-        systemd.update_start("waiting for n2");
+        systemd.update_start("waiting for n2", false);
         assert_eq!(manager.received(), "STATUS=waiting for n2 WATCHDOG=1");
         systemd.listens_since = systemd.listens_since.and_then(|since| since.checked_sub(READY_DELAY_MAX));
-        systemd.update_start("waiting for n2");
+        systemd.update_start("waiting for n2", false);
         assert_eq!(manager.received(), "READY=1 WATCHDOG=1");
+    }
+
+    #[test]
+    fn a_machine_that_its_cluster_needs_is_never_ready_by_timeout() {
+        let (manager, mut systemd) = Manager::new("needed");
+        systemd.listens_since = Instant::now().checked_sub(READY_DELAY_MAX);
+        systemd.update_start("waiting", true);
+        assert_eq!(manager.received(), "EXTEND_TIMEOUT_USEC=30000000 STATUS=waiting WATCHDOG=1");
+        systemd.update_start(FORWARDING, false);
+        assert!(manager.received().starts_with("READY=1"));
     }
 
     #[test]
@@ -214,7 +254,7 @@ mod tests {
     #[test]
     fn a_stuck_core_thread_sends_no_signs_of_life() {
         let (manager, mut systemd) = Manager::new("stuck");
-        systemd.update("", true, Duration::from_secs(31));
+        systemd.update("", Readiness::Ready, Duration::from_secs(31));
         assert_eq!(manager.received(), "READY=1");
     }
 
@@ -223,7 +263,7 @@ mod tests {
         let (manager, mut systemd) = Manager::new("reload");
         systemd.reload(|| {});
         assert_eq!(manager.received(), "");
-        systemd.update("", true, IDLE);
+        systemd.update("", Readiness::Ready, IDLE);
         assert_eq!(manager.received(), "READY=1 WATCHDOG=1");
         systemd.reload(|| assert_eq!(manager.received(), "RELOADING=1"));
         assert_eq!(manager.received(), "READY=1");

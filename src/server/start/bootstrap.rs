@@ -15,9 +15,9 @@ use crate::proto::state::Record;
 use crate::replica::{LogPosition, MemberInfo, Recovered, State};
 use crate::server::StartError;
 use crate::server::config::{Bootstrap, ClusterState, Config, InitialMember};
-use crate::server::fleet::token::{Found, find_cluster};
+use crate::server::fleet::agent::{Agent, Outcome};
 use crate::server::tls::TlsPorts;
-use crate::storage::{self, DataDir, Identity, PrivateKey, StorageError};
+use crate::storage::{DataDir, Identity, PrivateKey, StorageError};
 use crate::store::HistoryLimits;
 use crate::transport::MemberKey;
 use raft::eraftpb::HardState;
@@ -25,48 +25,35 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use tokio::sync::watch;
 
-/// Recovers the member from its data directory. If the directory is empty, creates or joins a
-/// cluster.
-///
-/// `phase` gets a description of what the member waits for.
+/// Recovers the member from its data directory. If it `is_forced`, it continues without the other members.
 ///
 /// # Errors
-/// The directory is damaged. Or it is empty, and there is no cluster to join.
-pub(crate) async fn open(
-    config: &Config,
-    dir: &DataDir,
-    tls: &TlsPorts,
-    phase: &watch::Sender<String>,
-) -> Result<RecoveredMember, StartError> {
+/// The directory is damaged.
+pub(crate) fn reopen(config: &Config, dir: &DataDir, is_forced: bool) -> Result<RecoveredMember, StartError> {
     let limits = history_limits(config);
-    match dir.identity()? {
-        Some(identity) => {
-            check_not_diverged(config, dir)?;
-            // The member announces its present name, as in etcd.
-            let identity = Identity { name: config.name.clone(), ..identity };
-            let member = match resume(dir, identity.clone(), limits) {
-                Err(StartError::Storage(StorageError::Corrupt { .. }))
-                    if config.force_new_cluster
-                        && identity.format == Identity::FORMAT
-                        && !is_repeated(dir)? =>
-                {
-                    return force_damaged(config, dir, identity, limits);
-                }
-                member => member?,
-            };
-            if !config.force_new_cluster {
-                return Ok(member);
-            }
-            if member.recovered.state.applied.index == 0 {
-                saved_data::check_no_etcd_is_hidden(config)?;
-            }
-            if let Some(backup) = saved_data::backup_in_data_dir(config) {
-                check_backup_is_not_needed(config, &member, &backup)?;
-            }
-            force_new_cluster(config, dir, member)
+    let identity =
+        dir.identity()?.ok_or_else(|| StartError::Damaged("the file `identity` has disappeared".into()))?;
+    check_not_diverged(config, dir)?;
+    // The member announces its present name, as in etcd.
+    let identity = Identity { name: config.name.clone(), ..identity };
+    let member = match resume(dir, identity.clone(), limits) {
+        Err(StartError::Storage(StorageError::Corrupt { .. }))
+            if is_forced && identity.format == Identity::FORMAT && !is_repeated(dir)? =>
+        {
+            return force_damaged(config, dir, identity, limits);
         }
-        None => create_member(config, &config.bootstrap()?, dir, limits, tls, phase).await,
+        member => member?,
+    };
+    if !is_forced {
+        return Ok(member);
     }
+    if member.recovered.state.applied.index == 0 {
+        saved_data::check_no_etcd_is_hidden(config)?;
+    }
+    if let Some(backup) = saved_data::backup_in_data_dir(config) {
+        check_backup_is_not_needed(config, &member, &backup)?;
+    }
+    force_new_cluster(config, dir, member)
 }
 
 /// With `-force-new-cluster`, a member keeps its own data, unless there is none.
@@ -97,18 +84,6 @@ pub(crate) fn joins(config: &Config) -> bool {
     )
 }
 
-/// Returns whether the start has data of a member, of a backup or of an etcd.
-pub(crate) fn has_data(config: &Config) -> bool {
-    storage::has_member(&config.data_dir())
-        || saved_data::backup_to_restore(config).is_some()
-        || saved_data::etcd_log_to_take_over(config).is_some()
-}
-
-/// Returns whether the start will create an empty cluster.
-pub(crate) fn is_founding(config: &Config) -> bool {
-    !has_data(config) && config.bootstrap().is_ok() && !joins(config)
-}
-
 pub(crate) fn history_limits(config: &Config) -> HistoryLimits {
     HistoryLimits {
         events: config.history_events,
@@ -117,14 +92,19 @@ pub(crate) fn history_limits(config: &Config) -> HistoryLimits {
     }
 }
 
-async fn create_member(
+/// Creates or joins a cluster, because the directory is empty. `phase` gets a description of what the member
+/// waits for.
+///
+/// # Errors
+/// There is no cluster to join, or it is [full](StartError::Full).
+pub(crate) async fn create_member(
     config: &Config,
-    bootstrap: &Bootstrap,
     dir: &DataDir,
-    limits: HistoryLimits,
     tls: &TlsPorts,
+    agent: Option<&Agent>,
     phase: &watch::Sender<String>,
 ) -> Result<RecoveredMember, StartError> {
+    let (bootstrap, limits) = (&config.bootstrap()?, history_limits(config));
     let mut own_urls = own_peer_urls(config);
     let (members, token): (_, &str) = match bootstrap {
         Bootstrap::Single { member, token } => (with_ids(vec![name_and_urls(member)], token), token),
@@ -150,12 +130,15 @@ async fn create_member(
             (with_ids(members, token), token)
         }
         Bootstrap::Discovery { service } => {
-            match Box::pin(find_cluster(config, service, tls, phase)).await? {
-                Found::Founders(members) => {
+            let agent = agent.expect("a start with a token has an agent");
+            match Box::pin(agent.seek(phase)).await? {
+                Outcome::Founders(members) => {
                     notes::save_founded_by_token(dir)?;
                     (members, service.token())
                 }
-                Found::Running(joined) => return create_joining_member(config, dir, limits, joined),
+                Outcome::Joined(joined) => return create_joining_member(config, dir, limits, joined),
+                Outcome::Forward(members) => return Err(StartError::Full { members }),
+                Outcome::Restart => unreachable!("only a forwarder restarts"),
             }
         }
     };
@@ -235,7 +218,7 @@ pub(super) fn new_identity(
     }
 }
 
-pub(super) fn own_peer_urls(config: &Config) -> Vec<String> {
+pub(crate) fn own_peer_urls(config: &Config) -> Vec<String> {
     config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect()
 }
 

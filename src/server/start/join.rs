@@ -1,9 +1,8 @@
 //! Joins a running cluster: fetches the list of its members, which contains the id of this member.
 //!
 //! The list comes from a peer port (`GET /members`). A machine with a token first adds itself through a client
-//! port (`POST /v2/members`), if the members do not offer `join_protocol`.
-//! Nothing is saved here, so an interrupted start can repeat both
-//! requests.
+//! port (`POST /v2/members`), if the members do not offer `/join`. Nothing is saved here, so an interrupted start
+//! can repeat both requests.
 
 use super::peer_client::{PeerClient, REQUEST_TIMEOUT, read_json};
 use crate::replica::MemberInfo;
@@ -17,7 +16,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// How long to retry while no member answers. The other members may still be starting.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long to retry while no member lists this one. The members that answer may lag behind the
 /// leader.
@@ -64,11 +63,10 @@ pub(crate) async fn find_added(
     peers: &[String],
     tls: &TlsPorts,
 ) -> Result<Joined, StartError> {
-    let mut others = peers.iter().filter(|url| !own_urls.contains(url)).peekable();
-    if others.peek().is_none() {
+    let others: Vec<&str> = peers.iter().filter(|url| !own_urls.contains(url)).map(String::as_str).collect();
+    if others.is_empty() {
         return Err(StartError::NoAnswer("-initial-cluster names no other member".into()));
     }
-    let others: Vec<&str> = others.map(String::as_str).collect();
     let client = PeerClient::new(tls.members.as_deref())?;
     let started = Instant::now();
     let mut first_answer = None;
@@ -129,7 +127,8 @@ pub(crate) async fn request_standby(
     let body = serde_json::json!({ "peerURLs": own_urls, "standby": true }).to_string();
     let mut failure =
         "no member has announced a client URL; without one, a running member must add this one".to_owned();
-    for url in list.members.iter().flat_map(|member| &member.client_urls) {
+    let client_urls: Vec<String> = list.members.into_iter().flat_map(|member| member.client_urls).collect();
+    for url in &client_urls {
         // The address of a dead member may belong to another cluster by now.
         let members = format!("{}/v2/members", url.trim_end_matches('/'));
         if !client.get(&members).send().await.is_ok_and(|response| cluster_of(&response) == Some(cluster_id))
@@ -165,7 +164,7 @@ async fn fetch_members(client: &PeerClient, peer: &str) -> Result<MemberList, St
     Ok(MemberList { cluster_id, members })
 }
 
-pub(crate) fn same_urls(theirs: &[String], own: &[String]) -> bool {
+fn same_urls(theirs: &[String], own: &[String]) -> bool {
     let sorted = |urls: &[String]| {
         let mut urls = urls.to_vec();
         urls.sort_unstable();

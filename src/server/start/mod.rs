@@ -16,3 +16,4 @@ pub(crate) mod saved_data;
 pub(super) mod strangers;
 #[cfg(feature = "server")]
 pub(super) mod takeover;
+pub(super) mod way;

@@ -9,7 +9,6 @@ use super::bootstrap::{
 };
 use super::member::RecoveredMember;
 use super::numbers::renumbering_warning;
-use super::saved_data::backup_to_restore;
 use crate::discovery::FoundMember;
 use crate::proto::state::record::Body;
 use crate::proto::state::{Record, Renumbering};
@@ -187,22 +186,22 @@ fn founders(config: &Config) -> Result<Vec<FoundMember>, RestoreError> {
     }
 }
 
-/// Restores a backup if the start calls for that. As in etcd, `-force-new-cluster` ignores the other
+/// Restores a backup at the start of a member. As in etcd, `-force-new-cluster` ignores the other
 /// members in the settings.
 pub(crate) fn restore_in_place(
     config: &Config,
     dir: &DataDir,
-) -> Result<Option<RecoveredMember>, StartError> {
-    let Some(file) = backup_to_restore(config) else { return Ok(None) };
+    file: &Path,
+) -> Result<RecoveredMember, StartError> {
     let (records, checksum) =
-        open_saved(&file, true).map_err(|error| StartError::Backup(error.to_string()))?;
+        open_saved(file, true).map_err(|error| StartError::Backup(error.to_string()))?;
     let (saved, nodes) =
-        load(&file, records, config).map_err(|error| StartError::Backup(error.to_string()))?;
+        load(file, records, config).map_err(|error| StartError::Backup(error.to_string()))?;
     tracing::warn!("{}", renumbering_warning(config));
     if !config.force_new_cluster {
         let members = founders(config).map_err(|error| StartError::Backup(error.to_string()))?;
         tracing::info!("restoring {nodes} keys and directories from {}", file.display());
-        return found_cluster(config, dir, members, (saved, checksum), RestoreOptions::default()).map(Some);
+        return found_cluster(config, dir, members, (saved, checksum), RestoreOptions::default());
     }
     let alone = vec![(config.name.clone(), own_peer_urls(config))];
     let member = found_cluster(config, dir, alone, (saved, checksum), RestoreOptions::default())?;
@@ -211,7 +210,7 @@ pub(crate) fn restore_in_place(
          cluster. Remove the flag, and add other members with `quorate ctl member add`",
         file.display()
     );
-    Ok(Some(member))
+    Ok(member)
 }
 
 /// Several members can only agree on a clock with an entry that the release of an older backup would not

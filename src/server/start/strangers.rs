@@ -18,7 +18,7 @@ pub(super) const WAITS_FOR_SWAP: &str = "waitsForSwap";
 pub(super) const TAKEOVER_PATH: &str = "/etcd-takeover";
 
 /// Fails if the member with this peer URL says that it belongs to an etcd.
-pub(super) async fn check_peer(client: &PeerClient, url: &str) -> Result<(), StartError> {
+pub(crate) async fn check_peer(client: &PeerClient, url: &str) -> Result<(), StartError> {
     let Ok(response) = client.get(url, "/version").await else { return Ok(()) };
     let version: serde_json::Value = read_json(response).await.unwrap_or_default();
     match version.get("etcdserver").or(version.get(WAITS_FOR_SWAP)) {

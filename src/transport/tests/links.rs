@@ -35,6 +35,7 @@ async fn frames_arrive_in_order_and_unchanged() {
     let batch = Batch { session: 1, floor: 2, requests: Vec::new(), version: 1 };
     let leader_status = LeaderStatus {
         reserve: Some(Reserve { failures: 1, standbys: 2 }),
+        outlook: None,
         can_stop: true,
         wall_ms: 12,
         slow_disk: true,

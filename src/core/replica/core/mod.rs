@@ -20,7 +20,7 @@ mod survey;
 mod tests;
 mod tick;
 
-use crate::proto::peer::Reserve;
+use crate::proto::peer::{Outlook, Reserve};
 use crate::replica::admission::Admission;
 use crate::replica::config::{Recovered, ReplicaConfig};
 use crate::replica::effects::{Effects, RaftStatus};
@@ -46,6 +46,7 @@ use raft::{GetEntriesContext, StateRole, Storage as _};
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The core of one member.
@@ -142,6 +143,17 @@ impl Replica {
     /// does not say.
     pub fn reserve(&self) -> Option<Reserve> {
         self.health.reserve(&self.node).filter(|_| self.participant.takes_part())
+    }
+
+    /// What a working leader has recently reported on self-healing. It lasts through an ordinary election.
+    pub fn outlook(&self) -> Option<&Arc<Outlook>> {
+        self.health.outlook(&self.node).filter(|_| self.participant.takes_part())
+    }
+
+    /// Whether this member has started too recently for an update to stop its next machine; see
+    /// [`Probation`](super::Probation).
+    pub fn is_on_probation(&self) -> bool {
+        self.health.is_on_probation()
     }
 
     /// Estimated cluster time minus the monotonic clock of the caller, in microseconds. It changes only

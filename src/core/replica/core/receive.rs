@@ -91,7 +91,7 @@ impl Replica {
                 .is_none_or(|leader| leader.replication().on_append_response(&mut self.node, message)),
             MessageType::MsgHeartbeatResponse => {
                 if let Some(leader) = &mut self.leader {
-                    leader.changes().on_heartbeat_response(&self.node, message);
+                    leader.changes().on_heartbeat_response(message);
                 }
                 true
             }
@@ -205,6 +205,7 @@ impl Replica {
             self.health.on_leader_contact(&self.node, now, status.can_stop);
             self.health.set_reserve(status.reserve);
             self.health.on_leader_commit(&self.node, status.commit);
+            self.on_outlook(now, status.outlook.clone());
         }
     }
 }

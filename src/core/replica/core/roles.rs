@@ -1,5 +1,6 @@
 //! Begins and ends the terms in which this member leads, and keeps its status up to date.
 
+use crate::proto::peer::Outlook;
 use crate::replica::core::Replica;
 use crate::replica::effects::RaftStatus;
 use crate::replica::elections;
@@ -15,6 +16,9 @@ impl Replica {
         self.health.on_applied(self.node.applied());
         let (before, status) = (*self.node.status(), self.current_status(now));
         self.node.set_status(status);
+        if status.healthy {
+            self.health.skip_needless_probation(&self.node);
+        }
         if (before.term, before.leader) != (status.term, status.leader) {
             self.on_leader_changed(now);
         }
@@ -53,6 +57,12 @@ impl Replica {
         self.health.is_working(&self.node, &self.peers, self.participant.has_lost_entries())
     }
 
+    /// The leader, which may be this member, has reported on self-healing.
+    pub(super) fn on_outlook(&mut self, now: Duration, outlook: Option<Outlook>) {
+        let is_working = self.is_working();
+        self.health.on_outlook(&self.node, now, outlook, is_working);
+    }
+
     fn on_leader_changed(&mut self, now: Duration) {
         self.requests.resend_all();
         self.admission.on_leader_changed();
@@ -61,7 +71,7 @@ impl Replica {
             self.ttl.demote(lessor, now);
         }
         if self.node.status().leads {
-            self.leader = Some(Leader::new(&self.node));
+            self.leader = Some(Leader::new(&self.node, self.health.last_outlook()));
         }
     }
 

@@ -80,6 +80,7 @@ impl Replica {
 
             // Doubts whether this member belongs to its cluster.
             Input::UnverifiedClaim => self.participant.on_unverified_claim(),
+            Input::HasServed => self.health.end_probation(),
             Input::Introduced { members } => {
                 self.participant.introduce(&self.node, &mut self.effects, members);
             }
@@ -123,6 +124,7 @@ impl Replica {
             // The survey can end a suspension.
             Input::Tick => self.tick_survey(),
             Input::UnverifiedClaim => self.participant.on_unverified_claim(),
+            Input::HasServed => self.health.end_probation(),
             Input::Introduced { members } => {
                 self.participant.introduce(&self.node, &mut self.effects, members);
             }

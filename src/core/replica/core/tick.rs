@@ -122,6 +122,10 @@ impl Replica {
             let can_stop = self.peers.has_quorum_without(&self.node, self.node.id());
             self.health.on_leader_contact(&self.node, now, can_stop);
             self.health.set_reserve(Some(healing::reserve(&self.node, &self.peers, &self.admission)));
+            let changes = self.leader.as_mut().map(Leader::changes);
+            let outlook =
+                changes.and_then(|changes| changes.outlook(&self.node, &self.peers, &self.admission));
+            self.on_outlook(now, outlook);
         }
         if let Some((leader, mut parts)) = self.leader_with_parts() {
             leader.send_status(&mut parts, now);

@@ -11,16 +11,19 @@
 //! - Entries and writes get through to that majority, or to and from the leader (`peers::stalls`).
 //!
 //! [`RaftStatus::healthy`](crate::replica::RaftStatus) also needs a disk that has not stalled, and reads
-//! that do not starve.
+//! that do not starve. A health check also waits for the end of the `probation`.
 
 mod catch_up;
+pub(crate) mod probation;
 
-use crate::proto::peer::Reserve;
+use crate::proto::peer::{Outlook, Reserve};
 use crate::replica::health::catch_up::CatchUp;
+use crate::replica::health::probation::Probation;
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
 use crate::replica::peers::links::PING_TICKS_MAX;
 use raft::StateRole;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// A member that reaches a quorum is cut off after this many election timeouts without a leader. That is
@@ -37,6 +40,9 @@ pub(crate) struct Health {
     can_stop: bool,
     /// The last report of the present leader.
     reserve: Option<Reserve>,
+    /// The last report on self-healing. Unlike `reserve`, it outlasts its leader.
+    outlook: Option<Arc<Outlook>>,
+    probation: Probation,
     /// For how many ticks the leader has seemed not to hear this member.
     unheard_ticks: u64,
     /// Whether reads get no answer, or would get none.
@@ -86,6 +92,52 @@ impl Health {
         self.reserve.filter(|_| self.leaderless_ticks(node) <= node.election_ticks())
     }
 
+    /// Takes a report on self-healing. It can end the probation only while this member `is_working`.
+    pub(crate) fn on_outlook(
+        &mut self,
+        node: &RaftNode,
+        now: Duration,
+        outlook: Option<Outlook>,
+        is_working: bool,
+    ) {
+        if is_working {
+            // This process has a new session, and its first request is its announcement.
+            if node.state().sessions.contains(node.config().session) {
+                self.probation.begin(node.applied());
+            }
+            let safety = outlook.as_ref().and_then(|outlook| outlook.safety);
+            self.probation.observe(now, node.config().election_timeout(), safety);
+        } else {
+            self.probation.interrupt();
+        }
+        self.outlook = outlook.map(Arc::new);
+    }
+
+    pub(crate) fn last_outlook(&self) -> Option<&Outlook> {
+        self.outlook.as_deref()
+    }
+
+    pub(crate) fn outlook(&self, node: &RaftNode) -> Option<&Arc<Outlook>> {
+        self.outlook
+            .as_ref()
+            .filter(|_| self.leaderless_ticks(node) <= LEADERLESS_TIMEOUTS * node.election_ticks())
+    }
+
+    pub(crate) fn is_on_probation(&self) -> bool {
+        !self.probation.is_over()
+    }
+
+    /// A healthy member has the settings of its cluster, and need not wait for a report that says nothing.
+    pub(crate) fn skip_needless_probation(&mut self, node: &RaftNode) {
+        if !node.state().healing.is_some_and(|healing| healing.guards_updates()) {
+            self.end_probation();
+        }
+    }
+
+    pub(crate) fn end_probation(&mut self) {
+        self.probation.end();
+    }
+
     /// The leader has reported its commit index.
     pub(crate) fn on_leader_commit(&mut self, node: &RaftNode, commit: u64) {
         self.catch_up.on_report(commit, node.ticks());
@@ -99,6 +151,7 @@ impl Health {
         self.catch_up.on_leader_changed();
         self.can_stop = false;
         self.reserve = None;
+        self.probation.interrupt();
         self.unheard_ticks = 0;
     }
 

@@ -17,7 +17,7 @@ mod proposed;
 mod status;
 
 use crate::proto::command::Batch;
-use crate::proto::peer::RequestNumbers;
+use crate::proto::peer::{Outlook, RequestNumbers};
 use crate::replica::handover::Handover;
 use crate::replica::leader::parts::Parts;
 use crate::replica::leader::proposal_queue::{ProposalQueue, QUEUE_BYTES_MAX};
@@ -44,11 +44,12 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
-    pub(crate) fn new(node: &RaftNode) -> Self {
+    /// `previous` is the last report of the previous leader.
+    pub(crate) fn new(node: &RaftNode, previous: Option<&Outlook>) -> Self {
         Self {
             term: node.status().term,
             queue: ProposalQueue::default(),
-            changes: ChangeQueue::default(),
+            changes: ChangeQueue::new(node, previous),
             proposed: Proposed::default(),
             replication: Replication::new(node),
             handover: Handover::new(),

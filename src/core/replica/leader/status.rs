@@ -20,6 +20,7 @@ impl Leader {
             commit: node.committed(),
             raised_alarm: self.proposed.alarm(node, parts.admission).map_or(0, |alarm| alarm as i32),
             reserve: Some(healing::reserve(node, parts.peers, parts.admission)),
+            outlook: self.changes.outlook(node, parts.peers, parts.admission),
             ..LeaderStatus::default()
         };
         parts.admission.report(node, &mut status);

@@ -7,6 +7,7 @@ use crate::proto::command::request::Body;
 use crate::proto::command::{
     Batch, Change, ChangeKind, Entry as CommandEntry, HealingReason, Refusal, RefusalReason, Request,
 };
+use crate::proto::peer::Outlook;
 use crate::replica::admission::Admission;
 use crate::replica::effects::Effects;
 use crate::replica::membership::healing::{Healer, Step};
@@ -49,7 +50,7 @@ pub(crate) enum Next {
 }
 
 /// The membership changes that this leader has not proposed yet.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct ChangeQueue {
     /// Batches of one request each, with their deadlines.
     queue: VecDeque<(Duration, Batch)>,
@@ -58,6 +59,16 @@ pub(crate) struct ChangeQueue {
 }
 
 impl ChangeQueue {
+    /// `previous` is the last report of the previous leader.
+    pub(crate) fn new(node: &RaftNode, previous: Option<&Outlook>) -> Self {
+        Self { queue: VecDeque::new(), roll_calls: RollCalls::default(), healer: Healer::new(node, previous) }
+    }
+
+    /// What self-healing reports to all members. `None` while it is off.
+    pub(crate) fn outlook(&self, node: &RaftNode, peers: &Peers, admission: &Admission) -> Option<Outlook> {
+        self.healer.outlook(node, peers, admission)
+    }
+
     /// Moves the membership changes of a batch to this queue.
     pub(crate) fn take_from(&mut self, batch: &mut Batch, deadline: Duration) {
         let is_change = |request: &mut Request| matches!(request.body, Some(Body::Change(_)));
@@ -82,8 +93,8 @@ impl ChangeQueue {
         self.healer.tick(node);
     }
 
-    pub(crate) fn on_heartbeat_response(&mut self, node: &RaftNode, answer: &Message) {
-        self.healer.on_answer(node, answer.from);
+    pub(crate) fn on_heartbeat_response(&mut self, answer: &Message) {
+        self.healer.on_answer(answer.from);
         self.roll_calls.on_heartbeat_response(answer);
     }
 
@@ -106,6 +117,10 @@ impl ChangeQueue {
             return step.map_or(Next::Wait, |step| self.take_step(node, effects, step));
         };
 
+        // The request stays first in the queue, so no other machine gets the place.
+        if let Some(step) = self.healer.make_room(node, peers, admission, &change) {
+            return self.take_step(node, effects, step);
+        }
         match self.decide(node, effects, &change) {
             Decision::Wait => Next::Wait,
             Decision::TransferLeadership => Next::TransferLeadership,

@@ -19,10 +19,10 @@ use crate::replica::peers::stalls::Stalls;
 use crate::replica::state::members::MEMBERS_MAX;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// A member has caught up if it lacks at most this many entries.
+/// A member has caught up if it lacks at most this many entries, or only those of half an election timeout.
 const CAUGHT_UP_ENTRIES: u64 = 128;
 
 /// The connections to the other members, and their signs of life.
@@ -32,6 +32,8 @@ pub(crate) struct Peers {
     connected: BTreeSet<u64>,
     /// The tick at which each peer last sent something.
     last_heard: BTreeMap<u64, u64>,
+    /// The end of the log at each tick of the last half election timeout, oldest first.
+    log_ends: VecDeque<u64>,
     links: Links,
     /// The tick of the next ping.
     next_ping: u64,
@@ -44,6 +46,7 @@ impl Peers {
         Self {
             connected: BTreeSet::new(),
             last_heard: BTreeMap::new(),
+            log_ends: VecDeque::new(),
             links: Links::new(node.id(), node.election_ticks()),
             next_ping: 0,
             disk_reports: DiskReports::default(),
@@ -94,8 +97,11 @@ impl Peers {
 
     /// Whether a follower is active, and has nearly the whole log of this leader.
     pub(crate) fn has_caught_up(&self, node: &RaftNode, follower: u64) -> bool {
+        // A distant follower of a busy leader always lacks the entries of a round trip.
+        let matched = node.matched(follower);
         self.is_recently_active(node, follower)
-            && node.matched(follower) + CAUGHT_UP_ENTRIES >= node.last_index()
+            && (matched + CAUGHT_UP_ENTRIES >= node.last_index()
+                || self.log_ends.front().is_some_and(|end| matched >= (*end).max(1)))
     }
 
     /// Whether a member is this leader, or is connected and has caught up.
@@ -121,6 +127,11 @@ impl Peers {
     }
 
     pub(crate) fn tick(&mut self, node: &RaftNode, disk: &DiskLatency) {
+        self.log_ends.push_back(node.last_index());
+        if self.log_ends.len() as u64 > node.election_ticks().div_ceil(2) {
+            self.log_ends.pop_front();
+        }
+
         // Members come and go for years.
         self.last_heard.retain(|id, _| node.is_member(*id));
         self.links.retain(|id| node.is_member(id));

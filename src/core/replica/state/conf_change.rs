@@ -4,7 +4,7 @@
 //! the list of members and raft's configuration.
 
 use crate::proto::command::request::Body;
-use crate::proto::command::{Batch, Change, ChangeKind, Entry as CommandEntry, Request};
+use crate::proto::command::{Batch, Change, ChangeKind, Description, Entry as CommandEntry, Request};
 use crate::replica::fatal::FatalError;
 use crate::replica::state::members::MemberChange;
 use prost::Message as _;
@@ -22,8 +22,11 @@ pub(crate) fn encode(change: MemberChange) -> Change {
             Change { peer_urls, moved: true, ..of(ChangeKind::Update, id) }
         }
         MemberChange::Promote { id } => of(ChangeKind::Promote, id),
-        MemberChange::Join { id, peer_urls, newcomer } => {
-            Change { peer_urls, newcomer: Some(newcomer), ..of(ChangeKind::Join, id) }
+        MemberChange::Join { id, peer_urls, newcomer, zone } => {
+            // Only the leader reads the description. The state ignores it in this kind of change.
+            let description =
+                Some(Description { zone, declines_vote: newcomer.declines_vote, ..Description::default() });
+            Change { peer_urls, newcomer: Some(newcomer), description, ..of(ChangeKind::Join, id) }
         }
         MemberChange::Describe { id, description } => {
             Change { description: Some(description), ..of(ChangeKind::Describe, id) }

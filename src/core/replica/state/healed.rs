@@ -36,7 +36,11 @@ impl fmt::Display for Healed {
         let why = match self.reason {
             HealingReason::Stops | HealingReason::Leaves if is_promotion => "a voter stops",
             HealingReason::Declines if is_promotion => "a voter declines to vote",
-            HealingReason::Silent => "it was silent for the vote delay",
+            HealingReason::Silent if is_promotion => "a voter was silent too often",
+            HealingReason::Zones if self.kind == ChangeKind::Drop => {
+                "a machine of a missing zone needed its place"
+            }
+            HealingReason::Silent => "it was silent for the vote delay, or too often",
             HealingReason::Stops => "it stops",
             HealingReason::Leaves => "it leaves the cluster",
             HealingReason::Declines => "it declines to vote",

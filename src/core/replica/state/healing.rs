@@ -88,6 +88,12 @@ impl Healing {
         Self::off(1).changed(record)
     }
 
+    /// Whether the cluster heals itself, and has enough voters to survive the loss of a machine.
+    #[must_use]
+    pub fn guards_updates(&self) -> bool {
+        self.is_on && self.size >= 3
+    }
+
     /// Checks whether the token is enough for a newcomer.
     ///
     /// # Errors

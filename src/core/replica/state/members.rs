@@ -1,6 +1,6 @@
 //! The members of the cluster, and the changes that clients can request.
 
-use crate::proto::command::{Description, HealingSettings, Newcomer};
+use crate::proto::command::{Description, HealingReason, HealingSettings, Newcomer, Presence};
 use crate::proto::state::StandbyKind;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,6 +40,16 @@ impl MemberInfo {
     #[must_use]
     pub fn may_get_vote(&self) -> bool {
         self.is_spare() && !self.description.declines_vote
+    }
+
+    /// Why the member has said that it goes away, if it has.
+    #[must_use]
+    pub fn departure(&self) -> Option<HealingReason> {
+        match self.description.presence() {
+            Presence::Stopping => Some(HealingReason::Stops),
+            Presence::Leaving => Some(HealingReason::Leaves),
+            Presence::Running | Presence::Unknown => None,
+        }
     }
 }
 
@@ -143,6 +153,8 @@ pub enum MemberChange {
         peer_urls: Vec<String>,
         /// What decides whether it may join.
         newcomer: Newcomer,
+        /// Its zone. If the cluster lacks that zone, a standby makes room.
+        zone: String,
     },
     /// Records what a member says about itself.
     Describe {

@@ -50,6 +50,11 @@ impl Sessions {
         }
     }
 
+    /// Whether an applied entry contains a request of this session.
+    pub(crate) fn contains(&self, session: u64) -> bool {
+        self.0.contains_key(&session)
+    }
+
     /// Whether a request was applied before.
     pub(crate) fn has_applied(&self, session: u64, number: u64) -> bool {
         let Some(entry) = self.0.get(&session) else { return false };

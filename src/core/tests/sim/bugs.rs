@@ -71,6 +71,12 @@ pub enum Bug {
     ProgressOvertakesEvents,
     /// A stream of keep-alives renews at most 64 leases at a time (Quorate 0.2.0).
     FewRenewalsAtOnce,
+    /// A member is healthy as soon as it has caught up, although a dead machine has a vote (Quorate 0.4.0).
+    HealthyAtOnce,
+    /// A forwarder passes its clients to whatever has the address of its member (Quorate 0.4.0).
+    ForwarderTrustsAddress,
+    /// A full cluster makes no room for a machine of a missing zone (Quorate 0.4.0).
+    PlacesIgnoreZones,
 }
 
 /// All known bugs.
@@ -106,6 +112,9 @@ pub const KNOWN_BUGS: &[Bug] = &[
     Bug::RevisionSplit,
     Bug::ProgressOvertakesEvents,
     Bug::FewRenewalsAtOnce,
+    Bug::HealthyAtOnce,
+    Bug::ForwarderTrustsAddress,
+    Bug::PlacesIgnoreZones,
 ];
 
 /// Each bug must be found within this many seeds.
@@ -113,13 +122,16 @@ pub const WITHIN: u64 = 300;
 
 impl Options {
     /// Adds a bug, and the faults that it needs.
-    pub fn with_bug(self, bug: Bug) -> Self {
+    pub fn with_bug(self, seed: u64, bug: Bug) -> Self {
         let options = match bug {
             // The simulated operator loses no machine while another one is restored.
             Bug::WipedMemberContinues => {
                 Self { members: 3, membership_every_ms: 1_000, restore_every_ms: 0, ..self }
             }
             Bug::FewRenewalsAtOnce => self.with_slow_network(0),
+            Bug::HealthyAtOnce | Bug::ForwarderTrustsAddress | Bug::PlacesIgnoreZones => {
+                self.with_scaling_group(seed)
+            }
             _ => self,
         };
         // Accidents would switch off the invariants that must find the bug.

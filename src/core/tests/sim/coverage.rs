@@ -4,13 +4,22 @@ use std::collections::BTreeMap;
 
 /// Events that must occur within a hundred seeds with a fleet.
 pub const REQUIRED_IN_A_FLEET: &[&str] = &[
-    "dropped members that ask to return",
     "healing: standbys dropped",
     "healing: votes given",
     "healing: votes taken",
     "machines lost",
+    "machines that forward",
     "machines with a new image",
+    "members that ask to return",
     "stops without a vote",
+];
+
+/// Events that must occur within 40 seeds with a scaling group.
+pub const REQUIRED_IN_A_GROUP: &[&str] = &[
+    "machines that forward",
+    "machines that register as founders",
+    "tokens restored",
+    "zones that returned",
 ];
 
 /// Events that must occur within a thousand seeds.

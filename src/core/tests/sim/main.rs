@@ -15,7 +15,7 @@
 //! known bug to `one_seed`, and `SIM_RESTORE=1` uses the options of the test with restored machines.
 //! `SIM_SICK=1` uses those of the test with sick members, and `SIM_MEMORY=1` those of the test with short memory.
 //! `SIM_NETWORK=1` uses those of the test with a slow network, and `SIM_FLEET=1` those of the test with a fleet.
-//! With `SIM_ACCIDENTS=1`, every seed has accidents.
+//! `SIM_GROUP=1` uses those of the test with a scaling group. With `SIM_ACCIDENTS=1`, every seed has accidents.
 //! `SIM_HASHES=1` prints the hash of each trace.
 #![allow(unreachable_pub, clippy::struct_field_names)] // modules of one test
 
@@ -35,7 +35,7 @@ mod trace;
 mod world;
 
 use bugs::{KNOWN_BUGS, WITHIN};
-use coverage::{Coverage, REQUIRED, REQUIRED_IN_A_FLEET, REQUIRED_WITH_SHORT_MEMORY};
+use coverage::{Coverage, REQUIRED, REQUIRED_IN_A_FLEET, REQUIRED_IN_A_GROUP, REQUIRED_WITH_SHORT_MEMORY};
 use options::Options;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -61,10 +61,12 @@ fn options_of(seed: u64) -> Options {
 }
 
 fn run(seed: u64, options: Options) -> (u64, Coverage) {
-    let (sicknesses, network) = (options.sicknesses, options.network);
+    let (sicknesses, network, group) = (options.sicknesses, options.network, options.group);
     let mut world = World::new(seed, options);
     if let Some(scenario) = network {
         world.run_slow_network(scenario);
+    } else if let Some(group) = group {
+        world.run_scaling_group(group);
     } else if sicknesses {
         world.run_sicknesses();
     } else {
@@ -164,6 +166,15 @@ fn a_fleet_loses_nothing_and_heals_while_its_machines_are_replaced() {
 }
 
 #[test]
+fn a_scaling_group_that_waits_for_health_never_loses_the_quorum() {
+    let (seeds, coverage) =
+        run_seeds(SEEDS / 25, "SIM_GROUP=1 ", |seed| Options::from_seed(seed).with_scaling_group(seed));
+    if seeds >= 40 {
+        assert_eq!(coverage.missing(REQUIRED_IN_A_GROUP), Vec::<&str>::new(), "these events never occurred");
+    }
+}
+
+#[test]
 fn a_leader_that_has_announced_absent_founders_still_renews_leases() {
     let seed = 62_000_657;
     run(seed, options_of(seed));
@@ -192,7 +203,7 @@ fn each_known_bug_is_found() {
         let bug = KNOWN_BUGS[row as usize];
         let (mut first, mut found) = (None, 0);
         for seed in 0..table.unwrap_or(WITHIN) {
-            let options = Options { black_box, ..Options::from_seed(seed).with_bug(bug) };
+            let options = Options { black_box, ..Options::from_seed(seed).with_bug(seed, bug) };
             if catch_unwind(|| run(seed, options)).is_err() {
                 found += 1;
                 first.get_or_insert(seed);
@@ -250,12 +261,13 @@ fn one_seed() {
     let options = if number("SIM_MEMORY").is_some() { options.with_short_memory(seed) } else { options };
     let options = if number("SIM_NETWORK").is_some() { options.with_slow_network(seed) } else { options };
     let options = if number("SIM_FLEET").is_some() { options.with_fleet(seed) } else { options };
+    let options = if number("SIM_GROUP").is_some() { options.with_scaling_group(seed) } else { options };
     let bug = std::env::var("SIM_BUG").ok().map(|name| {
         let known = KNOWN_BUGS.iter().find(|bug| format!("{bug:?}") == name);
         *known.unwrap_or_else(|| panic!("unknown bug {name}"))
     });
     let options = match bug {
-        Some(bug) => options.with_bug(bug),
+        Some(bug) => options.with_bug(seed, bug),
         None => options,
     };
     println!("{options:?}");

@@ -86,6 +86,10 @@ pub struct Options {
     pub members_max: u64,
     /// An operator changes the members of the fleet too.
     pub has_operator: bool,
+    /// The machines know a name in the DNS that has the addresses of all others.
+    pub has_peers: bool,
+    /// A scaling group replaces the random faults, see `world::scaling_group`.
+    pub group: Option<Group>,
     /// The faults of `world::sickness` replace the random ones.
     pub sicknesses: bool,
     /// The number of the scenario of `world::slow_network` that replaces the sicknesses.
@@ -94,6 +98,20 @@ pub struct Options {
     /// Check only the answers to clients, not the internal state of the members. Shows which bugs
     /// only the other checks find.
     pub black_box: bool,
+}
+
+/// How a scaling group replaces its machines.
+#[derive(Clone, Copy, Debug)]
+pub struct Group {
+    /// The number of machines besides the founders.
+    pub further: u64,
+    pub replacements: u64,
+    /// It ends a machine with SIGKILL instead of SIGTERM.
+    pub kills: bool,
+    /// It starts the new machine before it ends the old one.
+    pub starts_first: bool,
+    /// The pause after the new machine has become healthy.
+    pub pause_ms: u64,
 }
 
 impl Options {
@@ -144,6 +162,8 @@ impl Options {
             remove_delay_ms: 0,
             members_max: 0,
             has_operator: false,
+            has_peers: false,
+            group: None,
             sicknesses: false,
             network: None,
             bug: None,
@@ -187,11 +207,41 @@ impl Options {
             remove_delay_ms: pick(&[2_000, 5_000, 10_000]),
             members_max: pick(&[4, 6, 16, 16]),
             has_operator: pick(&[0, 1]) == 1,
+            has_peers: true,
             membership_every_ms: 0,
             accident_every_ms: 0,
             restore_every_ms: 0,
             upgrades: false,
             ..self
+        }
+    }
+
+    /// A cluster in good order that heals itself, for `world::scaling_group`. Any four seeds in a row have all policies.
+    pub fn with_scaling_group(self, seed: u64) -> Self {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0x5ca1_e000);
+        let mut pick = |choices: &[u64]| choices[rng.random_range(0..choices.len())];
+        let (members, further) = (pick(&[3, 3, 3, 5]), pick(&[0, 0, 1, 3]));
+        let group = Group {
+            further,
+            replacements: members + further + 2,
+            kills: seed % 2 == 1,
+            starts_first: seed / 2 % 2 == 1,
+            pause_ms: pick(&[0, 0, 0, 300, 2_000]),
+        };
+        let vote_delay_ms = pick(&[2_000, 2_000, 2_000, 3_000, 3_000, 3_000, 6_000, 30_000]);
+        Self {
+            members,
+            clients: 1,
+            v3_clients: 0,
+            think_ms: 1_000,
+            delay_ms: pick(&[1, 5, 75]),
+            vote_delay_ms,
+            remove_delay_ms: vote_delay_ms.max(10_000),
+            members_max: members + pick(&[0, 1, 1, 2, 13]),
+            has_peers: pick(&[0, 1]) == 1,
+            group: Some(group),
+            sicknesses: false,
+            ..self.with_sicknesses()
         }
     }
 

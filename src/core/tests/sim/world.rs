@@ -8,10 +8,12 @@ mod faults;
 mod fleet;
 mod handshake;
 mod lifecycle;
+mod machines;
 mod many_leases;
 mod memory;
 mod operator;
 mod phases;
+mod scaling_group;
 mod sickness;
 mod slow_network;
 mod stalls;
@@ -62,6 +64,7 @@ pub struct World {
     faults: Faults,
     operator: Operator,
     fleet: fleet::Fleet,
+    machines: machines::Machines,
     /// The initial state of all founding members.
     founding: State,
     /// Whether clients can reach each member.
@@ -75,8 +78,16 @@ pub struct World {
 impl World {
     pub fn new(seed: u64, options: Options) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        let infos = (1..=options.members)
-            .map(|id| (id, MemberInfo { name: format!("m{id}"), ..MemberInfo::default() }));
+        let infos = (1..=options.members).map(|id| {
+            (
+                id,
+                MemberInfo {
+                    name: format!("m{id}"),
+                    peer_urls: vec![machines::url_of(id)],
+                    ..MemberInfo::default()
+                },
+            )
+        });
         let state = State::founding(7, infos.collect(), history_limits(&options));
         let drift = options.drift_permille;
         let members: Vec<Member> = (1..=options.members)
@@ -104,6 +115,7 @@ impl World {
             faults: Faults::default(),
             operator: Operator::default(),
             fleet: fleet::Fleet::default(),
+            machines: machines::Machines::default(),
             founding: state,
             healing: false,
             may_have_forked: false,
@@ -176,6 +188,9 @@ impl World {
         }
         self.reconnect_watchers();
         self.start_joining();
+        if self.heals() {
+            self.run_machines();
+        }
     }
 
     fn input(&mut self, at: usize, input: Input) {

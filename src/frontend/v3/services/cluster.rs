@@ -38,7 +38,7 @@ fn render(Member { id, name, peer_urls, client_urls, learner }: Member) -> pb::M
 }
 
 fn members(call: &Call) -> Vec<pb::Member> {
-    call.app.member.summary().members.values().cloned().map(render).collect()
+    call.app.member.members_for_clients().into_iter().map(render).collect()
 }
 
 fn check_urls(urls: &[String]) -> Result<Vec<String>> {

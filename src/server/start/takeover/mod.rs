@@ -33,7 +33,6 @@ use super::member::RecoveredMember;
 use super::numbers::renumber_alone;
 use super::peer_client::PeerClient;
 use super::restore::with_data;
-use super::saved_data;
 use crate::replica::{LogPosition, MemberInfo, State};
 use crate::server::StartError;
 use crate::server::config::Config;
@@ -47,7 +46,7 @@ use peers::Peers;
 use raft::eraftpb::{ConfState, HardState};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
@@ -63,8 +62,8 @@ pub(crate) async fn run(
     listeners: &[Listener],
     tls: &TlsPorts,
     phase: &watch::Sender<String>,
-) -> Result<Option<(DataDir, RecoveredMember, File)>, StartError> {
-    let Some(wal_dir) = saved_data::etcd_log_to_take_over(config) else { return Ok(None) };
+    wal_dir: PathBuf,
+) -> Result<(DataDir, RecoveredMember, File), StartError> {
     phase.send_replace("reading the data of etcd".to_owned());
     // Members without data must hear of this one at once.
     let own = watch::Sender::new(Answer::default());
@@ -105,7 +104,7 @@ pub(crate) async fn run(
         let (state, hard_state) = first_state(config, &etcd, has_data.then_some(state), &founder);
         let identity = new_identity(config, etcd.cluster_id, etcd.member_id, own_peer_urls(config));
         let member = initialize(&dir, identity, state, hard_state, |_| ())?;
-        Ok(Some((dir, member, etcd.lock)))
+        Ok((dir, member, etcd.lock))
     })
     .await
 }

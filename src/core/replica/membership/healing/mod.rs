@@ -1,7 +1,7 @@
 //! Self-healing: the leader moves votes to living members, and drops dead standbys.
 //!
-//! This file measures which members answer. `plan` derives the next step from that and from the state, and
-//! `propose` checks the step with a roll call. A step is one change of raft's configuration, so a swap of
+//! `attendance` measures which members answer. `plan` and `places` derive the next step from that and from the
+//! state, and `propose` checks the step with a roll call. A step is one change of raft's configuration, so a swap of
 //! two roles takes two steps. No record of a swap is needed: the next leader sees that there are too few or
 //! too many voters, and continues.
 //!
@@ -10,42 +10,32 @@
 //! A dropped member is not removed. It may return with its id, because it still has its log, its term and
 //! its vote, like any member after a long partition. A machine that has lost them always gets a new id.
 
+mod attendance;
+pub(crate) mod places;
 mod plan;
 
 pub(super) use plan::Step;
 
-use crate::proto::command::Presence;
-use crate::proto::peer::Reserve;
+use crate::proto::command::{Change, ChangeKind, Presence};
+use crate::proto::peer::{Outlook, Reserve};
 use crate::replica::admission::Admission;
+use crate::replica::membership::healing::attendance::{FORGET_AFTER_DELAYS, Record, STABLE_AFTER};
 use crate::replica::membership::healing::plan::{Cluster, Seat};
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
 use crate::replica::state::healing::Healing;
+use crate::replica::state::members::ChangeError;
 use std::collections::BTreeMap;
-use std::time::Duration;
-
-/// A standby is stable after it has answered for this time, or for a third of the vote delay if that is less.
-const STABLE_AFTER: Duration = Duration::from_secs(10);
 
 /// A leader that must give up its vote first hands over. A new voter may ignore that, so the second attempt
 /// follows after one election timeout. Each attempt holds up writes, so the interval doubles up to this.
 const TRANSFER_INTERVAL_MAX_TIMEOUTS: u64 = 8;
 
-/// The answers of one member to the heartbeats of this leader, in ticks.
-#[derive(Debug)]
-struct Answers {
-    /// The last one. Before the first, the tick at which this leader began to wait for it.
-    last: u64,
-    /// The first one after the last gap.
-    steady_since: Option<u64>,
-}
-
-/// What the leader of one term has measured. It knows nothing of earlier terms, so each delay begins
-/// again with an election.
+/// What the leader of one term knows about the members.
 #[derive(Debug, Default)]
 pub(super) struct Healer {
     /// Empty while self-healing is off.
-    answers: BTreeMap<u64, Answers>,
+    records: BTreeMap<u64, Record>,
     /// Whether the plan may have a step. An idle cluster plans once per tick.
     is_due: bool,
     next_transfer: u64,
@@ -54,25 +44,55 @@ pub(super) struct Healer {
 }
 
 impl Healer {
+    /// Continues with the last report of the previous leader.
+    pub(super) fn new(node: &RaftNode, previous: Option<&Outlook>) -> Self {
+        let inherit = |id: &u64| Some((*id, Record::inherit(previous?, *id)));
+        Self { records: node.state().members.keys().filter_map(inherit).collect(), ..Self::default() }
+    }
+
     pub(super) fn tick(&mut self, node: &RaftNode) {
-        self.is_due = settings(node).is_some();
-        if !self.is_due {
-            return self.answers.clear();
+        let healing = settings(node);
+        self.is_due = healing.is_some();
+        let Some(healing) = healing else { return self.records.clear() };
+        let (config, forget_after) = (node.config(), healing.vote_delay.saturating_mul(FORGET_AFTER_DELAYS));
+        self.records.retain(|id, _| node.is_member(*id));
+        for (id, info) in node.state().members.iter() {
+            let record = self.records.entry(*id).or_default();
+            record.tick(config.tick, config.election_timeout(), forget_after, info.departure().is_some());
         }
-        self.answers.retain(|id, _| node.is_member(*id));
-        for id in node.state().members.keys() {
-            self.answers.entry(*id).or_insert(Answers { last: node.ticks(), steady_since: None });
-        }
-        self.on_answer(node, node.id());
+        self.on_answer(node.id());
     }
 
     /// A member has answered a heartbeat. Other messages do not show that it hears this leader.
-    pub(super) fn on_answer(&mut self, node: &RaftNode, member: u64) {
-        let Some(answers) = self.answers.get_mut(&member) else { return };
-        if answers.steady_since.is_none() || node.ticks() - answers.last > node.election_ticks() {
-            answers.steady_since = Some(node.ticks());
+    pub(super) fn on_answer(&mut self, member: u64) {
+        if let Some(record) = self.records.get_mut(&member) {
+            record.on_answer();
         }
-        answers.last = node.ticks();
+    }
+
+    /// What the leader reports to all members. `None` while self-healing is off.
+    pub(super) fn outlook(&self, node: &RaftNode, peers: &Peers, admission: &Admission) -> Option<Outlook> {
+        let safety = self.cluster(node, peers, admission, settings(node)?).safety();
+        let timeout = node.config().election_timeout();
+        let attendance = self.records.iter().filter_map(|(id, record)| record.report(*id, timeout)).collect();
+        Some(Outlook { safety, attendance })
+    }
+
+    /// Returns the step that makes room for a machine that asks to join a full cluster, if there is one.
+    pub(super) fn make_room(
+        &self,
+        node: &RaftNode,
+        peers: &Peers,
+        admission: &Admission,
+        change: &Change,
+    ) -> Option<Step> {
+        if change.kind() != ChangeKind::Join || node.state().check(change) != Err(ChangeError::TooMany) {
+            return None;
+        }
+        let (outlook, newcomer) = (self.outlook(node, peers, admission)?, change.description.clone()?);
+        let (member, reason) =
+            places::gives_way(&settings(node)?, &node.state().members, &outlook, &newcomer)?;
+        Some(Step { kind: ChangeKind::Drop, member, reason, successor: None })
     }
 
     /// Returns the change that the cluster needs next, if any.
@@ -108,35 +128,33 @@ impl Healer {
         admission: &Admission,
         healing: Healing,
     ) -> Cluster<'a> {
-        let since = |tick: u64| {
-            node.config().tick.saturating_mul(u32::try_from(node.ticks() - tick).unwrap_or(u32::MAX))
-        };
         let timeout = node.config().election_timeout();
-        // On a slow network, a living member may be silent for an election timeout.
-        let vote_delay = healing.vote_delay.min(healing.remove_delay).max(timeout * 2);
-
         let seats = node.state().members.iter().map(|(id, info)| {
-            let answers = self.answers.get(id);
-            let silence = answers.map_or(Duration::ZERO, |answers| since(answers.last));
-            let steady_for = answers.and_then(|answers| answers.steady_since).map(since);
+            let record = self.records.get(id).copied().unwrap_or_default();
+            let is_quiet = record.is_quiet(timeout);
             Seat {
                 id: *id,
                 info,
                 is_voter: node.is_voter(*id),
-                silence,
-                is_quiet: silence > timeout,
-                is_ready: silence <= timeout && is_ready(node, peers, admission, *id),
-                is_stable: steady_for.is_some_and(|time| time >= STABLE_AFTER.min(vote_delay / 3)),
+                matched: node.matched(*id),
+                silence: record.silence(timeout),
+                is_quiet,
+                is_fit: !peers.is_stalled(node, *id) && !admission.is_peer_low(*id),
+                is_ready: !is_quiet && is_ready(node, peers, admission, *id),
+                is_stable: record.steady() >= STABLE_AFTER.min(healing.vote_delay / 3),
+                flaps: record.flaps(),
             }
         });
-        let healing = Healing { vote_delay, remove_delay: healing.remove_delay.max(vote_delay), ..healing };
         Cluster { healing, leader: node.id(), seats: seats.collect() }
     }
 }
 
-/// The settings, if self-healing is on.
+/// The settings that take effect, if self-healing is on.
 fn settings(node: &RaftNode) -> Option<Healing> {
-    node.state().healing.filter(|healing| healing.is_on)
+    let healing = node.state().healing.filter(|healing| healing.is_on)?;
+    // On a slow network, a living member may be silent for an election timeout.
+    let vote_delay = healing.vote_delay.min(healing.remove_delay).max(node.config().election_timeout() * 2);
+    Some(Healing { vote_delay, remove_delay: healing.remove_delay.max(vote_delay), ..healing })
 }
 
 /// Whether a member is a standby that could do the work of a voter at once.

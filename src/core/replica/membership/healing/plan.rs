@@ -4,7 +4,8 @@
 //! four voters, one of them dead, the quorum would depend on the new one. A living one keeps its vote until
 //! its successor has one, so that the cluster can lose a member at any time.
 
-use crate::proto::command::{ChangeKind, HealingReason, Presence};
+use crate::proto::command::{ChangeKind, HealingReason};
+use crate::proto::peer::Safety;
 use crate::replica::state::healing::Healing;
 use crate::replica::state::members::MemberInfo;
 use std::cmp::Reverse;
@@ -16,24 +17,26 @@ pub(super) struct Seat<'a> {
     pub(super) id: u64,
     pub(super) info: &'a MemberInfo,
     pub(super) is_voter: bool,
+    /// The last entry that it has acknowledged.
+    pub(super) matched: u64,
     /// The time since its last answer.
     pub(super) silence: Duration,
     /// It has not answered for an election timeout.
     pub(super) is_quiet: bool,
+    /// Its disk has space, and entries get through to it.
+    pub(super) is_fit: bool,
     /// It is a standby that could do the work of a voter at once.
     pub(super) is_ready: bool,
     /// It has answered without a gap for some time.
     pub(super) is_stable: bool,
+    /// It has been absent several times recently.
+    pub(super) flaps: bool,
 }
 
 impl Seat<'_> {
     /// Why the member has said that it goes away, if it has.
     fn departure(&self) -> Option<HealingReason> {
-        match self.info.description.presence() {
-            Presence::Stopping => Some(HealingReason::Stops),
-            Presence::Leaving => Some(HealingReason::Leaves),
-            Presence::Running | Presence::Unknown => None,
-        }
+        self.info.departure()
     }
 
     fn zone(&self) -> &str {
@@ -42,9 +45,16 @@ impl Seat<'_> {
 
     /// Whether both seats seem to belong to the same machine.
     fn resembles(&self, other: &Self) -> bool {
-        let (own, other) = (self.info, other.info);
-        (!own.name.is_empty() && own.name == other.name)
-            || own.peer_urls.iter().any(|url| other.peer_urls.contains(url))
+        (!self.info.name.is_empty() && self.info.name == other.info.name) || self.has_address_of(other)
+    }
+
+    fn has_address_of(&self, other: &Self) -> bool {
+        self.info.peer_urls.iter().any(|url| other.info.peer_urls.contains(url))
+    }
+
+    /// Whether the member answers, and has not said that it goes away.
+    fn stays(&self) -> bool {
+        !self.is_quiet && self.departure().is_none()
     }
 }
 
@@ -87,6 +97,35 @@ impl<'a> Cluster<'a> {
             .or_else(|| self.improve_voters())
     }
 
+    /// Tells machines that have just started whether an update may continue.
+    pub(super) fn safety(&self) -> Option<Safety> {
+        if !self.healing.guards_updates() {
+            return None;
+        }
+        let mut matched: Vec<u64> =
+            self.voters().filter(|voter| voter.stays()).map(|voter| voter.matched).collect();
+        matched.sort_unstable_by_key(|index| Reverse(*index));
+        let quorum = self.voters().count() / 2 + 1;
+
+        // In a full cluster, a machine that the leader does not know may take the place of a quiet standby.
+        let is_full = self.seats.len() >= self.healing.members_max;
+        let may_help = |seat: &Seat| {
+            if seat.stays() {
+                seat.info.may_get_vote() && seat.is_fit
+            } else {
+                is_full && seat.info.is_spare()
+            }
+        };
+        let awaited = self.voters().find(|voter| !voter.stays());
+        let lacks_voter = awaited.is_some() || self.intended_voters() < self.healing.size;
+        let has_help = self.intended_voters() > self.healing.size || self.seats.iter().any(may_help);
+        Some(Safety {
+            safe_index: matched.get(quorum).copied().unwrap_or(0),
+            is_repairing: lacks_voter && has_help,
+            awaited_voter: awaited.map_or(0, |voter| voter.id),
+        })
+    }
+
     fn voters(&self) -> impl Iterator<Item = &Seat<'a>> {
         self.seats.iter().filter(|seat| seat.is_voter)
     }
@@ -98,8 +137,17 @@ impl<'a> Cluster<'a> {
 
     /// Why a voter counts as gone, if it does.
     fn absence(&self, voter: &Seat) -> Option<HealingReason> {
-        let has_stopped = voter.departure().filter(|_| voter.is_quiet);
-        has_stopped.or((voter.silence >= self.healing.vote_delay).then_some(HealingReason::Silent))
+        if !voter.is_quiet {
+            None
+        } else if let Some(reason) = voter.departure() {
+            Some(reason)
+        } else if voter.flaps || voter.silence >= self.healing.vote_delay {
+            Some(HealingReason::Silent)
+        } else {
+            // Two processes cannot answer at one address, so the machine has got a new disk.
+            let is_replaced = self.seats.iter().any(|other| other.is_ready && other.has_address_of(voter));
+            is_replaced.then_some(HealingReason::Superseded)
+        }
     }
 
     /// The number of voters in the zone of a member that want to keep their vote; 0 if it names no zone.
@@ -113,7 +161,9 @@ impl<'a> Cluster<'a> {
     /// The standby that should get the next vote.
     fn successor(&self) -> Option<&Seat<'a>> {
         let ready = self.seats.iter().filter(|seat| seat.is_ready);
-        ready.min_by_key(|seat| (!seat.is_stable, self.votes_in_zone(seat), seat.zone().is_empty()))
+        ready.min_by_key(|seat| {
+            (!seat.is_stable, seat.flaps, self.votes_in_zone(seat), seat.zone().is_empty())
+        })
     }
 
     fn stable_successor(&self) -> Option<&Seat<'a>> {
@@ -130,6 +180,7 @@ impl<'a> Cluster<'a> {
             (
                 problems,
                 voter.info.description.declines_vote,
+                voter.flaps,
                 self.votes_in_zone(voter),
                 voter.id != self.leader,
             )
@@ -139,8 +190,11 @@ impl<'a> Cluster<'a> {
         }
 
         // A working voter does not make room for a learner that may never start.
-        let declines = worst.info.description.declines_vote;
-        let reason = if declines { HealingReason::Declines } else { HealingReason::TooManyVoters };
+        let reason = match worst {
+            voter if voter.info.description.declines_vote => HealingReason::Declines,
+            voter if voter.flaps => HealingReason::Silent,
+            _ => HealingReason::TooManyVoters,
+        };
         (self.voters().count() > self.healing.size).then(|| Step::demote(worst, reason))
     }
 
@@ -196,13 +250,15 @@ impl<'a> Cluster<'a> {
 
     /// Begins a swap that can wait until all voters are well.
     fn improve_voters(&self) -> Option<Step> {
-        let is_calm = self.voters().all(|voter| !voter.is_quiet && voter.departure().is_none());
-        if !is_calm || self.voters().count() != self.intended_voters() {
+        if !self.voters().all(Seat::stays) || self.voters().count() != self.intended_voters() {
             return None;
         }
-        let successor = self.stable_successor()?;
+        let successor = self.stable_successor().filter(|seat| !seat.flaps)?;
         if self.voters().any(|voter| voter.info.description.declines_vote) {
             return Some(Step::promote(successor, HealingReason::Declines));
+        }
+        if self.voters().any(|voter| voter.flaps) {
+            return Some(Step::promote(successor, HealingReason::Silent));
         }
 
         // With a difference of one, a swap would only exchange the two numbers.
@@ -213,93 +269,5 @@ impl<'a> Cluster<'a> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::proto::state::StandbyKind;
-
-    /// Each word is a member, and the first one leads. Its first letter is the role: `v` for a voter, `s` for a
-    /// spare standby, `m` for one that an operator has added, and `l` for a learner that waits for its vote.
-    /// Properties follow after colons.
-    fn plan(size: usize, members: &str) -> String {
-        let has = |word: &str, property: &str| word.split(':').skip(1).any(|part| part == property);
-        let value = |word: &str, name: &str| {
-            word.split(':').find_map(|part| part.strip_prefix(name)).unwrap_or("").to_owned()
-        };
-        let info = |word: &str| {
-            let mut info = MemberInfo { name: value(word, "name="), ..MemberInfo::default() };
-            info.standby = word.starts_with(['s', 'm']);
-            info.standby_kind = if word.starts_with('s') { StandbyKind::Spare } else { StandbyKind::Manual };
-            info.description.zone = value(word, "zone=");
-            info.description.declines_vote = has(word, "declines");
-            info.description.set_presence(match () {
-                () if has(word, "stops") => Presence::Stopping,
-                () if has(word, "leaves") => Presence::Leaving,
-                () => Presence::Running,
-            });
-            info
-        };
-        let infos: Vec<_> = members.split(' ').map(info).collect();
-        let seats = members.split(' ').zip(&infos).zip(1..).map(|((word, info), id)| {
-            let silence = Duration::from_secs(value(word, "silent=").parse().unwrap_or(0));
-            let runs = silence.is_zero() && info.description.presence() == Presence::Running;
-            let (is_voter, is_ready) = (word.starts_with('v'), runs && info.may_get_vote());
-            Seat {
-                id,
-                info,
-                is_voter,
-                silence,
-                is_quiet: !silence.is_zero(),
-                is_ready,
-                is_stable: !has(word, "new"),
-            }
-        });
-        let healing = Healing { is_on: true, members_max: 6, ..Healing::off(size) };
-        let step = Cluster { healing, leader: 1, seats: seats.collect() }.next_step();
-        step.map_or_else(String::new, |step| format!("{:?} {} {:?}", step.kind, step.member, step.reason))
-    }
-
-    #[test]
-    fn the_next_step_follows_the_rules() {
-        for (size, members, expected) in [
-            (3, "v v v s", ""),
-            // A silent voter.
-            (3, "v v v:silent=29 s", ""),
-            (3, "v v v:silent=30 s", "Demote 3 Silent"),
-            (3, "v v s:silent=30 s", "Vote 4 TooFewVoters"),
-            (3, "v v v:silent=9999", ""),
-            (3, "v v v:silent=30 s:new m s:declines", ""),
-            // A voter that stops or leaves.
-            (3, "v v v:stops s:new", "Vote 4 Stops"),
-            (3, "v v v:stops v", "Demote 3 Stops"),
-            (3, "v:stops v v:stops v", "Demote 3 Stops"),
-            (3, "v v v:stops s:stops", ""),
-            (3, "v v v:stops:silent=2 s", "Demote 3 Stops"),
-            (3, "v:leaves v v:leaves", "Demote 3 Leaves"),
-            (3, "v:leaves s:leaves", ""),
-            (1, "v:stops s", "Vote 2 Stops"),
-            // Another size.
-            (5, "v v v s:new", ""),
-            (5, "v v v v s:new", "Vote 5 TooFewVoters"),
-            (4, "v v v l s", ""),
-            (3, "v v v l", ""),
-            (3, "v v:silent=2 v v", "Demote 2 TooManyVoters"),
-            // Zones, and voters that decline.
-            (3, "v:zone=a v:zone=b s:zone=a s:zone=c", "Vote 4 TooFewVoters"),
-            (3, "v:zone=a v:zone=b v:zone=c:stops s:zone=a s:zone=c", "Vote 5 Stops"),
-            (3, "v:zone=a v:zone=a v:zone=b s:zone=c", "Vote 4 Zones"),
-            (3, "v:zone=a v:zone=a v:zone=b v:zone=c", "Demote 2 TooManyVoters"),
-            (3, "v:zone=a v:zone=a v:zone=b s:zone=b s", ""),
-            (3, "v:zone=a v:zone=a v:zone=b:silent=2 s:zone=c", ""),
-            (3, "v:declines v v s", "Vote 4 Declines"),
-            (3, "v:declines v v v", "Demote 1 Declines"),
-            // Dead standbys.
-            (3, "v v v s:silent=1799 m:silent=9999", ""),
-            (3, "v v v s:silent=1800", "Drop 4 Expired"),
-            (3, "v v v s:leaves:silent=2", "Drop 4 Leaves"),
-            (3, "v v v s:name=x:silent=30 s:name=x", "Drop 4 Superseded"),
-            (3, "v v v s:silent=30 s:silent=40 s", "Drop 5 Full"),
-        ] {
-            assert_eq!(plan(size, members), expected, "size {size}: {members}");
-        }
-    }
-}
+#[path = "plan_tests.rs"]
+mod tests;

@@ -1,14 +1,15 @@
-//! A cluster that heals itself, while its machines are replaced. This file plays the scaling group, and the
-//! tasks of `server::healing`. Machines join, die, get a new image, stay away for long, stop in order, and
-//! leave, at any moment. In some seeds, an operator changes the members too.
+//! A cluster that heals itself, while its machines join, die, get a new image, stay away for long, stop in order,
+//! and leave, at any moment. In some seeds, an operator changes the members too. This file also plays the tasks
+//! with which a member describes itself and passes its vote on. `machines` runs the rest.
 
+use super::scaling_group::ZONES;
 use super::{TICK_MS, World};
 use crate::invariants::durability::quorum;
 use crate::member::Member;
 use quorate_core::proto::command::ChangeKind;
 use quorate_core::replica::{
-    Description, HEALING_VERSION, Healed, HealingSettings, Input, MemberChange, Newcomer, Participation,
-    Presence, Problem, Replica, State, Token,
+    Description, HEALING_VERSION, Healed, HealingSettings, Input, MemberChange, Participation, Presence,
+    Problem, Replica, Token,
 };
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
@@ -22,16 +23,14 @@ const MACHINES_MAX: usize = 18;
 /// A member looks at its entry once in this many ticks, on average.
 const UPKEEP_EVERY_TICKS: u32 = 3;
 
-/// This bit marks the tokens of the machines. Their answers are ignored.
+/// This bit marks the tokens of the machines.
 const FLEET: u64 = 1 << 60;
 
 #[derive(Default)]
 pub(super) struct Fleet {
     requests: u64,
-    /// The machines that have a new image, and the member whose address each of them has.
-    addresses: BTreeMap<u64, u64>,
-    /// The machines without data that ask for a place.
-    newcomers: BTreeSet<u64>,
+    /// The zones that a scaling group has chosen.
+    pub(super) zones: BTreeMap<u64, u64>,
     departures: BTreeMap<u64, Departure>,
     /// The standbys that an operator has added, and has not promoted.
     manual: BTreeSet<u64>,
@@ -52,7 +51,7 @@ struct Departure {
 
 impl World {
     pub(super) fn heals(&self) -> bool {
-        self.options.replace_every_ms > 0
+        self.options.replace_every_ms > 0 || self.options.group.is_some()
     }
 
     fn living(&self) -> impl Iterator<Item = &Member> {
@@ -100,13 +99,9 @@ impl World {
     fn add_newcomer(&mut self, at_address_of: Option<u64>) {
         if self.living().count() < LIVING_MAX && self.members.len() < MACHINES_MAX {
             let id = self.add_machine();
-            self.fleet.newcomers.insert(id);
-            self.fleet.addresses.extend(at_address_of.map(|old| (id, self.address_of(old))));
+            self.machines.addresses.extend(at_address_of.map(|old| (id, self.address_of(old))));
+            self.start_machine(id);
         }
-    }
-
-    fn address_of(&self, id: u64) -> u64 {
-        self.fleet.addresses.get(&id).copied().unwrap_or(id)
     }
 
     fn operate_fleet(&mut self, at: usize) {
@@ -140,7 +135,7 @@ impl World {
         self.change(at, change);
     }
 
-    fn begin_departure(&mut self, at: usize, presence: Presence, is_final: bool) {
+    pub(super) fn begin_departure(&mut self, at: usize, presence: Presence, is_final: bool) {
         let member = &self.members[at];
         if member.replica.is_some() {
             let deadline = self.now + 5 * self.options.election_ticks * TICK_MS;
@@ -151,17 +146,30 @@ impl World {
         }
     }
 
-    /// Each fifth machine declines to vote. In half of the seeds, the machines are in three zones.
-    fn description_of(&self, id: u64) -> Description {
-        let presence =
-            self.fleet.departures.get(&id).map_or(Presence::Running, |departure| departure.presence);
-        let zone = if self.options.certificates { format!("z{}", id * id % 7 % 3) } else { String::new() };
-        Description { presence: presence.into(), zone, declines_vote: id.is_multiple_of(5), has_token: true }
+    /// In half of the seeds, the machines are in three zones.
+    pub(super) fn has_zones(&self) -> bool {
+        self.options.certificates
     }
 
-    fn request_change(&mut self, at: usize, change: MemberChange) {
+    pub(super) fn zone_of(&self, id: u64) -> u64 {
+        let by_id = if self.options.group.is_some() { id } else { id * id % 7 };
+        self.fleet.zones.get(&id).copied().unwrap_or(by_id % ZONES)
+    }
+
+    /// Each fifth machine declines to vote, except in a scaling group, whose machines all have the same settings.
+    pub(super) fn description_of(&self, id: u64) -> Description {
+        let presence =
+            self.fleet.departures.get(&id).map_or(Presence::Running, |departure| departure.presence);
+        let zone = if self.has_zones() { format!("z{}", self.zone_of(id)) } else { String::new() };
+        let declines_vote = id.is_multiple_of(5) && self.options.group.is_none();
+        Description { presence: presence.into(), zone, declines_vote, has_token: true }
+    }
+
+    pub(super) fn request_change(&mut self, at: usize, change: MemberChange) -> Token {
         self.fleet.requests += 1;
-        self.input(at, Input::Change { token: Token(FLEET | self.fleet.requests), change });
+        let token = Token(FLEET | self.fleet.requests);
+        self.input(at, Input::Change { token, change });
+        token
     }
 
     /// The work of a member after each tick.
@@ -171,7 +179,6 @@ impl World {
         if self.continue_departure(at) || self.rng.random_range(0..UPKEEP_EVERY_TICKS) != 0 {
             return;
         }
-        self.admit_newcomer(at);
 
         let description = self.description_of(id);
         let member = &mut self.members[at];
@@ -180,7 +187,7 @@ impl World {
         let own = state.members.get(&id);
         let lost_for = now.saturating_sub(replica.last_leader_contact().unwrap_or_default());
         if lost_for > Duration::from_millis(3 * self.options.election_ticks * TICK_MS) {
-            self.ask_to_return(at);
+            // The program has one request at a time, so they do not pile up without a leader.
         } else if own.is_some_and(|own| own.command_version == 0) {
             member.announced = false;
         } else if state.healing.is_none() && state.enabled_version >= HEALING_VERSION {
@@ -231,50 +238,6 @@ impl World {
             self.stop(at, down_until, false);
         }
         true
-    }
-
-    /// The state of a member that could answer a machine on its peer port.
-    fn state_for(&self, at: usize, asker: u64) -> Option<&State> {
-        let member = &self.members[at];
-        let is_reachable = !self.network.is_cut(asker, member.id) && !self.network.is_cut(member.id, asker);
-        let replica = member.replica.as_ref().filter(|_| is_reachable && member.runs(self.now));
-        replica.map(Replica::state).filter(|state| state.healing.is_some())
-    }
-
-    fn join(&mut self, through: usize, id: u64, incarnation: u64) {
-        let declines_vote = self.description_of(id).declines_vote;
-        let newcomer = Newcomer { incarnation, declines_vote, is_certified: false };
-        let replica = self.members[through].replica.as_ref().filter(|replica| replica.status().healthy);
-        if replica.is_some_and(|replica| has_place(replica.state(), id, &newcomer)) {
-            let peer_urls = vec![format!("http://m{}", self.address_of(id))];
-            self.request_change(through, MemberChange::Join { id, peer_urls, newcomer });
-        }
-    }
-
-    fn admit_newcomer(&mut self, at: usize) {
-        let Self { fleet, members, .. } = self;
-        fleet
-            .newcomers
-            .retain(|id| members[(id - 1) as usize].stopped && members[(id - 1) as usize].run == 0);
-        let waiting: Vec<u64> = self.fleet.newcomers.iter().copied().collect();
-        if let Some(&id) = waiting.choose(&mut self.rng)
-            && self.state_for(at, id).is_some()
-        {
-            self.join(at, id, 0);
-        }
-    }
-
-    fn ask_to_return(&mut self, at: usize) {
-        let Member { id, incarnation, .. } = self.members[at];
-        let through = self.rng.random_range(0..self.members.len());
-        let Some(state) = self.state_for(through, id) else { return };
-        if state.members.contains_key(&id) {
-            let members = (*state.members).clone();
-            self.input(at, Input::Introduced { members });
-        } else if !state.removed.contains(&id) {
-            self.coverage.note("dropped members that ask to return");
-            self.join(through, id, incarnation);
-        }
     }
 
     /// Checks a change that a member has applied.
@@ -342,12 +305,9 @@ impl World {
         }
 
         let is_waiting = |member: &&Member| {
-            let newcomer = Newcomer {
-                declines_vote: self.description_of(member.id).declines_vote,
-                ..Newcomer::default()
-            };
-            (!member.stopped || self.fleet.newcomers.contains(&member.id))
-                && has_place(state, member.id, &newcomer)
+            (!member.stopped || self.is_outside(member.id))
+                && !state.removed.contains(&member.id)
+                && self.would_admit(member.id)
         };
         self.living().find(is_waiting).map(|member| format!("machine {} has not joined", member.id))
     }
@@ -359,16 +319,21 @@ impl World {
             // Self-healing has not begun. It may still do so, and then move votes for the first time.
             return;
         }
+        // A machine that has flapped may get its vote back when that is forgotten.
+        let is_remembered = |world: &Self| {
+            let mut outlooks = world.members.iter().filter_map(|member| member.replica.as_ref()?.outlook());
+            outlooks.any(|outlook| {
+                world.living().any(|member| outlook.flaps(member.id) && member.replica.is_some())
+            })
+        };
+        let forgotten = self.now
+            + 10 * self.options.vote_delay_ms.max(2 * self.options.election_ticks * TICK_MS) * 12 / 10;
+        while is_remembered(self) && self.now < forgotten {
+            self.step_for(1_000);
+        }
         self.step_for(self.options.vote_delay_ms + 6_000);
         let before = voters(self);
         self.step_for(self.options.vote_delay_ms + 3_000);
         assert_eq!(voters(self), before, "the votes move although all members are well");
     }
-}
-
-/// Whether the cluster would admit a machine that it does not list.
-fn has_place(state: &State, id: u64, newcomer: &Newcomer) -> bool {
-    !state.members.contains_key(&id)
-        && !state.removed.contains(&id)
-        && state.healing.is_some_and(|healing| healing.has_place(&state.members, newcomer))
 }

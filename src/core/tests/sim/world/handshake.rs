@@ -218,7 +218,8 @@ impl World {
         }
         member.announcing = true;
         let (name, token) = (format!("m{}", member.id), Token(ANNOUNCE | member.id));
-        self.input(at, Input::Announce { token, name, client_urls: vec![] });
+        let client_urls = vec![super::machines::url_of(self.address_of(at as u64 + 1))];
+        self.input(at, Input::Announce { token, name, client_urls });
     }
 
     /// Whether a reply belongs to an announcement of the member itself.

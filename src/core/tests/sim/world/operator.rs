@@ -28,7 +28,7 @@ pub(super) struct Operator {
     /// Unanswered requests, and until when each one may still take effect.
     pending: BTreeMap<Token, u64>,
     /// New members that will be started when another member lists them.
-    joining: Vec<u64>,
+    pub(super) joining: Vec<u64>,
     /// Members whose machine is permanently lost or was wiped.
     pub(super) lost: BTreeSet<u64>,
     /// For each member, those that were lost when its removal was first requested.
@@ -277,6 +277,7 @@ impl World {
 
     pub(super) fn answer_operator(&mut self, token: Token, result: &Result<(u64, MemberInfo), ChangeError>) {
         self.operator.pending.remove(&token);
+        self.answer_machine(token, &result.as_ref().map(drop).map_err(Clone::clone));
         self.coverage.note(match result {
             Ok(_) => "membership changes",
             Err(ChangeError::NoQuorum { .. }) => "changes refused: no quorum",

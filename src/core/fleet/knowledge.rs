@@ -1,0 +1,101 @@
+//! What a machine keeps while its role changes.
+
+use super::protocol::{JoinAnswer, JoinRequest, Verdict};
+use super::steps::{Action, Question, Settings};
+use super::token::TokenOwner;
+use crate::replica::Probation;
+use std::time::Duration;
+
+#[derive(Debug)]
+pub(super) struct Knowledge {
+    pub(super) settings: Settings,
+    pub(super) request: JoinRequest,
+    /// The peer URLs in the last good list of the members.
+    member_urls: Vec<String>,
+    /// The peer URLs to which the token last led.
+    token_urls: Vec<String>,
+    /// A member has proved that `request.cluster` runs. A token of another cluster no longer counts.
+    pub(super) has_met_cluster: bool,
+    /// It lasts once per process, whether that begins as a member or as a forwarder.
+    pub(super) probation: Probation,
+    /// What the machine waits for, or why the cluster refuses it. Empty if all is well.
+    pub(super) problem: String,
+}
+
+impl Knowledge {
+    pub(super) fn new(settings: Settings) -> Self {
+        Self {
+            settings,
+            request: JoinRequest::default(),
+            member_urls: Vec::new(),
+            token_urls: Vec::new(),
+            has_met_cluster: false,
+            probation: Probation::default(),
+            problem: String::new(),
+        }
+    }
+
+    pub(super) fn timeouts(&self, count: u32) -> Duration {
+        self.settings.election_timeout * count
+    }
+
+    /// The peer URLs of all other machines that may be members.
+    pub(super) fn urls(&self) -> Vec<String> {
+        let mut urls = [&self.member_urls[..], &self.token_urls[..]].concat();
+        urls.retain(|url| !self.request.peer_urls.contains(url));
+        urls.sort_unstable();
+        urls.dedup();
+        urls
+    }
+
+    pub(super) fn knows_addresses(&self) -> bool {
+        self.settings.has_peers || !self.urls().is_empty()
+    }
+
+    pub(super) fn learn_members(&mut self, urls: Vec<String>) {
+        self.member_urls = urls;
+    }
+
+    pub(super) fn learn_token(&mut self, owner: &TokenOwner) {
+        if !self.has_met_cluster {
+            self.request.cluster = Some(owner.id);
+        }
+        if self.request.cluster == Some(owner.id) {
+            self.token_urls = owner.peer_urls();
+        }
+    }
+
+    pub(super) fn learn_answer(&mut self, answer: &JoinAnswer) {
+        (self.request.cluster, self.has_met_cluster) = (Some(answer.cluster), true);
+        // A member without a quorum may have an old list.
+        if self.member_urls.is_empty() || (answer.is_decision() && !answer.is_unwell) {
+            self.member_urls = answer.peer_urls();
+        }
+    }
+
+    /// Asks all addresses in turn, without a limit.
+    pub(super) fn question(&self) -> Question {
+        let needs_entry =
+            self.settings.can_forward && !self.probation.is_over() && !self.probation.has_begun();
+        let request = JoinRequest { needs_entry, ..self.request.clone() };
+        Question { request, urls: self.urls(), with_peers: true, at_once: false, limit: None }
+    }
+
+    pub(super) fn ask_all(&self) -> Action {
+        Action::Ask(Box::new(self.question()))
+    }
+
+    /// Takes an answer to [`Self::question`] for the probation. Returns whether the machine may begin to forward.
+    pub(super) fn may_forward(&mut self, now: Duration, answer: &JoinAnswer) -> bool {
+        if !matches!(answer.verdict, Verdict::Full { .. }) {
+            self.probation.interrupt();
+            return false;
+        }
+        self.probation.begin(answer.applied);
+        self.probation.observe(now, self.settings.election_timeout, answer.safety);
+        if !self.probation.is_over() {
+            self.problem = Probation::describe(answer.safety, &answer.member_infos());
+        }
+        self.probation.is_over()
+    }
+}

@@ -1,0 +1,96 @@
+//! The roles of a machine, and the changes between them.
+
+use super::forwarder::Forwarder;
+use super::knowledge::Knowledge;
+use super::member::Member;
+use super::protocol::JoinRequest;
+use super::seeker::Seeker;
+use super::steps::{Action, Event, Route, Settings};
+use std::time::Duration;
+
+/// The decisions of one process with a discovery token.
+///
+/// The caller begins with [`Self::seek`] or [`Self::resume`]. Then it carries out one [`Action`] at a time, and passes
+/// the result to [`Self::step`]. Times are readings of a monotonic clock.
+#[derive(Debug)]
+pub struct Machine {
+    knowledge: Knowledge,
+    role: Role,
+}
+
+#[derive(Debug)]
+enum Role {
+    /// It has no data, and will be a founder, a newcomer or a forwarder.
+    Seeker(Seeker),
+    /// It runs a member, which may have to return to its cluster.
+    Member(Member),
+    Forwarder(Forwarder),
+}
+
+impl Machine {
+    /// Creates a machine that knows nothing yet.
+    #[must_use]
+    pub fn new(settings: Settings) -> Self {
+        Self { knowledge: Knowledge::new(settings), role: Role::Member(Member::default()) }
+    }
+
+    /// Begins to look for the cluster, because the data directory is empty. `request` has a random id, and
+    /// `founder_id` is the id that the machine has as a founder.
+    pub fn seek(&mut self, now: Duration, mut request: JoinRequest, founder_id: u64) -> Action {
+        // A forwarder that has got a place is listed with its earlier id.
+        if let Role::Forwarder(_) = self.role {
+            (request.id, request.cluster) = (self.knowledge.request.id, self.knowledge.request.cluster);
+        }
+        self.knowledge.request = request;
+        let mut seeker = Seeker::new(now, founder_id);
+        let action = seeker.begin(&self.knowledge);
+        self.role = Role::Seeker(seeker);
+        action
+    }
+
+    /// Begins to watch over a member that has started. `request` has the ids of its data directory.
+    pub fn resume(&mut self, request: JoinRequest) -> Action {
+        (self.knowledge.request, self.knowledge.has_met_cluster) = (request, true);
+        self.knowledge.problem.clear();
+        self.role = Role::Member(Member::default());
+        Member::pause(&self.knowledge)
+    }
+
+    /// Takes the result of the last action, and returns the next one.
+    pub fn step(&mut self, now: Duration, event: Event) -> Action {
+        let action = match &mut self.role {
+            Role::Seeker(seeker) => seeker.step(&mut self.knowledge, now, event),
+            Role::Member(member) => member.step(&mut self.knowledge, now, event),
+            Role::Forwarder(forwarder) => forwarder.step(&mut self.knowledge, now, event),
+        };
+        if matches!(action, Action::Forward { .. }) {
+            self.knowledge.problem.clear();
+            self.role = Role::Forwarder(Forwarder::default());
+        }
+        action
+    }
+
+    /// What the machine waits for, or why its cluster refuses it. Empty if all is well.
+    #[must_use]
+    pub fn problem(&self) -> &str {
+        &self.knowledge.problem
+    }
+
+    /// Whether this process has passed its probation, so that a member that it starts needs none.
+    #[must_use]
+    pub fn has_served(&self) -> bool {
+        self.knowledge.probation.is_over()
+    }
+
+    /// Whether the machine has no data, and waits for a cluster that has formed without it.
+    #[must_use]
+    pub fn waits_for_running_cluster(&self) -> bool {
+        matches!(&self.role, Role::Seeker(seeker) if seeker.knows_cluster(&self.knowledge))
+    }
+
+    /// Where the clients go, if the machine forwards them.
+    #[must_use]
+    pub fn route(&self) -> Option<&Route> {
+        if let Role::Forwarder(forwarder) = &self.role { Some(forwarder.route()) } else { None }
+    }
+}

@@ -1,0 +1,108 @@
+//! A member without a leader asks its cluster to list it. The cluster may have dropped it, or may have replaced all
+//! members that it knows. It keeps its id and its data.
+
+use super::knowledge::Knowledge;
+use super::protocol::{JoinAnswer, Verdict};
+use super::steps::{Action, Event, OwnState};
+use super::token::Token;
+use std::time::Duration;
+
+/// A member asks after this many election timeouts without a leader. That is enough for an election.
+const LOST_TIMEOUTS: u32 = 3;
+
+#[derive(Debug, Default)]
+pub(super) struct Member {
+    /// When it first woke up.
+    began_at: Option<Duration>,
+    /// When it last began to ask.
+    asked_at: Option<Duration>,
+    trusts_token: bool,
+    /// Whether this round has tried the addresses at the token too.
+    has_read_token: bool,
+    /// The answer of this round without a decision.
+    undecided: Option<Box<JoinAnswer>>,
+}
+
+impl Member {
+    pub(super) fn pause(known: &Knowledge) -> Action {
+        Action::Pause(known.timeouts(1) / 2)
+    }
+
+    pub(super) fn step(&mut self, known: &mut Knowledge, now: Duration, event: Event) -> Action {
+        match event {
+            Event::Woke(Some(own)) => return self.on_wake(known, now, own),
+            Event::Woke(None) => return Self::pause(known),
+            Event::Answered { answer, .. } if answer.is_decision() => {
+                return self.on_answer(known, now, &answer);
+            }
+            Event::Answered { answer, .. } => self.undecided = Some(answer),
+            Event::Token(Ok(Token::Owned(owner))) => {
+                let before = known.urls();
+                known.learn_token(&owner);
+                let mut question = known.question();
+                question.urls.retain(|url| !before.contains(url));
+                question.with_peers = false;
+                return Action::Ask(Box::new(question));
+            }
+            Event::Unanswered(_) | Event::Token(_) => {}
+        }
+
+        if !std::mem::replace(&mut self.has_read_token, true) {
+            return Action::ReadToken { is_needed: false };
+        }
+        known.probation.interrupt();
+        let Some(answer) = self.undecided.take() else { return Self::pause(known) };
+        self.on_answer(known, now, &answer)
+    }
+
+    fn on_wake(&mut self, known: &mut Knowledge, now: Duration, own: OwnState) -> Action {
+        if !own.is_on_probation {
+            known.probation.end();
+        }
+        let (lost_after, began_at) = (known.timeouts(LOST_TIMEOUTS), *self.began_at.get_or_insert(now));
+        if own.leader_contact.unwrap_or(now.saturating_sub(began_at)) < lost_after {
+            known.problem.clear();
+            return Self::pause(known);
+        }
+        if self.asked_at.is_some_and(|asked_at| now < asked_at + lost_after) {
+            return Self::pause(known);
+        }
+
+        (self.asked_at, self.trusts_token) = (Some(now), own.trusts_token);
+        (self.has_read_token, self.undecided) = (false, None);
+        known.learn_members(own.peer_urls);
+        known.ask_all()
+    }
+
+    fn on_answer(&mut self, known: &mut Knowledge, now: Duration, answer: &JoinAnswer) -> Action {
+        let reason = match &answer.verdict {
+            Verdict::Full { .. } => "the cluster is full",
+            Verdict::NotCertified => {
+                "the cluster has users: it needs a certificate for members, or `quorate healing --newcomers open`"
+            }
+            Verdict::Refused { reason } => reason,
+            Verdict::Admitted { .. } | Verdict::Wait { .. } | Verdict::Replaced { .. } => "",
+        };
+        if !reason.is_empty() {
+            known.problem = format!(
+                "the cluster no longer lists this member, and does not take it back: {reason}. It keeps its data, and asks again"
+            );
+        }
+        if !self.trusts_token {
+            return Self::pause(known);
+        }
+
+        known.learn_answer(answer);
+        if known.settings.can_forward && known.may_forward(now, answer) {
+            return Action::Forward { members: answer.members.len() };
+        }
+        // Even without a decision: the others may have no quorum without this member, and it may know none of them.
+        let is_listed = answer.members.iter().any(|member| member.id == known.request.id);
+        match answer.verdict {
+            Verdict::Admitted { .. } | Verdict::Wait { .. } if is_listed => {
+                Action::Introduce(answer.member_infos())
+            }
+            _ => Self::pause(known),
+        }
+    }
+}

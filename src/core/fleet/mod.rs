@@ -1,0 +1,41 @@
+//! How a machine with a discovery token finds its part in a cluster.
+//!
+//! A [`Machine`] makes all decisions of one process, and a [`Door`] those of the member that it asks. Like
+//! `replica`, they have no sockets or clocks, so the simulation runs them.
+//!
+//! | a machine that | finds | becomes |
+//! | --- | --- | --- |
+//! | has no data | a token that lacks founders, and no member at any address that it knows | a founder |
+//! | has no data | itself among the founders of a token, and no sign that the cluster has formed | a founder |
+//! | has no data | a member that admits it | a newcomer, and then a member |
+//! | has no data | a full cluster | a forwarder, after its [probation](crate::replica::Probation) |
+//! | has no data | no member, although it knows that the cluster has formed | nothing: it gives up |
+//! | has data | a leader | a member |
+//! | has data | no leader, but a member that lists it again | a member that returns |
+//! | has data | no leader, but a full cluster | a forwarder, after its probation |
+//! | forwards | a free place, or a standby that gives way | a newcomer, or a member that returns |
+//!
+//! Invariants:
+//! - A machine that has met its cluster, or has read that it runs, never founds one.
+//! - A forwarder passes on a connection only if the member has proved its cluster after the connection was
+//!   opened ([`Route`]).
+//!
+//! The leader's part is in `replica::membership::healing`, except for [`Token::claim`].
+
+mod door;
+mod forwarder;
+mod knowledge;
+mod machine;
+mod member;
+mod protocol;
+mod seeker;
+mod steps;
+#[cfg(test)]
+mod tests;
+mod token;
+
+pub use door::{Door, Judgement};
+pub use machine::Machine;
+pub use protocol::{AnsweredMember, JoinAnswer, JoinRequest, Verdict};
+pub use steps::{Action, Event, NoAnswer, OwnState, Question, Refusal, Route, Settings};
+pub use token::{Claim, Token, TokenOwner};

@@ -1,0 +1,193 @@
+//! A machine without data reads its token, and asks the members that it knows of. It founds a cluster only if
+//! neither shows one.
+
+use super::knowledge::Knowledge;
+use super::protocol::{JoinAnswer, Verdict};
+use super::steps::{Action, Event, NoAnswer, Question, Refusal};
+use super::token::Token;
+use std::time::Duration;
+
+/// The machine gives up when no member has answered for this time.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(30);
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Before it founds, the machine waits this many election timeouts for an answer. The addresses may belong to
+/// other founders, which do not answer yet.
+const FOUNDING_TIMEOUTS: u32 = 3;
+
+const NOT_CERTIFIED: &str = "the cluster has users, so the discovery token alone admits nobody. Give this machine a \
+    certificate for members, or run `quorate healing --newcomers open` as root";
+
+#[derive(Debug)]
+pub(super) struct Seeker {
+    founder_id: u64,
+    /// When a member last answered, or when this machine learned where to ask.
+    answered_at: Duration,
+    /// The token has said that its cluster runs.
+    has_read_of_cluster: bool,
+    /// The last round has ended with a decision, so the next one needs no token.
+    skips_token: bool,
+    /// Why the token has been of no use in this round.
+    token_failure: Option<String>,
+    awaited: Awaited,
+}
+
+/// The purpose of the present question.
+#[derive(Debug)]
+enum Awaited {
+    Place,
+    /// Whether a cluster runs. If not, the machine takes this action.
+    SignOfCluster(Action),
+    /// The members offer no other way to join, for these reasons.
+    ClientPort(Vec<String>),
+    /// The token alone is not enough, but a certificate for clients may give the rights of root.
+    CertifiedClientPort,
+}
+
+impl Seeker {
+    pub(super) fn new(now: Duration, founder_id: u64) -> Self {
+        Self {
+            founder_id,
+            answered_at: now,
+            has_read_of_cluster: false,
+            skips_token: false,
+            token_failure: None,
+            awaited: Awaited::Place,
+        }
+    }
+
+    /// A machine that has just forwarded its clients knows the members.
+    pub(super) fn begin(&mut self, known: &Knowledge) -> Action {
+        self.skips_token = known.has_met_cluster;
+        self.next_round(known)
+    }
+
+    pub(super) fn knows_cluster(&self, known: &Knowledge) -> bool {
+        known.has_met_cluster || self.has_read_of_cluster
+    }
+
+    pub(super) fn step(&mut self, known: &mut Knowledge, now: Duration, event: Event) -> Action {
+        let awaited = std::mem::replace(&mut self.awaited, Awaited::Place);
+        match (event, awaited) {
+            (Event::Woke(_), _) => self.next_round(known),
+            (Event::Token(token), _) => self.on_token(known, now, token),
+            (Event::Answered { answer, .. }, Awaited::SignOfCluster(found))
+                if !self.shows_cluster(&answer) =>
+            {
+                found
+            }
+            (Event::Answered { answer, .. }, _) => self.on_answer(known, now, &answer),
+            (Event::Unanswered(_), Awaited::SignOfCluster(found)) => found,
+            (Event::Unanswered(_), Awaited::CertifiedClientPort) => {
+                Action::Quit(Refusal::Refused(NOT_CERTIFIED.into()))
+            }
+            (Event::Unanswered(failure), Awaited::ClientPort(reasons)) => {
+                self.on_silence(known, now, [reasons, failure.reasons].concat())
+            }
+            (Event::Unanswered(NoAnswer { reasons, older }), Awaited::Place) => match known.request.cluster {
+                // That way proves nothing, so the id of the cluster must be known.
+                Some(cluster) if !older.is_empty() => {
+                    self.awaited = Awaited::ClientPort(reasons);
+                    Action::JoinThroughClientPort { cluster, urls: older, needs_certificate: false }
+                }
+                _ => self.on_silence(known, now, reasons),
+            },
+        }
+    }
+
+    fn next_round(&mut self, known: &Knowledge) -> Action {
+        self.token_failure = None;
+        if std::mem::take(&mut self.skips_token) {
+            return known.ask_all();
+        }
+        Action::ReadToken { is_needed: !known.knows_addresses() }
+    }
+
+    fn on_token(&mut self, known: &mut Knowledge, now: Duration, token: Result<Token, String>) -> Action {
+        let owner = match token {
+            Ok(Token::Owned(owner)) => owner,
+            Ok(Token::Open) if !self.knows_cluster(known) => return self.found_unless_formed(known, true),
+            Ok(Token::Open) => return known.ask_all(),
+            Ok(Token::Missing(reason)) | Err(reason) => {
+                self.token_failure = Some(reason);
+                return known.ask_all();
+            }
+        };
+        if known.request.cluster.is_none() {
+            self.answered_at = now;
+        }
+        known.learn_token(&owner);
+        self.has_read_of_cluster |= owner.present_urls.is_some();
+
+        // A founder that finds its registration was interrupted in its first start, or has lost its data since.
+        let own = owner.founders.get(&self.founder_id);
+        let is_founder = own.is_some_and(|(name, _)| *name == known.request.name);
+        if is_founder && !self.knows_cluster(known) {
+            return self.found_unless_formed(known, false);
+        }
+        if !is_founder && !known.request.may_be_standby {
+            // It gets the error of a founder that comes too late.
+            return Action::Found { may_join_instead: false };
+        }
+        known.ask_all()
+    }
+
+    fn found_unless_formed(&mut self, known: &Knowledge, may_join_instead: bool) -> Action {
+        let found = Action::Found { may_join_instead };
+        if !known.knows_addresses() {
+            return found;
+        }
+        self.awaited = Awaited::SignOfCluster(found);
+        let limit = Some(known.timeouts(FOUNDING_TIMEOUTS));
+        Action::Ask(Box::new(Question { at_once: true, limit, ..known.question() }))
+    }
+
+    /// Whether the answer comes from a cluster that has formed without this machine.
+    fn shows_cluster(&self, answer: &JoinAnswer) -> bool {
+        match answer.verdict {
+            Verdict::Admitted { id } => id != self.founder_id,
+            Verdict::Wait { .. } => answer.heals,
+            _ => true,
+        }
+    }
+
+    fn on_answer(&mut self, known: &mut Knowledge, now: Duration, answer: &JoinAnswer) -> Action {
+        self.answered_at = now;
+        known.learn_answer(answer);
+        if known.settings.can_forward && known.may_forward(now, answer) {
+            return Action::Forward { members: answer.members.len() };
+        }
+        match &answer.verdict {
+            Verdict::Admitted { id } => {
+                return Action::Join { cluster: answer.cluster, id: *id, members: answer.member_infos() };
+            }
+            Verdict::Wait { reason } => known.problem = format!("waiting for the running cluster: {reason}"),
+            Verdict::Full { .. } if known.settings.can_forward => self.skips_token = true,
+            Verdict::Full { .. } => return Action::Quit(Refusal::Full(answer.members.len())),
+            Verdict::Replaced { id } => return Action::Quit(Refusal::Replaced(*id)),
+            Verdict::Refused { reason } => return Action::Quit(Refusal::Refused(reason.clone())),
+            Verdict::NotCertified => {
+                self.awaited = Awaited::CertifiedClientPort;
+                let (cluster, urls) = (answer.cluster, known.urls());
+                return Action::JoinThroughClientPort { cluster, urls, needs_certificate: true };
+            }
+        }
+        Action::Pause(RETRY_INTERVAL)
+    }
+
+    fn on_silence(&mut self, known: &mut Knowledge, now: Duration, mut reasons: Vec<String>) -> Action {
+        known.probation.interrupt();
+        reasons.sort_unstable();
+        reasons.extend(self.token_failure.take());
+        if reasons.is_empty() {
+            reasons.push("the discovery token leads to no other member".to_owned());
+        }
+        let reasons = reasons.join("; ");
+        if now >= self.answered_at + GIVE_UP_AFTER {
+            return Action::Quit(Refusal::NoAnswer(reasons));
+        }
+        known.problem = format!("waiting for an answer of the running cluster: {reasons}");
+        Action::Pause(RETRY_INTERVAL)
+    }
+}

@@ -1,0 +1,202 @@
+//! The table in the documentation of this module. The simulation tests the same code under faults.
+
+use super::*;
+use crate::replica::Safety;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const CLUSTER: u64 = 7;
+const FOUNDER: u64 = 1;
+
+fn answered(url: &str, kind: &str) -> Event {
+    let verdict = match kind {
+        "admitted" => Verdict::Admitted { id: 9 },
+        "founder" => Verdict::Admitted { id: FOUNDER },
+        "wait" | "forming" => Verdict::Wait { reason: String::new() },
+        "closed" => Verdict::Refused { reason: String::new() },
+        "users" => Verdict::NotCertified,
+        _ => Verdict::Full { sync_interval_ms: 5000 },
+    };
+    let member = |(id, name): (u64, &str)| AnsweredMember {
+        id,
+        name: name.to_owned(),
+        peer_urls: vec![name.to_owned()],
+        client_urls: vec![name.to_uppercase()],
+    };
+    let listed = [(2, "a"), (3, "b")].into_iter().chain((kind == "admitted").then_some((9, "own")));
+    let is_repairing = kind == "repairing";
+    let answer = JoinAnswer {
+        cluster: CLUSTER,
+        heals: kind != "forming",
+        members: listed.map(member).collect(),
+        verdict,
+        is_unwell: kind == "unwell",
+        offers_place: kind == "offer",
+        applied: 5,
+        safety: Some(Safety { safe_index: if is_repairing { 0 } else { 5 }, is_repairing, awaited_voter: 0 }),
+    };
+    Event::Answered { url: url.to_owned(), answer: Box::new(answer) }
+}
+
+fn event(word: &str) -> Event {
+    let owned = |id, founder: &str, present: Option<&str>| {
+        let founders = BTreeMap::from([(FOUNDER, (founder.to_owned(), vec![founder.to_owned()]))]);
+        let present_urls = present.map(|url| vec![url.to_owned()]);
+        Event::Token(Ok(Token::Owned(TokenOwner { id, founders, present_urls })))
+    };
+    let member = |leader_contact| {
+        let own = OwnState {
+            leader_contact,
+            is_on_probation: true,
+            peer_urls: vec!["old".into()],
+            trusts_token: true,
+        };
+        Event::Woke(Some(own))
+    };
+    match word {
+        "woke" => Event::Woke(None),
+        "led" => member(Some(Duration::ZERO)),
+        "lost" => member(Some(Duration::from_secs(3))),
+        "open" => Event::Token(Ok(Token::Open)),
+        "missing" => Event::Token(Ok(Token::Missing(String::new()))),
+        "ours" => owned(CLUSTER, "own", None),
+        "running" => owned(CLUSTER, "own", Some("a")),
+        "foreign" => owned(8, "x", Some("x")),
+        "silent" => Event::Unanswered(NoAnswer::default()),
+        "older" => Event::Unanswered(NoAnswer { reasons: Vec::new(), older: vec!["a".into()] }),
+        _ => word.split_once(':').map(|(url, kind)| answered(url, kind)).unwrap(),
+    }
+}
+
+/// Passes one event per second to a machine. The first word says whether it has `data`, has `peers`, or is
+/// `embedded`. The word `later` lets a minute pass.
+fn play(script: &str) -> (Machine, String) {
+    let (kind, events) = script.split_once(' ').unwrap();
+    let election_timeout = Duration::from_secs(1);
+    let mut machine = Machine::new(Settings {
+        election_timeout,
+        has_peers: kind == "peers",
+        can_forward: kind != "embedded",
+    });
+    let (name, mut now) = ("own".to_owned(), Duration::ZERO);
+    let request = JoinRequest {
+        id: 9,
+        peer_urls: vec![name.clone()],
+        name,
+        may_be_standby: true,
+        ..JoinRequest::default()
+    };
+    let mut action = match kind {
+        "data" => machine.resume(JoinRequest { cluster: Some(CLUSTER), incarnation: 1, ..request.clone() }),
+        _ => machine.seek(now, request.clone(), FOUNDER),
+    };
+    for word in events.split(' ') {
+        now += election_timeout;
+        match word {
+            "later" => now += 60 * election_timeout,
+            "restart" => action = machine.seek(now, request.clone(), FOUNDER),
+            _ => action = machine.step(now, event(word)),
+        }
+    }
+    let text = match action {
+        Action::Ask(question) => {
+            let verb = if question.request.only_checks { "Check" } else { "Ask" };
+            format!("{verb} {}", question.urls.join(" ")).trim().to_owned()
+        }
+        Action::Quit(refusal) => format!("{refusal:?}"),
+        other => format!("{other:?}"),
+    };
+    (machine, text.split(['(', '{']).next().unwrap().trim().to_owned())
+}
+
+#[test]
+fn each_case_leads_to_its_role() {
+    for (script, expected) in [
+        // Founders.
+        ("empty open", "Found"),
+        ("peers open", "Ask"),
+        ("peers open silent", "Found"),
+        ("empty ours", "Found"),
+        ("peers ours a:founder", "Found"),
+        ("peers ours a:forming", "Found"),
+        // A machine that knows of the cluster never founds.
+        ("peers open a:admitted", "Join"),
+        ("peers open a:wait woke open", "Ask a b"),
+        ("peers open a:wait woke open silent", "Pause"),
+        ("peers ours a:wait woke ours silent", "Pause"),
+        ("empty running silent woke open silent", "Pause"),
+        ("empty running silent woke open later silent", "NoAnswer"),
+        ("peers open a:wait woke foreign", "Ask a b"),
+        // Newcomers.
+        ("empty running", "Ask a"),
+        ("empty running a:admitted", "Join"),
+        ("peers missing a:admitted", "Join"),
+        ("empty running older", "JoinThroughClientPort"),
+        ("peers missing older", "Pause"),
+        ("empty running a:users silent", "Refused"),
+        ("empty running a:closed", "Refused"),
+        ("embedded running a:full", "Full"),
+        // Forwarders.
+        ("empty running a:full", "Forward"),
+        ("empty running a:repairing woke", "Ask a b"),
+        ("empty running a:repairing woke a:full", "Forward"),
+        ("empty running a:full woke", "Check a b"),
+        ("empty running a:full woke b:full woke", "Check b"),
+        ("empty running a:full woke b:full woke silent", "Check a"),
+        ("empty running a:full woke b:full woke silent silent silent", "ReadToken"),
+        ("empty running a:full woke b:full woke b:unwell", "Pause"),
+        ("empty running a:full woke b:full woke b:unwell later woke b:unwell", "Check a"),
+        ("empty running a:full woke b:offer", "Ask b"),
+        ("empty running a:full woke b:offer b:offer", "Pause"),
+        ("empty running a:full woke b:offer silent", "Check b"),
+        ("empty running a:full woke b:offer b:admitted", "Restart"),
+        ("empty running a:full woke b:offer b:admitted restart", "Ask a b"),
+        // Members.
+        ("data led", "Pause"),
+        ("data lost", "Ask old"),
+        ("data lost silent running", "Ask a"),
+        ("data lost silent foreign", "Ask"),
+        ("data lost silent running a:admitted", "Introduce"),
+        ("data lost a:repairing", "Pause"),
+        ("data lost a:full woke", "Check a b"),
+    ] {
+        assert_eq!(play(script).1, expected, "{script}");
+    }
+}
+
+#[test]
+fn a_connection_needs_a_later_proof_of_the_same_member() {
+    // The route 1 leads to `b`, and the connection is opened after the fourth event.
+    let (start, opened_at) = ("empty running a:full woke b:full", Duration::from_millis(4500));
+    for (rest, is_covered, client_urls) in [
+        ("woke", false, "B"),
+        ("woke b:full", true, "B"),
+        ("woke silent", false, ""),
+        ("woke silent a:full", false, "A"),
+        ("woke b:unwell later woke b:unwell a:unwell", true, "B"),
+        ("woke b:unwell later woke b:unwell a:full", false, "A"),
+    ] {
+        let (machine, _) = play(&format!("{start} {rest}"));
+        let route = machine.route().unwrap();
+        assert_eq!(
+            (route.covers(1, opened_at), &*route.client_urls.concat()),
+            (is_covered, client_urls),
+            "{rest}"
+        );
+    }
+}
+
+#[test]
+fn the_leader_claims_every_token_that_no_other_cluster_has() {
+    for (word, url, expected) in [
+        ("missing", "a", Claim::Restore),
+        ("open", "a", Claim::Register),
+        ("ours", "a", Claim::Register),
+        ("running", "a", Claim::Holds),
+        ("running", "b", Claim::Update),
+        ("foreign", "x", Claim::Lost),
+    ] {
+        let Event::Token(Ok(token)) = event(word) else { unreachable!() };
+        assert_eq!(token.claim(CLUSTER, &[url.to_owned()]), expected, "{word}");
+    }
+}

@@ -1,0 +1,177 @@
+//! The rules for votes and places, as tables.
+//!
+//! Each word is a member, and the first one leads. Its first letter is the role: `v` for a voter, `s` for a
+//! spare standby, `m` for one that an operator has added, and `l` for a learner that waits for its vote.
+//! Properties follow after colons.
+
+use super::*;
+use crate::proto::command::Presence;
+use crate::proto::peer::{Attendance, Outlook};
+use crate::proto::state::StandbyKind;
+use crate::replica::membership::healing::places::gives_way;
+
+fn has(word: &str, property: &str) -> bool {
+    word.split(':').skip(1).any(|part| part == property)
+}
+
+fn value(word: &str, name: &str) -> Option<String> {
+    word.split(':').find_map(|part| part.strip_prefix(name)).map(str::to_owned)
+}
+
+fn number(word: &str, name: &str) -> Option<u64> {
+    value(word, name).map(|text| text.parse().unwrap())
+}
+
+fn info(word: &str) -> MemberInfo {
+    let mut info = MemberInfo { name: value(word, "name=").unwrap_or_default(), ..MemberInfo::default() };
+    info.peer_urls.extend(value(word, "url="));
+    info.standby = word.starts_with(['s', 'm']);
+    info.standby_kind = if word.starts_with('s') { StandbyKind::Spare } else { StandbyKind::Manual };
+    info.description.zone = value(word, "zone=").unwrap_or_default();
+    info.description.declines_vote = has(word, "declines");
+    info.description.set_presence(match () {
+        () if has(word, "stops") => Presence::Stopping,
+        () if has(word, "leaves") => Presence::Leaving,
+        () if has(word, "joins") => Presence::Unknown,
+        () => Presence::Running,
+    });
+    info
+}
+
+fn healing(size: usize) -> Healing {
+    Healing { is_on: true, members_max: 6, ..Healing::off(size) }
+}
+
+fn with_cluster<T>(size: usize, members: &str, judge: impl Fn(&Cluster) -> T) -> T {
+    let infos: Vec<_> = members.split(' ').map(info).collect();
+    let seats = members.split(' ').zip(&infos).zip(1..).map(|((word, info), id)| {
+        let silence = Duration::from_secs(number(word, "silent=").unwrap_or(0));
+        let runs = silence.is_zero() && info.description.presence() == Presence::Running;
+        Seat {
+            id,
+            info,
+            is_voter: word.starts_with('v'),
+            matched: number(word, "log=").unwrap_or(9),
+            silence,
+            is_quiet: !silence.is_zero(),
+            is_fit: !has(word, "full"),
+            is_ready: runs && info.may_get_vote() && !has(word, "full"),
+            is_stable: !has(word, "new"),
+            flaps: has(word, "flaps"),
+        }
+    });
+    judge(&Cluster { healing: healing(size), leader: 1, seats: seats.collect() })
+}
+
+fn plan(size: usize, members: &str) -> String {
+    let step = with_cluster(size, members, |cluster| cluster.next_step());
+    step.map_or_else(String::new, |step| format!("{:?} {} {:?}", step.kind, step.member, step.reason))
+}
+
+#[test]
+fn the_next_step_follows_the_rules() {
+    for (size, members, expected) in [
+        (3, "v v v s", ""),
+        // A silent voter.
+        (3, "v v v:silent=29 s", ""),
+        (3, "v v v:silent=30 s", "Demote 3 Silent"),
+        (3, "v v s:silent=30 s", "Vote 4 TooFewVoters"),
+        (3, "v v v:silent=9999", ""),
+        (3, "v v v:silent=30 s:new m s:declines", ""),
+        // A voter that stops or leaves.
+        (3, "v v v:stops s:new", "Vote 4 Stops"),
+        (3, "v v v:stops v", "Demote 3 Stops"),
+        (3, "v:stops v v:stops v", "Demote 3 Stops"),
+        (3, "v v v:stops s:stops", ""),
+        (3, "v v v:stops:silent=2 s", "Demote 3 Stops"),
+        (3, "v:leaves v v:leaves", "Demote 3 Leaves"),
+        (3, "v:leaves s:leaves", ""),
+        (1, "v:stops s", "Vote 2 Stops"),
+        // Another size.
+        (5, "v v v s:new", ""),
+        (5, "v v v v s:new", "Vote 5 TooFewVoters"),
+        (4, "v v v l s", ""),
+        (3, "v v v l", ""),
+        (3, "v v:silent=2 v v", "Demote 2 TooManyVoters"),
+        // Zones, and voters that decline.
+        (3, "v:zone=a v:zone=b s:zone=a s:zone=c", "Vote 4 TooFewVoters"),
+        (3, "v:zone=a v:zone=b v:zone=c:stops s:zone=a s:zone=c", "Vote 5 Stops"),
+        (3, "v:zone=a v:zone=a v:zone=b s:zone=c", "Vote 4 Zones"),
+        (3, "v:zone=a v:zone=a v:zone=b v:zone=c", "Demote 2 TooManyVoters"),
+        (3, "v:zone=a v:zone=a v:zone=b s:zone=b s", ""),
+        (3, "v:zone=a v:zone=a v:zone=b:silent=2 s:zone=c", ""),
+        (3, "v:declines v v s", "Vote 4 Declines"),
+        (3, "v:declines v v v", "Demote 1 Declines"),
+        // A machine with a new disk, and machines that flap.
+        (3, "v v v:silent=2:url=x s:url=x", "Demote 3 Superseded"),
+        (3, "v v v:silent=2:name=x s:name=x", ""),
+        (3, "v v v:flaps:silent=2 s", "Demote 3 Silent"),
+        (3, "v v v:flaps s", "Vote 4 Silent"),
+        (3, "v v:flaps v v", "Demote 2 Silent"),
+        (3, "v v v:flaps s:flaps", ""),
+        (3, "v v s:flaps s", "Vote 4 TooFewVoters"),
+        (3, "v v s:flaps", "Vote 3 TooFewVoters"),
+        (3, "v:zone=a v:zone=a v:zone=b s:zone=c:flaps", ""),
+        // Dead standbys.
+        (3, "v v v s:silent=1799 m:silent=9999", ""),
+        (3, "v v v s:silent=1800", "Drop 4 Expired"),
+        (3, "v v v s:leaves:silent=2", "Drop 4 Leaves"),
+        (3, "v v v s:name=x:silent=30 s:name=x", "Drop 4 Superseded"),
+        (3, "v v v s:silent=30 s:silent=40 s", "Drop 5 Full"),
+    ] {
+        assert_eq!(plan(size, members), expected, "size {size}: {members}");
+    }
+}
+
+#[test]
+fn the_safe_index_survives_the_loss_of_a_voter() {
+    for (size, members, expected) in [
+        (3, "v v v s", Some((9, false))),
+        (3, "v v v:log=4 s", Some((4, false))),
+        (3, "v v v:silent=2 s", Some((0, true))),
+        (3, "v v v:stops s:joins", Some((0, true))),
+        (3, "v v v:stops v", Some((0, true))),
+        (3, "v v s:new", Some((0, true))),
+        (5, "v v v v:log=7 v:silent=2 s", Some((7, true))),
+        // Nobody can take the vote.
+        (3, "v v", Some((0, false))),
+        (3, "v v v:silent=2 s:declines s:full", Some((0, false))),
+        (3, "v v v:silent=2 m s:silent=2", Some((0, false))),
+        // A machine that forwards may take the place of the silent standby.
+        (3, "v v v:silent=2 m m s:silent=2", Some((0, true))),
+        (2, "v v s", None),
+    ] {
+        let safety = with_cluster(size, members, |cluster| cluster.safety());
+        assert_eq!(safety.map(|it| (it.safe_index, it.is_repairing)), expected, "size {size}: {members}");
+    }
+}
+
+#[test]
+fn a_standby_gives_way_if_it_is_gone_or_a_zone_is_missing() {
+    for (members, newcomer, expected) in [
+        ("v v v s", "s", ""),
+        ("v v v s:silent=9", "s", ""),
+        ("v v v s:silent=10 s:silent=11", "s", "5 Full"),
+        ("v v v s:stops", "s", ""),
+        ("v v v s:stops:silent=2", "s:declines", "4 Stops"),
+        ("v v v:silent=99 m:silent=99", "s", ""),
+        ("v:zone=a v:zone=b v:zone=a s:zone=a s:zone=b", "s:zone=c", "4 Zones"),
+        ("v:zone=a v:zone=b v:zone=c:silent=2 s:zone=a", "s:zone=c", "4 Zones"),
+        ("v:zone=a v:zone=b v:zone=a s s:zone=a", "s:zone=c", "4 Zones"),
+        ("v:zone=a v:zone=b v:zone=a s:zone=c:declines", "s:zone=c", "4 Zones"),
+        ("v:zone=a v:zone=b v:zone=a s:zone=a", "s:zone=b", ""),
+        ("v:zone=a v:zone=b v:zone=a s:zone=a", "s:zone=c:declines", ""),
+        ("v:zone=a v:zone=b v:zone=c s:zone=d", "s:zone=e", ""),
+        ("v:zone=a v:zone=b v:zone=a s:zone=a s:joins", "s:zone=c", ""),
+    ] {
+        let words = || (1..).zip(members.split(' '));
+        let silent = |(member, word)| {
+            Some(Attendance { member, silent_ms: 1000 * number(word, "silent=")?, ..Attendance::default() })
+        };
+        let outlook = Outlook { attendance: words().filter_map(silent).collect(), safety: None };
+        let infos = words().map(|(id, word)| (id, info(word))).collect();
+        let chosen = gives_way(&healing(3), &infos, &outlook, &info(newcomer).description);
+        let chosen = chosen.map_or_else(String::new, |(id, reason)| format!("{id} {reason:?}"));
+        assert_eq!(chosen, expected, "{newcomer} waits for {members}");
+    }
+}

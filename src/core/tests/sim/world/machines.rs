@@ -1,0 +1,429 @@
+//! Runs the production `Machine` of each process in a fleet, and the `Door` of the members that it asks. This file
+//! plays their sockets and the discovery service, as `server::fleet` does in the program.
+
+use super::{TICK_MS, World, history_limits};
+use crate::bugs::Bug;
+use crate::disk::Disk;
+use crate::member::Member;
+use quorate_core::fleet::{
+    Action, Claim, Door, Event, JoinRequest, Judgement, Machine, NoAnswer, OwnState, Question, Settings,
+    Token, TokenOwner, Verdict,
+};
+use quorate_core::replica::{self, COMMAND_VERSION, ChangeError, Input, State};
+use rand::RngExt as _;
+use rand::seq::SliceRandom as _;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// The next member is asked after this time without an answer, as in the program.
+const NEXT_AFTER_MS: u64 = 500;
+
+/// A question ends after this time if its member does not answer.
+const QUESTION_MS: u64 = 7_000;
+
+/// How often the leader checks the token.
+const CLAIM_EVERY_MS: u64 = 1_000;
+
+/// A forwarder must leave a dead member within this many election timeouts.
+const LEAVE_TIMEOUTS: u64 = 7;
+
+#[derive(Default)]
+pub(super) struct Machines {
+    /// By the id of the member that the machine runs, or would run.
+    processes: BTreeMap<u64, Process>,
+    /// The machines that have the address of an earlier one, and the id of that one.
+    pub(super) addresses: BTreeMap<u64, u64>,
+    /// The addresses of dead machines at which another cluster runs.
+    pub(super) strangers: BTreeSet<u64>,
+    /// `None` until the cluster has registered or the service has lost the token.
+    pub(super) token: Option<Token>,
+    pub(super) service_down_until: u64,
+    next_claim: u64,
+}
+
+struct Process {
+    machine: Machine,
+    /// The run of the member that the machine watches over. `None` while there is none.
+    run: Option<u64>,
+    task: Task,
+    /// The member starts, after which the machine goes on.
+    awaits_member: bool,
+    /// A connection of a client that waits for a proof: its route, when it was opened, and whether it leads to
+    /// another cluster.
+    connection: Option<(u64, Duration, bool)>,
+    /// Since when the route has led to a member that does not run.
+    dead_route_since: Option<u64>,
+}
+
+enum Task {
+    /// The action ends at this time, with this event or with `Woke`.
+    Until(u64, Option<Event>),
+    /// The member at an index has proposed a change, which has this token.
+    Proposed { until: u64, at: usize, token: replica::Token, request: Box<JoinRequest> },
+    /// The machine has registered as a founder.
+    Founding,
+}
+
+pub(super) fn url_of(address: u64) -> String {
+    format!("http://m{address}")
+}
+
+fn address_in(url: &str) -> Option<u64> {
+    url.strip_prefix("http://m")?.parse().ok()
+}
+
+impl World {
+    pub(super) fn address_of(&self, id: u64) -> u64 {
+        self.machines.addresses.get(&id).copied().unwrap_or(id)
+    }
+
+    fn time(&self) -> Duration {
+        Duration::from_millis(self.now)
+    }
+
+    /// Starts the process of a machine without data.
+    pub(super) fn start_machine(&mut self, id: u64) {
+        self.operator.joining.retain(|other| *other != id);
+        let mut process = self.new_process();
+        let action = process.machine.seek(self.time(), self.request_of(id, 0), 0);
+        self.machines.processes.insert(id, process);
+        self.begin_action(id, action);
+    }
+
+    fn new_process(&self) -> Process {
+        let election_timeout = Duration::from_millis(self.options.election_ticks * TICK_MS);
+        Process {
+            machine: Machine::new(Settings {
+                election_timeout,
+                has_peers: self.options.has_peers,
+                can_forward: true,
+            }),
+            run: None,
+            task: Task::Until(u64::MAX, None),
+            awaits_member: false,
+            connection: None,
+            dead_route_since: None,
+        }
+    }
+
+    fn request_of(&self, id: u64, incarnation: u64) -> JoinRequest {
+        let description = self.description_of(id);
+        JoinRequest {
+            cluster: (incarnation != 0).then_some(self.founding.cluster_id),
+            id,
+            incarnation,
+            name: format!("m{id}"),
+            peer_urls: vec![url_of(self.address_of(id))],
+            command_version: COMMAND_VERSION,
+            declines_vote: description.declines_vote,
+            may_be_standby: true,
+            zone: if self.has_bug(Bug::PlacesIgnoreZones) { String::new() } else { description.zone },
+            ..JoinRequest::default()
+        }
+    }
+
+    /// Whether the process of a machine runs without a member.
+    pub(super) fn is_outside(&self, id: u64) -> bool {
+        self.machines.processes.get(&id).is_some_and(|process| process.run.is_none())
+    }
+
+    /// Whether a machine is not listed, and the leader has a place for it or would make one.
+    pub(super) fn would_admit(&self, id: u64) -> bool {
+        let door = self.members.iter().position(Member::leads).and_then(|at| self.door(at));
+        let request = self.request_of(id, self.members[(id - 1) as usize].incarnation);
+        door.is_some_and(|door| matches!(door.judge(&request), Judgement::Propose(_)))
+    }
+
+    /// Whether the machine answers `/health` with 200.
+    pub(super) fn is_machine_healthy(&self, id: u64) -> bool {
+        let ignores_probation = self.has_bug(Bug::HealthyAtOnce);
+        if let Some(replica) = &self.members[(id - 1) as usize].replica {
+            let is_announced = self.members[(id - 1) as usize].announced;
+            return is_announced
+                && replica.status().healthy
+                && (ignores_probation || !replica.is_on_probation());
+        }
+        let route = self.machines.processes.get(&id).and_then(|process| process.machine.route());
+        route.is_some_and(|route| !route.client_urls.is_empty())
+    }
+
+    /// Lets each machine go on whose action has ended.
+    pub(super) fn run_machines(&mut self) {
+        self.claim_token();
+        for id in self.ids() {
+            self.follow_member(id);
+            self.forward_client(id);
+            if let Some(event) = self.finished_action(id) {
+                self.continue_machine(id, event);
+            }
+        }
+    }
+
+    /// A process ends with its member, unless it has stopped that member itself.
+    fn follow_member(&mut self, id: u64) {
+        let member = &self.members[(id - 1) as usize];
+        let (run, incarnation) = (member.replica.is_some().then_some(member.run), member.incarnation);
+        let known = self.machines.processes.get(&id).map(|process| process.run);
+        if self.operator.lost.contains(&id) || known.flatten().is_some_and(|known| Some(known) != run) {
+            self.machines.processes.remove(&id);
+        }
+        if run.is_none() || self.machines.processes.get(&id).is_some_and(|process| process.run == run) {
+            return;
+        }
+
+        let starting = self.machines.processes.remove(&id).filter(|process| process.awaits_member);
+        let mut process = starting.unwrap_or_else(|| self.new_process());
+        (process.run, process.awaits_member) = (run, false);
+        if process.machine.has_served() {
+            self.input((id - 1) as usize, Input::HasServed);
+        }
+        let action = process.machine.resume(self.request_of(id, incarnation));
+        self.machines.processes.insert(id, process);
+        self.begin_action(id, action);
+    }
+
+    fn finished_action(&mut self, id: u64) -> Option<Event> {
+        let member = &self.members[(id - 1) as usize];
+        let is_token_owned = !matches!(self.machines.token, Some(Token::Open));
+        let process = self.machines.processes.get_mut(&id).filter(|_| member.paused_until <= self.now)?;
+        let event = match &mut process.task {
+            Task::Until(until, event) if *until <= self.now => event.take(),
+            Task::Proposed { until, .. } if *until <= self.now => {
+                Some(Event::Unanswered(NoAnswer::default()))
+            }
+            Task::Founding if is_token_owned => None,
+            _ => return None,
+        };
+        let own = member.replica.as_ref().map(|replica| OwnState {
+            leader_contact: replica
+                .last_leader_contact()
+                .map(|at| member.clock.read(self.now).saturating_sub(at)),
+            is_on_probation: replica.is_on_probation(),
+            peer_urls: replica.state().members.values().flat_map(|info| info.peer_urls.clone()).collect(),
+            trusts_token: true,
+        });
+        Some(event.unwrap_or(Event::Woke(own)))
+    }
+
+    fn continue_machine(&mut self, id: u64, event: Event) {
+        let now = self.time();
+        let action = self.process(id).machine.step(now, event);
+        self.begin_action(id, action);
+    }
+
+    fn process(&mut self, id: u64) -> &mut Process {
+        self.machines.processes.get_mut(&id).expect("the process runs")
+    }
+
+    fn begin_action(&mut self, id: u64, action: Action) {
+        let (at, now) = ((id - 1) as usize, self.now);
+        self.trace.note_debug(now, at, &action);
+        let task = match action {
+            Action::Pause(time) => Task::Until(now + time.as_millis() as u64, None),
+            Action::ReadToken { is_needed } => match self.read_token() {
+                // The program waits for the service or ends, and is started again.
+                Ok(Token::Missing(_)) | Err(_) if is_needed => Task::Until(now + 1_000, None),
+                token => Task::Until(now + 1, Some(Event::Token(token))),
+            },
+            Action::Ask(question) => self.ask(id, *question),
+            Action::Found { .. } => {
+                self.coverage.note("machines that register as founders");
+                assert!(
+                    !self.options.has_peers,
+                    "machine {id} founds a cluster, although it could ask its members"
+                );
+                Task::Founding
+            }
+            Action::JoinThroughClientPort { .. } => {
+                unreachable!("all members offer the protocol, and have no users")
+            }
+            // A member has its own slot here, so it cannot take the id of one that has never announced itself.
+            Action::Join { id: other, .. } if other != id => Task::Until(now + 1_000, None),
+            Action::Join { cluster, members, .. } => {
+                self.coverage.note("members joined");
+                let state = State::joining(cluster, members, history_limits(&self.options));
+                self.members[at].disk = Disk::joining(&state, self.options.bug);
+                self.start_member(id)
+            }
+            Action::Introduce(members) => {
+                self.coverage.note("members that ask to return");
+                self.input(at, Input::Introduced { members });
+                Task::Until(now + 1, None)
+            }
+            Action::Forward { .. } => {
+                self.coverage.note("machines that forward");
+                if self.process(id).run.take().is_some() {
+                    self.stop(at, u64::MAX, false);
+                    self.members[at].stopped = true;
+                }
+                Task::Until(now + 1, None)
+            }
+            Action::Restart if self.members[at].run > 0 => self.start_member(id),
+            Action::Restart => {
+                let (time, request) = (self.time(), self.request_of(id, 0));
+                let action = self.process(id).machine.seek(time, request, 0);
+                return self.begin_action(id, action);
+            }
+            Action::Quit(_) => return self.start_machine(id),
+        };
+        self.process(id).task = task;
+    }
+
+    fn start_member(&mut self, id: u64) -> Task {
+        let member = &mut self.members[(id - 1) as usize];
+        (member.stopped, member.down_until) = (false, self.now + 1);
+        self.process(id).awaits_member = true;
+        Task::Until(u64::MAX, None)
+    }
+
+    /// The index of the member that runs at an address.
+    fn member_at(&self, address: u64) -> Option<usize> {
+        self.members.iter().position(|member| member.runs(self.now) && self.address_of(member.id) == address)
+    }
+
+    /// Asks the members in turn. A member that is down or cut off is silent.
+    fn ask(&mut self, id: u64, question: Question) -> Task {
+        let Question { request, urls, with_peers, at_once, limit } = question;
+        let mut addresses: Vec<u64> = urls.iter().filter_map(|url| address_in(url)).collect();
+        if with_peers && self.options.has_peers {
+            // A name in the DNS has the addresses of all living machines.
+            let living =
+                self.ids().into_iter().filter(|other| *other != id && !self.operator.lost.contains(other));
+            addresses.extend(living.map(|other| self.address_of(other)));
+        }
+        addresses.shuffle(&mut self.rng);
+        let deadline = self.now + limit.map_or(QUESTION_MS, |limit| limit.as_millis() as u64);
+        let mut answered_at = self.now + 1 + self.rng.random_range(0..=2 * self.options.delay_ms);
+        let mut undecided = Event::Unanswered(NoAnswer::default());
+
+        for address in addresses {
+            let reaches = |at: &usize| {
+                let other = self.members[*at].id;
+                !self.network.is_cut(id, other) && !self.network.is_cut(other, id)
+            };
+            let Some(at) = self.member_at(address).filter(reaches) else {
+                answered_at += if at_once { 0 } else { NEXT_AFTER_MS };
+                continue;
+            };
+            if limit.is_some() && answered_at > deadline {
+                break;
+            }
+            let Some(door) = self.door(at) else { continue };
+            // A healthy member stands for one that can make a linearizable read.
+            let verdict = match (door.answer_at_once(&request), door.judge(&request)) {
+                (Some(verdict), _) => verdict,
+                _ if !door.is_current => Verdict::Wait { reason: String::new() },
+                (None, Judgement::Answer(verdict)) => verdict,
+                (None, Judgement::Propose(change)) => {
+                    let token = self.request_change(at, change);
+                    return Task::Proposed { until: deadline, at, token, request: Box::new(request) };
+                }
+            };
+            let answer = Box::new(door.answer(&request, verdict));
+            let is_decision = answer.is_decision();
+            undecided = Event::Answered { url: url_of(address), answer };
+            if is_decision {
+                break;
+            }
+        }
+        if matches!(undecided, Event::Unanswered(_)) && limit.is_some() {
+            answered_at = deadline;
+        }
+        Task::Until(answered_at, Some(undecided))
+    }
+
+    /// `None` if the member has no state yet, or no settings for self-healing.
+    fn door(&self, at: usize) -> Option<Door<'_>> {
+        let replica = self.members[at].replica.as_ref()?;
+        let state = replica.state();
+        state.healing.is_some().then(|| Door {
+            cluster: state.cluster_id,
+            members: &state.members,
+            healing: state.healing,
+            enabled_version: state.enabled_version,
+            has_users: false,
+            applied: state.applied.index,
+            outlook: replica.outlook().map(|outlook| &**outlook),
+            is_current: replica.status().healthy,
+            is_on_probation: replica.is_on_probation(),
+            is_split: replica.split().is_some(),
+            is_certified: false,
+        })
+    }
+
+    /// A member has applied a change. If a machine has asked for it, the member answers that machine.
+    pub(super) fn answer_machine(&mut self, token: replica::Token, result: &Result<(), ChangeError>) {
+        let asker = self.machines.processes.iter().find_map(|(id, process)| match &process.task {
+            Task::Proposed { at, token: own, request, .. } if *own == token => Some((*id, *at, request)),
+            _ => None,
+        });
+        let Some((id, at, request)) = asker else { return };
+        let Some(door) = self.door(at) else { return };
+        let answer = Box::new(door.answer(request, door.conclude(request, result)));
+        let event = Event::Answered { url: url_of(self.address_of(at as u64 + 1)), answer };
+        self.process(id).task = Task::Until(self.now + 1, Some(event));
+    }
+
+    fn read_token(&self) -> Result<Token, String> {
+        if self.now < self.machines.service_down_until {
+            return Err("the service is down".to_owned());
+        }
+        let founder = |id| (id, (format!("m{id}"), vec![url_of(id)]));
+        let founders = || (1..=self.options.members).map(founder).collect();
+        let of_founders =
+            || TokenOwner { id: self.founding.cluster_id, founders: founders(), present_urls: None };
+        Ok(self.machines.token.clone().unwrap_or_else(|| Token::Owned(of_founders())))
+    }
+
+    /// Each leader lets the token lead to the members that it lists.
+    fn claim_token(&mut self) {
+        if self.now < self.machines.next_claim {
+            return;
+        }
+        self.machines.next_claim = self.now + CLAIM_EVERY_MS;
+        for member in self.members.iter().filter(|member| member.runs(self.now) && member.leads()) {
+            let Some(state) = member.replica.as_ref().map(replica::Replica::state) else { continue };
+            let urls: Vec<String> = state.members.values().flat_map(|info| info.peer_urls.clone()).collect();
+            let claim = self.read_token().map(|token| token.claim(state.cluster_id, &urls));
+            if claim == Ok(Claim::Restore) {
+                self.coverage.note("tokens restored");
+            }
+            if matches!(claim, Ok(Claim::Restore | Claim::Register | Claim::Update)) {
+                let owner =
+                    TokenOwner { id: state.cluster_id, founders: BTreeMap::new(), present_urls: Some(urls) };
+                self.machines.token = Some(Token::Owned(owner));
+            }
+        }
+    }
+
+    /// A forwarder always has a client that connects. Its data must reach only members of the own cluster.
+    fn forward_client(&mut self, id: u64) {
+        let Some(route) = self.machines.processes.get(&id).and_then(|process| process.machine.route()) else {
+            return;
+        };
+        let (route, now, time) = (route.clone(), self.now, self.time());
+        let address = route.client_urls.first().and_then(|url| address_in(url));
+        let is_foreign = address.is_some_and(|address| self.machines.strangers.contains(&address));
+        let is_dead = address.is_some_and(|address| self.member_at(address).is_none());
+        let trusts_address = self.has_bug(Bug::ForwarderTrustsAddress);
+        let leave_ms =
+            LEAVE_TIMEOUTS * (self.options.election_ticks * TICK_MS + 2 * self.options.delay_ms + TICK_MS);
+
+        let process = self.process(id);
+        if process.awaits_member {
+            return;
+        }
+        process.dead_route_since = is_dead.then(|| process.dead_route_since.unwrap_or(now));
+        assert!(
+            process.dead_route_since.is_none_or(|since| now < since + leave_ms),
+            "{id} stays at a dead member"
+        );
+        let (number, opened_at, was_foreign) =
+            process.connection.take().unwrap_or((route.number, time, is_foreign));
+        if trusts_address || route.covers(number, opened_at) {
+            assert!(!was_foreign, "machine {id} forwards a client to another cluster");
+        } else if number == route.number {
+            process.connection = Some((number, opened_at, was_foreign));
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! A scaling group replaces one machine at a time, and waits only for the health of each new one. That must never
+//! cost the quorum. Afterwards, a zone fails and returns.
+
+use super::{TICK_MS, World};
+use crate::invariants::durability::quorum;
+use crate::options::Group;
+use quorate_core::fleet::Token;
+use quorate_core::replica::Presence;
+use rand::RngExt as _;
+use std::collections::VecDeque;
+
+pub(super) const ZONES: u64 = 3;
+
+/// The longest time for which the discovery service is down.
+const SERVICE_DOWN_MS: u64 = 5_000;
+
+impl World {
+    pub fn run_scaling_group(&mut self, group: Group) {
+        let mut machines: VecDeque<u64> = (1..=self.options.members).collect();
+        self.await_health(&Vec::from(machines.clone()));
+        self.await_that("self-healing is on", |world| {
+            world.newest_state().is_some_and(|state| state.healing.is_some())
+        });
+        let further: Vec<u64> =
+            (0..group.further).map(|zone| self.start_in_zone(zone % ZONES, None)).collect();
+        self.await_health(&further);
+        machines.extend(further);
+
+        for _ in 0..group.replacements {
+            self.disturb_service();
+            let old = machines.pop_front().expect("the group has machines");
+            let zone = self.zone_of(old);
+            if !group.starts_first {
+                self.end_machine(old, group.kills);
+            }
+            let has_old_address = !group.starts_first && self.rng.random_range(0..4) == 0;
+            let new = self.start_in_zone(zone, has_old_address.then_some(old));
+            self.await_health(&[new]);
+            self.step_for(group.pause_ms);
+            if group.starts_first {
+                self.end_machine(old, group.kills);
+            }
+            machines.push_back(new);
+            self.coverage.note("replacements");
+        }
+        if self.has_zones() && self.options.members == ZONES {
+            self.lose_and_regain_zone(&Vec::from(machines));
+        }
+    }
+
+    /// The other zones take all places while one is down. When it returns, it must get a vote again.
+    fn lose_and_regain_zone(&mut self, machines: &[u64]) {
+        let has_vote_in = |world: &Self, zone| {
+            let Some(state) = world.newest_state() else { return false };
+            let is_there = |id: &u64| world.zone_of(*id) == zone && !world.operator.lost.contains(id);
+            state.membership.voters.len() as u64 == ZONES && state.membership.voters.iter().any(is_there)
+        };
+        self.await_that("each zone has a vote", |world| (0..ZONES).all(|zone| has_vote_in(world, zone)));
+        for id in machines.iter().filter(|id| self.zone_of(**id) == 2).copied().collect::<Vec<_>>() {
+            self.end_machine(id, true);
+        }
+        let count = self.options.members_max.min(6);
+        let others: Vec<u64> = (0..count).map(|zone| self.start_in_zone(zone % 2, None)).collect();
+        self.await_health(&others);
+        self.await_that("the lost zone has no place", |world| {
+            world.newest_state().is_some_and(|state| state.members.keys().all(|id| world.zone_of(*id) != 2))
+        });
+        // The machines that wait take the free places.
+        self.step_for(7_000);
+
+        self.start_in_zone(2, None);
+        self.await_that("the zone has a vote again", |world| has_vote_in(world, 2));
+        self.coverage.note("zones that returned");
+    }
+
+    fn start_in_zone(&mut self, zone: u64, at_address_of: Option<u64>) -> u64 {
+        let id = self.add_machine();
+        self.fleet.zones.insert(id, zone);
+        if let Some(address) = at_address_of.map(|old| self.address_of(old)) {
+            self.machines.strangers.remove(&address);
+            self.machines.addresses.insert(id, address);
+        }
+        self.start_machine(id);
+        id
+    }
+
+    /// Ends a machine for good, with SIGKILL or with SIGTERM. Another cluster may get its address at once.
+    fn end_machine(&mut self, id: u64, kills: bool) {
+        let at = (id - 1) as usize;
+        if kills || self.members[at].replica.is_none() {
+            self.operator.lost.insert(id);
+            let is_silent = self.rng.random_range(0..4) != 0;
+            self.stop(at, u64::MAX, is_silent);
+            self.members[at].stopped = true;
+        } else {
+            self.begin_departure(at, Presence::Stopping, true);
+            // The machine may begin to forward instead, and then stops at once.
+            self.await_that("the machine has stopped", |world| world.members[at].replica.is_none());
+            self.operator.lost.insert(id);
+            self.members[at].stopped = true;
+        }
+        if self.rng.random_range(0..2) == 0 {
+            self.machines.strangers.insert(self.address_of(id));
+        }
+
+        let state = self.newest_state().expect("a member has the data");
+        let has_quorum = quorum(&state.membership, |voter| !self.operator.lost.contains(voter));
+        assert!(has_quorum, "the end of machine {id} has cost the quorum of {:?}", state.membership);
+    }
+
+    /// The discovery service fails for a while, loses the token, or somebody creates the token again.
+    fn disturb_service(&mut self) {
+        match self.rng.random_range(0..8) {
+            0 => self.machines.service_down_until = self.now + self.rng.random_range(1..SERVICE_DOWN_MS),
+            1 => self.machines.token = Some(Token::Missing(String::new())),
+            2 => self.machines.token = Some(Token::Open),
+            _ => {}
+        }
+    }
+
+    fn await_health(&mut self, ids: &[u64]) {
+        for id in ids {
+            self.await_that(&format!("machine {id} is healthy"), |world| world.is_machine_healthy(*id));
+        }
+    }
+
+    fn await_that(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
+        let deadline = self.now + self.options.remove_delay_ms + 2 * self.options.vote_delay_ms + 20_000;
+        while !holds(self) {
+            assert!(self.now < deadline, "not in time: {what}");
+            self.step(self.now + TICK_MS);
+        }
+    }
+}

@@ -1,0 +1,272 @@
+//! Carries out the actions of a [`Machine`]: reads the token, asks members, and waits.
+
+use super::client::JoinClient;
+use crate::discovery::{self, DiscoveryError, DiscoveryRequest, DiscoveryService, FoundMember};
+use crate::fleet::{Action, Event, JoinRequest, Machine, NoAnswer, OwnState, Refusal, Route, Settings};
+use crate::member::handle::Handle;
+use crate::member::ids;
+use crate::replica::{COMMAND_VERSION, ChangeError, MemberInfo};
+use crate::server::StartError;
+use crate::server::config::Config;
+use crate::server::start::bootstrap::own_peer_urls;
+use crate::server::start::join::{self, Joined, RETRY_INTERVAL};
+use crate::server::start::strangers;
+use crate::server::tls::TlsPorts;
+use crate::storage::Identity;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+/// The shortest pause of a forwarder. The connections that arrive meanwhile share one proof.
+const PROOF_INTERVAL_MIN: Duration = Duration::from_millis(5);
+
+/// The machine of this process. It outlasts the members that the process starts and stops.
+#[derive(Clone)]
+pub(crate) struct SharedMachine {
+    machine: Arc<Mutex<Machine>>,
+    started: Instant,
+}
+
+impl SharedMachine {
+    pub(crate) fn new(config: &Config, is_daemon: bool) -> Self {
+        let settings = Settings {
+            election_timeout: config.election_timeout,
+            has_peers: !config.peers.is_empty(),
+            can_forward: is_daemon && config.standby,
+        };
+        Self { machine: Arc::new(Mutex::new(Machine::new(settings))), started: Instant::now() }
+    }
+
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Machine> {
+        self.machine.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads the clock of the machine.
+    pub(super) fn now(&self) -> Duration {
+        self.started.elapsed()
+    }
+}
+
+/// What the process runs meanwhile.
+#[derive(Clone, Copy)]
+pub(super) enum Host<'a> {
+    /// A start without data. `phase` says what it waits for.
+    Starting { phase: &'a watch::Sender<String> },
+    /// `introduced` gets the peer URLs that the cluster lists for this member, whenever it had to ask.
+    Member { handle: &'a Handle, introduced: &'a watch::Sender<Vec<String>> },
+    /// `demand` says that a connection waits for a proof.
+    #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the daemon forwards"))]
+    Forwarder { route: &'a watch::Sender<Route>, demand: &'a Notify },
+}
+
+/// Why the machine leaves its role.
+pub(crate) enum Outcome {
+    /// It is one of these founders.
+    Founders(BTreeMap<u64, FoundMember>),
+    Joined(Joined),
+    /// The cluster is full with this many members.
+    Forward(usize),
+    Restart,
+}
+
+/// The connections of a machine with a discovery token.
+pub(crate) struct Agent {
+    machine: SharedMachine,
+    config: Config,
+    service: DiscoveryService,
+    tls: TlsPorts,
+    client: JoinClient,
+}
+
+impl Agent {
+    /// Returns `None` if the settings have no token.
+    pub(crate) fn new(
+        machine: &SharedMachine,
+        config: &Config,
+        tls: &TlsPorts,
+    ) -> Result<Option<Self>, StartError> {
+        let Some(service) = config.discovery_service() else { return Ok(None) };
+        let client = JoinClient::new(config, &service, tls)?;
+        Ok(Some(Self { machine: machine.clone(), config: config.clone(), service, tls: tls.clone(), client }))
+    }
+
+    /// Waits until the cluster has formed, has admitted this machine, or is full.
+    ///
+    /// # Errors
+    /// Neither the service nor a member answers, or the cluster refuses this machine.
+    pub(crate) async fn seek(&self, phase: &watch::Sender<String>) -> Result<Outcome, StartError> {
+        tracing::info!(url = %self.service, "looking for the other members");
+        phase.send_replace("waiting for the discovery service".to_owned());
+        let request = JoinRequest { id: rand::random_range(1..=u64::MAX), ..self.request() };
+        let action = self.machine.lock().seek(self.machine.now(), request, self.founder_id());
+        self.run(Host::Starting { phase }, action).await
+    }
+
+    /// Keeps a running member in its cluster. Returns when the member should give way to a forwarder.
+    pub(crate) async fn keep_listed(
+        &self,
+        identity: &Identity,
+        handle: &Handle,
+        introduced: &watch::Sender<Vec<String>>,
+    ) {
+        let (cluster, id, incarnation) =
+            (Some(identity.cluster_id), identity.member_id, identity.incarnation);
+        let action = self.machine.lock().resume(JoinRequest { cluster, id, incarnation, ..self.request() });
+        let outcome = self.run(Host::Member { handle, introduced }, action).await;
+        assert!(matches!(outcome, Ok(Outcome::Forward(_))), "a member only changes into a forwarder");
+    }
+
+    fn request(&self) -> JoinRequest {
+        JoinRequest {
+            name: self.config.name.clone(),
+            peer_urls: own_peer_urls(&self.config),
+            command_version: COMMAND_VERSION,
+            declines_vote: !self.config.may_vote,
+            may_be_standby: self.config.standby,
+            zone: self.config.zone.clone(),
+            ..JoinRequest::default()
+        }
+    }
+
+    fn founder_id(&self) -> u64 {
+        ids::member_id(&own_peer_urls(&self.config), self.service.token())
+    }
+
+    /// Carries out actions until the machine leaves its role.
+    pub(super) async fn run(&self, host: Host<'_>, mut action: Action) -> Result<Outcome, StartError> {
+        let mut problem = String::new();
+        loop {
+            let event = match action {
+                Action::Pause(time) => self.pause(host, time).await,
+                Action::ReadToken { is_needed: true } => {
+                    Event::Token(Ok(discovery::await_token(&self.service, ids::cluster_id).await?))
+                }
+                Action::ReadToken { .. } => {
+                    Event::Token(discovery::read_token(&self.service, ids::cluster_id).await)
+                }
+                Action::Ask(question) => self.client.ask(*question).await,
+                Action::Found { may_join_instead } => match self.found(host).await {
+                    Err(DiscoveryError::Full { .. }) if may_join_instead => {
+                        self.pause(host, RETRY_INTERVAL).await
+                    }
+                    founders => return Ok(Outcome::Founders(founders?)),
+                },
+                Action::JoinThroughClientPort { cluster, urls, needs_certificate } => {
+                    let may_try = !needs_certificate || self.config.client_tls.cert.is_some();
+                    let (urls, mut failure) = (if may_try { &urls[..] } else { &[] }, NoAnswer::default());
+                    match Box::pin(self.join_through_client_port(cluster, urls, &mut failure.reasons)).await?
+                    {
+                        Some(joined) => return Ok(Outcome::Joined(joined)),
+                        None => Event::Unanswered(failure),
+                    }
+                }
+                Action::Join { cluster, id, members } => {
+                    tracing::info!("the cluster has formed already: joining it as a standby");
+                    crash_point!("stand-by.asked");
+                    return Ok(Outcome::Joined(Joined { cluster_id: cluster, member_id: id, members }));
+                }
+                Action::Introduce(members) => self.introduce(host, members),
+                Action::Forward { members } => return Ok(Outcome::Forward(members)),
+                Action::Restart => return Ok(Outcome::Restart),
+                Action::Quit(refusal) => return Err(error_for(refusal)),
+            };
+            action = self.machine.lock().step(self.machine.now(), event);
+            self.publish(host, &mut problem);
+        }
+    }
+
+    /// Shows the route of the machine, and its problem if that is not the `logged` one.
+    fn publish(&self, host: Host<'_>, logged: &mut String) {
+        let machine = self.machine.lock();
+        if let (Host::Forwarder { route, .. }, Some(newest)) = (host, machine.route()) {
+            route.send_if_modified(|known| std::mem::replace(known, newest.clone()) != *newest);
+        }
+        if machine.problem() != logged.as_str() {
+            machine.problem().clone_into(logged);
+            if !logged.is_empty() {
+                tracing::warn!("{}", crate::text::printable(logged));
+                if let Host::Starting { phase } = host {
+                    phase.send_replace(logged.clone());
+                }
+            }
+        }
+    }
+
+    async fn pause(&self, host: Host<'_>, time: Duration) -> Event {
+        if let Host::Forwarder { demand, .. } = host {
+            sleep(PROOF_INTERVAL_MIN).await;
+            _ = timeout(time, demand.notified()).await;
+        } else {
+            sleep(time).await;
+        }
+        self.woke(host)
+    }
+
+    fn woke(&self, host: Host<'_>) -> Event {
+        let Host::Member { handle, .. } = host else { return Event::Woke(None) };
+        let (status, summary) = (handle.status(), handle.summary());
+        let checked = summary
+            .healing_settings()
+            .check_token_suffices(summary.auth.enabled, self.client.checks_certificates);
+        Event::Woke(Some(OwnState {
+            leader_contact: status.leader_contact,
+            is_on_probation: status.is_on_probation,
+            peer_urls: summary.members.values().flat_map(|member| member.peer_urls.clone()).collect(),
+            trusts_token: checked != Err(ChangeError::NotCertified),
+        }))
+    }
+
+    fn introduce(&self, host: Host<'_>, members: BTreeMap<u64, MemberInfo>) -> Event {
+        if let Host::Member { handle, introduced } = host {
+            let own = members.get(&handle.status().id);
+            introduced.send_replace(own.map(|own| own.peer_urls.clone()).unwrap_or_default());
+            // After a failure, the next round tries again.
+            _ = handle.introduce(members);
+        }
+        self.woke(host)
+    }
+
+    async fn found(&self, host: Host<'_>) -> Result<BTreeMap<u64, FoundMember>, DiscoveryError> {
+        let Host::Starting { phase } = host else { unreachable!("only a machine without data founds") };
+        let founder = DiscoveryRequest {
+            service: self.service.clone(),
+            name: self.config.name.clone(),
+            member_id: self.founder_id(),
+            peer_urls: own_peer_urls(&self.config),
+            phase: phase.clone(),
+        };
+        Box::pin(discovery::join(&founder)).await
+    }
+
+    /// Joins in the way that all releases accept.
+    async fn join_through_client_port(
+        &self,
+        cluster: u64,
+        peers: &[String],
+        failures: &mut Vec<String>,
+    ) -> Result<Option<Joined>, StartError> {
+        let (client, own_urls) = (&self.client.http, &own_peer_urls(&self.config));
+        for peer in peers {
+            strangers::check_peer(client, peer).await?;
+            match join::request_standby(&self.config, client, peer, cluster, own_urls).await {
+                Ok(()) => {
+                    let peers = std::slice::from_ref(peer);
+                    return join::find_added(&self.config.name, own_urls, peers, &self.tls).await.map(Some);
+                }
+                Err(reason) => failures.push(reason),
+            }
+        }
+        Ok(None)
+    }
+}
+
+fn error_for(refusal: Refusal) -> StartError {
+    match refusal {
+        Refusal::NoAnswer(reasons) => StartError::NoAnswer(reasons),
+        Refusal::Full(members) => StartError::Full { members },
+        Refusal::Replaced(id) => StartError::Replaced { id },
+        Refusal::Refused(reason) => StartError::Refused(reason),
+    }
+}
