@@ -9,7 +9,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} does not answer"
-          description: Start the member. If its machine is lost, replace the member (deploy/members.md).
+          description: Run `quorate status`, which says whether the cluster needs this member, and what to do.
 
       - alert: QuorateDown
         expr: sum by (job) (up{job="quorate"}) == 0

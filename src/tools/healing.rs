@@ -109,6 +109,9 @@ impl Tool for Args {
         if self.size.is_some() && !settings.enabled {
             eprintln!("warning: the size has no effect until you run `quorate healing on`");
         }
+        if self.size.is_some_and(|size| size < 3) {
+            eprintln!("warning: with fewer than three voters, the failure of one voter stops all writes");
+        }
         print(&if self.json { String::from_utf8_lossy(&json).into_owned() } else { settings.text() })?;
         Ok(())
     }

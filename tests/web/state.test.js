@@ -1,6 +1,7 @@
 // What the start page says about a cluster, without a browser.
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { headline, problems } from "../../src/frontend/admin/web/page/cluster/state.js";
 
@@ -35,4 +36,28 @@ test("two leaders or the alarm SPLIT mean two clusters, but an election does not
 test("without a quorum, the page names the local backup and the recovery", () => {
   const [{ remedy }] = problems(cluster({ healthy: false, leader: null }, null, null), 2);
   assert.match(remedy, /backup --local.*Recover after a lost quorum/);
+});
+
+test("a dead standby of a cluster that heals itself is no problem", () => {
+  const members = cluster({}, {}, {}, null);
+  members[3].listed = { isLearner: true, isSpare: true };
+  assert.deepEqual([headline(members).level, problems(members, 2)], ["good", []]);
+  members[3].listed.isSpare = false;
+  assert.deepEqual([headline(members).level, problems(members, 2).length], ["warning", 1]);
+});
+
+test("a dead voter and a lost token get the advice of quorate status", () => {
+  const report = readFileSync(new URL("../../src/tools/status/report.rs", import.meta.url), "utf8");
+  for (const [members, advice] of [
+    [cluster({ readyStandbys: 1 }, {}, null), /^Wait/],
+    [cluster({ readyStandbys: 0, repairing: true }, {}, null), /^Wait/],
+    [cluster({ readyStandbys: 0 }, {}, null), /new machine with the token/],
+    [cluster({ tokenLost: true }, {}, {}), /new token/],
+  ]) {
+    const remedies = new Set(problems(members, 2).map((problem) => problem.remedy));
+    assert.equal(remedies.size, 1);
+    const [remedy] = remedies;
+    assert.match(remedy, advice);
+    assert.ok(report.includes(`"${remedy}"`), remedy);
+  }
 });

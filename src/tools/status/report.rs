@@ -10,6 +10,9 @@ const REPLACE: &str =
     "Remove it with `quorate ctl member remove`, and add it again with an empty directory (members.md).";
 const READ_LOG: &str = "If this lasts, read its log.";
 
+/// Members connect to each other within this time after a start.
+const CONNECTED_AFTER_SECONDS: u64 = 5;
+
 /// Each alarm with its meaning and its remedy.
 const ALARMS: [(&str, &str, &str); 10] = [
     ("NOSPACE", "its disk is nearly full", "Free some space on that disk."),
@@ -40,6 +43,8 @@ pub(super) struct Answer {
     name: String,
     cluster_id: String,
     version: String,
+    /// In seconds.
+    uptime: Option<u64>,
     leader: Option<String>,
     pub(super) term: u64,
     committed: u64,
@@ -52,6 +57,8 @@ pub(super) struct Answer {
     free_disk_bytes: Option<u64>,
     failures_survived: Option<u32>,
     ready_standbys: Option<u32>,
+    repairing: bool,
+    token_lost: bool,
     awaited_voters: Vec<String>,
     pub(super) members: Vec<Listed>,
 }
@@ -88,6 +95,7 @@ struct Row {
     id: String,
     name: String,
     role: &'static str,
+    has_vote: bool,
     version: Option<String>,
     /// Committed entries that it has not applied.
     lag: Option<u64>,
@@ -105,7 +113,24 @@ struct Problem {
     remedy: &'static str,
 }
 
+impl Row {
+    /// The role in the words of the manual. The JSON keeps those of etcd.
+    fn role_in_words(&self) -> &'static str {
+        match (self.role, self.has_vote) {
+            ("down", true) => "down (voter)",
+            ("down", false) => "down (standby)",
+            ("learner", _) => "standby",
+            (role, _) => role,
+        }
+    }
+}
+
 impl Answer {
+    /// Whether its connections may still be opening.
+    fn has_just_started(&self) -> bool {
+        self.uptime.is_some_and(|seconds| seconds < CONNECTED_AFTER_SECONDS)
+    }
+
     fn link_to(&self, id: &str) -> Option<&Listed> {
         self.members.iter().find(|member| member.id == id)
     }
@@ -179,6 +204,8 @@ impl Report {
             .iter()
             .find(|failure| client_urls.iter().any(|url| failure.starts_with(&format!("{url}: "))));
         let reason = failure.map(|failure| format!(": {failure}")).unwrap_or_default();
+        let is_replaced = self.ready_standbys.is_some_and(|count| count > 0)
+            || answers.iter().any(|answer| answer.repairing);
         match (answer, is_connected) {
             // Machines come and go, and the cluster drops it by itself.
             (None, false) if member.is_spare => {}
@@ -186,9 +213,13 @@ impl Report {
                 format!("the member {id} has never joined"),
                 "Start it, or swap it if it still runs etcd. If it is lost, replace it (members.md).",
             ),
-            (None, false) if !member.is_learner && self.ready_standbys.is_some_and(|count| count > 0) => self.add(
+            (None, false) if !member.is_learner && is_replaced => self.add(
                 format!("{name} ({id}) is down or cut off{reason}"),
                 "Wait: unless it returns, a standby gets its vote (healing.md).",
+            ),
+            (None, false) if !member.is_learner && self.ready_standbys.is_some() => self.add(
+                format!("{name} ({id}) is down or cut off{reason}"),
+                "Start it, or start a new machine with the token, which then gets its vote (healing.md).",
             ),
             (None, false) => self.add(
                 format!("{name} ({id}) is down or cut off{reason}"),
@@ -212,6 +243,7 @@ impl Report {
             id: id.clone(),
             name: name.clone(),
             role,
+            has_vote: !member.is_learner,
             version: answer.map(|answer| answer.version.clone()),
             lag: answer.zip(leader).map(|(answer, leader)| leader.committed.saturating_sub(answer.applied)),
             round_trip: leader.and_then(|leader| leader.link_to(id)?.round_trip),
@@ -234,6 +266,7 @@ impl Report {
                 "writes" | "membership" if !answer.alarms.is_empty() => continue,
                 "leader" if self.leader.is_none() => continue,
                 "leader" | "caught-up" => "Wait if its lag falls. Otherwise check its network (network.md).",
+                "probation" => "Wait, and stop no other machine meanwhile (healing.md).",
                 "disk" => "Check that disk, and what else writes to it (failures.md).",
                 _ => READ_LOG,
             };
@@ -242,12 +275,20 @@ impl Report {
         if !answer.healthy && answer.problems.is_empty() && answer.alarms.is_empty() {
             self.add(format!("{name} is not healthy"), "See its /readyz.");
         }
+        if answer.token_lost {
+            self.add(
+                "the discovery token belongs to another cluster, which new machines will join".to_owned(),
+                "Stop that cluster, and give all members a new token (healing.md).",
+            );
+        }
         for other in answers {
             if answer.link_to(&other.id).is_some_and(|link| link.connected == Some(false)) {
-                self.add(
-                    format!("{name} cannot connect to {}", other.name),
-                    "Open the peer port in both directions (network.md).",
-                );
+                let remedy = if answer.has_just_started() || other.has_just_started() {
+                    "Wait a few seconds, because one of them has just started."
+                } else {
+                    "Open the peer port in both directions (network.md)."
+                };
+                self.add(format!("{name} cannot connect to {}", other.name), remedy);
             }
         }
     }
@@ -262,7 +303,7 @@ impl Report {
             let cells = [
                 Some(row.name.clone()),
                 Some(row.id.clone()),
-                Some(row.role.to_owned()),
+                Some(row.role_in_words().to_owned()),
                 row.version.clone(),
                 row.lag.map(|lag| lag.to_string()),
                 row.round_trip.map(|seconds| format!("{:.1} ms", seconds * 1e3)),
@@ -305,10 +346,13 @@ fn each_problem_is_named_once() {
         all.truncate(1);
         (all[0].members[1].connected, all[0].ready_standbys) = (Some(false), ready_standbys);
     }
-    let cases: [(Fault, &str); 11] = [
+    let cases: [(Fault, &str); 14] = [
         (|_| (), ""),
         (|all| all.truncate(1), ""), // it has no client port
-        (|all| lose_b(all, Some(0)), "If it is lost, replace it"),
+        (|all| lose_b(all, None), "If it is lost, replace it"),
+        (|all| lose_b(all, Some(0)), "start a new machine with the token"),
+        (|all| all[0].token_lost = true, "belongs to another cluster"),
+        (|all| (all[0].members[1].connected, all[1].uptime) = (Some(false), Some(1)), "has just started"),
         (|all| lose_b(all, Some(1)), "a standby gets its vote"),
         (|all| all[0].members[1].connected = Some(false), "a cannot connect to b"),
         (|all| all[1].alarms = vec!["QUOTA".to_owned()], "b has the alarm QUOTA"),

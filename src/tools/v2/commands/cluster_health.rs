@@ -52,8 +52,16 @@ async fn check_forever(client: &Client, members: &[Member]) -> Result<(), Failur
 
 /// Checks all members and prints the results. Returns whether all are healthy.
 async fn check(client: &Client, members: &[Member]) -> Result<bool, Failure> {
+    // The list has no client URLs for a standby that is gone. The cluster does not need it, and drops it by itself.
+    let is_gone =
+        |member: &&Member| member.is_learner && member.client_urls.is_empty() && !member.name.is_empty();
+    let (gone, members): (Vec<&Member>, Vec<&Member>) = members.iter().partition(is_gone);
+    for Member { id, .. } in gone {
+        writeln!(io::stdout(), "member {id} is a standby that serves no clients")?;
+    }
+
     let (mut healthy, mut answering) = (0, Vec::new());
-    for member in members {
+    for member in &members {
         if let Some((url, is_healthy)) = check_member(client, member).await? {
             healthy += usize::from(is_healthy);
             answering.push(url.to_owned());

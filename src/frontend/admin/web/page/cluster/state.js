@@ -40,6 +40,20 @@ function isBlocked(member, members) {
   return !member.status && Boolean(member.failingSince) && isRunning(member, members);
 }
 
+/** Whether a member is a standby that has died. The cluster drops it by itself, and is healthy without it. */
+function isGone(member, members) {
+  return Boolean(member.listed.isSpare) && Boolean(member.failingSince || !member.url) && !isRunning(member, members);
+}
+
+/** What to do about a dead voter in a cluster that heals itself, in the words of `quorate status`. */
+function healingAdvice(members) {
+  const healing = statusesOf(members).filter((status) => Number.isInteger(status.readyStandbys));
+  if (healing.length === 0) return undefined;
+  return healing.some((status) => status.readyStandbys > 0 || status.repairing)
+    ? "Wait: unless it returns, a standby gets its vote (healing.md)."
+    : "Start it, or start a new machine with the token, which then gets its vote (healing.md).";
+}
+
 /** The leader according to the newest term that a member knows; `undefined` if there is none. */
 export function leaderOf(members) {
   const statuses = statusesOf(members);
@@ -57,6 +71,7 @@ export function isSplit(members) {
 
 /** The condition of a member: its level (`good`, `warning` or `bad`), and a few words. */
 export function conditionOf(member, members) {
+  if (isGone(member, members)) return { level: "warning", text: "down" };
   if (!member.url) return { level: "warning", text: "not started yet" };
   if (member.isNew) return { level: "warning", text: "new" };
   if (!member.responds) {
@@ -73,7 +88,8 @@ export function conditionOf(member, members) {
 }
 
 /** The condition of the whole cluster, and who leads since when. */
-export function headline(members) {
+export function headline(listed) {
+  const members = listed.filter((member) => !isGone(member, listed));
   if (statusesOf(members).length === 0) return { level: "bad", text: "No member responds.", leader: "" };
   if (isSplit(members)) return { level: "bad", text: "There seem to be two clusters.", leader: "" };
   const leader = leaderOf(members);
@@ -103,7 +119,14 @@ export function problems(members, now) {
       remedy: "Delete no data directory. Follow “SPLIT” in deploy/repair.md.",
     });
   }
-  for (const member of members) found.push(...memberProblems(member, members, now));
+  if (statusesOf(members).some((status) => status.tokenLost)) {
+    found.push({
+      level: "bad",
+      text: "The discovery token belongs to another cluster, which new machines will join.",
+      remedy: "Stop that cluster, and give all members a new token (healing.md).",
+    });
+  }
+  for (const member of members.filter((member) => !isGone(member, members))) found.push(...memberProblems(member, members, now));
   const versions = [...new Set(statusesOf(members).map((status) => status.version))];
   if (versions.length > 1) {
     found.push({
@@ -135,7 +158,7 @@ function* quorumProblems(members) {
     yield {
       level: "warning",
       text: "If one more member stops, the cluster accepts no writes.",
-      remedy: "Start the stopped member, or replace it.",
+      remedy: healingAdvice(members) ?? "Start the stopped member, or replace it.",
     };
   }
 }
@@ -177,12 +200,10 @@ function unreachable(member, members, now) {
       remedy: `Open ${url} to see why. Check the firewall${certificate} and whether you opened this page at the address of a member.`,
     };
   }
-  if (member.listed.isSpare) {
-    return { level: "warning", text: `The standby ${name} does not respond.`, remedy: "The cluster drops it by itself." };
-  }
+  const advice = member.listed.isLearner ? undefined : healingAdvice(members);
   return {
     level: "bad",
     text: `${name} has not responded for ${duration((now - member.failingSince) / 1000)}.`,
-    remedy: `Check whether its machine and the server run (${url}). “Replace a machine” in Help shows what to do if it is lost.`,
+    remedy: advice ?? `Check whether its machine and the server run (${url}). “Replace a machine” in Help shows what to do if it is lost.`,
   };
 }

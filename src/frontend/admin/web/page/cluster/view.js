@@ -83,8 +83,8 @@ function MemberRow({ member, members, rates, now }) {
 
 function roleOf(member, members) {
   if (member === leaderOf(members)) return html`<strong class="leader">leader</strong>`;
-  if (!member.responds) return "–";
-  return member.listed.isLearner ? "learner" : "follower";
+  if (member.listed.isLearner) return "standby";
+  return member.responds ? "follower" : "voter";
 }
 
 function Numbers({ members }) {
