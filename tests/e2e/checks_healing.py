@@ -136,7 +136,9 @@ def unknown_voter(ctx):
     fleet.write("/first")
     fleet.expect_keys(["/first"])
     away.kill()
-    newcomer = fleet.join()
+    # It is not healthy while the dead voter has its vote.
+    newcomer = fleet.create().start()
+    wait_for(lambda: can_write(newcomer, "/joined"), "the newcomer serves")
     wait_for_reserve(fleet, 0, 1)
     fleet.wait_for_token([newcomer])
     stopping.stop(PATIENCE)

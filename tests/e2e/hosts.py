@@ -42,6 +42,11 @@ class Hosts:
     def unplug(self, number):
         self.ip("link", "set", self.links[number - 1], "down")
 
+    def silence(self, number):
+        """Like a machine without power behind a router, the host drops all packets, and sends no errors."""
+        chains = "; ".join(f"chain {hook} {{ type filter hook {hook} priority 0; policy drop; }}" for hook in ("input", "output"))
+        self.ip("netns", "exec", self.names[number - 1], "nft", f"table inet dead {{ {chains}; }}")
+
     def plug_in(self, number):
         self.ip("link", "set", self.links[number - 1], "up")
 

@@ -50,6 +50,7 @@ import checks_members  # noqa: F401
 import checks_healing  # noqa: F401
 import checks_healing_settings  # noqa: F401
 import checks_joining  # noqa: F401
+import checks_rollouts  # noqa: F401
 import checks_accidents  # noqa: F401
 import checks_leaving  # noqa: F401
 import checks_abandoned  # noqa: F401
