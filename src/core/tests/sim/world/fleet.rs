@@ -304,6 +304,12 @@ impl World {
             return Some("a member is stopping".to_owned());
         }
 
+        // No standby makes room for a zone until all members have named theirs.
+        let is_new = |id: &u64| state.members[id].description.presence() == Presence::Unknown;
+        if let Some(id) = state.members.keys().find(|id| works(id) && is_new(id)) {
+            return Some(format!("member {id} has not described itself"));
+        }
+
         let is_waiting = |member: &&Member| {
             (!member.stopped || self.is_outside(member.id))
                 && !state.removed.contains(&member.id)

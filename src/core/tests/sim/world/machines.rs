@@ -130,7 +130,8 @@ impl World {
     /// Whether a machine is not listed, and the leader has a place for it or would make one.
     pub(super) fn would_admit(&self, id: u64) -> bool {
         let door = self.members.iter().position(Member::leads).and_then(|at| self.door(at));
-        let request = self.request_of(id, self.members[(id - 1) as usize].incarnation);
+        let member = &self.members[(id - 1) as usize];
+        let request = self.request_of(id, if member.run > 0 { member.incarnation } else { 0 });
         door.is_some_and(|door| matches!(door.judge(&request), Judgement::Propose(_)))
     }
 
