@@ -48,7 +48,7 @@ pub(super) fn error(status: &Status, is_write: bool) -> Error {
             Error::PermissionDenied(text)
         }
         _ if needs_login(status) || status.code() == Code::PermissionDenied => Error::PermissionDenied(text),
-        "corrupt cluster" => Error::Unavailable(text),
+        "corrupt cluster" | "rpc not supported for learner" => Error::Unavailable(text),
         // The limits of a tenant.
         _ if text.starts_with("mvcc: database space exceeded") => Error::NoSpace(text),
         _ if text.starts_with("too many requests") => Error::Unavailable(text),

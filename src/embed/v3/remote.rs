@@ -157,10 +157,11 @@ impl Remote {
         let request = pb::MemberListRequest::default();
         let call = Call::new("/etcdserverpb.Cluster/MemberList", Kind::Repeatable, &request);
         let Ok(((response, _), link)) = self.start_with_link(&call).await else { return };
-        let Ok(list) = decode::<pb::MemberListResponse>(response) else { return };
-        // A learner of etcd refuses most calls.
-        let voters = list.members.into_iter().filter(|member| !member.is_learner);
-        let urls: Vec<String> = voters.flat_map(|member| member.client_ur_ls).collect();
+        let Ok(mut list) = decode::<pb::MemberListResponse>(response) else { return };
+        // Standbys can get all votes before the next request. They come last, because a learner of etcd
+        // refuses most calls.
+        list.members.sort_by_key(|member| member.is_learner);
+        let urls: Vec<String> = list.members.into_iter().flat_map(|member| member.client_ur_ls).collect();
         self.settings.learn_members(given, link.endpoint.clone(), &urls);
     }
 }
