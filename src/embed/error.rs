@@ -68,7 +68,7 @@ pub enum Error {
 
 impl Error {
     /// Whether a request that is safe to repeat may succeed later.
-    pub(super) fn may_pass(&self) -> bool {
+    pub(crate) fn may_pass(&self) -> bool {
         matches!(self, Self::NoQuorum(_) | Self::MaybeApplied(_) | Self::Unavailable(_))
     }
 

@@ -1,13 +1,13 @@
 //! The commands of the program `quorate`.
 
-#[cfg(feature = "v3")]
-use super::ctl;
 use super::launchers::{self, Program};
 use super::tool::{self, Tool, usage, with_text};
 use super::{
     archive, backup, cert, changes, check, cli, demo, etcdctl, gateway, healing, import, limit, manual,
     member, restore, status, swap, undo, utl, v2,
 };
+#[cfg(feature = "v3")]
+use super::{ctl, follow};
 use crate::server::config::suggestion;
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -40,6 +40,8 @@ const COMMANDS: &[Command] = &[
         describe: v2::manual::describe,
         run: v2::run_only_v2,
     },
+    #[cfg(feature = "v3")]
+    tool::<follow::Args>("follow PREFIX -- CMD", "run a command whenever the instances change"),
     Command {
         usage: "config [FLAGS]",
         summary: "show the configuration of a member",

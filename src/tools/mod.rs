@@ -4,7 +4,8 @@
 //! cluster. `manual` creates the manual pages and completions.
 //!
 //! A module has the name of its command. `v2` and `ctl` are the clients of the two APIs, and do not import
-//! each other: `cli` has what they share, and `etcdctl` chooses between them.
+//! each other: `cli` has what they share, and `etcdctl` chooses between them. `lookup` has what `follow`,
+//! `dns` and `services` share.
 
 mod archive;
 mod backup;
@@ -19,11 +20,15 @@ mod connection;
 mod ctl;
 mod demo;
 pub mod etcdctl;
+#[cfg(feature = "v3")]
+mod follow;
 mod gateway;
 mod healing;
 mod import;
 mod launchers;
 mod limit;
+#[cfg(feature = "v3")]
+mod lookup;
 mod manual;
 mod member;
 mod remote;

@@ -1,0 +1,142 @@
+//! The keys under which services register.
+//!
+//! | key | meaning |
+//! | --- | --- |
+//! | `PREFIX/NAME/INSTANCE` | an instance of the service `NAME`; `INSTANCE` may contain slashes |
+//! | `PREFIX/NAME` | the only instance of the service `NAME` |
+//! | `DIR/_down/LEAF` | why the instance `DIR/LEAF` is absent |
+//!
+//! No other key with a segment that begins with `_` has a meaning, because the v2 API hides such keys.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// The name of the directory in which an announcer says why its instance is down.
+pub(crate) const DOWN: &str = "_down";
+
+/// The directory of the services. It ends with a slash, so `/services` does not cover `/services-old`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Prefix(String);
+
+/// The key of an instance, without the prefix.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Instance(String);
+
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Entry {
+    /// The value is the address of the instance.
+    Registered(Instance),
+    /// The value says why the instance is down.
+    Down(Instance),
+}
+
+impl FromStr for Prefix {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        if text.is_empty() {
+            return Err("it must be a directory such as /services");
+        }
+        Ok(Self(format!("{}/", text.trim_end_matches('/'))))
+    }
+}
+
+impl fmt::Display for Prefix {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl Prefix {
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Returns the meaning of a key, if it has one.
+    pub(crate) fn entry(&self, key: &[u8]) -> Option<Entry> {
+        let path = str::from_utf8(key).ok()?.strip_prefix(&self.0)?;
+        let mut segments: Vec<&str> = path.split('/').collect();
+        let down_at = segments.len().checked_sub(2).filter(|at| segments[*at] == DOWN);
+        if let Some(at) = down_at {
+            segments.remove(at);
+        }
+        if segments[0].is_empty() || segments.iter().any(|segment| segment.starts_with('_')) {
+            return None;
+        }
+        let instance = Instance(segments.join("/"));
+        Some(if down_at.is_some() { Entry::Down(instance) } else { Entry::Registered(instance) })
+    }
+
+    /// Returns the instance that a key registers.
+    pub(crate) fn instance(&self, key: &[u8]) -> Option<Instance> {
+        match self.entry(key)? {
+            Entry::Registered(instance) => Some(instance),
+            Entry::Down(_) => None,
+        }
+    }
+
+    /// Returns the whole key of an instance.
+    pub(crate) fn key(&self, instance: &Instance) -> String {
+        [&*self.0, &instance.0].concat()
+    }
+}
+
+impl Instance {
+    pub(crate) fn path(&self) -> &str {
+        &self.0
+    }
+
+    pub(crate) fn service(&self) -> &str {
+        self.0.split_once('/').map_or(&self.0, |(service, _)| service)
+    }
+
+    /// The name within the service. Empty for a key directly below the prefix.
+    pub(crate) fn name(&self) -> &str {
+        self.0.split_once('/').map_or("", |(_, name)| name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_is_a_directory() {
+        for (text, prefix) in [("/services", "/services/"), ("/a//", "/a/"), ("/", "/"), ("grpc", "grpc/")] {
+            assert_eq!(text.parse::<Prefix>().unwrap().as_str(), prefix);
+        }
+        assert!("".parse::<Prefix>().is_err());
+    }
+
+    #[test]
+    fn keys_name_a_service_and_an_instance() {
+        let prefix: Prefix = "/_own/services".parse().unwrap();
+        for (path, expected) in [
+            ("/web/1", Some(("up", "web", "1"))),
+            ("/apache80", Some(("up", "apache80", ""))),
+            ("/web/east/10.0.0.1:80", Some(("up", "web", "east/10.0.0.1:80"))),
+            ("/web/a_b", Some(("up", "web", "a_b"))),
+            ("/web/_down/1", Some(("down", "web", "1"))),
+            ("/_down/apache80", Some(("down", "apache80", ""))),
+            ("/web/east/_down/1", Some(("down", "web", "east/1"))),
+            ("/web/_down/east/1", None),
+            ("/web/_down", None),
+            ("/web/_down/_1", None),
+            ("/_down/", None),
+            ("/_web/1", None),
+            ("/web/_1", None),
+            ("//1", None),
+            ("/", None),
+            ("", None),
+            ("-old/web/1", None),
+        ] {
+            let entry = prefix.entry(format!("/_own/services{path}").as_bytes());
+            let found = entry.as_ref().map(|entry| match entry {
+                Entry::Registered(instance) => ("up", instance.service(), instance.name()),
+                Entry::Down(instance) => ("down", instance.service(), instance.name()),
+            });
+            assert_eq!(found, expected, "{path}");
+        }
+        assert_eq!(prefix.entry(b"/_own/services/web/\xff"), None);
+    }
+}

@@ -1,0 +1,94 @@
+//! Gets the keys below a prefix from a cluster, for as long as a command runs.
+//!
+//! It uses a view of the v3 API, because that also shows the keys of v2.
+
+use super::convention::Prefix;
+use crate::embed::v3::{Client, KeyValue, Keys};
+use crate::embed::{Error, Snapshot, View};
+use crate::text::printable;
+use crate::tools::cli::failure::print_stderr;
+use crate::v2_client;
+use std::convert::Infallible;
+use std::fmt::Display;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// How long the first keys wait for a quorum to confirm them. An ordinary election takes less.
+const FIRST_CONFIRMATION: Duration = Duration::from_secs(3);
+
+/// Time between two attempts to create a view.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Returns a client that also uses the members that it learns of.
+pub(crate) fn client(settings: v2_client::Client) -> Client {
+    let given = settings.endpoints();
+    Client::remote(settings, Some(given))
+}
+
+/// Creates a view, also during an outage. It is stale only if no quorum has confirmed it in time.
+pub(crate) async fn open(client: &Client, prefix: &Prefix) -> Result<View<KeyValue>, Error> {
+    let mut view = client.follow_allow_stale(Keys::prefix(prefix.as_str())).await?;
+    // The member may be far behind. Its keys are only better than none.
+    let confirmed = async {
+        while view.is_stale() {
+            view.changed().await?;
+        }
+        Ok::<(), Error>(())
+    };
+    timeout(FIRST_CONFIRMATION, confirmed).await.unwrap_or(Ok(()))?;
+    Ok(view)
+}
+
+/// Calls `publish` with the first keys, and after each change of them or of their staleness.
+///
+/// Fails only if the cluster refuses the first read. Later, the caller keeps its last keys through all errors.
+pub(crate) async fn run(
+    client: &Client,
+    prefix: &Prefix,
+    log: fn(String),
+    mut publish: impl FnMut(Snapshot<KeyValue>, bool),
+) -> Result<Infallible, String> {
+    // A state is logged when it begins.
+    let mut logged = String::new();
+    let mut report = |state: String| {
+        if logged != state {
+            logged.clone_from(&state);
+            log(state);
+        }
+    };
+    let mut view = loop {
+        match Box::pin(open(client, prefix)).await {
+            Ok(view) => break view,
+            Err(error) if error.may_pass() => report(format!("waiting for the keys of {prefix}: {error}")),
+            Err(error) => return Err(format!("cannot read {prefix}: {error}")),
+        }
+        sleep(RETRY).await;
+    };
+    loop {
+        let is_stale = view.is_stale();
+        publish(view.current(), is_stale);
+        report(if is_stale {
+            format!("no quorum confirms the keys of {prefix}; using the last known ones")
+        } else {
+            format!("the keys of {prefix} are current")
+        });
+        let Err(mut error) = view.changed().await else { continue };
+
+        // The user may have lost its right for a moment. The new view needs a quorum, because the keys of a
+        // single member can be older than the published ones.
+        publish(view.current(), true);
+        view = loop {
+            report(format!("cannot read {prefix}: {error}; using the last known keys"));
+            sleep(RETRY).await;
+            match Box::pin(client.follow(Keys::prefix(prefix.as_str()))).await {
+                Ok(view) => break view,
+                Err(next) => error = next,
+            }
+        };
+    }
+}
+
+/// Prints one line to stderr.
+pub(crate) fn log(text: impl Display) {
+    print_stderr(printable(&text.to_string()));
+}
