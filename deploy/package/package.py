@@ -96,7 +96,7 @@ def build_tree(tree, arguments):
             ("fish", f"fish/vendor_completions.d/{manual}.fish"),
         ):
             install(tree, f"usr/share/{path}", output(program, "completion", shell))
-    for unit in ("quorate.service", "quorate-backup.service", "quorate-backup.timer", "quorate-archive.service"):
+    for unit in ("quorate.service", "quorate-backup.service", "quorate-backup.timer", "quorate-archive.service", "quorate-dns.service"):
         install(tree, f"usr/lib/systemd/system/{unit}", DEPLOY / "systemd" / unit)
     install(tree, "usr/lib/sysusers.d/quorate.conf", DEPLOY / "systemd/quorate.sysusers")
     # `postinst` copies it to /etc/default. As a file of the package, it would stop upgrades without a terminal.

@@ -7,7 +7,7 @@ use super::{
     member, restore, status, swap, undo, utl, v2,
 };
 #[cfg(feature = "v3")]
-use super::{ctl, follow};
+use super::{ctl, dns, follow};
 use crate::server::config::suggestion;
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -42,6 +42,8 @@ const COMMANDS: &[Command] = &[
     },
     #[cfg(feature = "v3")]
     tool::<follow::Args>("follow PREFIX -- CMD", "run a command whenever the instances change"),
+    #[cfg(feature = "v3")]
+    tool::<dns::Args>("dns", "answer DNS queries for the services"),
     Command {
         usage: "config [FLAGS]",
         summary: "show the configuration of a member",

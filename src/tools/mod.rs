@@ -19,6 +19,8 @@ mod connection;
 #[cfg(feature = "v3")]
 mod ctl;
 mod demo;
+#[cfg(feature = "v3")]
+mod dns;
 pub mod etcdctl;
 #[cfg(feature = "v3")]
 mod follow;

@@ -6,6 +6,7 @@ use super::error::Error;
 use super::types::Node;
 use bytes::Bytes;
 use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
 use std::fmt;
 use std::sync::Arc;
 use tokio::sync::watch;
@@ -94,6 +95,26 @@ pub struct Snapshot<T> {
 }
 
 impl<T> Snapshot<T> {
+    pub(crate) fn empty() -> Self {
+        Self { keys: OrdMap::new(), position: 0 }
+    }
+
+    /// Returns the keys that differ from an older snapshot, with `None` for those that are gone.
+    ///
+    /// Snapshots of one view share their unchanged parts, and this function skips them.
+    pub(crate) fn changes_since<'a>(
+        &'a self,
+        old: &'a Self,
+    ) -> impl Iterator<Item = (&'a [u8], Option<&'a T>)>
+    where
+        T: Eq,
+    {
+        old.keys.diff(&self.keys).map(|difference| match difference {
+            DiffItem::Add(key, item) | DiffItem::Update { new: (key, item), .. } => (&key[..], Some(&**item)),
+            DiffItem::Remove(key, _) => (&key[..], None),
+        })
+    }
+
     /// Returns a key by its whole name.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<&T> {
         self.keys.get(key.as_ref()).map(Arc::as_ref)
@@ -128,5 +149,40 @@ impl Snapshot<Node> {
 impl<T> fmt::Debug for Snapshot<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Snapshot").field("keys", &self.len()).field("position", &self.position).finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    static COMPARISONS: AtomicUsize = AtomicUsize::new(0);
+
+    #[derive(Debug, Eq)]
+    struct Counted(u32);
+
+    impl PartialEq for Counted {
+        fn eq(&self, other: &Self) -> bool {
+            COMPARISONS.fetch_add(1, Ordering::Relaxed);
+            self.0 == other.0
+        }
+    }
+
+    #[test]
+    fn only_changed_keys_are_compared() {
+        let put = |snapshot: &mut Snapshot<Counted>, key: u32, value| {
+            snapshot.keys.insert(format!("{key:05}").into(), Arc::new(Counted(value)));
+        };
+        let mut old = Snapshot::empty();
+        (0..10_000).for_each(|key| put(&mut old, key, 0));
+        let mut new = Snapshot { keys: old.keys.clone(), position: 1 };
+        put(&mut new, 7, 1);
+        put(&mut new, 20_000, 2);
+        new.keys.remove(&b"05000"[..]);
+
+        let changes: Vec<_> = new.changes_since(&old).map(|(key, item)| (key, item.map(|it| it.0))).collect();
+        assert_eq!(changes, [(&b"00007"[..], Some(1)), (b"05000", None), (b"20000", Some(2))]);
+        assert_eq!(COMPARISONS.load(Ordering::Relaxed), 1);
     }
 }

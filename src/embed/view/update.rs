@@ -98,8 +98,12 @@ pub(in crate::embed) async fn follow<S: Source>(
     source: S,
     first_list: Freshness,
 ) -> Result<View<S::Item>, Error> {
-    let (sender, state) =
-        watch::channel(State { snapshot: empty(), version: 0, fresh_until: Instant::now(), end: None });
+    let (sender, state) = watch::channel(State {
+        snapshot: Snapshot::empty(),
+        version: 0,
+        fresh_until: Instant::now(),
+        end: None,
+    });
     let updater = Updater { source, state: sender };
     let listed = until_stopped(member.clone(), Box::pin(updater.list(first_list))).await?;
     let seen = {
@@ -115,10 +119,6 @@ pub(in crate::embed) async fn follow<S: Source>(
         }
     });
     Ok(View { state, seen })
-}
-
-fn empty<T>() -> Snapshot<T> {
-    Snapshot { keys: imbl::OrdMap::new(), position: 0 }
 }
 
 /// When a list has ended, and how long it took.
@@ -152,7 +152,7 @@ impl<S: Source> Updater<S> {
     /// Replaces the keys.
     async fn list(&self, freshness: Freshness) -> Result<Listed, Error> {
         let sent = Instant::now();
-        let snapshot = empty().after(self.source.list(freshness).await?).await;
+        let snapshot = Snapshot::empty().after(self.source.list(freshness).await?).await;
         self.publish(snapshot, true);
         if freshness == Freshness::Confirmed {
             self.confirmed(sent, sent.elapsed());

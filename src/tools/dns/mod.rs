@@ -1,0 +1,83 @@
+//! `quorate dns`: answers DNS queries for the services from a copy of their keys.
+//!
+//! A message arrives in `sockets`. `responder` checks it, and `answer` finds its records in the `zone`.
+//! No query waits for the cluster.
+
+mod answer;
+mod metrics;
+mod responder;
+mod sockets;
+mod zone;
+
+pub(super) use responder::Responder;
+pub(super) use sockets::Sockets;
+
+use super::connection::ConnectionArgs;
+use super::lookup::{Prefix, feed};
+use super::tool::{Failure, Tool};
+use axum::Router;
+use axum::http::StatusCode;
+use axum::routing::get;
+use std::net::SocketAddr;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+
+pub(super) const DEFAULT_DOMAIN: &str = "quorate.internal";
+
+/// Answer DNS queries for the services, also while no member can be reached
+#[derive(Debug, clap::Parser)]
+#[command(
+    name = "quorate dns",
+    after_help = "If the key /services/web/1 contains 10.0.0.1:80, then web.quorate.internal has an A record, and \
+                  _web._tcp.quorate.internal an SRV record. Names outside of the domain are refused.\n\n\
+                  Exit status: 0 after a signal, 1 the port is in use or the first read is refused, 2 wrong arguments."
+)]
+pub(super) struct Args {
+    /// Where to listen, for UDP and TCP. Everybody who reaches it can read the addresses
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:8053", env = "QUORATE_DNS_LISTEN")]
+    listen: SocketAddr,
+    /// The directory of the services
+    #[arg(long, default_value = "/services", env = "QUORATE_DNS_PREFIX")]
+    prefix: Prefix,
+    /// The domain of their names
+    #[arg(long, default_value = DEFAULT_DOMAIN, env = "QUORATE_DNS_DOMAIN")]
+    domain: answer::Domain,
+    /// Serve /metrics at this address
+    #[arg(long, value_name = "HOST:PORT", env = "QUORATE_DNS_LISTEN_METRICS")]
+    listen_metrics: Option<String>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+}
+
+impl Tool for Args {
+    async fn execute(self) -> Result<(), Failure> {
+        let client = feed::client(self.connection.client()?);
+        let (mut terminate, mut interrupt) =
+            (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+        let responder = Responder::new(self.domain.clone());
+        let sockets = Sockets::bind(self.listen).await;
+        let sockets = sockets.map_err(|error| format!("cannot listen on {}: {error}", self.listen))?;
+        if let Some(address) = self.listen_metrics.filter(|address| !address.is_empty()) {
+            let listener = TcpListener::bind(&address).await;
+            let listener = listener.map_err(|error| format!("cannot listen on {address}: {error}"))?;
+            tokio::spawn(serve_metrics(listener, responder.clone()));
+        }
+        feed::log(format_args!("answering for {} on {}", self.domain, sockets.address()?));
+
+        // The zone changes on this thread, and the runtime's worker answers the queries.
+        let serving = tokio::spawn(sockets.serve(responder.clone()));
+        tokio::select! {
+            Err(refusal) = responder.follow(&client, &self.prefix, feed::log) => Err(refusal.into()),
+            ended = serving => match ended?? {},
+            _ = terminate.recv() => Ok(()),
+            _ = interrupt.recv() => Ok(()),
+        }
+    }
+}
+
+async fn serve_metrics(listener: TcpListener, responder: Responder) -> std::io::Result<()> {
+    let respond = move || {
+        std::future::ready(responder.metrics().map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error)))
+    };
+    axum::serve(listener, Router::new().route("/metrics", get(respond))).await
+}

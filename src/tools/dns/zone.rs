@@ -1,0 +1,119 @@
+//! The instances by their names in the DNS. A change touches only the entry of its own key.
+
+use crate::tools::lookup::{Address, Instance, is_label};
+use std::collections::{BTreeMap, HashMap};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The addresses of a service, by the labels of its instances. Never empty.
+pub(super) type Service = BTreeMap<Box<str>, Address>;
+
+#[derive(Debug, Default)]
+pub(super) struct Zone {
+    /// By their names in lower case.
+    services: HashMap<Box<str>, Service>,
+    instance_count: usize,
+    /// The instances that are left out, and why.
+    invalid: BTreeMap<Instance, String>,
+}
+
+impl Zone {
+    /// Sets the value of an instance, or removes it. Returns why it is left out, if that is new.
+    pub(super) fn set(&mut self, instance: Instance, value: Option<&[u8]>) -> Option<String> {
+        let (name, label) = (instance.service().to_ascii_lowercase(), label(&instance));
+        let known_problem = self.invalid.remove(&instance);
+        self.remove(&name, &label);
+        match address(&name, value?) {
+            Ok(address) => {
+                let replaced = self.services.entry(name.into()).or_default().insert(label.into(), address);
+                self.instance_count += usize::from(replaced.is_none());
+                None
+            }
+            Err(problem) => {
+                self.invalid.insert(instance, problem.clone());
+                (known_problem.as_ref() != Some(&problem)).then_some(problem)
+            }
+        }
+    }
+
+    fn remove(&mut self, name: &str, label: &str) {
+        let Some(service) = self.services.get_mut(name) else { return };
+        self.instance_count -= usize::from(service.remove(label).is_some());
+        if service.is_empty() {
+            self.services.remove(name);
+        }
+    }
+
+    /// `name` is in lower case.
+    pub(super) fn service(&self, name: &str) -> Option<&Service> {
+        self.services.get(name)
+    }
+
+    pub(super) fn service_count(&self) -> usize {
+        self.services.len()
+    }
+
+    pub(super) fn instance_count(&self) -> usize {
+        self.instance_count
+    }
+
+    pub(super) fn invalid_count(&self) -> usize {
+        self.invalid.len()
+    }
+}
+
+fn address(service: &str, value: &[u8]) -> Result<Address, String> {
+    // The name of the SRV records has an underscore more.
+    if !is_label(service) || !is_label(&format!("_{service}")) {
+        return Err("the name of a service must have at most 62 letters, digits, `-` and `_`".to_owned());
+    }
+    Address::parse(value).map_err(|invalid| invalid.to_string())
+}
+
+/// The name of an instance, or a hash of its key if that name is no label. The DNS ignores the case, so a
+/// key with capitals also gets a hash.
+fn label(instance: &Instance) -> String {
+    if is_label(instance.name()) && !instance.path().bytes().any(|byte| byte.is_ascii_uppercase()) {
+        instance.name().to_owned()
+    } else {
+        format!("{:016x}", xxh3_64(instance.path().as_bytes()))
+    }
+}
+
+#[cfg(test)]
+impl Zone {
+    /// Like [`Self::set`], with the key below the prefix.
+    pub(super) fn put(&mut self, path: &str, value: Option<&str>) -> Option<String> {
+        let prefix: crate::tools::lookup::Prefix = "/".parse().unwrap();
+        self.set(prefix.instance(format!("/{path}").as_bytes()).unwrap(), value.map(str::as_bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_key_changes_only_its_own_instance() {
+        let mut zone = Zone::default();
+        let long = "a".repeat(63);
+        // The change, whether it is reported, and the numbers of services, instances and invalid ones.
+        for (path, value, is_reported, counts) in [
+            ("web/1", Some("10.0.0.1:80"), false, (1, 1, 0)),
+            ("web/1", Some("10.0.0.2:80"), false, (1, 1, 0)),
+            ("Web/1", Some("10.0.0.3:80"), false, (1, 2, 0)),
+            ("web", Some("10.0.0.4:80"), false, (1, 3, 0)),
+            ("web/1", Some("broken"), true, (1, 2, 1)),
+            ("web/1", Some("broken"), false, (1, 2, 1)),
+            ("web.old/1", Some("10.0.0.5:80"), true, (1, 2, 2)),
+            (&long, Some("10.0.0.5:80"), true, (1, 2, 3)),
+            (&long[1..], Some("10.0.0.5:80"), false, (2, 3, 3)),
+            ("web/1", None, false, (2, 3, 2)),
+            ("web/2", None, false, (2, 3, 2)),
+            ("Web/1", None, false, (2, 2, 2)),
+            ("web", None, false, (1, 1, 2)),
+        ] {
+            assert_eq!(zone.put(path, value).is_some(), is_reported, "{path} = {value:?}");
+            assert_eq!((zone.service_count(), zone.instance_count(), zone.invalid_count()), counts, "{path}");
+        }
+    }
+}
