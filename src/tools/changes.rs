@@ -53,16 +53,16 @@ fn parse_since(text: &str) -> Result<Point, String> {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Page {
-    items: Vec<Change>,
-    next: Option<Next>,
-    earliest_revision: i64,
+pub(super) struct Page {
+    pub(super) items: Vec<Change>,
+    pub(super) next: Option<Next>,
+    pub(super) earliest_revision: i64,
 }
 
 #[derive(Deserialize)]
-struct Next {
-    after: i64,
-    before: i64,
+pub(super) struct Next {
+    pub(super) after: i64,
+    pub(super) before: i64,
 }
 
 impl Tool for Args {

@@ -7,7 +7,7 @@ use super::{
     member, restore, status, swap, undo, utl, v2,
 };
 #[cfg(feature = "v3")]
-use super::{ctl, dns, follow};
+use super::{ctl, dns, follow, services};
 use crate::server::config::suggestion;
 use std::ffi::OsString;
 use std::fmt::Write as _;
@@ -40,6 +40,8 @@ const COMMANDS: &[Command] = &[
         describe: v2::manual::describe,
         run: v2::run_only_v2,
     },
+    #[cfg(feature = "v3")]
+    tool::<services::Args>("services", "show which instances are up, down or flapping"),
     #[cfg(feature = "v3")]
     tool::<follow::Args>("follow PREFIX -- CMD", "run a command whenever the instances change"),
     #[cfg(feature = "v3")]

@@ -35,6 +35,8 @@ mod manual;
 mod member;
 mod remote;
 mod restore;
+#[cfg(feature = "v3")]
+mod services;
 mod status;
 mod swap;
 mod tool;

@@ -1,0 +1,51 @@
+//! Finds the reasons that announcers have written with the v2 API.
+//!
+//! A range of the prefix lacks them, because v2 hides `_down`. So each directory needs a read of its own.
+//! Only v2 lists a directory whose instances are all down.
+
+use crate::embed::v3::{self, KeyValue, Keys};
+use crate::store::ErrorCode;
+use crate::tools::lookup::{DOWN, Prefix};
+use crate::tools::tool::Failure;
+use crate::v2_client::{self, Error, GetOptions};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+
+/// How many directories are read at the same time.
+const PARALLEL_READS: usize = 16;
+
+pub(super) async fn hidden_reasons(
+    v2: &v2_client::Client,
+    v3: &v3::Client,
+    prefix: &Prefix,
+) -> Result<Vec<KeyValue>, Failure> {
+    let read = async |directory: String| {
+        // The member has just served the keys, and a quorum may be missing.
+        v3.range(Keys::prefix(format!("{directory}/{DOWN}/"))).allow_stale().await.map(|range| range.kvs)
+    };
+    let reads = stream::iter(directories(v2, prefix).await?).map(read).buffer_unordered(PARALLEL_READS);
+    Ok(reads.try_concat().await?)
+}
+
+/// The prefix and the directories below it, without a slash at the end.
+async fn directories(v2: &v2_client::Client, prefix: &Prefix) -> Result<Vec<String>, Error> {
+    if !prefix.as_str().starts_with('/') {
+        return Ok(Vec::new());
+    }
+    let options = GetOptions { recursive: true, sorted: false, quorum: Some(false) };
+    let absent = [ErrorCode::KeyNotFound.number(), ErrorCode::NotDir.number()];
+    let mut nodes = match v2.get(prefix.as_str(), &options).await {
+        Ok(response) => vec![response.node],
+        Err(Error::Api(error)) if absent.contains(&error.code) => Vec::new(),
+        // The cluster does not serve the v2 API.
+        Err(Error::InvalidResponse { .. }) => Vec::new(),
+        Err(error) => return Err(error),
+    };
+    let mut found = Vec::new();
+    while let Some(node) = nodes.pop() {
+        if node.dir {
+            found.push(node.key.trim_end_matches('/').to_owned());
+            nodes.extend(node.nodes);
+        }
+    }
+    Ok(found)
+}

@@ -1,0 +1,108 @@
+//! Reads when the keys of instances came and went.
+//!
+//! The list of changes has the time of each revision, and tells an expiry from a delete. But it names only
+//! the first key, and a dead machine often loses several in one revision. So a watch supplies the keys.
+
+use super::report::{Event, History, Transition};
+use crate::embed::Error;
+use crate::embed::v3::{Client, Keys};
+use crate::tools::changes::{Next, Page};
+use crate::tools::lookup::Prefix;
+use crate::tools::remote::Remote;
+use crate::tools::tool::Failure;
+use crate::transfer::changes::Change;
+use crate::v2_client::form;
+use bytes::Bytes;
+use reqwest::Method;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long a member may take for a page or an event. A linearizable read fails earlier.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Returns the events in a period, in milliseconds since 1970, up to a revision.
+pub(super) async fn read(
+    mut remote: Remote,
+    client: &Client,
+    prefix: &Prefix,
+    period: Range<u64>,
+    revision: i64,
+) -> Result<History, Failure> {
+    let changes = changes(&mut remote, prefix, period.start, revision).await?;
+    // This comes second, because the history gets shorter at its old end.
+    let oldest = page(&mut remote, "after=0").await?;
+    let mut begins_ms = period.start;
+    if oldest.earliest_revision > 1 {
+        begins_ms =
+            begins_ms.max(oldest.items.iter().find_map(|change| change.time_ms).unwrap_or(period.end));
+    }
+
+    let mut changes = &changes[..];
+    loop {
+        match events(client, prefix, changes).await {
+            // A busy cluster has meanwhile dropped the oldest changes.
+            Err(Error::EventsLost(_)) => {
+                changes = &changes[changes.len().div_ceil(8)..];
+                begins_ms =
+                    begins_ms.max(changes.first().and_then(|first| first.time_ms).unwrap_or(period.end));
+            }
+            events => return Ok(History { begins_ms, events: events? }),
+        }
+    }
+}
+
+/// The revisions that have created or removed keys of the prefix, oldest first.
+async fn changes(
+    remote: &mut Remote,
+    prefix: &Prefix,
+    after_ms: u64,
+    last: i64,
+) -> Result<Vec<Change>, Failure> {
+    let filter = format!("{}&before={}", form([("prefix", prefix.as_str())]), last.saturating_add(1));
+    let mut position = format!("after=0&afterMs={after_ms}");
+    let mut changes = Vec::new();
+    loop {
+        let page = page(remote, &format!("{filter}&{position}")).await?;
+        changes.extend(page.items.into_iter().filter(|change| change.kind != "update"));
+        let Some(Next { after, .. }) = page.next else { return Ok(changes) };
+        position = format!("after={after}");
+    }
+}
+
+/// Asks each member at most once.
+async fn page(remote: &mut Remote, query: &str) -> Result<Page, Failure> {
+    let mut others = remote.members() - 1;
+    loop {
+        match remote.send(Method::GET, query, Bytes::new(), PATIENCE).await {
+            Ok(response) => return Ok(serde_json::from_slice(&remote.body(response).await?)?),
+            Err(error) if others == 0 || error.is_final() => return Err(error.into()),
+            Err(_) => remote.next_member(),
+        }
+        others -= 1;
+    }
+}
+
+async fn events(client: &Client, prefix: &Prefix, changes: &[Change]) -> Result<Vec<Event>, Error> {
+    let mut events = Vec::new();
+    let (Some(first), Some(last)) = (changes.first(), changes.last()) else { return Ok(events) };
+    let mut watch = client.watch(Keys::prefix(prefix.as_str())).after(first.revision - 1).await?;
+    while watch.revision() < last.revision {
+        let next = timeout(PATIENCE, watch.next()).await.ok().flatten();
+        let event = next.ok_or_else(|| Error::Unavailable("the member sends no events".to_owned()))??;
+        let Ok(at) = changes.binary_search_by_key(&event.kv.mod_revision, |change| change.revision) else {
+            continue;
+        };
+        let transition = match (event.is_removal(), changes[at].kind == "expire") {
+            (true, true) => Transition::Expired,
+            (true, false) => Transition::Removed,
+            (false, _) if event.kv.version == 1 => Transition::Registered,
+            (false, _) => continue,
+        };
+        // A change from before a swap has no time, and may be older than the period.
+        if let (Some(instance), Some(time_ms)) = (prefix.instance(&event.kv.key), changes[at].time_ms) {
+            events.push(Event { instance, transition, time_ms });
+        }
+    }
+    Ok(events)
+}
