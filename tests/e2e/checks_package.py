@@ -151,6 +151,7 @@ def run_cluster(ctx, packages):
     # n1 has the Debian package, and n2 the archive.
     for machine in (n1, n2):
         keep_archive(network, machine)
+    serve_names(network, n1)
 
     firewall(network, n1)
     restore_service(n1)
@@ -219,12 +220,22 @@ def keep_archive(network, machine):
     expect_equal(machine.run("stat --format '%U %a' /var/lib/quorate-archive"), "quorate 700\n", "the owner and the mode of the archive")
 
 
+def serve_names(network, machine):
+    """Starts the unit of `quorate dns`, on the port that needs a capability."""
+    settings = f"ETCDCTL_ENDPOINTS={network.env['ETCDCTL_ENDPOINTS']} QUORATE_DNS_LISTEN=127.0.0.2:53"
+    machine.run(f"printf '%s\\n' {settings} > /etc/quorate/dns.env; systemctl enable --now quorate-dns")
+    network.run("quorate v2 set /services/mail/1 10.0.0.25:25")
+    look_up = "dig @127.0.0.2 +short mail.quorate.internal"
+    eventually(lambda: machine.try_run(look_up).stdout == "10.0.0.25\n", 60, "the name of a service", 0.5)
+    machine.run("curl --fail --silent http://127.0.0.1:4004/metrics | grep '^quorate_dns_stale'")
+
+
 @check("documented-completely")
 def completely(ctx):
     """Each block of commands or settings is run by a check, or listed in `NOT_RUN`."""
     names = ("checks_documented.py", "checks_package.py", "checks_runbooks.py", "checks_tenants.py", "checks_undo.py")
     names += ("checks_changes.py", "checks_copies.py", "checks_swap.py", "checks_small_revisions.py", "checks_healing_settings.py")
-    names += ("checks_tutorial.py",)
+    names += ("checks_tutorial.py", "lookups.py")
     source = "".join((pathlib.Path(__file__).parent / name).read_text() for name in names)
     for section in re.split(r"^(?=#+ )", MANUAL, flags=re.MULTILINE)[1:]:
         heading = section.splitlines()[0].lstrip("# ")

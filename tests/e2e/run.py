@@ -22,6 +22,7 @@ import checks_keys  # noqa: F401  importing these modules registers their checks
 import checks_announce  # noqa: F401
 import checks_follow  # noqa: F401
 import checks_dns  # noqa: F401
+import checks_services  # noqa: F401
 import checks_locks  # noqa: F401
 import checks_terminal  # noqa: F401
 import checks_ttl  # noqa: F401
