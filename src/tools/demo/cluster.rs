@@ -6,6 +6,7 @@ use super::error::Failure;
 use super::process::Process;
 use super::setup::Ports;
 use super::state::{MemberState, SharedState, State};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,6 +24,8 @@ pub(super) struct Cluster {
     /// The discovery service, while it is needed.
     pub(super) discovery: Option<Process>,
     pub(super) clients: Tasks,
+    /// The address of the name server, once it runs.
+    pub(super) name_server: Option<SocketAddr>,
     pub(super) dir: PathBuf,
 }
 
@@ -44,6 +47,7 @@ impl Cluster {
             members: members.collect(),
             discovery: None,
             clients: Tasks::default(),
+            name_server: None,
             dir: dir.to_owned(),
         })
     }

@@ -7,6 +7,7 @@
 //!
 //! - `scenario` runs the six steps of the demonstration.
 //! - `clients` and `v3_watcher` contain the tasks. They record their results in `state`.
+//! - `lookup` runs a name server for the services, and asks it.
 //! - `checks` compares the recorded state with the guarantees of the store. The exit status is the
 //!   result.
 //! - `view` draws the state on a terminal.
@@ -20,6 +21,8 @@ mod clients;
 mod cluster;
 mod error;
 mod interrupts;
+#[cfg(feature = "v3")]
+mod lookup;
 mod process;
 mod scenario;
 mod setup;
@@ -164,16 +167,20 @@ fn how_to_use(cluster: &Cluster, deletes_dir: bool) -> String {
     let urls: Vec<String> = cluster.members.iter().map(|member| member.ports.client_url()).collect();
     let first = &urls[0];
     let web_page = cluster.web_page().map(|url| format!("Open {url} in a browser. ")).unwrap_or_default();
+    let dig = cluster.name_server.map(|server| {
+        format!("  dig @{} -p {} +short _apache80._tcp.quorate.internal SRV\n", server.ip(), server.port())
+    });
     format!(
         "\nThe cluster runs until you press Ctrl-C, and the services stay registered.\n\
          The data is in {}{}. {web_page}Try:\n\n  \
          curl '{first}/v2/keys/announce/services?recursive=true'\n  \
          curl {first}/v2/keys/hello -XPUT -d value=world\n  \
          curl -N '{first}/v2/keys/?wait=true&recursive=true&stream=true'\n  \
-         quorate v2 --endpoints {} ls --recursive /announce\n",
+         quorate v2 --endpoints {} ls --recursive /announce\n{}",
         cluster.dir.display(),
         if deletes_dir { ", which is deleted at the end" } else { "" },
         urls.join(","),
+        dig.unwrap_or_default(),
     )
 }
 

@@ -193,6 +193,13 @@ async fn register_services(cluster: &mut Cluster) -> Result<Arc<Notify>, Failure
     cluster.wait_until("every service is refreshed and watched", TIMEOUT, refreshed_and_watched).await?;
     let refreshes: u64 = state.lock().services.values().map(|service| service.refreshes).sum();
     state.log(format!("{refreshes} registrations so far, and clients find all services"));
+    #[cfg(feature = "v3")]
+    {
+        super::lookup::start(cluster).await?;
+        for (name, address) in SERVICE_LIST {
+            super::lookup::expect(cluster, name, Some(address)).await?;
+        }
+    }
     Ok(stop)
 }
 
@@ -238,6 +245,8 @@ async fn stop_service(cluster: &mut Cluster, stop: &Notify) -> Result<Vec<Durati
         changes.is_none_or(|changes| changes.iter().any(|change| change.address.is_none())).then_some(())
     };
     cluster.wait_until("the v3 client sees the key expire", TIMEOUT, v3_notified).await?;
+    #[cfg(feature = "v3")]
+    super::lookup::expect(cluster, STOPPED_SERVICE, None).await?;
     Ok(expired)
 }
 
