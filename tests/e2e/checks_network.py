@@ -135,7 +135,7 @@ def quiet_watches(ctx):
 
     for other in others:
         other.pause()
-    eventually(lambda: metric(member.url, ENDED_WATCHES), 60, "the member ends the first stream", interval=0.2)
+    eventually(lambda: metric(member.url, ENDED_WATCHES), 60, "the member ends the stream of `quorate ctl`", interval=0.2)
     time.sleep(4)
     expect_as_on_page(ctx, "A member that is cut off", member)
     for other in others:

@@ -148,7 +148,7 @@ async fn a_watch_that_needs_a_new_login_resumes_before_the_event_that_it_has_not
     let (root, ann) = set_up(&guest).await;
     let mut stream = ann.watch(prefix("/a/")).await;
     for key in ["/a/k", "/b"] {
-        stream.send(json!({"create_request": {"key": b64(key)}}));
+        stream.send(json!({"create_request": {"key": b64(key), "progress_notify": true}}));
         assert_eq!(stream.next().await["created"], true);
     }
     root.put("/other", "1").await;
@@ -156,7 +156,7 @@ async fn a_watch_that_needs_a_new_login_resumes_before_the_event_that_it_has_not
     root.ok("Compact", json!({"revision": compacted})).await;
     root.ok("UserChangePassword", json!({"name": "ann", "password": "pw"})).await;
     let withheld = root.put("/a/k", "1").await;
-    assert_eq!(last_words(&mut stream).await.0, [(0, withheld - 1), (1, withheld - 1), (2, withheld)]);
+    assert_eq!(last_words(&mut stream).await.0, [(1, withheld - 1), (2, withheld)]);
 }
 
 #[tokio::test]

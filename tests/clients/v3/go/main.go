@@ -141,7 +141,10 @@ func useRecipes(client *clientv3.Client) {
 
 func watch(client *clientv3.Client, key string, options ...clientv3.OpOption) {
 	for response := range client.Watch(ctx, key, options...) {
-		for _, event := range must(response.Events, response.Err()) {
+		if len(must(response.Events, response.Err())) == 0 {
+			log.Fatal("a response has no events")
+		}
+		for _, event := range response.Events {
 			fmt.Println("event", string(event.Kv.Value))
 		}
 	}

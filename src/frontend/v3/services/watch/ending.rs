@@ -1,23 +1,52 @@
-//! Tells the watches of a stream how far they have got, before the member ends it.
+//! Decides whether the watches of a stream can continue elsewhere, and what they are told at its end.
 //!
 //! A client resumes a watch after the last revision that it was told. For a quiet watch, that revision may
 //! have left the history long ago, and the watch would end as compacted although it has missed nothing.
-//! A progress notification prevents this. But programs see it as a response without events, which etcd
-//! sends only on request. So if etcd would end the stream too, only watches that need one get it.
+//! A progress notification prevents this. But programs see it as a response without events, and many of
+//! them fail on that. So only the watches that have asked for progress get one.
 
 use super::delivery::{Delivery, response};
 use crate::frontend::v3::call::Call;
 use crate::proto::v3::etcdserverpb::WatchResponse;
+use crate::store::Store;
+use crate::store::v3::KeyRange;
 use std::collections::BTreeMap;
 use tonic::Status;
 
-/// Which watches get a progress notification.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Notify {
-    /// All that have got further than their client knows.
-    All,
-    /// Of these, only the watches that could not resume from this member's history.
-    Endangered,
+/// A larger revision is not searched for the keys of a new watch, in bytes. That would delay other clients.
+const SEARCHED_BYTES_MAX: u64 = 64 << 10;
+
+/// Where the client of a watch would resume it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Resumption {
+    /// The client resumes after this revision.
+    pub(super) told: i64,
+    /// While `told` is lower, the client would get an event from before the start of its watch.
+    told_min: i64,
+    /// Whether the client expects responses without events.
+    takes_progress: bool,
+}
+
+impl Resumption {
+    /// `start` is the first revision of the request, or 0 for the one after that of `store`.
+    pub(super) fn new(store: &Store, keys: &KeyRange, start: i64, takes_progress: bool) -> Self {
+        if start != 0 {
+            return Self { told: start - 1, told_min: 0, takes_progress };
+        }
+        // etcd's client for Go resumes at the revision of the first response, and not after it.
+        let present = store.revision();
+        let may_repeat = store.revisions().get(present).is_some_and(|revision| {
+            revision.held_bytes() > SEARCHED_BYTES_MAX || revision.events(keys).next().is_some()
+        });
+        Self { told: present - 1, told_min: if may_repeat { present } else { 0 }, takes_progress }
+    }
+
+    /// Whether the watch can continue at another member, if this one has the revisions `oldest` to `newest`.
+    pub(super) fn is_safe(self, oldest: i64, newest: i64) -> bool {
+        // If this member drops old revisions, the others have dropped further ones since it was cut off.
+        let margin = if oldest > 1 { (newest - oldest) / 2 } else { 0 };
+        self.takes_progress || (self.told >= self.told_min && self.told + 1 >= oldest + margin)
+    }
 }
 
 /// The last responses of a stream, and its status.
@@ -29,14 +58,12 @@ pub(super) struct Ending {
 
 impl Ending {
     /// `taken` has the revision up to which the stream has taken the events of each watch from the member.
-    /// Some of those may be `unsent`. `told` returns the revision after which the client would resume a watch.
+    /// Some of those may be `unsent`.
     pub(super) fn new(
-        call: &Call,
         status: Status,
-        notify: Notify,
         taken: BTreeMap<i64, i64>,
         unsent: Option<&Delivery>,
-        told: impl Fn(i64) -> Option<i64>,
+        resumption: impl Fn(i64) -> Option<Resumption>,
     ) -> Self {
         let mut progress = taken;
         if let Some(delivery) = unsent {
@@ -45,10 +72,8 @@ impl Ending {
                 progress.entry(id).and_modify(|revision| *revision = first - 1);
             }
         }
-        let oldest = call.app.member.summary().oldest_revision;
-        let takes_all = notify == Notify::All || call.interruptions.is_own_client;
         progress.retain(|id, revision| {
-            told(*id).is_some_and(|told| told < *revision && (takes_all || told + 1 < oldest))
+            resumption(*id).is_some_and(|client| client.takes_progress && client.told < *revision)
         });
         Self { status, progress }
     }
@@ -56,5 +81,22 @@ impl Ending {
     /// Each watch gets a notification of its own. The Node package fails after one for the whole stream.
     pub(super) fn next_response(&mut self, call: &Call) -> Option<WatchResponse> {
         self.progress.pop_first().map(|(id, revision)| response(call, id, revision))
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn a_watch_moves_only_if_it_neither_loses_nor_repeats_events() {
+    for (told, told_min, takes_progress, oldest, is_safe) in [
+        (0, 0, false, 1, true),
+        (49, 50, false, 1, false),
+        (50, 50, false, 1, true),
+        (10, 0, false, 20, false),
+        (58, 0, false, 20, false),
+        (59, 0, false, 20, true),
+        (10, 11, true, 20, true),
+    ] {
+        let resumption = Resumption { told, told_min, takes_progress };
+        assert_eq!(resumption.is_safe(oldest, 100), is_safe, "{resumption:?} from {oldest}");
     }
 }

@@ -22,7 +22,7 @@ use crate::proto::v3::etcdserverpb::{self as pb, WatchResponse};
 use crate::store::v3::{Error, KeyRange, WatchItem};
 use bytes::Bytes;
 use delivery::{BUFFER_BYTES, Delivery, Options, Rendered, response};
-use ending::{Ending, Notify};
+use ending::{Ending, Resumption};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use pb::watch_request::RequestUnion;
@@ -46,14 +46,18 @@ const WATCH_BYTES: usize = 1024;
 /// Completes when the member ends the stream.
 type Interrupted = BoxFuture<'static, Interruption>;
 
+fn interruption(call: &Call) -> Interrupted {
+    let (app, connection, reasons) = (Arc::clone(&call.app), call.connection.clone(), call.interruptions);
+    Box::pin(async move { reasons.wait(&app, &connection).await })
+}
+
 pub(crate) fn watch(call: Call, requests: Messages<pb::WatchRequest>) -> Messages<Encoded> {
     let interval =
         call.app.config.watch_progress_interval.clamp(PROGRESS_INTERVAL_MIN, PROGRESS_INTERVAL_MAX);
     let mut progress_timer = tokio::time::interval(interval);
     progress_timer.set_missed_tick_behavior(MissedTickBehavior::Delay);
     progress_timer.reset();
-    let (app, connection, reasons) = (Arc::clone(&call.app), call.connection.clone(), call.interruptions);
-    let interrupted: Interrupted = Box::pin(async move { reasons.wait(&app, &connection).await });
+    let interrupted = interruption(&call);
     let session = Box::new(Session {
         items: call.app.member.watch_v3(),
         call,
@@ -90,8 +94,7 @@ struct Watch {
     is_single: bool,
     /// Whether it got no event since the last tick of the progress timer.
     is_idle: bool,
-    /// The revision after which the client would resume.
-    told: i64,
+    resumption: Resumption,
     permit: WaitingPermit,
     _counted: (WatcherCount, Reserved),
 }
@@ -134,21 +137,31 @@ impl Session {
     /// Runs only between deliveries. So no progress notification comes between the fragments of a
     /// revision, where a client would take it for the last one.
     async fn wait_unless(&mut self, interrupted: &mut Interrupted) -> Result<Option<WatchResponse>> {
-        let interruption = tokio::select! {
+        let reason = tokio::select! {
             biased;
-            interruption = interrupted => interruption,
+            reason = &mut *interrupted => reason,
             response = self.wait() => return response,
         };
-        let notify = if interruption == Interruption::CutOff { Notify::All } else { Notify::Endangered };
-        self.end(interruption.into(), notify);
+        if reason == Interruption::CutOff && !self.can_move() {
+            // The stream stays open, as in etcd.
+            *interrupted = interruption(&self.call);
+        } else {
+            self.end(reason.into());
+        }
         Ok(None)
     }
 
+    /// Whether all watches can continue at another member.
+    fn can_move(&self) -> bool {
+        let summary = self.call.app.member.summary();
+        self.watches.values().all(|watch| watch.resumption.is_safe(summary.oldest_revision, summary.revision))
+    }
+
     /// Ends the stream with an error after which the client resumes its watches.
-    fn end(&mut self, status: Status, notify: Notify) {
+    fn end(&mut self, status: Status) {
         let (taken, unsent) = (self.items.taken_revisions(), self.unsent.take());
-        let told = |id| self.watches.get(&id).map(|watch| watch.told);
-        self.ending = Some(Box::new(Ending::new(&self.call, status, notify, taken, unsent.as_ref(), told)));
+        let resumption = |id| self.watches.get(&id).map(|watch| watch.resumption);
+        self.ending = Some(Box::new(Ending::new(status, taken, unsent.as_ref(), resumption)));
     }
 
     /// Handles the next request, item or tick. If this is cancelled, it has changed no watch.
@@ -174,11 +187,15 @@ impl Session {
                 Err(status) if status.code() == Code::DataLoss => return Err(status),
                 // The client continues on another member.
                 Err(status) if status.code() == Code::Unavailable => {
-                    self.end(status, Notify::Endangered);
+                    self.end(status);
                     None
                 }
-                Err(status) if status.code() == Code::Unauthenticated && !self.watches.is_empty() => {
-                    self.end(error::login_ended(), Notify::Endangered);
+                Err(status)
+                    if status.code() == Code::Unauthenticated
+                        && !self.watches.is_empty()
+                        && self.can_move() =>
+                {
+                    self.end(error::login_ended());
                     None
                 }
                 Err(status) => Some(self.refusal(&reason(&status))),
@@ -212,16 +229,16 @@ impl Session {
         }
         let memory = self.call.reserve(WATCH_BYTES + key_bytes)?;
         let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
+        let takes_progress = request.progress_notify || self.call.interruptions.is_own_client;
+        let resumption = Resumption::new(&view.store, &keys, request.start_revision, takes_progress);
         if id == NO_ID || !self.items.add(&view.store, id, keys, request.start_revision) {
             return Ok(self.refusal("mvcc: duplicate watch ID provided on the WatchStream"));
         }
         let counted = (WatcherCount::new(&self.call.app.counters), memory);
         let options = Options::of(request, view.store.revisions().counters().compacted);
-        // Without a start, etcd's client for Go would resume at the revision of this response, not after it.
-        let told =
-            if request.start_revision == 0 { view.store.revision() } else { request.start_revision } - 1;
         let permit = permit.into();
-        self.watches.insert(id, Watch { options, is_single, is_idle: true, told, permit, _counted: counted });
+        self.watches
+            .insert(id, Watch { options, is_single, is_idle: true, resumption, permit, _counted: counted });
         Ok(WatchResponse { created: true, ..response(&self.call, id, view.store.revision()) })
     }
 
@@ -266,11 +283,11 @@ impl Session {
     fn on_item(&mut self, item: WatchItem) -> Option<WatchResponse> {
         match item {
             WatchItem::Progress { id: Some(id), revision } => {
-                self.watches.get_mut(&id)?.told = revision;
+                self.watches.get_mut(&id)?.resumption.told = revision;
                 Some(response(&self.call, id, revision))
             }
             WatchItem::Progress { id: None, revision } => {
-                self.watches.values_mut().for_each(|watch| watch.told = revision);
+                self.watches.values_mut().for_each(|watch| watch.resumption.told = revision);
                 Some(response(&self.call, NO_ID, revision))
             }
             WatchItem::Compacted { id, oldest } => self.cancel_as_compacted(id, oldest),
@@ -297,7 +314,7 @@ impl Session {
         let Some(watch) = watch else {
             if self.watches.get(&id).is_some_and(|watch| watch.permit.needs_login(&self.call.app.member)) {
                 self.unsent = Some(delivery);
-                self.end(error::login_ended(), Notify::Endangered);
+                self.end(error::login_ended());
                 return Ok(None);
             }
             self.unsent = delivery.for_next_watch();
@@ -316,7 +333,7 @@ impl Session {
             buffer.memory = (buffer.count > 0).then(|| Box::new(memory));
         }
         watch.is_idle &= rendered == Rendered::Nothing;
-        watch.told = delivery.last_revision.unwrap_or(watch.told);
+        watch.resumption.told = delivery.last_revision.unwrap_or(watch.resumption.told);
         self.unsent = if rendered == Rendered::Fragment { Some(delivery) } else { delivery.for_next_watch() };
         Ok(if rendered == Rendered::TooLarge { self.cancel_as_compacted(id, revision + 1) } else { None })
     }
