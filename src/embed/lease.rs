@@ -34,7 +34,7 @@ pub(crate) struct Lease {
     value: String,
     created_index: u64,
     /// The index of the last renewal that was confirmed.
-    modified_index: u64,
+    pub(super) modified_index: u64,
     /// When the last write that was confirmed was sent.
     renewed: Instant,
 }

@@ -41,6 +41,13 @@ impl Registration {
         &self.key
     }
 
+    /// The index of the last write or renewal, while the key is registered.
+    #[cfg(feature = "server")]
+    pub(crate) fn modified_index(&self) -> Option<u64> {
+        let (State::Owner(lease) | State::Shared(lease)) = &self.state else { return None };
+        Some(lease.modified_index)
+    }
+
     /// Time between two calls of [`Registration::register`].
     pub(crate) fn interval(&self) -> Duration {
         self.ttl / 3

@@ -1,13 +1,18 @@
-"""`etcdctl announce` keeps a service registered."""
+"""`etcdctl announce` and `quorate ctl announce` keep a service registered."""
 
+import contextlib
+import datetime
+import json
 import os
 import resource
 import signal
 import subprocess
 import time
 
+import gateway
 from checking import BOTH, check, eventually, expect, expect_equal
-from cluster import is_running
+from cluster import ROOT, credentials, free_port, is_running, request
+from programs import start as start_program
 
 VALUE = "10.0.0.7:80"
 
@@ -108,3 +113,99 @@ def announce(ctx):
     stop(old)
     expect_equal(created(), second, "createdIndex after the old instance has ended")
     stop(new)
+
+
+def announcer(ctx, tool, member, key, *flags, value=VALUE, env=None):
+    argv = [ctx.programs["quorate"], tool, "--endpoints", member.url, "announce", key, value, *flags]
+    return start_program(ctx, f"announcer{len(ctx.members)}", *argv, env=env)
+
+
+def expect_report(service, text):
+    eventually(lambda: text in service.output().rstrip().rpartition("\n")[2], 20, f"{service.name} says {text!r}")
+
+
+@check("announce-says-why")
+def says_why(ctx):
+    (member,) = ctx.static_cluster(size=1)
+
+    def stored(key):
+        return ctx.get(member, key).json.get("node", {}).get("value")
+
+    for tool in ("v2", "ctl"):
+        key, down, sick = f"/services/{tool}/1", f"/services/{tool}/_down/1", ctx.dir / f"{tool}.sick"
+        flags = ["--ttl", "600", "--interval", "1", "--failures", "2", "--check", f"! cat {sick} 2>/dev/null"]
+
+        # The key of a killed announcer goes when the check of its successor fails.
+        killed = announcer(ctx, tool, member, key, *flags)
+        expect_report(killed, "is registered")
+        killed.kill()
+        sick.write_text("starting\nno \x1b[2J database\n")
+        service = announcer(ctx, tool, member, key, *flags)
+        why = json.loads(eventually(lambda down=down: stored(down), 20, "the reason is stored"))
+        expect_equal((stored(key), why["reason"]), (None, r"exit status 1: no \u{1b}[2J database"), "the key and the reason")
+        since = datetime.datetime.fromisoformat(why["since"].replace("Z", "+00:00"))
+        expect(abs(time.time() - since.timestamp()) < 60, f"it is down since {since}")
+        sick.unlink()
+        eventually(lambda key=key, down=down: (stored(key), stored(down)) == (VALUE, None), 20, "the service is back")
+
+        # A second announcer takes the key with it. The first one does not wait for its next refresh.
+        newer = announcer(ctx, tool, member, key)
+        expect_report(newer, "is registered")
+        newer.stop()
+        eventually(lambda key=key: stored(key) == VALUE, 20, "the first announcer writes the key again")
+        service.stop()
+        expect_equal((service.process.returncode, stored(key)), (0, None), "the exit code and the key after SIGTERM")
+
+        # A check may take longer than the TTL.
+        slow = announcer(ctx, tool, member, f"/slow/{tool}", "--ttl", "2", "--check-timeout", "60", "--check", "sleep 2.5")
+        hasty = announcer(ctx, tool, member, f"/hasty/{tool}", "--ttl", "3", "--no-reason", "--check", "sleep 60")
+        expect_report(hasty, "because the check fails: timeout after 1 s")
+        expect_report(slow, "is registered")
+        expect_equal(stored(f"/hasty/_down/{tool}"), None, "the reason with --no-reason")
+        slow.stop()
+        hasty.stop()
+
+
+@check("announce-with-the-right-to-one-key")
+def one_right(ctx):
+    (member,) = ctx.static_cluster(size=1)
+    for path, body in (
+        ("users/root", {"user": "root", "password": ROOT.split(":")[1]}),
+        ("roles/web", {"role": "web", "permissions": {"kv": {"read": ["/web/v2", "/web/ctl"], "write": ["/web/v2", "/web/ctl"]}}}),
+        ("users/web", {"user": "web", "password": "pw", "roles": ["web"]}),
+        ("enable", None),
+    ):
+        answer = request("PUT", f"{member.url}/v2/auth/{path}", body=json.dumps(body).encode())
+        expect(answer.status in (200, 201), f"PUT /v2/auth/{path}: {answer.text}")
+    for tool in ("v2", "ctl"):
+        ready, key = ctx.dir / tool, f"/web/{tool}"
+        service = announcer(ctx, tool, member, key, "--interval", "1", "--check", f"test -e {ready}", env={"ETCDCTL_USERNAME": "web:pw"})
+        expect_report(service, "cannot store the reason")
+        ready.touch()
+        expect_report(service, "is registered")
+        expect_equal(request("GET", member.key(key), headers=credentials(ROOT)).node["value"], VALUE, "the key")
+    done = ctx.run(ctx.programs["quorate"], "ctl", "--endpoints", member.url, "--user", "web:wrong", "announce", "/web/ctl", VALUE)
+    expect_equal(done.returncode, 2, f"the exit code with a wrong password ({done.stderr})")
+
+
+@check("announce-for-traefik")
+def traefik(ctx):
+    """Traefik needs keys without a slash at their start, and rejects its whole configuration if it finds an unknown key."""
+    (member,) = ctx.static_cluster(size=1)
+    gateway.put(member, "traefik/http/routers/w/rule", "PathPrefix(`/`)")
+    gateway.put(member, "traefik/http/routers/w/service", "w")
+    servers = "traefik/http/services/w/loadBalancer/servers"
+    healthy = announcer(ctx, "ctl", member, f"{servers}/0/url", value=member.url)
+    sick = announcer(ctx, "ctl", member, f"{servers}/1/url", "--check", "false", value=f"http://127.0.0.1:{free_port()}")
+    expect_report(healthy, "is registered")
+    expect_report(sick, "is not registered")
+    address = f"127.0.0.1:{free_port()}"
+    quiet = ["--global.checkNewVersion=false", "--global.sendAnonymousUsage=false"]
+    start_program(ctx, "traefik", "traefik", *quiet, f"--entryPoints.web.address={address}", f"--providers.etcd.endpoints={member.address}")
+
+    def is_served():
+        with contextlib.suppress(OSError):
+            return request("GET", f"http://{address}/version").status == 200
+        return False
+
+    eventually(is_served, 60, "Traefik reaches the announced server", interval=0.2)

@@ -100,7 +100,6 @@ impl Parsed {
     }
 
     /// Whether a flag was given.
-    #[cfg(feature = "v3")]
     pub(crate) fn has(&self, name: &str) -> bool {
         self.values.contains_key(name)
     }

@@ -1,5 +1,7 @@
-//! What `quorate v2` and `quorate ctl` share: flags, errors, the terminal, and the processes of a lock.
+//! What `quorate v2` and `quorate ctl` share: flags, errors, the terminal, the announcer, and the processes
+//! of a lock.
 
+pub(super) mod announcer;
 mod descendants;
 pub(super) mod failure;
 pub(super) mod flags;

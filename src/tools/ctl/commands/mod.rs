@@ -1,5 +1,6 @@
 //! The table of commands, in the order of the help text.
 
+mod announce;
 mod auth;
 mod endpoint;
 mod keys;
@@ -38,6 +39,7 @@ const COMMANDS: &[Command] = &[
     txn::COMMAND,
     watch::COMMAND,
     lease::COMMAND,
+    announce::COMMAND,
     lock::LOCK,
     lock::ELECT,
     endpoint::COMMAND,

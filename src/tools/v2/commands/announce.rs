@@ -1,26 +1,16 @@
-//! `announce`: keeps a service registered while it runs.
+//! `announce`: keeps a service registered while it runs, as a key with a TTL.
 //!
 //! The key gets a new time to live after a third of the old one. Watchers do not see these refreshes.
 //! When this command is stopped, it deletes the key, unless somebody else has written it since. So a
 //! new instance of the service can start before the old one has ended.
 
-use crate::embed::{Client, Registration};
-use crate::text::printable;
-use crate::tools::cli::failure::{BAD_ARGS, Failure, SERVER_ERROR, print_stderr};
-use crate::tools::cli::flags::Flag;
+use crate::embed::{Client, Error, Registration, Watch};
+use crate::store::Key;
+use crate::tools::cli::announcer::{self, Entry, Registry, Settings};
+use crate::tools::cli::failure::{BAD_ARGS, Failure, SERVER_ERROR};
 use crate::tools::v2::command::{Command, Context};
-use rustix::process::{Pid, Signal, kill_process_group};
-use std::io;
-use std::process::Stdio;
 use std::time::Duration;
-use tokio::process;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
-
-/// Default of `--ttl`, in seconds.
-const TTL: u64 = 60;
-/// Time until the next attempt after an error.
-const RETRY: Duration = Duration::from_secs(1);
 
 pub(super) const COMMAND: Command = Command::new(
     "announce",
@@ -30,12 +20,11 @@ pub(super) const COMMAND: Command = Command::new(
 )
 .description(
     "Refreshes the key after a third of its time to live, and deletes it on\n   \
-         SIGTERM or CTRL+C. Needs Quorate or etcd 2.3 and later.",
+     SIGTERM or CTRL+C. While the check of the key DIR/NAME fails, the hidden key\n   \
+     DIR/_down/NAME says since when, and has the last line of the check's output.\n   \
+     Needs Quorate or etcd 2.3 and later.",
 )
-.flags(&[
-    Flag::ttl("key time-to-live in seconds").or("60"),
-    Flag::text(&["check"], "shell command that tests the service; while it fails, the key does not exist"),
-]);
+.flags(announcer::FLAGS);
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let [key, value] = context.command.args.as_slice() else {
@@ -44,86 +33,74 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     if value.is_empty() {
         return Err(Failure::error(BAD_ARGS, "the value must not be empty"));
     }
-    let ttl = Duration::from_secs(context.command.ttl().unwrap_or(TTL));
-    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    let stopped = async {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-        }
-    };
-    tokio::pin!(stopped);
+    let settings = Settings::new(&context.command).map_err(|error| Failure::error(BAD_ARGS, error))?;
+    let stopped = announcer::stop_signal()?;
+    let keys = Keys { client: Client::over_http(context.lasting_client().await?), ttl: settings.ttl };
 
-    let client = Client::over_http(context.lasting_client().await?);
-    let mut service = Registration::new(client, key.clone(), value.clone(), ttl);
-    let interval = service.interval();
-    let mut reports = Reports::default();
-    loop {
-        let is_up = tokio::select! {
-            is_up = check(context.command.text("check"), interval) => is_up,
-            () = &mut stopped => break,
-        };
-        // This is not interrupted, because it would be unknown whether the key exists.
-        let outcome = match is_up {
-            Ok(true) => service.register().await.map(|next| (true, next)).map_err(|error| error.to_string()),
-            Ok(false) => {
-                let deleted = service.deregister().await;
-                deleted.map(|()| (false, Instant::now() + interval)).map_err(|error| error.to_string())
+    // The messages name the key as the cluster stores it.
+    let key = Key::parse(key.as_bytes());
+    let key = String::from_utf8_lossy(key.as_bytes());
+    let ended = announcer::run(&keys, &key, value, &settings, stopped).await;
+    ended.map_err(|error| Failure::error(SERVER_ERROR, error))
+}
+
+struct Keys {
+    client: Client,
+    ttl: Duration,
+}
+
+impl Registry for Keys {
+    type Entry = Refreshed;
+
+    fn entry(&self, key: &str, value: &str) -> Refreshed {
+        let registration = Registration::new(self.client.clone(), key.to_owned(), value.to_owned(), self.ttl);
+        Refreshed { client: self.client.clone(), registration, changes: None }
+    }
+
+    async fn delete(&self, key: &str, value: Option<&str>) -> Result<(), String> {
+        let deleted = match self.client.get(key).await {
+            Ok(node) if value.is_none_or(|value| node.value == value) => {
+                self.client.delete(key).if_index(node.modified_index).await.map(drop)
             }
-            Err(error) => Err(format!("cannot run the check: {error}")),
+            // A user who may only write cannot know whose key it is.
+            Ok(_) | Err(Error::PermissionDenied(_)) => Ok(()),
+            Err(error) => Err(error),
         };
-        let next = outcome.as_ref().map_or_else(|_| Instant::now() + RETRY.min(interval), |(_, next)| *next);
-        reports.add(key, outcome.map(|(is_up, _)| is_up));
-        tokio::select! {
-            () = tokio::time::sleep_until(next) => {}
-            () = &mut stopped => break,
+        match deleted {
+            Ok(()) | Err(Error::NotFound(_) | Error::IsDirectory(_) | Error::NotADirectory(_)) => Ok(()),
+            Err(error) => Err(error.to_string()),
         }
     }
-    service.deregister().await.map_err(|error| Failure::error(SERVER_ERROR, error))
 }
 
-/// Runs the command of `--check`. It fails if it takes longer than `timeout`.
-async fn check(command: Option<&str>, timeout: Duration) -> io::Result<bool> {
-    let Some(command) = command else { return Ok(true) };
-    let mut child = process::Command::new("/bin/sh")
-        .args(["-c", command])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .process_group(0)
-        .spawn()?;
-    let _group = child.id().and_then(|id| Pid::from_raw(id.cast_signed())).map(KillOnDrop);
-    match tokio::time::timeout(timeout, child.wait()).await {
-        Ok(status) => Ok(status?.success()),
-        Err(_) => Ok(false),
+struct Refreshed {
+    client: Client,
+    registration: Registration,
+    /// It stays open between the refreshes, because each new watch needs a connection.
+    changes: Option<Watch>,
+}
+
+impl Entry for Refreshed {
+    async fn keep(&mut self) -> Result<Instant, String> {
+        self.registration.register().await.map_err(|error| error.to_string())
     }
-}
 
-/// Kills the processes in a group that still run when this is dropped.
-struct KillOnDrop(Pid);
-
-impl Drop for KillOnDrop {
-    fn drop(&mut self) {
-        // Fails if all have ended.
-        let _ = kill_process_group(self.0, Signal::KILL);
-    }
-}
-
-/// Prints what has changed, not every refresh.
-#[derive(Default)]
-struct Reports {
-    last: Option<String>,
-}
-
-impl Reports {
-    fn add(&mut self, key: &str, outcome: Result<bool, String>) {
-        let text = match outcome {
-            Ok(true) => format!("{key} is registered"),
-            Ok(false) => format!("{key} is not registered, because the check fails"),
-            Err(error) => format!("{key} cannot be refreshed, trying again: {error}"),
-        };
-        if self.last.as_ref() != Some(&text) {
-            print_stderr(printable(&text));
-            self.last = Some(text);
+    async fn removed(&mut self) {
+        if let (None, Some(index)) = (&self.changes, self.registration.modified_index()) {
+            self.changes = self.client.watch(self.registration.key()).exact().after(index).await.ok();
         }
+        while let Some(changes) = &mut self.changes {
+            match changes.next().await {
+                Some(Ok(event)) if event.is_removal() => return,
+                Some(Ok(_)) => {}
+                _ => self.changes = None,
+            }
+        }
+        std::future::pending::<()>().await;
+    }
+
+    async fn release(&mut self) -> Result<(), String> {
+        self.changes = None;
+        self.registration.deregister().await.map_err(|error| error.to_string())
     }
 }

@@ -1,0 +1,214 @@
+//! Keeps a service registered while its check succeeds, with either API.
+//!
+//! Two loops run side by side, so that a slow check delays no renewal, and an outage no check. The first
+//! one runs the `check`, and decides on the `health`. The second one makes the keys show that health:
+//!
+//! | health | `DIR/LEAF` | `DIR/_down/LEAF` |
+//! | --- | --- | --- |
+//! | up | the value | absent |
+//! | down | absent | since when, and why |
+//!
+//! The second key is only for people. An announcer that may not write it works all the same.
+
+mod check;
+mod health;
+mod settings;
+
+use super::failure::print_stderr;
+use crate::text::printable;
+use crate::transfer::point::now_ms;
+use health::{Health, Tally, reason_key, reason_value};
+use settings::Check;
+pub(crate) use settings::{FLAGS, Settings};
+use std::future::pending;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+/// Time until the next attempt after an error.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The requests of one API. Errors are texts for the user.
+pub(crate) trait Registry {
+    type Entry: Entry;
+
+    /// Sends no request yet.
+    fn entry(&self, key: &str, value: &str) -> Self::Entry;
+
+    /// Deletes a key that any process may have written. With `value`, only if it has this value.
+    async fn delete(&self, key: &str, value: Option<&str>) -> Result<(), String>;
+}
+
+/// A key that expires unless this process renews it.
+pub(crate) trait Entry {
+    /// Renews the key, or writes it if it is missing or has another value. Returns when to call this again.
+    async fn keep(&mut self) -> Result<Instant, String>;
+
+    /// Completes when the key is removed after [`Self::keep`]. Never completes if the key cannot be watched.
+    async fn removed(&mut self);
+
+    /// Deletes the key, unless another process has written it since.
+    async fn release(&mut self) -> Result<(), String>;
+}
+
+/// Listens for SIGTERM and SIGINT from now on. The future completes when one of them has arrived.
+pub(crate) fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    })
+}
+
+/// Announces a service until it is `stopped`, and then deletes its keys.
+pub(crate) async fn run<R: Registry>(
+    registry: &R,
+    key: &str,
+    value: &str,
+    settings: &Settings,
+    stopped: impl Future<Output = ()>,
+) -> Result<(), String> {
+    let (sender, health) = watch::channel(Health::Unknown);
+    let (service, reason, report) = (registry.entry(key, value), None, String::new());
+    let announcer = Announcer { registry, key, value, settings, service, reason, report };
+    // The end of the checks closes the channel, and so ends the announcer.
+    let checks = async move {
+        tokio::select! {
+            () = run_checks(settings.check.as_ref(), &sender) => {}
+            () = stopped => {}
+        }
+        drop(sender);
+    };
+    tokio::join!(Box::pin(checks), Box::pin(announcer.follow(health))).1
+}
+
+/// Sends each change of the health. Never completes.
+async fn run_checks(settings: Option<&Check>, health: &watch::Sender<Health>) {
+    let Some(Check { command, interval, timeout, failures }) = settings else {
+        health.send_replace(Health::Up);
+        return pending().await;
+    };
+    let mut tally = Tally::new(*failures);
+    loop {
+        let started = Instant::now();
+        if let Some(changed) = tally.add(check::run(command, *timeout).await, now_ms()) {
+            health.send_replace(changed);
+        }
+        sleep(interval.saturating_sub(started.elapsed())).await;
+    }
+}
+
+struct Announcer<'a, R: Registry> {
+    registry: &'a R,
+    key: &'a str,
+    value: &'a str,
+    settings: &'a Settings,
+    service: R::Entry,
+    reason: Option<R::Entry>,
+    /// The last line on stderr. Only changes are printed, and not every renewal.
+    report: String,
+}
+
+impl<R: Registry> Announcer<'_, R> {
+    /// Runs until `health` is closed. Requests are never interrupted, because it would be unknown
+    /// whether a key exists.
+    async fn follow(mut self, mut health: watch::Receiver<Health>) -> Result<(), String> {
+        let mut is_open = health.changed().await.is_ok();
+        while is_open {
+            let present = health.borrow_and_update().clone();
+            is_open = match present {
+                Health::Down { since_ms, reason } => self.stay_down(since_ms, &reason, &mut health).await,
+                _ => self.stay_up(&mut health).await,
+            };
+        }
+        let released = self.service.release().await;
+        if let (Ok(()), Some(reason)) = (&released, &mut self.reason) {
+            _ = reason.release().await;
+        }
+        released
+    }
+
+    /// Keeps the key until the health changes. Returns whether the announcer goes on.
+    async fn stay_up(&mut self, health: &mut watch::Receiver<Health>) -> bool {
+        let mut may_have_reason = self.settings.stores_reason;
+        loop {
+            let kept = self.service.keep().await;
+            match &kept {
+                Ok(_) => self.report("is registered"),
+                Err(error) => self.report(&format!("cannot be refreshed, trying again: {error}")),
+            }
+            if kept.is_ok() && std::mem::take(&mut may_have_reason) {
+                self.delete_reason().await;
+            }
+
+            // Another announcer of this key deletes it when it stops.
+            let next = *kept.as_ref().unwrap_or(&self.next_attempt());
+            tokio::select! {
+                biased;
+                changed = health.changed() => return changed.is_ok(),
+                () = sleep_until(next) => {}
+                () = self.service.removed(), if kept.is_ok() => {}
+            }
+        }
+    }
+
+    /// Deletes the key, and keeps the reason until the health changes. Returns whether the announcer goes on.
+    async fn stay_down(&mut self, since_ms: u64, reason: &str, health: &mut watch::Receiver<Health>) -> bool {
+        while let Err(error) = self.withdraw().await {
+            self.report(&format!("cannot be deleted, trying again: {error}"));
+            tokio::select! {
+                changed = health.changed() => return changed.is_ok(),
+                () = sleep_until(self.next_attempt()) => {}
+            }
+        }
+        self.report(&format!("is not registered, because the check fails: {reason}"));
+        if !self.settings.stores_reason {
+            return health.changed().await.is_ok();
+        }
+
+        let key = reason_key(self.key);
+        let entry = self.reason.insert(self.registry.entry(&key, &reason_value(since_ms, reason)));
+        let mut has_warned = false;
+        loop {
+            let next = entry.keep().await.unwrap_or_else(|error| {
+                if !std::mem::replace(&mut has_warned, true) {
+                    print_stderr(printable(&format!("Warning: cannot store the reason in {key}: {error}")));
+                }
+                Instant::now() + self.settings.ttl / 3
+            });
+            tokio::select! {
+                biased;
+                changed = health.changed() => return changed.is_ok(),
+                () = sleep_until(next) => {}
+            }
+        }
+    }
+
+    /// Deletes the key of this service, also if an announcer that was killed has left it.
+    async fn withdraw(&mut self) -> Result<(), String> {
+        self.service.release().await?;
+        self.registry.delete(self.key, Some(self.value)).await
+    }
+
+    /// After an error, the reason expires by itself.
+    async fn delete_reason(&mut self) {
+        _ = match self.reason.take() {
+            Some(mut own) => own.release().await,
+            None => self.registry.delete(&reason_key(self.key), None).await,
+        };
+    }
+
+    fn next_attempt(&self) -> Instant {
+        Instant::now() + RETRY.min(self.settings.ttl / 3)
+    }
+
+    fn report(&mut self, text: &str) {
+        if self.report != text {
+            print_stderr(printable(&format!("{} {text}", self.key)));
+            text.clone_into(&mut self.report);
+        }
+    }
+}
