@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// Time between two requests for the members.
-const INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const FOLLOW_INTERVAL: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Starts a task that calls [`Client::sync_and_keep`] until all clones of the client are dropped.
@@ -20,7 +20,7 @@ impl Client {
             while let Some(transport) = transport.upgrade() {
                 // After an error, the client continues with the known endpoints.
                 let _ = Self { transport }.sync_and_keep(&kept).await;
-                tokio::time::sleep(INTERVAL).await;
+                tokio::time::sleep(FOLLOW_INTERVAL).await;
             }
         })
     }
@@ -50,7 +50,7 @@ impl Client {
 }
 
 /// Drops the announced URLs that would give up TLS, or could lead to another cluster on this machine.
-fn usable(mut announced: Vec<Url>, responded: &Url) -> Vec<Url> {
+pub(crate) fn usable(mut announced: Vec<Url>, responded: &Url) -> Vec<Url> {
     // A local port that no member announces is that of a tunnel or a container.
     let runs_here =
         is_local(responded) && announced.iter().any(|url| is_local(url) && url.port() == responded.port());

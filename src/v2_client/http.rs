@@ -29,7 +29,7 @@ pub(super) struct Request {
     pub(super) body: Option<(&'static str, String)>,
     /// Whether the request waits for an event, so that no timeouts apply.
     pub(super) long_poll: bool,
-    /// How long to wait for the first part of the body.
+    /// How long to wait for the first part of the body of a success.
     pub(super) body_timeout: Option<Duration>,
     /// When to ask the next endpoint, if there is one. The timeout of the client also applies.
     pub(super) attempt_timeout: Option<Duration>,
@@ -60,8 +60,8 @@ pub(super) struct HttpResponse {
     pub(super) status: StatusCode,
     pub(super) headers: HeaderMap,
     pub(super) body: Bytes,
-    /// Whether [`Request::body_timeout`] has passed.
-    pub(super) is_unfinished: bool,
+    /// The open response, if [`Request::body_timeout`] has passed. Boxed, because it is rare.
+    pub(super) unfinished: Option<Box<reqwest::Response>>,
 }
 
 impl HttpResponse {

@@ -10,7 +10,7 @@
 //! - The client repeats a creation or deletion only if the first attempt was certainly not sent,
 //!   because a repetition could return the wrong result. Otherwise the call fails with
 //!   [`Error::Uncertain`].
-//! - A watch continues after an interruption without missing events. If the server no longer has
+//! - A watch continues after an interruption without missing events, and leaves a silent member. If the server no longer has
 //!   these events, the watch fails with error 401.
 //! - A redirect takes the password only to the client's endpoints, or to https on one of their hosts.
 //! - The size of a response is limited. The duration of a call is also limited, except for watches.
@@ -42,6 +42,10 @@ pub(crate) use encode::{form, key_url_path};
 pub use error::{ApiError, EndpointError, Error, FailureKind};
 pub(crate) use error::{go_text, list_failures};
 pub(crate) use failover::Failover;
+#[cfg(feature = "server")]
+pub(crate) use follow::FOLLOW_INTERVAL;
+#[cfg(all(feature = "v3", feature = "server"))]
+pub(crate) use follow::usable;
 pub use http::TracedRequest;
 pub(crate) use http_client::{configure, plain_client};
 pub use types::{

@@ -341,6 +341,14 @@ async fn a_watch_continues_after_polls_without_an_event() {
 }
 
 #[tokio::test]
+async fn a_watch_of_a_cluster_without_writes_continues_with_the_first_event() {
+    let server = Server::start(&[OnlyHeaders("X-Etcd-Index: 0\r\n"), FOUND]).await;
+    let client = Client::new([&server.url]).unwrap();
+    client.watch("/a", &WatchOptions::default()).await.unwrap();
+    assert_eq!(server.lines()[1], "GET /v2/keys/a?recursive=false&wait=true&waitIndex=1");
+}
+
+#[tokio::test]
 async fn after_index_is_exclusive() {
     let server = Server::start(&[FOUND]).await;
     let client = Client::new([&server.url]).unwrap();

@@ -20,6 +20,10 @@ const MAX_REDIRECTS: usize = 10;
 /// Otherwise it would sometimes succeed, if the server is fast.
 const MIN_TIMEOUT: Duration = Duration::from_millis(1);
 
+/// While a long poll waits, its endpoint is asked for a sign of life at this interval. It is silent if its
+/// answer takes as long again.
+pub(super) const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
 /// See [`ClientBuilder::trace`](super::ClientBuilder::trace).
 pub(super) type Trace = Arc<dyn Fn(&TracedRequest<'_>) + Send + Sync>;
 
@@ -114,7 +118,7 @@ impl Transport {
         let endpoints = self.endpoints();
         let mut failures = Vec::new();
         for (i, at) in self.failover.order(endpoints.len()).enumerate() {
-            let attempt = self.try_one(&endpoints[at], request);
+            let attempt = self.try_unless_silent(&endpoints[at], request);
             let outcome = match request.attempt_timeout {
                 Some(timeout) if i + 1 < endpoints.len() => {
                     let late = |_| Ok(Err(EndpointError::timeout(&endpoint_name(&endpoints[at]))));
@@ -125,7 +129,7 @@ impl Transport {
             let failure = match outcome? {
                 Ok(response) => {
                     // A member ends a watch without an event when it stops or is cut off.
-                    if request.long_poll && response.body.is_empty() && !response.is_unfinished {
+                    if request.long_poll && response.body.is_empty() && response.unfinished.is_none() {
                         self.failover.failed(at, endpoints.len());
                     }
                     return Ok(response);
@@ -139,6 +143,39 @@ impl Transport {
             failures.push(failure);
         }
         if failures.is_empty() { Err(Error::NoEndpoints) } else { Err(Error::Cluster(failures)) }
+    }
+
+    /// Like [`Self::try_one`], but gives a long poll up if the endpoint is silent and there is another one.
+    /// A timeout cannot tell that, because a proxy may hold back even the headers until there is an event.
+    async fn try_unless_silent(
+        &self,
+        endpoint: &Url,
+        request: &Request,
+    ) -> Result<Result<HttpResponse, EndpointError>, Error> {
+        let silence = async {
+            let probe = Request { long_poll: true, ..Request::get("/version") };
+            loop {
+                tokio::time::sleep(PROBE_INTERVAL).await;
+                let answer =
+                    tokio::time::timeout(PROBE_INTERVAL, Box::pin(self.send_to(endpoint, &probe))).await;
+                if answer.is_err() && self.endpoints().len() > 1 {
+                    return Ok(Err(EndpointError::timeout(&endpoint_name(endpoint))));
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            outcome = self.try_one(endpoint, request) => outcome,
+            failure = silence, if request.long_poll => failure,
+        }
+    }
+
+    /// Lets the next request begin with another endpoint than the one with this name.
+    pub(super) fn leave(&self, name: &str) {
+        let endpoints = self.endpoints();
+        if let Some(at) = endpoints.iter().position(|endpoint| endpoint_name(endpoint) == name) {
+            self.failover.failed(at, endpoints.len());
+        }
     }
 
     /// Sends the request to one endpoint and follows redirects.
@@ -222,13 +259,13 @@ impl Transport {
             }
             _ => builder.send().await,
         };
-        let response = match result {
+        let mut response = match result {
             Ok(response) => response,
             Err(error) => return Ok(Err(EndpointError::connection(endpoint, url, &error))),
         };
         let (status, headers) = (response.status(), response.headers().clone());
-        let body = read_body(response, request.body_timeout).await;
-        let is_unfinished = matches!(body, Ok(None));
+        let body = read_body(&mut response, request.body_timeout.filter(|_| status.is_success())).await;
+        let unfinished = matches!(body, Ok(None)).then(|| Box::new(response));
         let body = match body {
             Ok(body) => body.unwrap_or_default(),
             // The watch can continue, because the headers contain the index.
@@ -238,7 +275,7 @@ impl Transport {
         if let Some(failure) = EndpointError::from_tls_server(endpoint, status, &body) {
             return Ok(Err(failure));
         }
-        let response = HttpResponse { endpoint: endpoint.to_owned(), status, headers, body, is_unfinished };
+        let response = HttpResponse { endpoint: endpoint.to_owned(), status, headers, body, unfinished };
         if response.body.len() > MAX_BODY {
             return Err(response.invalid(&"the response is too large"));
         }
@@ -296,8 +333,8 @@ fn request_url(endpoint: &Url, request: &Request) -> Url {
 }
 
 /// Reads the body, and stops when it exceeds [`MAX_BODY`]. Returns `None` if it does not begin in time.
-async fn read_body(
-    mut response: reqwest::Response,
+pub(super) async fn read_body(
+    response: &mut reqwest::Response,
     time: Option<Duration>,
 ) -> Result<Option<Bytes>, reqwest::Error> {
     let Ok(first) = tokio::time::timeout(time.unwrap_or(Duration::MAX), response.chunk()).await else {

@@ -4,13 +4,19 @@
 //! A long poll ends without an event if the server stops, a proxy times out or the connection
 //! breaks. The watcher then polls again. Before the first event, it continues after the
 //! `X-Etcd-Index` of the first response, so that it does not miss the events between two polls.
+//!
+//! A frozen member ends no poll. So while a poll waits, the watcher *probes* its member with short polls.
+//! Quorate answers them with the index up to which nothing has happened. From there, a quiet watch can
+//! continue at another member, although its last event has left the history.
 
 use super::builder::Client;
 use super::encode;
 use super::error::Error;
-use super::http::Request;
+use super::http::{HttpResponse, Request};
+use super::transport::{PROBE_INTERVAL, parse_endpoint, read_body};
 use super::types::{Response, WatchOptions};
 use futures_util::Stream;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// If a poll ends without an event in less than this time, the next poll is delayed.
@@ -18,6 +24,8 @@ const SHORT_POLL: Duration = Duration::from_millis(200);
 /// First delay between two polls. It doubles after each short poll.
 const MIN_DELAY: Duration = Duration::from_millis(20);
 const MAX_DELAY: Duration = Duration::from_secs(2);
+/// How long a probe waits for an event.
+const PROBE_WAIT: Duration = Duration::from_millis(100);
 
 impl Client {
     /// Waits for one event, without a timeout. Drop the future to cancel the watch.
@@ -38,7 +46,7 @@ impl Client {
     /// Returns a watcher that begins with the event at `wait_index`; 0 means the next event.
     pub(crate) fn watcher_from(&self, key: &str, recursive: bool, wait_index: u64) -> Watcher {
         let key = key.to_owned();
-        Watcher { client: self.clone(), key, recursive, wait_index, delay: Duration::ZERO }
+        Watcher { client: self.clone(), key, recursive, wait_index, seen: None, delay: Duration::ZERO }
     }
 
     /// Returns the events of a key, with `recursive` also those below it, as a stream, which ends after the
@@ -74,6 +82,8 @@ pub struct Watcher {
     recursive: bool,
     /// The index from which the next poll waits; 0 for any new event.
     wait_index: u64,
+    /// The highest index that a member has shown to have.
+    seen: Option<u64>,
     /// The time to wait before the next poll.
     delay: Duration,
 }
@@ -89,18 +99,9 @@ impl Watcher {
         loop {
             tokio::time::sleep(self.delay).await;
             let started = Instant::now();
-            let response = self.client.transport.execute(&self.request()).await?;
-            if !response.status.is_success() || !response.body.is_empty() {
-                let event = response.decode_keys()?;
-                self.wait_index = event.node.modified_index.saturating_add(1);
+            if let Some(event) = Box::pin(self.poll()).await? {
                 self.delay = Duration::ZERO;
                 return Ok(event);
-            }
-            if self.wait_index == 0 {
-                self.wait_index = match response.header_number("x-etcd-index") {
-                    0 => 0,
-                    index => index.saturating_add(1),
-                };
             }
             self.delay = if started.elapsed() < SHORT_POLL {
                 (self.delay * 2).clamp(MIN_DELAY, MAX_DELAY)
@@ -110,30 +111,93 @@ impl Watcher {
         }
     }
 
+    /// The highest index that the cluster has had during this watch. `None` until a member has accepted it.
+    #[cfg(feature = "server")]
+    pub(crate) fn seen_index(&self) -> Option<u64> {
+        self.seen
+    }
+
+    /// Sends one long poll. Returns `None` if it has ended without an event, or if its member is silent.
+    async fn poll(&mut self) -> Result<Option<Response>, Error> {
+        let request = Request { body_timeout: Some(Duration::ZERO), ..self.request() };
+        let mut response = self.client.transport.execute(&request).await?;
+        // The index of a new cluster is 0.
+        if let (true, Ok(index)) =
+            (response.status.is_success(), response.header("x-etcd-index").parse::<u64>())
+        {
+            self.seen = self.seen.max(Some(index));
+            if self.wait_index == 0 {
+                self.wait_index = index.saturating_add(1);
+            }
+        }
+
+        if let Some(mut rest) = response.unfinished.take() {
+            tokio::select! {
+                biased;
+                body = read_body(&mut rest, None) => response.body = body.ok().flatten().unwrap_or_default(),
+                () = self.probe(&response.endpoint) => {}
+            }
+        }
+        if response.status.is_success() && response.body.is_empty() {
+            self.client.transport.leave(&response.endpoint);
+            return Ok(None);
+        }
+        self.take_event(&response).map(Some)
+    }
+
+    /// Probes an endpoint until it is silent, and there is another one.
+    async fn probe(&mut self, endpoint: &str) {
+        let Ok(url) = parse_endpoint(endpoint) else { return std::future::pending().await };
+        let transport = Arc::clone(&self.client.transport);
+        loop {
+            tokio::time::sleep(PROBE_INTERVAL).await;
+            let request = self.request_within(PROBE_WAIT);
+            match tokio::time::timeout(PROBE_INTERVAL, transport.send_to(&url, &request)).await {
+                // Events and errors are left to the long poll. The history of an etcd also has hidden keys.
+                Ok(Ok(Ok(response))) => _ = self.take_timeout(&response),
+                _ if transport.endpoints().len() > 1 => return,
+                _ => {}
+            }
+        }
+    }
+
     /// Like [`Self::next`], but returns after about this time.
     pub(crate) async fn next_within(&mut self, time: Duration) -> Result<Polled, Error> {
+        let response = self.client.transport.execute(&self.request_within(time)).await?;
+        // An etcd ignores the parameter. It has sent its index, and then nothing. The next poll
+        // begins where this one did, because an event may only have been late.
+        if response.status.is_success() && response.unfinished.is_some() {
+            return Ok(Polled::NothingUpTo(response.header_number("x-etcd-index")));
+        }
+        match self.take_timeout(&response) {
+            Some(index) => Ok(Polled::NothingUpTo(index)),
+            None => Ok(Polled::Event(Box::new(self.take_event(&response)?))),
+        }
+    }
+
+    /// If the response says that there was no event up to an index, continues after this index and returns it.
+    fn take_timeout(&mut self, response: &HttpResponse) -> Option<u64> {
         #[derive(serde::Deserialize)]
         struct Timeout {
             index: u64,
         }
-        let mut request = self.request();
-        request.query = format!("{}&waitTimeout={}", request.query, time.as_secs_f64());
-        request.body_timeout = Some(time);
-        let response = self.client.transport.execute(&request).await?;
-        if response.status.is_success() {
-            // An etcd ignores the parameter. It has sent its index, and then nothing. The next poll
-            // begins where this one did, because an event may only have been late.
-            if response.is_unfinished {
-                return Ok(Polled::NothingUpTo(response.header_number("x-etcd-index")));
-            }
-            if let Ok(Timeout { index }) = serde_json::from_slice(&response.body) {
-                self.wait_index = self.wait_index.max(index.saturating_add(1));
-                return Ok(Polled::NothingUpTo(index));
-            }
-        }
+        let Timeout { index } =
+            serde_json::from_slice(&response.body).ok().filter(|_| response.status.is_success())?;
+        self.wait_index = self.wait_index.max(index.saturating_add(1));
+        Some(index)
+    }
+
+    fn take_event(&mut self, response: &HttpResponse) -> Result<Response, Error> {
         let event = response.decode_keys()?;
         self.wait_index = event.node.modified_index.saturating_add(1);
-        Ok(Polled::Event(Box::new(event)))
+        self.seen = self.seen.max(Some(event.node.modified_index));
+        Ok(event)
+    }
+
+    fn request_within(&self, time: Duration) -> Request {
+        let request = self.request();
+        let query = format!("{}&waitTimeout={}", request.query, time.as_secs_f64());
+        Request { query, body_timeout: Some(time), ..request }
     }
 
     fn request(&self) -> Request {
