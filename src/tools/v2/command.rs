@@ -128,9 +128,7 @@ impl Context<'_> {
     pub(super) async fn lasting_client(&self) -> Result<Client, Failure> {
         let client = self.unsynced_client().await?;
         connect::check_certificates(&client).await?;
-        if !self.globals.bool("no-sync") {
-            connect::follow_members(&client);
-        }
+        connect::follow_members(self.globals, &client);
         Ok(client)
     }
 

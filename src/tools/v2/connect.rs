@@ -6,7 +6,7 @@ use crate::tools::cli::failure::{BAD_ARGS, BAD_CONNECTION, Failure, SERVER_ERROR
 use crate::tools::cli::flags::{Flag, Kind, Parsed};
 use crate::tools::cli::password;
 use crate::tools::connection::{CA, CERT, Given, KEY, LOCAL_TLS_ENDPOINTS, SETTINGS};
-use crate::v2_client::{Client, Error, TracedRequest, go_text};
+use crate::v2_client::{Client, Error, FOLLOW_INTERVAL, TracedRequest, go_text};
 use std::time::Duration;
 
 /// Looks up an environment variable.
@@ -152,12 +152,12 @@ fn build(globals: &Parsed, env: Environment<'_>, endpoints: Vec<String>) -> Resu
 }
 
 /// Creates a client for the client URLs that the members have announced, unless `--no-sync` is
-/// given.
+/// given. If the command runs for long, the client learns of new members.
 pub(super) async fn synced_client(globals: &Parsed, env: Environment<'_>) -> Result<Client, Failure> {
     let client = client(globals, env).await?;
     let debug = globals.bool("debug");
     if !globals.bool("no-sync") {
-        let given = client.endpoints().join(",");
+        let (given, kept) = (client.endpoints().join(","), kept_endpoints(&client));
         if debug {
             print_stderr(format_args!("start to sync cluster using endpoints({given})"));
         }
@@ -177,6 +177,11 @@ pub(super) async fn synced_client(globals: &Parsed, env: Environment<'_>) -> Res
         if debug {
             print_stderr(format_args!("got endpoints({}) after sync", client.endpoints().join(",")));
         }
+        let client = client.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(FOLLOW_INTERVAL).await;
+            _ = client.follow_members(kept).await;
+        });
     }
     if debug {
         print_endpoints(&client);
@@ -200,17 +205,21 @@ pub(super) async fn check_certificates(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Lets a client learn of new members until the process ends.
+/// Lets a client learn of new members until the process ends, unless `--no-sync` is given.
+pub(super) fn follow_members(globals: &Parsed, client: &Client) {
+    if !globals.bool("no-sync") {
+        client.follow_members(kept_endpoints(client));
+    }
+}
+
+/// The endpoints that a client keeps while it learns of new members.
 ///
-/// The client keeps the endpoints of the user, because this host may not be able to reach the URLs that the
+/// These are the endpoints of the user, because this host may not be able to reach the URLs that the
 /// members have announced. The default endpoints may belong to two clusters, so it keeps only the one that
 /// responds.
-pub(super) fn follow_members(client: &Client) {
-    let mut kept = client.endpoints();
-    if [DEFAULT_ENDPOINTS, EDITION_ENDPOINTS].contains(&&*kept.join(",")) {
-        kept.clear();
-    }
-    client.follow_members(kept);
+fn kept_endpoints(client: &Client) -> Vec<String> {
+    let given = client.endpoints();
+    if [DEFAULT_ENDPOINTS, EDITION_ENDPOINTS].contains(&&*given.join(",")) { Vec::new() } else { given }
 }
 
 /// Prints the endpoints that the command will use, for `--debug`.

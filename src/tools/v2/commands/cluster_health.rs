@@ -5,6 +5,7 @@ use crate::text::printable;
 use crate::tools::cli::failure::{Failure, NOT_HEALTHY, SERVER_ERROR};
 use crate::tools::cli::flags::Flag;
 use crate::tools::v2::command::{Command, Context};
+use crate::tools::v2::connect;
 use crate::v2_client::{Client, Error, Member};
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -36,17 +37,19 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
         let healthy = check(&client, &members).await?;
         return if healthy { Ok(()) } else { Err(Failure::silent(NOT_HEALTHY)) };
     }
+    connect::follow_members(context.globals, &client);
     tokio::select! {
-        outcome = check_forever(&client, &members) => outcome,
+        outcome = check_forever(&client, members) => outcome,
         _ = tokio::signal::ctrl_c() => Ok(()),
     }
 }
 
-async fn check_forever(client: &Client, members: &[Member]) -> Result<(), Failure> {
+async fn check_forever(client: &Client, mut members: Vec<Member>) -> Result<(), Failure> {
     loop {
-        check(client, members).await?;
+        check(client, &members).await?;
         writeln!(io::stdout(), "\nnext check after 10 second...\n")?;
         tokio::time::sleep(INTERVAL).await;
+        members = client.members().await.unwrap_or(members);
     }
 }
 

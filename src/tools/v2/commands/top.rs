@@ -63,10 +63,11 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
         return if answers { Ok(()) } else { Err(Failure::silent(BAD_ARGS)) };
     }
     let draw = async {
+        let (mut text, _) = screen(&client).await?;
         loop {
-            let (screen, _) = screen(&client).await?;
-            draw(&screen)?;
+            draw(&text)?;
             tokio::time::sleep(INTERVAL).await;
+            text = screen(&client).await.map_or_else(|_| "No member answers.".to_owned(), |(text, _)| text);
         }
     };
     tokio::select! {

@@ -3,12 +3,13 @@
 //! Several commands can run at the same time, as in etcd's tool, but their number is limited. When
 //! the watch ends, the running commands are killed.
 
+use super::events::Events;
 use super::{AFTER_INDEX, watch_options};
 use crate::tools::cli::failure::{BAD_ARGS, Failure, print_stderr};
 use crate::tools::cli::flags::{Flag, Parsed};
 use crate::tools::cli::terminal;
 use crate::tools::v2::command::{Command, Context};
-use crate::v2_client::{Response, Watcher};
+use crate::v2_client::Response;
 use std::io;
 use std::process::Stdio;
 use tokio::process::{self, Child};
@@ -30,11 +31,11 @@ pub(in crate::tools::v2::commands) const COMMAND: Command = Command::new(
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let (key, command) = split(&context.command)
         .ok_or_else(|| Failure::error(BAD_ARGS, "key and command to exec required"))?;
-    let watcher = context.client().await?.watcher(key, &watch_options(context));
+    let events = Events::new(context.client().await?, key, &watch_options(context), true);
     let mut running = JoinSet::new();
     let (stop, stopped) = watch::channel(());
     let outcome = tokio::select! {
-        outcome = follow(watcher, command, &mut running, &stopped) => outcome,
+        outcome = follow(events, command, &mut running, &stopped) => outcome,
         _ = tokio::signal::ctrl_c() => Ok(()),
     };
     drop(stop);
@@ -55,15 +56,16 @@ fn split(parsed: &Parsed) -> Option<(&str, &[String])> {
 }
 
 async fn follow(
-    mut watcher: Watcher,
+    mut events: Events<'_>,
     command: &[String],
     running: &mut JoinSet<()>,
     stopped: &watch::Receiver<()>,
 ) -> Result<(), Failure> {
     loop {
+        let mut next = Box::pin(events.next());
         let event = loop {
             tokio::select! {
-                event = watcher.next() => break event?,
+                event = &mut next => break event?,
                 Some(_) = running.join_next() => {}
             }
         };

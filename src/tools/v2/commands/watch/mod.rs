@@ -1,13 +1,15 @@
 //! `watch`: prints the next change of a key; with `--forever`, every change until it is
 //! interrupted.
 
+mod events;
 pub(super) mod exec;
 
 use crate::tools::cli::failure::Failure;
 use crate::tools::cli::flags::Flag;
 use crate::tools::cli::terminal;
 use crate::tools::v2::command::{Command, Context};
-use crate::v2_client::{WatchOptions, Watcher};
+use crate::v2_client::WatchOptions;
+use events::Events;
 use std::io::Write as _;
 
 const AFTER_INDEX: Flag = Flag::int(&["after-index"], "watch after the given index");
@@ -21,9 +23,10 @@ pub(super) const COMMAND: Command =
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let options = watch_options(context);
-    let watcher = context.client().await?.watcher(context.key()?, &options);
+    let events =
+        Events::new(context.client().await?, context.key()?, &options, context.command.bool("forever"));
     tokio::select! {
-        outcome = follow(context, watcher, options.recursive) => outcome,
+        outcome = follow(context, events, options.recursive) => outcome,
         _ = tokio::signal::ctrl_c() => Ok(()),
     }
 }
@@ -35,9 +38,9 @@ fn watch_options(context: &Context<'_>) -> WatchOptions {
     }
 }
 
-async fn follow(context: &Context<'_>, mut watcher: Watcher, recursive: bool) -> Result<(), Failure> {
+async fn follow(context: &Context<'_>, mut events: Events<'_>, recursive: bool) -> Result<(), Failure> {
     loop {
-        let event = watcher.next().await?;
+        let event = events.next().await?;
         if event.node.dir {
             continue;
         }
