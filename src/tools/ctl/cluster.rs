@@ -2,17 +2,24 @@
 //!
 //! Like etcd's tool, and unlike [`crate::v3::Client`], it keeps connecting until the timeout, and
 //! reports the errors of members unchanged. A write that a member may have received is not sent again.
+//!
+//! A command that runs for long also learns the URLs of the other members, so that it outlives those of the
+//! user. It connects to them only if the endpoints of the user are slow to answer.
 
 use super::error::{BAD_CONNECTION, Error, FAILED, Result};
-use super::methods::{AUTHENTICATE, Method, Reply};
+use super::methods::{AUTHENTICATE, MEMBER_LIST, Method, Reply};
 use super::settings::{COMMAND_TIMEOUT, Endpoint, Settings};
+use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::cli::failure::print_stderr;
-use crate::v3_client::{Call, Credentials, Failure, Kind, Link, Messages, Session};
+use crate::v2_client::{FOLLOW_INTERVAL, usable};
+use crate::v3_client::{Call, Credentials, Failure, Kind, Link, Messages, Session, decode, origin};
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, select_ok};
 use prost::Message;
+use reqwest::Url;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -25,20 +32,26 @@ pub(super) const PAUSE: Duration = Duration::from_millis(100);
 /// The lead that other endpoints get over one that has failed.
 const PENALTY: Duration = Duration::from_millis(300);
 
+/// The lead that the endpoints of the user get over those that were learned. Less than [`PENALTY`].
+const LEARNED_DELAY: Duration = Duration::from_millis(150);
+
 /// The first response of a call, and the later ones.
 type Responses = (Bytes, Messages);
 
 pub(super) struct Cluster {
     pub(super) settings: Rc<Settings>,
+    /// The endpoints of the user.
     pub(super) endpoints: Vec<Endpoint>,
+    /// The further URLs of the voters; see [`Self::lasting`].
+    learned: RefCell<Vec<Endpoint>>,
     /// Locked while a call connects, so that the others share its connection.
     link: Mutex<Option<Rc<Link>>>,
-    /// The position of the endpoint of the latest link.
-    used: Cell<Option<usize>>,
+    /// The name of the endpoint of the latest link.
+    used: RefCell<Option<String>>,
     session: Session,
     has_logged_in: Cell<bool>,
-    /// Why the latest attempt at each endpoint has failed.
-    problems: RefCell<BTreeMap<usize, String>>,
+    /// Why the latest attempt at each endpoint has failed, by its name.
+    problems: RefCell<BTreeMap<String, String>>,
     has_warned: Cell<bool>,
 }
 
@@ -51,7 +64,8 @@ impl Cluster {
             has_logged_in: Cell::new(!matches!(settings.login, Credentials::Password { .. })),
             settings,
             link: Mutex::default(),
-            used: Cell::default(),
+            learned: RefCell::default(),
+            used: RefCell::default(),
             problems: RefCell::default(),
             has_warned: Cell::default(),
         })
@@ -60,6 +74,51 @@ impl Cluster {
     /// Returns a client for only this endpoint.
     pub(super) fn only(&self, name: &str) -> Result<Self> {
         Self::new(Rc::clone(&self.settings), &[name.to_owned()])
+    }
+
+    /// Whether a call can go to another member if one fails.
+    pub(super) fn has_several_endpoints(&self) -> bool {
+        self.endpoints.len() + self.learned.borrow().len() > 1
+    }
+
+    /// Runs a long command, and meanwhile learns of new members.
+    pub(super) async fn lasting<T>(&self, command: LocalBoxFuture<'_, T>) -> T {
+        tokio::select! {
+            outcome = command => outcome,
+            never = Box::pin(self.follow_members()) => match never {},
+        }
+    }
+
+    /// Shares the connection of the command. After an error, the known endpoints stay.
+    async fn follow_members(&self) -> Infallible {
+        // The command reports the errors of the first connection.
+        while self.used.borrow().is_none() {
+            sleep(PAUSE).await;
+        }
+        let call = Call::new(MEMBER_LIST.path, MEMBER_LIST.kind, &pb::MemberListRequest::default());
+        loop {
+            if let Ok(link) = Box::pin(self.link()).await
+                && let Ok((response, _)) = self.session.send(&link, &call, &|| COMMAND_TIMEOUT).await
+                && let Ok(list) = decode(response)
+            {
+                self.learn(list, &link.endpoint);
+            }
+            sleep(FOLLOW_INTERVAL).await;
+        }
+    }
+
+    fn learn(&self, list: pb::MemberListResponse, responded: &Url) {
+        // A socket in the file system says nothing about the addresses that this host may use.
+        if !responded.has_host() {
+            return;
+        }
+        // A learner of etcd refuses most calls.
+        let voters = list.members.into_iter().filter(|member| !member.is_learner);
+        let urls = voters.flat_map(|member| member.client_ur_ls).filter_map(|url| Url::parse(&url).ok());
+        let mut urls =
+            usable(urls.filter(|url| ["http", "https"].contains(&url.scheme())).collect(), responded);
+        urls.retain(|url| self.endpoints.iter().all(|given| origin(&given.url) != origin(url)));
+        self.learned.replace(urls.into_iter().map(|url| Endpoint { name: origin(&url), url }).collect());
     }
 
     /// How long a call of this method may take.
@@ -148,8 +207,7 @@ impl Cluster {
     ) -> Result<T> {
         loop {
             let link = Box::pin(self.link()).await?;
-            let position = self.used.get().unwrap_or_default();
-            let name = &self.endpoints[position].name;
+            let name = self.used.borrow().clone().unwrap_or_default();
             if self.settings.is_debug {
                 print_stderr(format_args!("{name}: {path}"));
             }
@@ -168,23 +226,23 @@ impl Cluster {
                 Err(Failure::Login(status) | Failure::Sent(status)) => return Err(status.into()),
             };
             link.leave();
-            self.note(position, problem);
+            self.note(&name, problem);
             sleep(PAUSE).await;
         }
     }
 
     fn may_repeat(&self, kind: Kind, status: &Status) -> bool {
         if status.message().ends_with("rpc not supported for learner") {
-            return self.endpoints.len() > 1;
+            return self.has_several_endpoints();
         }
         status.code() == Code::Unavailable && kind != Kind::Write
     }
 
-    fn note(&self, position: usize, problem: String) {
+    fn note(&self, name: &str, problem: String) {
         if self.settings.is_debug {
             print_stderr(&problem);
         }
-        self.problems.borrow_mut().insert(position, problem);
+        self.problems.borrow_mut().insert(name.to_owned(), problem);
     }
 
     /// Returns the link in use, or else one to the endpoint that responds first.
@@ -193,29 +251,34 @@ impl Cluster {
         if let Some(link) = current.as_ref().filter(|link| link.is_usable()) {
             return Ok(Rc::clone(link));
         }
-        let attempts = (0..self.endpoints.len()).map(|position| Box::pin(self.connect(position)));
-        let ((link, position), _) = select_ok(attempts).await?;
+        let given = self.endpoints.iter().cloned().map(|endpoint| (endpoint, Duration::ZERO));
+        let learned = self.learned.borrow().clone().into_iter().map(|endpoint| (endpoint, LEARNED_DELAY));
+        let attempts = given.chain(learned).map(|(endpoint, delay)| Box::pin(self.connect(endpoint, delay)));
+        let ((link, name), _) = select_ok(attempts).await?;
+
         // The other endpoints do not matter now.
-        self.problems.borrow_mut().retain(|other, _| *other == position && self.used.get() == Some(position));
-        self.used.set(Some(position));
+        let was_used = self.used.replace(Some(name.clone())).is_some_and(|used| used == name);
+        self.problems.borrow_mut().retain(|other, _| was_used && *other == name);
         Ok(Rc::clone(current.insert(Rc::new(link))))
     }
 
-    async fn connect(&self, position: usize) -> Result<(Link, usize)> {
-        let endpoint = &self.endpoints[position];
-        if self.used.get() == Some(position) && self.endpoints.len() > 1 {
-            sleep(PENALTY).await;
+    /// Tries one endpoint after `delay`, until it responds. Also returns its name.
+    async fn connect(&self, Endpoint { name, url }: Endpoint, delay: Duration) -> Result<(Link, String)> {
+        let has_failed = self.used.borrow().as_ref() == Some(&name) && self.has_several_endpoints();
+        let delay = if has_failed { PENALTY } else { delay };
+        if !delay.is_zero() {
+            sleep(delay).await;
         }
-        self.problems.borrow_mut().entry(position).or_insert(format!("{} does not respond", endpoint.name));
+        self.problems.borrow_mut().entry(name.clone()).or_insert(format!("{name} does not respond"));
         loop {
-            match Link::open(&endpoint.url, Some(self.settings.tls.clone())).await {
-                Ok(link) => return Ok((link, position)),
+            match Link::open(&url, Some(self.settings.tls.clone())).await {
+                Ok(link) => return Ok((link, name)),
                 // A command that has had a connection waits until the certificate is repaired.
-                Err(error) if self.used.get().is_none() && crate::tls::is_explained(&error.0) => {
-                    self.note(position, error.to_string());
+                Err(error) if self.used.borrow().is_none() && crate::tls::is_explained(&error.0) => {
+                    self.note(&name, error.to_string());
                     return Err(Error::new(FAILED, error.0));
                 }
-                Err(error) => self.note(position, error.to_string()),
+                Err(error) => self.note(&name, error.to_string()),
             }
             sleep(PAUSE * 2).await;
         }

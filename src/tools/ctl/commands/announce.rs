@@ -55,7 +55,7 @@ async fn run(context: &Context<'_>) -> Result {
         return Err(error.with_code(BAD_CONNECTION));
     }
     let announced = announcer::run(&leases, key, value, &settings, announcer::stop_signal()?);
-    announced.await.map_err(|error| Error::new(FAILED, error))
+    cluster.lasting(Box::pin(announced)).await.map_err(|error| Error::new(FAILED, error))
 }
 
 fn bytes(text: &str) -> Bytes {

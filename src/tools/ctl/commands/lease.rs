@@ -51,7 +51,7 @@ impl Kept {
             let now = Instant::now();
             let left = deadline.checked_duration_since(now)?;
             // If this member is frozen, there is time for another one.
-            let limit = if cluster.endpoints.len() > 1 { left.min(self.ttl / 4) } else { left };
+            let limit = if cluster.has_several_endpoints() { left.min(self.ttl / 4) } else { left };
             match cluster.call_within(renewal(self.id), Some(limit)).await {
                 Ok(reply) => {
                     let ttl = reply.decode::<pb::LeaseKeepAliveResponse>().ok()?.ttl;
@@ -171,7 +171,12 @@ async fn list(context: &Context<'_>) -> Result {
 }
 
 async fn keep_alive(context: &Context<'_>) -> Result {
-    let (id, cluster, mut printer) = (id(context)?, context.cluster().await?, context.printer());
+    let (id, cluster) = (id(context)?, context.cluster().await?);
+    cluster.lasting(Box::pin(print_renewals(context, &cluster, id))).await
+}
+
+async fn print_renewals(context: &Context<'_>, cluster: &Cluster, id: i64) -> Result {
+    let mut printer = context.printer();
     let (is_once, started) = (context.line.flags.bool("once"), Instant::now());
     let first = cluster.call_within(renewal(id), cluster.limit(methods::LEASE_GRANT)).await;
     let first = first.map_err(|error| error.with_code(BAD_CONNECTION))?;
@@ -188,7 +193,7 @@ async fn keep_alive(context: &Context<'_>) -> Result {
         if is_once {
             return Ok(());
         }
-        renewed = kept.renew(&cluster, Duration::ZERO).await;
+        renewed = kept.renew(cluster, Duration::ZERO).await;
     }
     if is_once {
         return Err(Error::new(BAD_CONNECTION, "etcdserver: requested lease not found"));

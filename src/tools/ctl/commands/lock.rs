@@ -60,7 +60,7 @@ async fn elect(context: &Context<'_>) -> Result {
         (None, true) => {
             let (cluster, mut signals) = (context.cluster().await?, Signals::new()?);
             tokio::select! {
-                failed = observe(context, &cluster) => failed,
+                failed = cluster.lasting(Box::pin(observe(context, &cluster))) => failed,
                 _ = signals.recv() => Ok(()),
             }
         }
@@ -88,7 +88,7 @@ async fn own(context: &Context<'_>, ttl: i64, value: Option<&Bytes>, program: &[
         // After a suspension, the program must not start.
         biased;
         () = async { while lease.renew(&cluster, margin).await.is_some() {} } => None,
-        outcome = hold(context, &cluster, id, value, program, &mut running) => Some(outcome),
+        outcome = cluster.lasting(Box::pin(hold(context, &cluster, id, value, program, &mut running))) => Some(outcome),
     };
     if let (None, Some(running)) = (&outcome, &mut running) {
         print_stderr("the lock was lost; stopping the program");

@@ -78,7 +78,8 @@ async fn run(context: &Context<'_>) -> Result {
         txn_ops: usize::try_from(line.flags.int("max-txn-ops")).ok().filter(|n| *n > 0).unwrap_or(TXN_OPS),
         copied: Cell::new(0),
     };
-    let mut copy = Box::pin(mirror.copy(line.flags.int("rev")));
+    let copy = mirror.destination.lasting(Box::pin(mirror.copy(line.flags.int("rev"))));
+    let mut copy = Box::pin(mirror.source.lasting(Box::pin(copy)));
     loop {
         match tokio::time::timeout(REPORT_INTERVAL, &mut copy).await {
             Ok(ended) => return ended,

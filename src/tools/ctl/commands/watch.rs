@@ -58,16 +58,17 @@ struct Watch {
 
 async fn run(context: &Context<'_>) -> Result {
     if context.line.flags.bool("interactive") {
-        return interact(context).await;
+        let cluster = context.cluster().await?;
+        return cluster.lasting(Box::pin(interact(context, &cluster))).await;
     }
     let watch = Watch::new(&context.line, context.printer())?;
     let (_progress, requests) = watch::channel(());
-    watch.follow(&context.cluster().await?, requests).await?;
+    let cluster = context.cluster().await?;
+    cluster.lasting(Box::pin(watch.follow(&cluster, requests))).await?;
     Err(Error::new(INTERRUPTED, "watch is canceled by the server"))
 }
 
-async fn interact(context: &Context<'_>) -> Result {
-    let cluster = context.cluster().await?;
+async fn interact(context: &Context<'_>, cluster: &Cluster) -> Result {
     let (mut lines, progress) = (BufReader::new(tokio::io::stdin()).split(b'\n'), watch::Sender::new(()));
     let mut running = FuturesUnordered::new();
     loop {
@@ -83,7 +84,7 @@ async fn interact(context: &Context<'_>) -> Result {
             [name] if name == b"progress" => progress.send_replace(()),
             [name, words @ ..] if name == b"watch" && (!words.is_empty() || !variable("KEY").is_empty()) => {
                 let line = Line::parse_input(FLAGS, words).map_err(|error| Error::bad_args(error.text))?;
-                running.push(Watch::new(&line, context.printer())?.follow(&cluster, progress.subscribe()));
+                running.push(Watch::new(&line, context.printer())?.follow(cluster, progress.subscribe()));
             }
             _ => print_stderr(format_args!(
                 "Invalid command: {} (expected 'watch KEY' or 'progress')",
