@@ -76,6 +76,19 @@ impl Remote {
         self.endpoints.len()
     }
 
+    /// Starts to look for new members. [`Self::adopt_members`] then uses them.
+    pub(super) fn follow_members(&self) {
+        self.client.follow_members(self.endpoints.clone());
+    }
+
+    /// Takes over the latest list of members. Those that remain keep their turns.
+    pub(super) fn adopt_members(&mut self) {
+        let mut latest = self.client.endpoints();
+        self.endpoints.retain(|known| latest.contains(known));
+        latest.retain(|url| !self.endpoints.contains(url));
+        self.endpoints.append(&mut latest);
+    }
+
     pub(super) fn next_member(&mut self) {
         self.endpoints.rotate_left(1);
     }

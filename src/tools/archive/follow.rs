@@ -86,7 +86,9 @@ impl Follower {
 
     /// Runs until the disk fails, or until all members refuse for a reason that the operator must remove.
     pub(super) async fn run(mut self) -> Failure {
+        self.remote.follow_members();
         loop {
+            self.remote.adopt_members();
             match self.step().await {
                 Ok(pause) => tokio::time::sleep(pause).await,
                 Err(failure) => return failure,

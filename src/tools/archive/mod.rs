@@ -21,8 +21,8 @@ use tokio::signal::unix::{SignalKind, signal};
 #[derive(Debug, Parser)]
 #[command(
     name = "quorate archive",
-    about = "Follow a cluster, and keep a backup from which each past moment can be restored. Name all members \
-             in --endpoints. With authentication, the user needs the role root.",
+    about = "Follow a cluster, and keep a backup from which each past moment can be restored. It learns of new \
+             members while it runs. With authentication, the user needs the role root.",
     after_help = "`quorate check DIR` verifies the archive, and shows how far it reaches. `quorate restore DIR --until \
                   POINT` creates a new cluster from it, and `quorate undo --from DIR` brings single keys back.\n\n\
                   Exit status: 0 after a signal, 1 the disk has failed or the members refuse, 2 wrong arguments."
