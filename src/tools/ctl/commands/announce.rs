@@ -170,14 +170,14 @@ impl Entry for Leased<'_> {
             filters: vec![FilterType::Noput.into()],
             ..Default::default()
         };
-        let (deleted, (_progress, requests)) = (Notify::new(), tokio::sync::watch::channel(()));
+        let deleted = Notify::new();
         let receive = async |_: &Reply, _: &pb::WatchResponse| {
             deleted.notify_one();
             Ok(())
         };
         tokio::select! {
             () = deleted.notified() => {}
-            _ = Box::pin(watch::follow(self.leases.cluster, request, requests, receive)) => std::future::pending().await,
+            _ = Box::pin(watch::follow(self.leases.cluster, request, None, receive)) => std::future::pending().await,
         }
     }
 

@@ -114,9 +114,8 @@ impl Mirror {
         let start_revision = if from > 1 { from } else { self.copy_keys().await? + 1 };
         let (key, range_end) = (self.keys.key.clone(), self.keys.range_end.clone());
         let request = pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
-        let (_progress, requests) = tokio::sync::watch::channel(());
         let apply = async |_: &Reply, response: &pb::WatchResponse| self.copy_changes(&response.events).await;
-        Err(match watch::follow(&self.source, request, requests, apply).await? {
+        Err(match watch::follow(&self.source, request, None, apply).await? {
             Ended::Refused(error) => error,
             Ended::Compacted(..) => Error::new(FAILED, watch::COMPACTED),
         })

@@ -62,9 +62,8 @@ async fn run(context: &Context<'_>) -> Result {
         return cluster.lasting(Box::pin(interact(context, &cluster))).await;
     }
     let watch = Watch::new(&context.line, context.printer())?;
-    let (_progress, requests) = watch::channel(());
     let cluster = context.cluster().await?;
-    cluster.lasting(Box::pin(watch.follow(&cluster, requests))).await?;
+    cluster.lasting(Box::pin(watch.follow(&cluster, None))).await?;
     Err(Error::new(INTERRUPTED, "watch is canceled by the server"))
 }
 
@@ -84,7 +83,8 @@ async fn interact(context: &Context<'_>, cluster: &Cluster) -> Result {
             [name] if name == b"progress" => progress.send_replace(()),
             [name, words @ ..] if name == b"watch" && (!words.is_empty() || !variable("KEY").is_empty()) => {
                 let line = Line::parse_input(FLAGS, words).map_err(|error| Error::bad_args(error.text))?;
-                running.push(Watch::new(&line, context.printer())?.follow(cluster, progress.subscribe()));
+                running
+                    .push(Watch::new(&line, context.printer())?.follow(cluster, Some(progress.subscribe())));
             }
             _ => print_stderr(format_args!(
                 "Invalid command: {} (expected 'watch KEY' or 'progress')",
@@ -102,17 +102,18 @@ pub(super) enum Ended {
 }
 
 /// Passes on the responses with events or progress. Continues without a gap at any member, until one ends
-/// the watch. Each change of `progress` asks for the revision.
+/// the watch. Each change of `progress` asks for the revision. Without it, this function asks at intervals
+/// and keeps the answers to itself, so that a quiet watch does not resume before the history.
 pub(super) async fn follow(
     cluster: &Cluster,
     mut request: pb::WatchCreateRequest,
-    progress: watch::Receiver<()>,
+    progress: Option<watch::Receiver<()>>,
     mut receive: impl AsyncFnMut(&Reply, &pb::WatchResponse) -> Result,
 ) -> Result<Ended> {
     loop {
         let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(request.clone()));
         let mut call = Call::new(WATCH.path, WATCH.kind, &pb::WatchRequest { request_union });
-        call.progress = Some(progress.clone());
+        call.progress.clone_from(&progress);
         let mut responses = match cluster.open(&call, None).await {
             Ok((first, rest)) => stream::iter([Ok(first)]).chain(rest),
             Err(error) if error.exit_code == BAD_CONNECTION => return Err(error),
@@ -139,7 +140,11 @@ pub(super) async fn follow(
                 let last = response.events.last().and_then(|event| event.kv.as_ref());
                 *next = last.map_or(revision, |pair| pair.mod_revision).saturating_add(1).max(*next);
                 // A member also reports the progress of a watch before it ends its stream.
-                let was_requested = request.progress_notify || response.watch_id == WHOLE_STREAM;
+                let was_requested = if response.watch_id == WHOLE_STREAM {
+                    progress.is_some()
+                } else {
+                    request.progress_notify
+                };
                 if was_requested || !response.events.is_empty() {
                     receive(&reply, &response).await?;
                 }
@@ -184,7 +189,7 @@ impl Watch {
     }
 
     /// Prints the changes until a member ends the watch.
-    async fn follow(mut self, cluster: &Cluster, progress: watch::Receiver<()>) -> Result {
+    async fn follow(mut self, cluster: &Cluster, progress: Option<watch::Receiver<()>>) -> Result {
         let request = self.request.clone();
         let receive = async |reply: &Reply, response: &pb::WatchResponse| self.receive(reply, response).await;
         match follow(cluster, request, progress, receive).await? {
