@@ -23,6 +23,7 @@ import checks_announce  # noqa: F401
 import checks_follow  # noqa: F401
 import checks_dns  # noqa: F401
 import checks_services  # noqa: F401
+import checks_consumers  # noqa: F401
 import checks_locks  # noqa: F401
 import checks_terminal  # noqa: F401
 import checks_ttl  # noqa: F401
