@@ -47,6 +47,7 @@ impl Node {
             created,
             modified,
             v3,
+            ..Parts::default()
         })
     }
 

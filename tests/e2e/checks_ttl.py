@@ -275,3 +275,24 @@ def paused_leader(ctx):
         if change not in received[-1:]:
             received.append(change)
     expect_equal(received, [("set", "v"), ("set", "w"), ("set", "after"), ("expire", None)], f"events on {leader.name}")
+
+
+@check("ttl-begins-again-after-an-outage")
+def outage(ctx):
+    """A heartbeat fails while the quorum is lost. The key waits for the next one, and its owner can still compare its index."""
+    members = ctx.static_cluster()
+    leader = ctx.leader(members)
+    others = [member for member in members if member is not leader]
+    eventually(lambda: ctx.http("GET", f"{leader.url}/v2/upgrade").json["enabled"] > 0, 20, "the members have agreed on a version")
+    index = ctx.put(leader, "/service", "v", ttl=60).node["modifiedIndex"]
+    ctx.put(leader, "/cache", "v", ttl=61)
+    time.sleep(4)
+    for member in others:
+        member.pause()
+    time.sleep(5)
+    for member in others:
+        member.resume()
+    eventually(lambda: can_write(leader, "/after"), 30, "a write after the outage")
+    paused, restarted = (ctx.get(leader, key).node["ttl"] for key in ("/cache", "/service"))
+    expect(restarted > paused, f"the short TTL has {restarted} s left, and the long one {paused} s")
+    ctx.put(leader, "/service", "v", ttl=60, prevIndex=index)

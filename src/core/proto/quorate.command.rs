@@ -33,6 +33,9 @@ pub struct Entry {
     /// operator name a point of the past. Only `state.Renumbering` depends on it.
     #[prost(uint64, tag = "8")]
     pub wall_ms: u64,
+    /// Lets the short TTLs begin again, before anything expires. Needs version 6.
+    #[prost(bool, tag = "9")]
+    pub restart_ttls: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Acknowledged {

@@ -233,6 +233,11 @@ pub struct Node {
     /// last key.
     #[prost(bool, tag = "11")]
     pub by_v3: bool,
+    /// The TTL in seconds, if it is short; see `store::ShortTtl`. These two only with command version 6.
+    #[prost(uint32, tag = "12")]
+    pub ttl: u32,
+    #[prost(uint32, tag = "13")]
+    pub restarts: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct V3 {
@@ -266,6 +271,9 @@ pub struct Lease {
     /// The user who has got it. Only with command version 4.
     #[prost(string, tag = "4")]
     pub user: ::prost::alloc::string::String,
+    /// How often the TTL has begun again since the last renewal. Only with command version 6.
+    #[prost(uint32, tag = "5")]
+    pub restarts: u32,
 }
 /// The history of revisions, from the newest change to the oldest. The key after a change is the key
 /// before its next change, or the present one.

@@ -316,6 +316,14 @@ impl StoreBuilder {
             let first = history.first_index();
             return Err(format!("the history begins at event {first}, but the store is at {index}"));
         }
-        Ok(Store { nodes, history, index, digest, leases, revisions: revisions.build() })
+        Ok(Store {
+            nodes,
+            history,
+            index,
+            digest,
+            leases,
+            revisions: revisions.build(),
+            remembers_ttls: false,
+        })
     }
 }

@@ -53,7 +53,7 @@ impl Store {
             node.derive(Parts { value, deadline, ..node.parts() })
         };
         let (node, prev_node) = (shown(node, !action.removes()), prev_node.map(|node| shown(node, true)));
-        let outcome = self.record(action, node, prev_node, Timing::new(time, None, false));
+        let outcome = self.record(action, node, prev_node, Timing::at(time));
         Some(Outcome { before_removal, ..outcome })
     }
 

@@ -16,6 +16,8 @@ pub struct Lease {
     pub ttl: i64,
     /// When the lease expires unless it is renewed.
     pub deadline: ClusterTime,
+    /// How often the TTL has begun again after an outage, since the last renewal.
+    pub restarts: u8,
 }
 
 /// All leases. A clone costs O(1).

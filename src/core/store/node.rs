@@ -13,6 +13,7 @@
 //! node that it touches.
 
 use super::key::{Key, KeyRef};
+use super::short_ttl::ShortTtl;
 use super::time::ClusterTime;
 use arrayvec::ArrayVec;
 use bytes::Bytes;
@@ -87,6 +88,7 @@ struct Head {
     /// Size of the numbers before the key, in bytes.
     key_start: u8,
     flags: u16,
+    ttl: ShortTtl,
 }
 
 /// The state of a file, directory or flat key at one index. It never changes, and a clone costs O(1).
@@ -104,6 +106,8 @@ pub struct Parts<'a> {
     pub dir: bool,
     /// When the node expires; `None` if it is permanent.
     pub deadline: Option<ClusterTime>,
+    /// The TTL that has led to the deadline.
+    pub ttl: ShortTtl,
     /// The index at which the node was created.
     pub created: u64,
     /// The index of the last change; in an event that removed the node, the index of the removal.
@@ -159,7 +163,7 @@ impl Node {
     }
 
     fn pack(parts: &Parts<'_>, known: Option<&Arc<Long>>) -> Self {
-        let Parts { key, value, dir, deadline, created, modified, v3 } = *parts;
+        let Parts { key, value, dir, deadline, ttl, created, modified, v3 } = *parts;
 
         // Most nodes have small counters, no deadline and no lease. They store only what they need.
         let [create_revision, mod_revision, version] =
@@ -199,7 +203,7 @@ impl Node {
             | flag(!long_key.is_empty(), LONG_KEY)
             | flag(!long_value.is_empty(), LONG_VALUE);
         let key_len = u32::try_from(key.len()).expect("a key fits into a message");
-        let head = Head { long, key_len, key_start: numbers.len() as u8, flags };
+        let head = Head { long, key_len, key_start: numbers.len() as u8, flags, ttl };
 
         // The allocation is filled in place, because a buffer would cost a second one.
         let len = numbers.len() + inline_key.len() + inline_value.len();
@@ -265,6 +269,7 @@ impl Node {
             value: self.value(),
             dir: self.is_dir(),
             deadline: self.deadline(),
+            ttl: self.head().ttl,
             created: self.created(),
             modified: self.modified(),
             v3: self.stored_fields(),
@@ -479,12 +484,13 @@ impl Eq for Node {}
 
 impl fmt::Debug for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Parts { dir, deadline, created, modified, v3, .. } = self.parts();
+        let Parts { dir, deadline, ttl, created, modified, v3, .. } = self.parts();
         f.debug_struct("Node")
             .field("key", &self.path())
             .field("value", &self.value().map(Bytes::copy_from_slice))
             .field("dir", &dir)
             .field("deadline", &deadline)
+            .field("ttl", &ttl)
             .field("created", &created)
             .field("modified", &modified)
             .field("v3", &v3)

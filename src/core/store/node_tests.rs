@@ -26,7 +26,8 @@ proptest! {
         let [create_revision, mod_revision, version, lease] = [a, b, c, d].map(u64::cast_signed);
         let v3 = Fields { create_revision, mod_revision, version, lease, by_v3 };
         let deadline = deadline.map(ClusterTime);
-        let parts = Parts { key: &key, value: value.as_deref(), dir, deadline, created, modified, v3 };
+        let ttl = ShortTtl::new(a % 64, (b % 4) as u8);
+        let parts = Parts { key: &key, value: value.as_deref(), dir, deadline, ttl, created, modified, v3 };
         let node = Node::new(parts);
         prop_assert_eq!(node.parts(), parts);
         let derived = node.derive(node.parts());

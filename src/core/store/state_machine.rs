@@ -62,6 +62,8 @@ pub struct Store {
     pub(super) digest: u64,
     pub(super) leases: Leases,
     pub(super) revisions: Revisions,
+    /// See [`Self::remember_ttls`]. It is not stored.
+    pub(super) remembers_ttls: bool,
 }
 
 impl Store {
@@ -75,6 +77,7 @@ impl Store {
             digest: 0,
             leases: Leases::default(),
             revisions: Revisions::default(),
+            remembers_ttls: false,
         }
     }
 

@@ -12,7 +12,7 @@
 //! - All watchers receive the same events, once and in order, with the correct previous nodes. The
 //!   events include all acknowledged writes, and lead to the keys that are listed in the end.
 //! - No key with a TTL expires too early. It expires at most one second too late, plus the time
-//!   without a leader. An election directly after the start of a member may restart the v3 leases.
+//!   without a leader. An outage, or an election directly after the start of a member, may restart it.
 //! - v3 clients use the same keys, with transactions and leases. No reader sees half a transaction.
 //!   v3 watchers get the events of v2, no revision is missing, and progress overtakes no event.
 //! - No member ends by itself. While a majority works, clients can write within seconds (see

@@ -13,6 +13,9 @@ const EXPIRY_DELAY_MAX: u64 = 1_000_000;
 const WRITE_GAP_MAX: u64 = 300_000;
 /// A member has heard from a running leader this long after its start, in microseconds.
 const START_MAX: u64 = 2_000_000;
+/// A leader may take a gap of this length for an outage. It is a little less than three election timeouts,
+/// because a write can be answered late.
+const OUTAGE_MIN: u64 = 2_500_000;
 
 /// All keys with a value, as listed by one member in the end.
 pub type Tree = BTreeMap<String, Value>;
@@ -238,11 +241,16 @@ fn time_without_leader(writes: &[u64], from: u64, to: u64) -> u64 {
     gaps.filter(|(one, two)| two - one > WRITE_GAP_MAX).map(|(one, two)| two - one).sum()
 }
 
-/// When an election may last have restarted a v3 lease, because a member that had just started voted in it.
+/// When a leader may last have restarted a TTL: after an outage, or because a member that had just started
+/// voted for it. A leader that fails directly after an outage leaves the restart to the next one.
 fn restarted_at(history: &History, writes: &[u64], lease: &Lease) -> Option<u64> {
-    lease.id?;
-    let gaps = writes.windows(2).filter(|pair| pair[1] - pair[0] > WRITE_GAP_MAX);
-    let mut restarts = gaps.filter(|gap| history.has_start_between(gap[0].saturating_sub(START_MAX), gap[1]));
+    let gaps = || writes.windows(2).filter(|pair| pair[1] - pair[0] > WRITE_GAP_MAX);
+    let mut restarts = gaps().filter(|gap| {
+        let from = gap[0].saturating_sub(START_MAX);
+        let is_outage =
+            |other: &[u64]| other[1] - other[0] >= OUTAGE_MIN && (from..=gap[1]).contains(&other[1]);
+        history.has_start_between(from, gap[1]) || gaps().any(is_outage)
+    });
     restarts.rfind(|gap| lease.acknowledged < gap[1] && gap[0] <= lease.seen).map(|gap| gap[1])
 }
 

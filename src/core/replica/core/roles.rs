@@ -28,7 +28,7 @@ impl Replica {
             && !leader.is_ready()
             && self.node.state().applied.term == status.term
         {
-            leader.become_ready(self.ttl.promote(&self.node, now));
+            leader.become_ready(self.ttl.promote(&self.node, self.health.last_contact(), now));
             // Not only with the next tick: reads would return old data until then.
             self.health.on_leader_contact(&self.node, now, false);
             self.requests.resend_reads();

@@ -17,7 +17,8 @@ use crate::replica::state::alarms::AlarmKind;
 use crate::replica::state::codec_v3;
 use crate::replica::state::limits::LIMITS_VERSION;
 use crate::replica::state::v3::V3_VERSION;
-use crate::replica::ttl::lessor::Lessor;
+use crate::replica::state::version::RESTARTS_VERSION;
+use crate::replica::ttl::lessor::{Lessor, Restart};
 use crate::replica::ttl::renewals::{is_urgent, moves_deadline};
 use crate::store::v3::{Command, Write};
 use prost::Message as _;
@@ -51,7 +52,7 @@ impl Proposer<'_, '_> {
         {
             self.propose_own(announcements);
         }
-        if !self.keep_earlier_promises() {
+        if !self.restart_ttls() {
             return;
         }
 
@@ -112,12 +113,18 @@ impl Proposer<'_, '_> {
         !waits_for_disk && (self.queue.is_due(self.now) || self.removal_needs_entry())
     }
 
-    /// Renews the leases that an earlier leader may have promised.
-    fn keep_earlier_promises(&mut self) -> bool {
-        let Some(leases) = self.lessor.leases_to_restart(self.parts.node, self.now) else { return true };
-        let is_proposed = self.propose_renewals(&leases);
+    /// Lets the short TTLs begin again after an outage.
+    fn restart_ttls(&mut self) -> bool {
+        let is_proposed = match self.lessor.due_restart(self.parts.node, self.now) {
+            None => return true,
+            Some(Restart::Leases(leases)) => self.propose_renewals(&leases),
+            Some(Restart::All) => {
+                let entry = self.new_entry(Vec::new(), 0);
+                self.append(&Entry { restart_ttls: true, version: RESTARTS_VERSION, ..entry })
+            }
+        };
         if is_proposed {
-            self.lessor.promises().on_leases_restarted(self.parts.node.last_index());
+            self.lessor.on_restarted(self.parts.node);
         }
         is_proposed
     }
@@ -196,10 +203,14 @@ impl Proposer<'_, '_> {
             batches.is_empty() || expire_limit == 0,
             "an expiry would overtake the renewals in its entry"
         );
+        let entry = self.new_entry(batches, expire_limit);
+        self.append(&entry)
+    }
+
+    fn append(&mut self, entry: &Entry) -> bool {
         let session = self.parts.requests.session();
         let followers_wait =
-            self.removal_needs_entry() || batches.iter().any(|batch| batch.session != session);
-        let entry = self.new_entry(batches, expire_limit);
+            self.removal_needs_entry() || entry.batches.iter().any(|batch| batch.session != session);
         if self.parts.node.raw_mut().propose(vec![], entry.encode_to_vec()).is_err() {
             self.queue.on_dropped();
             return false;
@@ -207,8 +218,8 @@ impl Proposer<'_, '_> {
 
         let node = &*self.parts.node;
         let requests = entry.batches.iter().map(|batch| batch.requests.len()).sum();
-        self.proposed.on_proposed(node, &entry);
-        self.lessor.on_proposed(node, &entry);
+        self.proposed.on_proposed(node, entry);
+        self.lessor.on_proposed(node, entry);
         self.queue.on_proposed(self.now, node.last_index(), requests);
         self.replication.on_proposed(node);
         if followers_wait {
@@ -227,6 +238,7 @@ impl Proposer<'_, '_> {
             expire_limit,
             version: versions.max().unwrap_or_default(),
             start_v3,
+            restart_ttls: false,
             wall_ms: wall_time.map_or(0, |time| time.as_millis() as u64),
             batches,
             applied: node.applied(),

@@ -17,7 +17,6 @@ use super::{EntryOutcome, State};
 use crate::proto::command::migration_step::Step;
 use crate::proto::command::{Import, ImportedEvent, ImportedNode, MigrationSource, MigrationStep};
 use crate::proto::state::{Migration, MigrationPhase};
-use crate::store::v3::Fields;
 use crate::store::{Action, ClusterTime, ErrorCode, Key, Node, Outcome, Parts, Store, StoreError};
 use std::fmt;
 use std::sync::Arc;
@@ -178,7 +177,7 @@ fn node_from(node: &ImportedNode) -> Node {
         deadline: node.ttl_plus_one.checked_sub(1).map(ClusterTime),
         created: node.created_index,
         modified: node.modified_index.min(INDEX_MAX),
-        v3: Fields::default(),
+        ..Parts::default()
     })
 }
 

@@ -204,6 +204,9 @@ impl State {
         if entry.start_v3 && self.awaits_v3() {
             self.store.start_v3();
         }
+        if entry.restart_ttls {
+            self.store.restart_ttls(self.time);
+        }
         self.store.begin_entry(entry.wall_ms);
     }
 
@@ -258,6 +261,7 @@ impl State {
 
     fn write_v2(&mut self, write: &Write, changes: &mut Changes) -> Result<Arc<Event>, StoreError> {
         self.store.begin_request(&write.user);
+        self.store.remember_ttls(self.restarts_ttls());
         let outcome = match codec::decode(write) {
             _ if self.lacks_current_rights(write) => Err(self.rights_changed()),
             Some(_) if self.is_migrating() => Err(self.in_migration()),
@@ -331,6 +335,11 @@ impl State {
     /// announced a version.
     pub fn supported_version(&self) -> u32 {
         self.members.values().map(|info| info.command_version).min().unwrap_or(0).max(1)
+    }
+
+    /// Whether [`Entry::restart_ttls`] may be used.
+    pub(crate) fn restarts_ttls(&self) -> bool {
+        self.enabled_version >= version::RESTARTS_VERSION
     }
 
     /// Returns the newest command version that may be used.

@@ -2,14 +2,14 @@
 
 use crate::proto::state;
 use crate::store::v3::Fields;
-use crate::store::{ClusterTime, Key, Node, Parts};
+use crate::store::{ClusterTime, Key, Node, Parts, ShortTtl};
 use bytes::Bytes;
 
 /// Size at which a record is complete, in bytes. A single value may be larger.
 pub(super) const PAGE_BYTES: usize = 4096;
 
 pub(super) fn node_record(node: &Node, with_value: bool) -> state::Node {
-    let Parts { dir, deadline, created, modified, v3, .. } = node.parts();
+    let Parts { dir, deadline, ttl, created, modified, v3, .. } = node.parts();
     let (key, value) = node.to_key_and_value();
     state::Node {
         key,
@@ -23,6 +23,8 @@ pub(super) fn node_record(node: &Node, with_value: bool) -> state::Node {
         version: v3.version,
         lease: v3.lease,
         by_v3: v3.by_v3,
+        ttl: ttl.seconds().into(),
+        restarts: ttl.restarts().into(),
     }
 }
 
@@ -35,6 +37,7 @@ pub(super) fn node_from(record: &state::Node) -> Node {
         value: (!record.directory).then_some(&record.value),
         dir: record.directory,
         deadline: record.deadline_plus_one.checked_sub(1).map(ClusterTime),
+        ttl: ShortTtl::new(record.ttl.into(), record.restarts.try_into().unwrap_or(u8::MAX)),
         created: record.created_index,
         modified: record.modified_index,
         v3: Fields { create_revision, mod_revision, version, lease, by_v3 },

@@ -34,9 +34,9 @@ fn take_page<T: Message>(items: &mut impl Iterator<Item = T>) -> Option<Vec<T>> 
 pub(super) fn leases(store: Store) -> impl Iterator<Item = Record> + Send {
     // The thread that reads the records collects the leases, not the caller.
     let mut leases = std::iter::once(store).flat_map(|store| {
-        let record = |Lease { id, ttl, deadline }| {
+        let record = |Lease { id, ttl, deadline, restarts }| {
             let user = store.lease_owner(id).unwrap_or_default().to_owned();
-            state::Lease { id, ttl, deadline_ms: deadline.0, user }
+            state::Lease { id, ttl, deadline_ms: deadline.0, user, restarts: restarts.into() }
         };
         store.leases().map(record).collect::<Vec<_>>()
     });
@@ -47,8 +47,9 @@ pub(super) fn leases(store: Store) -> impl Iterator<Item = Record> + Send {
 
 pub(super) fn add_leases(page: &Leases, store: &mut StoreBuilder) -> Result<(), String> {
     page.leases.iter().try_for_each(|lease| {
+        let restarts = lease.restarts.try_into().unwrap_or(u8::MAX);
         store.add_lease(
-            Lease { id: lease.id, ttl: lease.ttl, deadline: ClusterTime(lease.deadline_ms) },
+            Lease { id: lease.id, ttl: lease.ttl, deadline: ClusterTime(lease.deadline_ms), restarts },
             &lease.user,
         )
     })

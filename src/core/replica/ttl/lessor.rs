@@ -4,15 +4,24 @@ use crate::proto::command::{Batch, Entry};
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
 use crate::replica::ttl::leader_clock::LeaderClock;
+use crate::replica::ttl::outage::StallDetector;
 use crate::replica::ttl::promises::Promises;
 use crate::replica::ttl::shortest_ttl::ShortestTtl;
-use crate::store::ClusterTime;
 use crate::store::v3::Lease;
+use crate::store::{ClusterTime, RESTARTED_TTL_MAX};
 use std::time::Duration;
 
 /// A new leader expires no keys for this many ticks, so that the other members can send it the renewals
 /// that they hold.
 const EXPIRY_GRACE_TICKS: u32 = 2;
+
+/// How a leader lets the short TTLs begin again.
+pub(crate) enum Restart {
+    /// With [`Entry::restart_ttls`].
+    All,
+    /// With keep-alives for these leases, which all command versions have. The list can be empty.
+    Leases(Vec<i64>),
+}
 
 /// The TTLs and leases in one term of this leader.
 #[derive(Debug)]
@@ -20,6 +29,11 @@ pub(crate) struct Lessor {
     clock: LeaderClock,
     shortest_ttl: ShortestTtl,
     promises: Promises,
+    stalls: StallDetector,
+    /// There may have been an outage, and this leader has not restarted the TTLs yet.
+    must_restart: bool,
+    /// The index of the last entry that restarts them.
+    restart_index: u64,
     /// The index of the last entry without requests. Only such an entry expires keys.
     expiry_index: u64,
     /// See [`EXPIRY_GRACE_TICKS`].
@@ -27,12 +41,15 @@ pub(crate) struct Lessor {
 }
 
 impl Lessor {
-    pub(super) fn new(node: &RaftNode, clock: LeaderClock, must_restart_leases: bool, now: Duration) -> Self {
+    pub(super) fn new(node: &RaftNode, clock: LeaderClock, must_restart: bool, now: Duration) -> Self {
         let grace = node.config().tick * EXPIRY_GRACE_TICKS;
         Self {
             shortest_ttl: ShortestTtl::new(&node.state().store, clock.read(now)),
             clock,
-            promises: Promises::new(must_restart_leases),
+            promises: Promises::default(),
+            stalls: StallDetector::new(node, now),
+            must_restart,
+            restart_index: 0,
             expiry_index: 0,
             grace_end: if node.is_single_voter() { Duration::ZERO } else { now + grace },
         }
@@ -98,20 +115,39 @@ impl Lessor {
         Some(self.clock.when(deadline.plus(1))?.max(self.grace_end))
     }
 
-    /// Returns whether this leader has open promises.
+    /// Returns whether the next leader would have to restart the TTLs: because this one has open promises, or
+    /// because its own restart is not applied yet.
     pub(crate) fn tick(&mut self, node: &RaftNode, peers: &Peers, now: Duration) -> bool {
         let state = node.state();
         self.shortest_ttl
             .forget_before(state.next_deadline().map_or(state.time, |next| next.min(state.time)));
-        self.promises.tick(node, peers, now)
+        let is_restarting = self.must_restart || node.applied() < self.restart_index;
+        self.must_restart |= self.stalls.tick(node, is_restarting, now) && state.restarts_ttls();
+        self.promises.tick(node, peers, now) || self.must_restart || is_restarting
     }
 
     pub(crate) fn promises(&mut self) -> &mut Promises {
         &mut self.promises
     }
 
-    /// See [`Promises::leases_to_restart`].
-    pub(crate) fn leases_to_restart(&self, node: &RaftNode, now: Duration) -> Option<Vec<i64>> {
-        self.promises.leases_to_restart(node.state(), self.clock.read(now))
+    /// The restart that this leader must propose. Nothing may expire before that.
+    pub(crate) fn due_restart(&self, node: &RaftNode, now: Duration) -> Option<Restart> {
+        if !self.must_restart {
+            return None;
+        }
+        let (state, time) = (node.state(), self.clock.read(now));
+        if state.restarts_ttls() && state.next_deadline().is_some() {
+            return Some(Restart::All);
+        }
+        let short = state.store.leases().filter(|lease| lease.ttl <= RESTARTED_TTL_MAX.into());
+        // After a swap from etcd, a lease can have more than its TTL left. A renewal would shorten it.
+        let gains = |lease: &Lease| lease.deadline <= time.plus(lease.ttl.unsigned_abs() * 1000);
+        Some(Restart::Leases(short.filter(gains).map(|lease| lease.id).collect()))
+    }
+
+    /// The last entries of this leader contain that restart.
+    pub(crate) fn on_restarted(&mut self, node: &RaftNode) {
+        self.must_restart = false;
+        self.restart_index = node.last_index();
     }
 }

@@ -37,6 +37,12 @@
 //! 3. It proposes an entry without requests. Each member that applies this entry removes the keys and
 //!    leases whose deadline is before the time of the entry.
 //!
+//! # After an outage
+//!
+//! Renewals fail while the cluster stores no writes, and their clients may not repeat them. So the leader
+//! *restarts* the short TTLs with one entry, before anything else expires (`outage`, `store::restart`).
+//! Before command version 6, it renews only the leases, and only if a witness asks for that.
+//!
 //! # When the disks hang
 //!
 //! No entry is committed then, so no renewal succeeds. Two things keep the leases of living clients:
@@ -50,7 +56,7 @@
 //!  leader       proposes its own renewal of the lease, and says in its pings that it has open promises
 //!  voters       note that in memory, and confirm it
 //!  leader       answers the keep-alive when a quorum has confirmed
-//!  next leader  finds the note in a vote, and restarts the leases, because it may lack the renewal
+//!  next leader  finds the note in a vote, and restarts the TTLs, because it may lack the renewal
 //! ```
 //!
 //! The same report helps a member that is far behind, although the disks work. The leader then answers
@@ -59,6 +65,7 @@
 mod clock;
 mod leader_clock;
 pub(crate) mod lessor;
+mod outage;
 mod promises;
 pub(crate) mod renewal_queue;
 pub(crate) mod renewals;
@@ -96,11 +103,14 @@ impl Ttl {
     }
 
     /// Creates the lessor of this leader. The leader must have applied an entry of its term, and so all
-    /// earlier entries: only then does it know the latest time in the log.
-    pub(crate) fn promote(&self, node: &RaftNode, now: Duration) -> Lessor {
+    /// earlier entries: only then does it know the latest time in the log. It last heard from another
+    /// leader at `last_contact`.
+    pub(crate) fn promote(&self, node: &RaftNode, last_contact: Option<Duration>, now: Duration) -> Lessor {
         let (term, state) = (node.status().term, node.state());
         assert_eq!(state.applied.term, term, "a leader starts its clock after its first entry");
-        Lessor::new(node, self.clock.lead(term, state.time, now), self.witness.has_open_promises(), now)
+        let must_restart = self.witness.has_open_promises()
+            || (state.restarts_ttls() && outage::preceded_election(node, last_contact, now));
+        Lessor::new(node, self.clock.lead(term, state.time, now), must_restart, now)
     }
 
     /// Keeps the last reading of a leader that steps down.

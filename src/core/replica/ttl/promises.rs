@@ -11,7 +11,7 @@
 //! ```text
 //!  leader     proposes the renewal -- ping "open promises" -- a quorum has answered: promise
 //!  witness                            notes it in memory ------------ votes, with that note
-//!  next leader                                                        renews all short leases
+//!  next leader                                                        restarts the short TTLs
 //! ```
 //!
 //! - A witness answers in the term of the leader, so before it votes in a later one. The voters of
@@ -23,8 +23,7 @@
 //! unless commits take longer than the TTL. Then an earlier renewal of this leader, which is in the log
 //! before that expiry, is the proof.
 //!
-//! A new leader restarts leases only after hanging disks, or if a voter has had no leader since its
-//! start. No promise is made while a voter may run a program that does not know these rules.
+//! No promise is made while a voter may run a program that does not know these rules.
 
 use crate::proto::command::request::Body;
 use crate::proto::command::{Batch, Entry, Request};
@@ -35,14 +34,10 @@ use crate::replica::state::State;
 use crate::replica::state::version::ORIGINS_VERSION;
 use crate::replica::ttl::leader_clock::Reading;
 use crate::replica::ttl::revocations::Revocations;
-use crate::store::ClusterTime;
 use crate::store::v3::Lease;
+use crate::store::{ClusterTime, RESTARTED_TTL_MAX, RESTARTS_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-/// The longest TTL that gets promises, in seconds: that of a session of etcd's client. Longer leases
-/// outlast a stall, and a restart of their time would delay their expiry too much.
-const PROMISED_TTL_MAX: i64 = 60;
 
 /// Keep-alives of one member that wait for an answer of the leader.
 #[derive(Debug)]
@@ -87,8 +82,6 @@ impl LateKeepAlives {
 /// What a leader owes in its term.
 #[derive(Debug, Default)]
 pub(crate) struct Promises {
-    /// An earlier leader may have left open promises, and this one has not renewed the leases yet.
-    must_restart_leases: bool,
     /// There are open promises until this entry is applied.
     open_until: u64,
     waiting: Vec<LateKeepAlives>,
@@ -118,28 +111,6 @@ impl Expiry {
 }
 
 impl Promises {
-    pub(crate) fn new(must_restart_leases: bool) -> Self {
-        Self { must_restart_leases, ..Self::default() }
-    }
-
-    /// Returns the leases that an earlier leader may have promised, until this one has renewed them.
-    /// Nothing may expire before that.
-    pub(crate) fn leases_to_restart(&self, state: &State, time: ClusterTime) -> Option<Vec<i64>> {
-        if !self.must_restart_leases {
-            return None;
-        }
-        let short = state.store.leases().filter(|lease| lease.ttl <= PROMISED_TTL_MAX);
-        // After a swap from etcd, a lease can have more than its TTL left. A renewal would shorten it.
-        let gains = |lease: &Lease| lease.deadline <= time.plus(lease.ttl.unsigned_abs() * 1000);
-        Some(short.filter(gains).map(|lease| lease.id).collect())
-    }
-
-    /// The entries up to `index` renew those leases.
-    pub(crate) fn on_leases_restarted(&mut self, index: u64) {
-        self.must_restart_leases = false;
-        self.open_until = index;
-    }
-
     /// Leaves only those of a member's late keep-alives that need a renewal, and returns their leases.
     pub(crate) fn select(&self, state: &State, late: &mut Batch) -> Vec<Lease> {
         // A member repeats its report, but one entry is enough.
@@ -220,7 +191,7 @@ impl Promises {
                 }
             }
         }
-        self.must_restart_leases || node.applied() < self.open_until
+        node.applied() < self.open_until
     }
 
     /// A member has witnessed the ping that was sent at this time.
@@ -239,9 +210,7 @@ impl Promises {
             if !late.has_got_promises && late.announced.is_some_and(|time| self.has_witnesses(node, time)) {
                 let revoked = self.revocations.between(node.applied(), late.committed);
                 let is_safe = |lease: &Lease| {
-                    lease.ttl <= PROMISED_TTL_MAX
-                        && self.last_expiry.spares(lease)
-                        && !revoked.contains(lease.id)
+                    can_be_restarted(lease) && self.last_expiry.spares(lease) && !revoked.contains(lease.id)
                 };
                 answers.extend(late.answer(node.state(), is_safe));
                 // The remaining ones wait for the entry.
@@ -260,6 +229,12 @@ impl Promises {
         let is_recent = |sent: &Duration| sent.as_micros() >= since.as_micros();
         node.has_quorum_of(|id| id == node.id() || self.witnessed.get(&id).is_some_and(is_recent))
     }
+}
+
+/// Whether a restart by the next leader would renew this lease. The log may have one more restart than the
+/// applied state, before the renewal.
+fn can_be_restarted(lease: &Lease) -> bool {
+    lease.ttl <= RESTARTED_TTL_MAX.into() && lease.restarts < RESTARTS_MAX - 1
 }
 
 /// Whether every member reports late keep-alives and witnesses promises. The programs that support this

@@ -1,4 +1,6 @@
 //! Carries the knowledge that there are open promises from one leader to the next; see `promises`.
+//!
+//! A leader reports a restart that it has not applied yet in the same way. So the next leader repeats it.
 
 use crate::proto::peer::Ping;
 use raft::eraftpb::Message;

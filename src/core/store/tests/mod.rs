@@ -4,6 +4,7 @@ mod builder;
 mod commands;
 mod history;
 mod model;
+mod restart;
 mod scale;
 mod v3;
 mod watch;

@@ -11,6 +11,7 @@ use crate::store::key::Key;
 use crate::store::keyspace::Missing;
 use crate::store::node::{Fields, Node, Parts, is_reserved};
 use crate::store::revisions::{Change, ChangeList, Revision};
+use crate::store::short_ttl::ShortTtl;
 use crate::store::state_machine::{Outcome, Store};
 use crate::store::time::ClusterTime;
 use crate::strict::Strict as _;
@@ -23,12 +24,14 @@ pub(in crate::store) struct Timing {
     /// Cluster time at which the command is applied.
     now: ClusterTime,
     deadline: Option<ClusterTime>,
+    ttl: ShortTtl,
     refresh: bool,
 }
 
 impl Timing {
-    pub(in crate::store) fn new(now: ClusterTime, ttl: Option<u64>, refresh: bool) -> Self {
-        Self { now, deadline: ttl.map(|ttl| now.plus(ttl)), refresh }
+    /// For a change without a TTL.
+    pub(in crate::store) fn at(now: ClusterTime) -> Self {
+        Self { now, deadline: None, ttl: ShortTtl::default(), refresh: false }
     }
 }
 
@@ -43,26 +46,31 @@ impl Store {
         match command {
             Command::Set { key, value, dir, ttl, refresh } => {
                 let value = (!dir).then_some(&value[..]);
-                self.set(key, value, Timing::new(time, *ttl, *refresh))
+                self.set(key, value, self.timing(time, *ttl, *refresh))
             }
             Command::Create { key, value, dir, ttl, refresh: _ } => {
                 // A new node cannot be refreshed, so watchers are notified.
                 let value = (!dir).then_some(&value[..]);
-                self.create(key, value, Timing::new(time, *ttl, false))
+                self.create(key, value, self.timing(time, *ttl, false))
             }
             Command::CreateInOrder { key, value, dir, ttl } => {
                 let value = (!dir).then_some(&value[..]);
-                self.create(&self.next_in_order(key), value, Timing::new(time, *ttl, false))
+                self.create(&self.next_in_order(key), value, self.timing(time, *ttl, false))
             }
             Command::Update { key, value, ttl, refresh } => {
-                self.update(key, value, Timing::new(time, *ttl, *refresh))
+                self.update(key, value, self.timing(time, *ttl, *refresh))
             }
             Command::CompareAndSwap { key, compare, value, ttl, refresh } => {
-                self.compare_and_swap(key, compare, value, Timing::new(time, *ttl, *refresh))
+                self.compare_and_swap(key, compare, value, self.timing(time, *ttl, *refresh))
             }
             Command::Delete { key, dir, recursive } => self.delete(time, key, *dir, *recursive),
             Command::CompareAndDelete { key, compare } => self.compare_and_delete(time, key, compare),
         }
+    }
+
+    fn timing(&self, now: ClusterTime, ttl: Option<u64>, refresh: bool) -> Timing {
+        let seconds = ttl.filter(|_| self.remembers_ttls).unwrap_or(0) / 1000;
+        Timing { now, deadline: ttl.map(|ttl| now.plus(ttl)), ttl: ShortTtl::new(seconds, 0), refresh }
     }
 
     /// The key that [`Command::CreateInOrder`] would create in a directory now.
@@ -112,7 +120,8 @@ impl Store {
         if !value.is_empty() {
             return Err(self.error(ErrorCode::NotFile, key));
         }
-        let stored = Parts { deadline: timing.deadline, v3: Fields::default(), ..old.parts() };
+        let stored =
+            Parts { deadline: timing.deadline, ttl: timing.ttl, v3: Fields::default(), ..old.parts() };
         self.nodes.insert(old.derive(stored));
         let node = old.derive(Parts { modified: self.index.plus(1), ..stored });
         Ok(self.record(Action::Update, node, Some(old), timing))
@@ -199,7 +208,13 @@ impl Store {
         } else {
             None
         };
-        let node = Parts { value, dir, deadline: timing.deadline, ..Parts::directory(key.as_bytes(), index) };
+        let node = Parts {
+            value,
+            dir,
+            deadline: timing.deadline,
+            ttl: timing.ttl,
+            ..Parts::directory(key.as_bytes(), index)
+        };
         let (node, revision) = self.insert(node, old.or(flat.as_ref()), timing);
         Outcome { revision, ..self.record(action, node, old.cloned(), timing) }
     }
@@ -252,7 +267,7 @@ impl Store {
     fn modify(&mut self, old: &Node, value: &Bytes, action: Action, timing: Timing) -> Outcome {
         let value = if timing.refresh { old.value() } else { Some(&value[..]) };
         let modified = self.index.plus(1);
-        let node = Parts { value, deadline: timing.deadline, modified, ..old.parts() };
+        let node = Parts { value, deadline: timing.deadline, ttl: timing.ttl, modified, ..old.parts() };
         let (node, revision) = self.insert(node, Some(old), timing);
         Outcome { revision, ..self.record(action, node, Some(old.clone()), timing) }
     }
@@ -291,7 +306,7 @@ impl Store {
             created: old.created(),
             ..Parts::directory(old.key(), self.index.plus(1))
         };
-        self.record(action, old.derive(node), Some(old.clone()), Timing::new(time, None, false))
+        self.record(action, old.derive(node), Some(old.clone()), Timing::at(time))
     }
 
     /// Adds the next event, and advances index and digest.

@@ -14,6 +14,7 @@ use crate::store::leases::Lease;
 use crate::store::node::{Fields, Node, Parts, is_reserved};
 use crate::store::removed::Removed;
 use crate::store::revisions::{Change, Counters, Revisions};
+use crate::store::short_ttl::ShortTtl;
 use crate::store::state_machine::{Changes, Store};
 use crate::store::time::ClusterTime;
 use crate::store::v2::apply::Timing;
@@ -147,7 +148,7 @@ impl Store {
 
     fn renew(&mut self, time: ClusterTime, id: i64, ttl: i64) {
         let deadline = time.plus(ttl.unsigned_abs().saturating_mul(1000));
-        self.leases.insert(Lease { id, ttl, deadline });
+        self.leases.insert(Lease { id, ttl, deadline, restarts: 0 });
         self.revisions.counters.used = true;
         self.digest = digest::after_numbers(self.digest, [id, ttl, deadline.0.cast_signed()]);
     }
@@ -270,7 +271,7 @@ impl<'a> Writer<'a> {
             store.add_to_digest(&put.key);
             store.add_to_digest(after.value().unwrap_or_default());
         } else {
-            let timing = Timing::new(self.time, None, false);
+            let timing = Timing::at(self.time);
             self.for_watchers.push(store.record(Action::Set, after.clone(), file, timing));
         }
         self.changes.push(Change::Put { before: before.clone(), after });
@@ -281,13 +282,13 @@ impl<'a> Writer<'a> {
     fn next_version<'p>(&self, put: &'p Put, before: Option<&'p Node>) -> Parts<'p> {
         let kept_value = if put.ignore_value { before.and_then(Node::value) } else { None };
         let value = kept_value.or(Some(&put.value));
-        let (lease, deadline) = match before {
-            Some(before) if put.ignore_lease => (before.lease(), before.deadline()),
-            _ => (put.lease, None),
+        let (lease, deadline, ttl) = match before {
+            Some(before) if put.ignore_lease => (before.lease(), before.deadline(), before.parts().ttl),
+            _ => (put.lease, None, ShortTtl::default()),
         };
         let by_v3 = before.is_none_or(Node::is_by_v3);
         let v3 = Fields { lease, by_v3, ..self.store.next_fields(before) };
-        Parts { key: &put.key, value, dir: false, deadline, created: 0, modified: 0, v3 }
+        Parts { key: &put.key, value, dir: false, deadline, ttl, created: 0, modified: 0, v3 }
     }
 
     fn delete(&mut self, keys: &KeyRange) -> Deleted {

@@ -12,6 +12,7 @@ mod machines;
 mod many_leases;
 mod memory;
 mod operator;
+mod outages;
 mod phases;
 mod scaling_group;
 mod sickness;
@@ -129,6 +130,7 @@ impl World {
 
     pub fn coverage(mut self) -> Coverage {
         self.coverage.note_many("expiries", self.invariants.ttl.expired);
+        self.coverage.note_many("expiries after a restart of the TTL", self.invariants.ttl.restarted);
         self.coverage.note_max("max ms that an expiry was late", self.invariants.ttl.latest_ms);
         self.coverage.note_many("simulated ms", self.now);
         self.coverage

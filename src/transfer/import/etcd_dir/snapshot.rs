@@ -113,7 +113,7 @@ fn add_children(dir: SavedNode, nodes: &mut Vec<Node>, lost: &mut Vec<String>) -
             // etcd's own directories exist since index 0, which `StoreBuilder` rejects.
             created: child.created_index.max(1),
             modified: child.modified_index.max(1),
-            v3: crate::store::v3::Fields::default(),
+            ..Parts::default()
         }));
         add_children(child, nodes, lost)?;
     }

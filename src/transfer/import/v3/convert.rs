@@ -234,7 +234,7 @@ fn change_record(change: PastChange, file: &Reader) -> io::Result<KeyChange> {
 /// A lease begins again with its whole TTL, because the file does not say when it was last renewed.
 fn lease_record(lease: Lease) -> state::Lease {
     let ttl = lease.ttl.clamp(1, LEASE_TTL_MAX);
-    state::Lease { id: lease.id, ttl, deadline_ms: ttl.unsigned_abs() * 1000, user: String::new() }
+    state::Lease { id: lease.id, ttl, deadline_ms: ttl.unsigned_abs() * 1000, ..state::Lease::default() }
 }
 
 /// Groups items into records.

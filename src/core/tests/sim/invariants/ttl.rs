@@ -3,7 +3,8 @@
 //! - Not early: between the request and the expiry, there was a leader for at least the TTL. Clocks
 //!   that run fast or jumped reduce this time.
 //! - Not late: when the key expires, cluster time exceeds its deadline by at most `late_ms_max`.
-//!   This allows for slow disks, paused leaders and elections.
+//!   This allows for slow disks, paused leaders and elections. Only a restart moves a deadline, and only
+//!   ahead.
 //!
 //! In the last phase of a run, all keys must expire. This checks that cluster time advances while
 //! there is a leader.
@@ -26,6 +27,8 @@ pub struct TimesToLive {
     requested: HashMap<(Key, u64), (u64, u64)>,
     /// Number of expired keys.
     pub expired: u64,
+    /// How many of them had a TTL that began again.
+    pub restarted: u64,
     /// Maximum delay of an expiry.
     pub latest_ms: u64,
 }
@@ -39,6 +42,7 @@ impl TimesToLive {
             jumped_ms: 0,
             requested: HashMap::new(),
             expired: 0,
+            restarted: 0,
             latest_ms: 0,
         }
     }
@@ -68,9 +72,8 @@ impl TimesToLive {
         assert!(before.is_none(), "requests for a key must have different TTLs");
     }
 
-    /// Call when the first member applies an event. `time_of` returns the cluster time of the event
-    /// at an index.
-    pub fn applied(&mut self, event: &Event, time_of: impl Fn(u64) -> u64) {
+    /// Call when the first member applies an event. `event_at` returns the event at an index.
+    pub fn applied<'a>(&mut self, event: &Event, event_at: impl Fn(u64) -> Option<&'a Event>) {
         if event.action != Action::Expire {
             return;
         }
@@ -79,7 +82,12 @@ impl TimesToLive {
         let key = &event.node.to_key();
         // `leases` checks that a lease does not expire early.
         if before.lease() == 0 {
-            let ttl = deadline - time_of(before.modified());
+            let written = event_at(before.modified()).expect("an expired key was written");
+            let first_deadline = written.node.deadline().expect("it was written with a TTL").0;
+            let is_restarted = before.parts().ttl.restarts() > 0;
+            assert_eq!(deadline.cmp(&first_deadline), is_restarted.cmp(&false), "the deadline of {key:?}");
+            self.restarted += u64::from(is_restarted);
+            let ttl = first_deadline - written.time.0;
             let elapsed = self.elapsed_max(self.requested[&(key.clone(), ttl)]);
             assert!(elapsed >= ttl, "{key:?} expired after at most {elapsed} of its {ttl} ms");
         }

@@ -121,7 +121,7 @@ impl World {
             let history = &self.invariants.history;
             let refreshed = event.refresh && event.node.expires();
             self.coverage.note_many("refreshes", u64::from(refreshed));
-            self.invariants.ttl.applied(event, |index| history.event(index).map_or(0, |e| e.time.0));
+            self.invariants.ttl.applied(event, |index| history.event(index).map(|event| &**event));
         }
     }
 

@@ -108,6 +108,7 @@ impl World {
         self.short_lease_outlasts_hanging_disks();
         self.promise_needs_no_word_from_a_dead_member();
         self.promise_outlasts_crashes();
+        self.run_outages();
     }
 
     fn dead_service_expires_despite_slow_disks(&mut self) {
