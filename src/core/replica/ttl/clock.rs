@@ -93,9 +93,14 @@ impl Clock {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replica::ttl::leader_clock::Patience;
 
     const fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
+    }
+
+    const fn patience(ttl_ms: u64) -> Patience {
+        Patience { with_commits: Some(ms(ttl_ms)), with_stalls: ms(ttl_ms) }
     }
 
     #[test]
@@ -155,12 +160,30 @@ mod tests {
         let mut clock = Clock::new(0, ClusterTime(0), ms(0)).lead(1, ClusterTime(0), ms(0));
         clock.stamp(ms(100));
         clock.on_proposed(7);
-        (1..=80).for_each(|tick| clock.advance_limit(6, ms(100), ms(1_000), ms(100 * tick)));
+        (1..=80).for_each(|tick| clock.advance_limit(6, ms(100), patience(1_000), ms(100 * tick)));
         assert_eq!((clock.read(ms(8_000)), clock.when(ClusterTime(601))), (ClusterTime(600), None));
-        clock.advance_limit(7, ms(100), ms(1_000), ms(8_000));
+        clock.advance_limit(7, ms(100), patience(1_000), ms(8_000));
         assert_eq!(clock.read(ms(8_100)), ClusterTime(700));
-        clock.advance_limit(7, ms(100), ms(60_000), ms(60_000));
+        clock.advance_limit(7, ms(100), patience(60_000), ms(60_000));
         assert_eq!(clock.read(ms(60_100)), ClusterTime(1_200));
+    }
+
+    #[test]
+    fn slow_commits_stop_the_clock_only_for_clients_that_wait_for_them() {
+        for (with_commits, expected) in [(None, 6_000), (Some(ms(10_000)), 2_500)] {
+            let mut clock = Clock::new(0, ClusterTime(0), ms(0)).lead(1, ClusterTime(0), ms(0));
+            (1..=4).for_each(|index| clock.on_proposed(index));
+            // Each entry needs two seconds on the link.
+            for tick in 0..=60 {
+                clock.advance_limit(
+                    tick / 20,
+                    ms(100),
+                    Patience { with_commits, ..patience(10_000) },
+                    ms(100 * tick),
+                );
+            }
+            assert_eq!(clock.read(ms(6_000)), ClusterTime(expected));
+        }
     }
 
     #[test]

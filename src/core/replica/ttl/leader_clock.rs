@@ -5,9 +5,10 @@
 //! entry that the leader has not applied. A renewal waits for about two entries, so it is in time however
 //! slow they are. The reading also stops [`STALL_MIN`] after the last run of the core.
 //!
-//! A keep-alive does not wait for entries, because it gets a promise. So the TTL of a lease counts only
-//! for its grant, and while a late keep-alive has no answer. Otherwise one short lease would delay the expiry
-//! of all others for as long as commits are slow.
+//! A keep-alive does not wait for entries, because it gets a promise. So the TTL of a lease counts in this
+//! way only for its grant, and while a late keep-alive has no answer. Otherwise dead leases would expire late
+//! for as long as commits are slow, as on a full link. For leases, the reading only stops when the leader
+//! applies no entries at all.
 
 use crate::store::ClusterTime;
 use std::collections::VecDeque;
@@ -46,6 +47,15 @@ impl Reading {
     }
 }
 
+/// The shortest TTLs for which the clock waits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Patience {
+    /// Of everything whose client waits for commits. `None` if there is nothing.
+    pub(crate) with_commits: Option<Duration>,
+    /// Of everything. It counts from the last entry that was applied.
+    pub(crate) with_stalls: Duration,
+}
+
 /// Measures cluster time in one term.
 #[derive(Debug)]
 pub(crate) struct LeaderClock {
@@ -55,13 +65,15 @@ pub(crate) struct LeaderClock {
     last: ClusterTime,
     /// The index and the time of each entry that this leader has proposed and not applied.
     unapplied: VecDeque<(u64, ClusterTime)>,
+    /// The reading at which this leader last applied one of its entries.
+    progress: ClusterTime,
     /// The reading at which the clock stops.
     limit: Option<ClusterTime>,
 }
 
 impl LeaderClock {
     pub(crate) fn new(origin: Reading) -> Self {
-        Self { origin, last: origin.time, unapplied: VecDeque::new(), limit: None }
+        Self { origin, last: origin.time, unapplied: VecDeque::new(), progress: origin.time, limit: None }
     }
 
     pub(crate) fn origin(&self) -> Reading {
@@ -90,25 +102,24 @@ impl LeaderClock {
     }
 
     /// Sets how far the clock may run, now that the log is applied up to `applied`.
-    pub(crate) fn advance_limit(
-        &mut self,
-        applied: u64,
-        tick: Duration,
-        shortest_ttl: Duration,
-        now: Duration,
-    ) {
+    pub(crate) fn advance_limit(&mut self, applied: u64, tick: Duration, patience: Patience, now: Duration) {
         let reading = self.read(now);
         if self.limit == Some(reading) {
             // The clock has stopped, and continues from there.
             self.origin = self.reading(now);
         }
 
-        self.unapplied.drain(..self.unapplied.partition_point(|(index, _)| *index <= applied));
+        let count = self.unapplied.partition_point(|(index, _)| *index <= applied);
+        if count > 0 {
+            self.unapplied.drain(..count);
+            self.progress = reading;
+        }
         let without_core = reading.plus(stall(tick).as_millis() as u64);
-        self.limit = Some(match self.unapplied.front() {
-            Some((_, oldest)) => oldest.plus(counted_ms(tick, shortest_ttl)).clamp(reading, without_core),
-            None => without_core,
-        });
+        self.limit = Some(self.unapplied.front().map_or(without_core, |(_, oldest)| {
+            let stalled = self.progress.max(*oldest).plus(counted_ms(tick, patience.with_stalls));
+            let slow = patience.with_commits.map_or(stalled, |ttl| oldest.plus(counted_ms(tick, ttl)));
+            stalled.min(slow).clamp(reading, without_core)
+        }));
     }
 
     /// Lowers that limit for a keep-alive that has no answer yet.

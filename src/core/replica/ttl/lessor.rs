@@ -70,8 +70,8 @@ impl Lessor {
 
     /// Lets the clock run on, as far as the applied entries allow.
     pub(crate) fn advance_clock(&mut self, node: &RaftNode, now: Duration) {
-        let shortest_ttl = self.shortest_ttl.shortest(node.state().time);
-        self.clock.advance_limit(node.applied(), node.config().tick, shortest_ttl, now);
+        let patience = self.shortest_ttl.patience(node.state());
+        self.clock.advance_limit(node.applied(), node.config().tick, patience, now);
         for (renewed_at, ttl) in self.promises.unanswered() {
             self.clock.wait_for_answer(renewed_at, node.config().tick, ttl, now);
         }
@@ -80,7 +80,7 @@ impl Lessor {
     /// This leader has appended an entry to its log.
     pub(crate) fn on_proposed(&mut self, node: &RaftNode, entry: &Entry) {
         assert!(entry.time_ms >= node.state().time.0, "cluster time never decreases along the log");
-        self.shortest_ttl.on_proposed(entry, node.state());
+        self.shortest_ttl.on_proposed(node.last_index(), entry, node.state());
         self.clock.on_proposed(node.last_index());
         self.promises.on_proposed(node.last_index(), entry);
         if entry.batches.is_empty() {

@@ -261,7 +261,7 @@ impl World {
         self.clients.queue_ms = 5_000;
         let mut writes = [(); 2].map(|()| self.write_sized(leader, 1 << 20, None));
         while self.has_lease(DEAD_LEASE) {
-            assert!(self.now < granted + 20_000, "a lease of 10 s has not expired");
+            assert!(self.now < granted + 16_000, "a lease of 10 s has not expired");
             self.renew_in_time(at, SHORT_MS);
             for token in &mut writes {
                 if self.patients.answers.remove(token).is_some() {
