@@ -51,7 +51,7 @@ def frozen(ctx):
 
 @check("consumers-outlive-all-members", timeout=240)
 def outlive(ctx):
-    flags = ["--history-events", "10"]
+    flags = ["--history-events", "12"]
     (old,) = ctx.static_cluster(size=1, extra=flags)
     watchers = [*start_watchers(ctx, [old]), command(ctx, "ctl", [old], "watch", "/key")]
     eventually(lambda: metric(old.url, WATCHERS) == len(watchers), 30, "all watch")
@@ -68,9 +68,10 @@ def outlive(ctx):
 
     # Meanwhile, the last event of the watches leaves the history.
     new = join(ctx, old, flags)
-    for number in range(20):
-        ctx.put(old, "/other", str(number))
-    time.sleep(FOLLOW_SECONDS)
+    for pause in (FOLLOW_SECONDS / 2, FOLLOW_SECONDS / 2, 0):
+        for number in range(5):
+            ctx.put(old, "/other", str(number))
+        time.sleep(pause)
     (listed,) = (member for member in ctx.http("GET", f"{new.url}/v2/members").json["members"] if member["name"] == old.name)
     ctx.http("DELETE", f"{new.url}/v2/members/{listed['id']}")
     old.wait_for_exit(30)
