@@ -57,7 +57,9 @@ impl Forwarder {
     pub(super) fn step(&mut self, known: &mut Knowledge, now: Duration, event: Event) -> Action {
         match (event, self.purpose) {
             (Event::Woke(_), _) if self.member.is_some() => self.ask(known, now, Purpose::Check),
-            (Event::Woke(_), _) => self.ask(known, now, Purpose::Search),
+            (Event::Woke(_), _) | (Event::Unanswered(_), Purpose::Replace) => {
+                self.ask(known, now, Purpose::Search)
+            }
             (Event::Answered { url, answer }, _) => self.on_answer(known, now, url, &answer),
 
             // A place needs writes, which may be slow. The next check shows whether the machine has got it.
@@ -68,7 +70,6 @@ impl Forwarder {
                 self.set_route(None, Vec::new());
                 self.ask(known, now, Purpose::Replace)
             }
-            (Event::Unanswered(_), Purpose::Replace) => self.ask(known, now, Purpose::Search),
             (Event::Unanswered(_), Purpose::Search) => {
                 NO_MEMBER.clone_into(&mut known.problem);
                 Action::ReadToken { is_needed: false }

@@ -40,6 +40,7 @@ pub(super) fn response_too_large(limit: usize) -> Status {
 }
 
 /// The status for an error of the store.
+#[expect(clippy::needless_pass_by_value, reason = "for `map_err`")]
 pub(crate) fn of_store(error: Error) -> Status {
     let code = match error {
         Error::NotStarted => Code::Unavailable,

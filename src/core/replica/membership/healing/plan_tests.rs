@@ -4,6 +4,8 @@
 //! spare standby, `m` for one that an operator has added, and `l` for a learner that waits for its vote.
 //! Properties follow after colons.
 
+#![expect(clippy::redundant_closure_for_method_calls, reason = "a path would fix the lifetime of `Cluster`")]
+
 use super::*;
 use crate::proto::command::Presence;
 use crate::proto::peer::{Attendance, Outlook};
