@@ -45,12 +45,11 @@ class Services:
         self.watches = [start(ctx, f"{machine.name}-watch-{at}", *tool, *watch) for at, tool in enumerate((theirs, ours))]
         lease = etcdctl("lease", "grant", ttl).split()[1]
         announce = [ctx.programs["quorate"], "v2", "--no-sync", "--endpoints", machine.url, "announce", "--ttl", ttl, self.keys[1], "up"]
-        self.programs = [
-            *self.watches,
-            start(ctx, f"{machine.name}-lease", *theirs, "lease", "keep-alive", lease),
-            start(ctx, f"{machine.name}-announce", *announce),
-        ]
+        renewals = start(ctx, f"{machine.name}-lease", *theirs, "lease", "keep-alive", lease)
+        self.programs = [*self.watches, renewals, start(ctx, f"{machine.name}-announce", *announce)]
         etcdctl("put", "--lease", lease, self.keys[0], "up")
+        # etcd's client waits only 3 seconds for the response to its first keep-alive, whatever the TTL.
+        wait_for(lambda: "keepalived" in renewals.output() or not renewals.alive, f"the first keep-alive of {machine.name}")
         self.await_lines(self.keys)
 
     def await_lines(self, lines):
