@@ -219,6 +219,7 @@ impl<B: Deref<Target = [u8]>> fmt::Debug for Key<B> {
 
 /// Compares two paths, or prefixes of paths. Also returns the length of their common prefix in
 /// bytes.
+#[inline] // Generic searches are compiled in the crate that calls them.
 pub(super) fn compare(left: &[u8], right: &[u8]) -> (Ordering, usize) {
     let common = common_prefix_len(left, right);
     let order = match (left.get(common), right.get(common)) {
