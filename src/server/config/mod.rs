@@ -451,6 +451,11 @@ impl Config {
         self.data_dir.clone().unwrap_or_else(|| PathBuf::from(format!("{}.etcd", self.name)))
     }
 
+    /// The advertised peer URLs, as lists of members have them.
+    pub(crate) fn own_peer_urls(&self) -> Vec<String> {
+        self.initial_advertise_peer_urls.iter().map(ToString::to_string).collect()
+    }
+
     /// The client URLs for the list of members. It has Unix sockets only if there is nothing else, because
     /// clients on other machines would try them.
     pub(super) fn announced_client_urls(&self) -> Vec<String> {

@@ -8,7 +8,6 @@ use crate::member::ids;
 use crate::replica::{COMMAND_VERSION, ChangeError, MemberInfo};
 use crate::server::StartError;
 use crate::server::config::Config;
-use crate::server::start::bootstrap::own_peer_urls;
 use crate::server::start::join::{self, Joined, RETRY_INTERVAL};
 use crate::server::start::strangers;
 use crate::server::tls::TlsPorts;
@@ -121,7 +120,7 @@ impl Agent {
     fn request(&self) -> JoinRequest {
         JoinRequest {
             name: self.config.name.clone(),
-            peer_urls: own_peer_urls(&self.config),
+            peer_urls: self.config.own_peer_urls(),
             command_version: COMMAND_VERSION,
             declines_vote: !self.config.may_vote,
             may_be_standby: self.config.standby,
@@ -131,7 +130,7 @@ impl Agent {
     }
 
     fn founder_id(&self) -> u64 {
-        ids::member_id(&own_peer_urls(&self.config), self.service.token())
+        ids::member_id(&self.config.own_peer_urls(), self.service.token())
     }
 
     /// Carries out actions until the machine leaves its role.
@@ -234,7 +233,7 @@ impl Agent {
             service: self.service.clone(),
             name: self.config.name.clone(),
             member_id: self.founder_id(),
-            peer_urls: own_peer_urls(&self.config),
+            peer_urls: self.config.own_peer_urls(),
             phase: phase.clone(),
         };
         Box::pin(discovery::join(&founder)).await
@@ -247,7 +246,7 @@ impl Agent {
         peers: &[String],
         failures: &mut Vec<String>,
     ) -> Result<Option<Joined>, StartError> {
-        let (client, own_urls) = (&self.client.http, &own_peer_urls(&self.config));
+        let (client, own_urls) = (&self.client.http, &self.config.own_peer_urls());
         for peer in peers {
             strangers::check_peer(client, peer).await?;
             match join::request_standby(&self.config, client, peer, cluster, own_urls).await {

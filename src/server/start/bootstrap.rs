@@ -105,7 +105,7 @@ pub(crate) async fn create_member(
     phase: &watch::Sender<String>,
 ) -> Result<RecoveredMember, StartError> {
     let (bootstrap, limits) = (&config.bootstrap()?, history_limits(config));
-    let mut own_urls = own_peer_urls(config);
+    let mut own_urls = config.own_peer_urls();
     let (members, token): (_, &str) = match bootstrap {
         Bootstrap::Single { member, token } => (with_ids(vec![name_and_urls(member)], token), token),
         Bootstrap::Static { members, state: ClusterState::Existing, .. } => {
@@ -194,7 +194,7 @@ fn create_joining_member(
     joined: join::Joined,
 ) -> Result<RecoveredMember, StartError> {
     let join::Joined { cluster_id, member_id, members } = joined;
-    let identity = new_identity(config, cluster_id, member_id, own_peer_urls(config));
+    let identity = new_identity(config, cluster_id, member_id, config.own_peer_urls());
     let state = State::joining(cluster_id, members, limits);
     initialize(dir, identity, state, HardState::default(), |_| ())
 }
@@ -216,10 +216,6 @@ pub(super) fn new_identity(
         incarnation: MemberKey::new(&key.0).fingerprint(),
         key,
     }
-}
-
-pub(crate) fn own_peer_urls(config: &Config) -> Vec<String> {
-    config.initial_advertise_peer_urls.iter().map(ToString::to_string).collect()
 }
 
 pub(super) fn name_and_urls(member: &InitialMember) -> (String, Vec<String>) {

@@ -5,7 +5,7 @@
 //! members of the old cluster, and members that were restored from another backup, cannot join.
 
 use super::bootstrap::{
-    FoundingMember, history_limits, initial_hard_state, initialize, name_and_urls, own_peer_urls, with_ids,
+    FoundingMember, history_limits, initial_hard_state, initialize, name_and_urls, with_ids,
 };
 use super::member::RecoveredMember;
 use super::numbers::renumbering_warning;
@@ -203,7 +203,7 @@ pub(crate) fn restore_in_place(
         tracing::info!("restoring {nodes} keys and directories from {}", file.display());
         return found_cluster(config, dir, members, (saved, checksum), RestoreOptions::default());
     }
-    let alone = vec![(config.name.clone(), own_peer_urls(config))];
+    let alone = vec![(config.name.clone(), config.own_peer_urls())];
     let member = found_cluster(config, dir, alone, (saved, checksum), RestoreOptions::default())?;
     tracing::warn!(
         "-force-new-cluster: restored {nodes} keys and directories from {}. This member is the only one of a new \
@@ -237,7 +237,7 @@ fn found_cluster(
     let step = if config.small_revisions { " with small revisions" } else { "" };
     let token = format!("{} restored from {checksum:016x}{step}", config.initial_cluster_token);
     let FoundingMember { identity, members } =
-        FoundingMember::new(config, own_peer_urls(config), with_ids(members, &token), &token);
+        FoundingMember::new(config, config.own_peer_urls(), with_ids(members, &token), &token);
     let founding = State::founding(identity.cluster_id, members, history_limits(config));
     let mut progress = Progress::new("writing the data directory");
     let mut state = with_data(founding, saved);

@@ -28,7 +28,7 @@ mod simulation;
 pub(crate) use commands::{Rehearsal, go_back, rehearse};
 pub(crate) use peers::{retired_incarnations, routes};
 
-use super::bootstrap::{history_limits, initial_hard_state, initialize, new_identity, own_peer_urls};
+use super::bootstrap::{history_limits, initial_hard_state, initialize, new_identity};
 use super::member::RecoveredMember;
 use super::numbers::renumber_alone;
 use super::peer_client::PeerClient;
@@ -102,7 +102,7 @@ pub(crate) async fn run(
         let has_data = (log.end(), log.state_hash) == (founder.end(), founder.state_hash);
         let Data { etcd, state, .. } = data;
         let (state, hard_state) = first_state(config, &etcd, has_data.then_some(state), &founder);
-        let identity = new_identity(config, etcd.cluster_id, etcd.member_id, own_peer_urls(config));
+        let identity = new_identity(config, etcd.cluster_id, etcd.member_id, config.own_peer_urls());
         let member = initialize(&dir, identity, state, hard_state, |_| ())?;
         Ok((dir, member, etcd.lock))
     })
@@ -215,7 +215,7 @@ fn compare(data: &Data, other: &Log, own: &watch::Sender<Answer>) {
 /// Applies `-force-new-cluster`. The other members may have had later writes.
 fn drop_other_members(config: &Config, Data { etcd, state, .. }: &mut Data) {
     let members = &mut etcd.membership.members;
-    let own_urls = members.remove(&etcd.member_id).map_or_else(|| own_peer_urls(config), |(urls, _)| urls);
+    let own_urls = members.remove(&etcd.member_id).map_or_else(|| config.own_peer_urls(), |(urls, _)| urls);
     let others = std::mem::replace(members, BTreeMap::from([(etcd.member_id, (own_urls, false))]));
     if !others.is_empty() {
         tracing::warn!(
