@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Compares the queries per second of `quorate dns` with CoreDNS on etcd, and with NSD, which serves a static zone.
+"""Compares the queries per second of `quorate dns` with CoreDNS on etcd, with Consul, and with NSD, which serves a static zone.
 
 All servers have the same 10,000 instances of 1,000 services, and dnsperf asks for the A records of each service in turn. The
 script also measures how soon a change is in the answers of `quorate dns`. Needs dnsperf and nsd (Debian packages of these
-names), and the programs of tests/install.
+names), and the programs of tests/install. Consul is only measured with `--consul`; conda-forge has a package.
 
     cargo build --release
     python3 benches/dns.py --quorate target/release/quorate --etcd target/v3/etcd --coredns target/conda/bin/coredns
@@ -26,7 +26,8 @@ from pathlib import Path
 
 from members import cluster, optimized, request
 
-DOMAIN = "quorate.internal"
+# The names of Consul must have the label `service`.
+DOMAIN = "service.internal"
 SERVICES, INSTANCES = 1000, 10
 CHANGES = 200
 START_SECONDS_MAX = 60
@@ -102,6 +103,26 @@ def start_coredns(servers: contextlib.ExitStack, etcd: str, coredns: str, direct
     servers.enter_context(running(coredns, "-conf", directory / "Corefile"))
 
 
+def start_consul(servers: contextlib.ExitStack, consul: str, port: int) -> None:
+    """One server with its data in memory and a node for each instance. It also uses the three ports after `port`."""
+    ports = f"ports {{ dns = {port} http = {port + 1} server = {port + 2} serf_lan = {port + 3} serf_wan = -1 grpc = -1 }}"
+    settings = ["-domain", DOMAIN.removeprefix("service."), "-log-level", "err", "-hcl", ports, "-hcl", "disable_update_check = true"]
+    servers.enter_context(running(consul, "agent", "-dev", *settings))
+    wait(lambda: ":" in request(port + 1, "GET", "/v1/status/leader")[1], "Consul")
+    for service in range(SERVICES):
+        steps: list[object] = []
+        for at in range(INSTANCES):
+            node = f"s{service}-i{at}"
+            steps.append({"Node": {"Verb": "set", "Node": {"Node": node, "Address": address(service, at)}}})
+            steps.append({"Service": {"Verb": "set", "Node": node, "Service": {"ID": "web", "Service": f"s{service}", "Port": 80}}})
+        status, text = request(port + 1, "PUT", "/v1/txn", json.dumps(steps), "application/json")
+        if status != 200:
+            raise OSError(text)
+    # Over UDP, it answers with only some of the instances.
+    last = SERVICES - 1
+    wait(lambda: any(socket.inet_aton(address(last, at)) in ask(port, last) for at in range(INSTANCES)), "the name server of Consul")
+
+
 def start_nsd(servers: contextlib.ExitStack, directory: Path, port: int) -> None:
     records = "".join(f"s{service} 1 A {address(service, at)}\n" for service in range(SERVICES) for at in range(INSTANCES))
     (directory / "zone").write_text(f"@ 1 SOA ns admin 1 3600 600 86400 1\n{records}")
@@ -138,20 +159,24 @@ def main() -> None:
     parser.add_argument("--quorate", type=optimized, required=True)
     parser.add_argument("--etcd", required=True)
     parser.add_argument("--coredns", required=True)
+    parser.add_argument("--consul")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=int, default=5)
-    parser.add_argument("--port", type=int, default=23400, help="the first of seven ports")
+    parser.add_argument("--port", type=int, default=23400, help="the first of eleven ports")
     args = parser.parse_args()
     ports = {"quorate dns": args.port + 2, "NSD, static zone": args.port + 3, "CoreDNS on etcd": args.port + 4}
     with tempfile.TemporaryDirectory() as temporary, contextlib.ExitStack() as servers:
         directory = Path(temporary)
         [member] = servers.enter_context(cluster(args.quorate, 1, args.port))
         register(member.port, "/services")
-        flags = ["--endpoints", f"127.0.0.1:{member.port}", "--listen", f"127.0.0.1:{ports['quorate dns']}"]
+        flags = ["--domain", DOMAIN, "--endpoints", f"127.0.0.1:{member.port}", "--listen", f"127.0.0.1:{ports['quorate dns']}"]
         pid = servers.enter_context(running(args.quorate, "dns", *flags))
         start_nsd(servers, directory, ports["NSD, static zone"])
         start_coredns(servers, args.etcd, args.coredns, directory, ports["CoreDNS on etcd"])
         wait(lambda: all(has_all(port, service) for port in ports.values() for service in (0, SERVICES - 1)), "a name server")
+        if args.consul:
+            ports["Consul"] = args.port + 7
+            start_consul(servers, args.consul, ports["Consul"])
 
         # The servers take turns, so that other programs on the machine disturb all alike.
         queries = directory / "queries"
