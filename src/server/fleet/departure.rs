@@ -1,7 +1,7 @@
 //! Passes the vote of this member on before it stops.
 
-use crate::member::Summary;
 use crate::member::handle::Handle;
+use crate::member::{Status, Summary};
 use crate::replica::{Description, MemberChange, Presence};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -24,8 +24,7 @@ pub(crate) async fn depart(
     election_timeout: Duration,
 ) -> Result<(), &'static str> {
     let leaderless = async {
-        while handle.status().leader_contact.is_some_and(|time| time < election_timeout * LEADERLESS_TIMEOUTS)
-        {
+        while has_leader(&handle.status(), election_timeout) {
             sleep(POLL_INTERVAL).await;
         }
     };
@@ -36,6 +35,11 @@ pub(crate) async fn depart(
             passed.unwrap_or(Err("no standby has taken its vote in time"))
         }
     }
+}
+
+/// A member that has just joined knows its leader before the first heartbeat, which is its first contact.
+fn has_leader(status: &Status, election_timeout: Duration) -> bool {
+    status.leader_contact.map_or(status.leader != 0, |age| age < election_timeout * LEADERLESS_TIMEOUTS)
 }
 
 async fn pass_vote(handle: &Handle, description: Description) -> Result<(), &'static str> {

@@ -33,7 +33,7 @@ pub(super) enum Readiness {
 impl Readiness {
     pub(super) fn of_member(status: &Status, summary: &Summary, accepts_writes: bool) -> Self {
         if status.probation(summary).is_some() {
-            if status.leader_contact.is_some() { Self::Needed } else { Self::Alone }
+            if status.leader != 0 || status.leader_contact.is_some() { Self::Needed } else { Self::Alone }
         } else if accepts_writes {
             Self::Ready
         } else if summary.raft_index == 0 {
