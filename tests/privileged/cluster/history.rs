@@ -51,6 +51,8 @@ pub struct History {
     violations: Mutex<Vec<String>>,
     /// When processes of members were started.
     starts: Mutex<Vec<u64>>,
+    /// When each keep-alive was sent, and when it ended.
+    keep_alives: Mutex<Vec<(u64, u64)>>,
     faults: AtomicU64,
     values: AtomicU64,
 }
@@ -63,6 +65,7 @@ impl History {
             received: Mutex::default(),
             violations: Mutex::default(),
             starts: Mutex::default(),
+            keep_alives: Mutex::default(),
             faults: AtomicU64::new(0),
             values: AtomicU64::new(1),
         }
@@ -79,6 +82,17 @@ impl History {
 
     pub fn has_start_between(&self, from: u64, to: u64) -> bool {
         self.starts.lock().unwrap().iter().any(|at| (from..=to).contains(at))
+    }
+
+    /// A keep-alive that was sent at this time has ended.
+    pub fn note_keep_alive(&self, sent: u64) {
+        self.keep_alives.lock().unwrap().push((sent, self.now()));
+    }
+
+    /// Whether a keep-alive had been waiting for at least `duration` at some time between `from` and `to`.
+    pub fn has_late_keep_alive(&self, duration: u64, from: u64, to: u64) -> bool {
+        let keep_alives = self.keep_alives.lock().unwrap();
+        keep_alives.iter().any(|(sent, ended)| (sent + duration).max(from) <= to.min(*ended))
     }
 
     /// Returns a value that is unique in this history.

@@ -113,7 +113,7 @@ impl Replica {
     fn tick_ready_leader(&mut self, now: Duration) {
         let Some(lessor) = self.leader.as_mut().and_then(Leader::lessor_mut) else { return };
         let has_open_promises = lessor.tick(&self.node, &self.peers, now);
-        self.ttl.witness().on_own_promises(has_open_promises);
+        self.ttl.witness().on_own_promises(self.node.status().term, now, has_open_promises);
         self.participant.on_log_accepted(&mut self.effects);
 
         // The leader reports to itself too. After it has handed over, it is still up to date.

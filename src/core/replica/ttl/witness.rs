@@ -1,34 +1,43 @@
 //! Carries the knowledge that there are open promises from one leader to the next; see `promises`.
 //!
 //! A leader reports a restart that it has not applied yet in the same way. So the next leader repeats it.
+//!
+//! Each vote contains the last report that the voter has, and the newest report decides. A leader withdraws
+//! its promises only when it has applied their renewals. So the older report of a voter that has missed some
+//! pings, or that was once the leader, restarts no TTL.
 
 use crate::proto::peer::Ping;
 use raft::eraftpb::Message;
+use std::cmp::Ordering;
+use std::time::Duration;
 
 /// The context of a vote whose sender knows of open promises.
 const OPEN_PROMISES: &[u8] = b"open promises";
 
+/// The age of a report that may be of any time. Older programs send only such reports.
+const UNDATED: (u64, u64) = (0, 0);
+
 /// What every member knows about promises. It is kept in memory only.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Witness {
     has_open_promises: bool,
-    /// The term and the time of the ping that has decided it.
+    /// The term of the leader that has reported this, and the time of its clock in microseconds.
     newest: (u64, u64),
 }
 
 impl Witness {
     /// A member that has run before has forgotten what it witnessed, so it assumes the worst.
     pub(crate) fn new(has_run_before: bool) -> Self {
-        Self { has_open_promises: has_run_before, newest: (0, 0) }
+        Self { has_open_promises: has_run_before, newest: UNDATED }
     }
 
     pub(crate) fn has_open_promises(&self) -> bool {
         self.has_open_promises
     }
 
-    /// A leader is its own witness.
-    pub(crate) fn on_own_promises(&mut self, are_open: bool) {
-        self.has_open_promises = are_open;
+    /// The leader of `term` is its own witness.
+    pub(crate) fn on_own_promises(&mut self, term: u64, now: Duration, are_open: bool) {
+        *self = Self { has_open_promises: are_open, newest: (term, now.as_micros() as u64) };
     }
 
     /// Returns whether this member, which is in `term`, witnesses the open promises of its leader.
@@ -41,8 +50,9 @@ impl Witness {
         self.has_open_promises
     }
 
-    /// Tells a candidate of open promises.
+    /// Adds the last report to a vote, in fields that `raft` does not use there.
     pub(crate) fn add_to_vote(&self, vote: &mut Message) {
+        (vote.log_term, vote.index) = self.newest;
         if self.has_open_promises {
             vote.context = OPEN_PROMISES.into();
         }
@@ -50,6 +60,46 @@ impl Witness {
 
     /// This candidate has received the answer of a voter.
     pub(crate) fn on_vote(&mut self, vote: &Message) {
-        self.has_open_promises |= vote.context == OPEN_PROMISES;
+        // A report from the term of this candidate, or later, would hide the pings of that term.
+        let newest = if vote.log_term < vote.term { (vote.log_term, vote.index) } else { UNDATED };
+        let voter = Self { has_open_promises: vote.context == OPEN_PROMISES, newest };
+        match voter.weight().cmp(&self.weight()) {
+            Ordering::Greater => *self = voter,
+            Ordering::Equal => self.has_open_promises |= voter.has_open_promises,
+            Ordering::Less => {}
+        }
+    }
+
+    /// Open promises without a date may be the newest of all.
+    fn weight(&self) -> (bool, (u64, u64)) {
+        (self.has_open_promises && self.newest == UNDATED, self.newest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_newest_report_among_the_voters_decides() {
+        let open = |newest| Witness { has_open_promises: true, newest };
+        let settled = |newest| Witness { has_open_promises: false, newest };
+        for (one, other, must_restart, why) in [
+            (open((5, 100)), settled((5, 200)), false, "one has missed the withdrawal"),
+            (open((5, 900)), settled((6, 100)), false, "a later leader has settled them"),
+            (open((5, 200)), settled((5, 100)), true, "one has missed the promises"),
+            (open((6, 100)), settled((5, 900)), true, "a later leader has made them"),
+            (open((5, 100)), settled((5, 100)), true, "the order is unknown"),
+            (Witness::new(true), settled((6, 900)), true, "one has forgotten, or runs an older program"),
+            (open((5, 100)), Witness::new(false), true, "one has never heard a leader"),
+            (settled((5, 100)), Witness::new(false), false, "nobody knows of promises"),
+        ] {
+            for (mut candidate, voter) in [(one, other), (other, one)] {
+                let mut vote = Message { term: 7, ..Message::default() };
+                voter.add_to_vote(&mut vote);
+                candidate.on_vote(&vote);
+                assert_eq!(candidate.has_open_promises(), must_restart, "{why}");
+            }
+        }
     }
 }

@@ -14,7 +14,10 @@ pub async fn renew(api: &Api, member: usize, id: u64, seconds: u64) -> Option<bo
     if api.bug == Some(Bug::LostRenewal) {
         return Some(true);
     }
-    let response = call(api, member, "lease/keepalive", json!({"ID": id})).await.ok()?;
+    let sent = api.history.now();
+    let response = call(api, member, "lease/keepalive", json!({"ID": id})).await;
+    api.history.note_keep_alive(sent);
+    let response = response.ok()?;
     // A shorter TTL is the time that is left without this renewal, which may still be applied.
     let ttl = number(&response.body["result"]["TTL"]);
     (ttl == 0 || ttl == seconds).then_some(ttl > 0)
