@@ -5,6 +5,7 @@ use super::error::Error;
 use crate::member::Consistency;
 use crate::transfer::backup::{BackupError, BackupFile, Source};
 use futures_util::TryStreamExt as _;
+use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -42,11 +43,17 @@ impl Client {
     /// [`Error::Invalid`] if the file cannot be written, and [`Error::Unavailable`] if no member sends
     /// a backup.
     pub async fn backup(&self, path: impl Into<PathBuf>) -> Result<(), Error> {
-        let (client, path, cancel) = (self.clone(), path.into(), CancellationToken::new());
-        let _cancel = cancel.clone().drop_guard();
-        let save = async move { cancel.run_until_cancelled(client.save(&path)).await.unwrap_or(Ok(())) };
-        let thread = tokio::task::spawn_blocking(|| Handle::current().block_on(save));
-        thread.await.map_err(|error| Error::of_task(&error))?
+        self.save_on_thread(path.into()).await
+    }
+
+    fn save_on_thread(&self, path: PathBuf) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move {
+            let (client, cancel) = (self.clone(), CancellationToken::new());
+            let _cancel = cancel.clone().drop_guard();
+            let save = async move { cancel.run_until_cancelled(client.save(&path)).await.unwrap_or(Ok(())) };
+            let thread = tokio::task::spawn_blocking(|| Handle::current().block_on(save));
+            thread.await.map_err(|error| Error::of_task(&error))?
+        })
     }
 
     /// Blocks its thread while it writes.

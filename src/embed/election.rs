@@ -5,6 +5,7 @@ use super::error::Error;
 use super::keeper::{Keeper, Stop};
 use super::lease::Lease;
 use super::operations::{Depth, renewable};
+use futures_util::future::BoxFuture;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -65,22 +66,34 @@ impl Client {
         name: impl Into<String>,
         ttl: Duration,
     ) -> Result<Leadership, Error> {
-        let retry = |error| match error {
-            Error::NoQuorum(_) | Error::MaybeApplied(_) => Ok(RETRY),
-            error => Err(error),
-        };
-        let (client, key, name) = (self.clone(), key.into(), name.into());
-        let keeper = Keeper::start(self.local(), |elected, stop| async move {
-            let Some(lease) = client.elect(&key, &name, renewable(ttl), retry, &stop.requested).await? else {
-                return Ok(());
+        self.start_campaign(key.into(), name.into(), ttl).await
+    }
+
+    fn start_campaign(
+        &self,
+        key: String,
+        name: String,
+        ttl: Duration,
+    ) -> BoxFuture<'_, Result<Leadership, Error>> {
+        Box::pin(async move {
+            let retry = |error| match error {
+                Error::NoQuorum(_) | Error::MaybeApplied(_) => Ok(RETRY),
+                error => Err(error),
             };
-            let (sender, valid_until) = watch::channel(Some(lease.valid_until()));
-            _ = elected.send((lease.created_index(), valid_until));
-            let rival = Box::pin(client.warn_of_v3_rival(&key, |warning| tracing::warn!("{warning}")));
-            hold(lease, sender, rival, &stop).await
-        });
-        let (keeper, (token, valid_until)) = keeper.await?;
-        Ok(Leadership { token, valid_until, keeper })
+            let client = self.clone();
+            let keeper = Keeper::start(self.local(), |elected, stop| async move {
+                let Some(lease) = client.elect(&key, &name, renewable(ttl), retry, &stop.requested).await?
+                else {
+                    return Ok(());
+                };
+                let (sender, valid_until) = watch::channel(Some(lease.valid_until()));
+                _ = elected.send((lease.created_index(), valid_until));
+                let rival = Box::pin(client.warn_of_v3_rival(&key, |warning| tracing::warn!("{warning}")));
+                hold(lease, sender, rival, &stop).await
+            });
+            let (keeper, (token, valid_until)) = keeper.await?;
+            Ok(Leadership { token, valid_until, keeper })
+        })
     }
 
     /// Waits until this process owns the key. After an error, `retry` returns the time until the next

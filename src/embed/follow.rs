@@ -9,6 +9,7 @@ use super::view::update::{CONFIRM_INTERVAL, Change, FRESH, Freshness, Source, St
 use super::{local, remote};
 use crate::store::Key;
 use crate::v2_client::{Polled, Watcher};
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -26,7 +27,7 @@ impl Client {
     /// # Errors
     /// The first read failed. It needs a quorum; see [`follow_allow_stale`](Self::follow_allow_stale).
     pub async fn follow(&self, dir: impl Into<String>) -> Result<View<Node>, Error> {
-        follow(self.local(), Directory { client: self.clone(), path: dir.into() }, Freshness::Confirmed).await
+        self.start_view(dir.into(), Freshness::Confirmed).await
     }
 
     /// Like [`follow`](Self::follow), but also starts without a quorum.
@@ -37,7 +38,11 @@ impl Client {
     /// # Errors
     /// No member could be read.
     pub async fn follow_allow_stale(&self, dir: impl Into<String>) -> Result<View<Node>, Error> {
-        follow(self.local(), Directory { client: self.clone(), path: dir.into() }, Freshness::Stale).await
+        self.start_view(dir.into(), Freshness::Stale).await
+    }
+
+    fn start_view(&self, path: String, first_list: Freshness) -> BoxFuture<'_, Result<View<Node>, Error>> {
+        Box::pin(follow(self.local(), Directory { client: self.clone(), path }, first_list))
     }
 }
 

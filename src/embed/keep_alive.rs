@@ -5,6 +5,7 @@ use super::error::Error;
 use super::keeper::Keeper;
 use super::operations::renewable;
 use super::registration::Registration;
+use futures_util::future::BoxFuture;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -52,13 +53,24 @@ impl Client {
         value: impl Into<String>,
         ttl: Duration,
     ) -> Result<KeepAlive, Error> {
-        let mut registration = Registration::new(self.clone(), key.into(), value.into(), renewable(ttl));
-        let keeper = Keeper::start(self.local(), |registered, stop| async move {
-            let next = registration.register().await?;
-            _ = registered.send(());
-            keep(registration, next, &stop.requested).await
-        });
-        Ok(KeepAlive(keeper.await?.0))
+        self.start_renewals(key.into(), value.into(), ttl).await
+    }
+
+    fn start_renewals(
+        &self,
+        key: String,
+        value: String,
+        ttl: Duration,
+    ) -> BoxFuture<'_, Result<KeepAlive, Error>> {
+        Box::pin(async move {
+            let mut registration = Registration::new(self.clone(), key, value, renewable(ttl));
+            let keeper = Keeper::start(self.local(), |registered, stop| async move {
+                let next = registration.register().await?;
+                _ = registered.send(());
+                keep(registration, next, &stop.requested).await
+            });
+            Ok(KeepAlive(keeper.await?.0))
+        })
     }
 }
 

@@ -11,6 +11,7 @@ use crate::replica::MemberChange;
 use crate::server::Releases;
 use crate::store::{self, Command, Compare, Key};
 use crate::v2_client;
+use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
 use std::time::Duration;
 
@@ -167,15 +168,17 @@ pub(super) async fn next_event(watch: &mut Watch) -> Result<Event, Error> {
     }
 }
 
-pub(super) async fn new_discovery_url(member: &Local, size: u32) -> Result<String, Error> {
-    member.serving()?;
-    let config = member.front.config();
-    // The announced URLs come last.
-    let Some(base) = config.client_urls.last().filter(|_| config.enable_v2) else {
-        return Err(Error::Invalid("a discovery service needs a client port with the v2 API".to_owned()));
-    };
-    let token = member.front.new_token(size).await.map_err(|error| Error::from_member(&error, false))?;
-    Ok(format!("{base}/{token}"))
+pub(super) fn new_discovery_url(member: &Local, size: u32) -> BoxFuture<'_, Result<String, Error>> {
+    Box::pin(async move {
+        member.serving()?;
+        let config = member.front.config();
+        // The announced URLs come last.
+        let Some(base) = config.client_urls.last().filter(|_| config.enable_v2) else {
+            return Err(Error::Invalid("a discovery service needs a client port with the v2 API".to_owned()));
+        };
+        let token = member.front.new_token(size).await.map_err(|error| Error::from_member(&error, false))?;
+        Ok(format!("{base}/{token}"))
+    })
 }
 
 pub(super) fn members(handle: &Handle) -> Vec<Member> {
@@ -187,20 +190,24 @@ pub(super) fn leader(handle: &Handle) -> Result<Member, Error> {
     leader.ok_or_else(|| Error::from_member(&BackendError::NoLeader, false))
 }
 
-pub(super) async fn add_member(handle: &Handle, peer_urls: Vec<String>) -> Result<Member, Error> {
-    let peer_urls = check_peer_urls(peer_urls).map_err(Error::Invalid)?;
-    let id = Handle::new_member_id(&peer_urls);
-    change_members(handle, MemberChange::Add { id, peer_urls, standby: false }).await
+pub(super) fn add_member(handle: &Handle, peer_urls: Vec<String>) -> BoxFuture<'_, Result<Member, Error>> {
+    Box::pin(async move {
+        let peer_urls = check_peer_urls(peer_urls).map_err(Error::Invalid)?;
+        let id = Handle::new_member_id(&peer_urls);
+        change_members(handle, MemberChange::Add { id, peer_urls, standby: false }).await
+    })
 }
 
-pub(super) async fn change_members(handle: &Handle, change: MemberChange) -> Result<Member, Error> {
-    Ok(handle.change_members(change).await?)
+pub(super) fn change_members(handle: &Handle, change: MemberChange) -> BoxFuture<'_, Result<Member, Error>> {
+    Box::pin(async move { Ok(handle.change_members(change).await?) })
 }
 
-pub(super) async fn finish_upgrade(handle: &Handle) -> Result<bool, Error> {
-    handle.finish_upgrade().await.map_err(|error| Error::from_member(&error, true))?;
-    let summary = handle.summary();
-    Ok(summary.enabled_version >= summary.newest_version)
+pub(super) fn finish_upgrade(handle: &Handle) -> BoxFuture<'_, Result<bool, Error>> {
+    Box::pin(async move {
+        handle.finish_upgrade().await.map_err(|error| Error::from_member(&error, true))?;
+        let summary = handle.summary();
+        Ok(summary.enabled_version >= summary.newest_version)
+    })
 }
 
 fn event(event: &store::Event, clock: ClockReading) -> Event {

@@ -3,6 +3,9 @@
 //! [`local`] sends requests to a member in the same process, [`remote`] sends them over HTTP.
 //! Everything else is written once, on top of these two: conditions, leases, elections. `v3` is the
 //! client of the v3 API, with the same two ways.
+//!
+//! The body of an `async fn` is compiled in each crate that awaits it, after each edit there. So a public
+//! call leaves large work to a plain function that returns a `BoxFuture`, and that is compiled once, here.
 
 mod awaited;
 mod backup;

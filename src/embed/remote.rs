@@ -6,6 +6,7 @@ use super::types::{Event, Node};
 use crate::member::Member;
 use crate::store::{ErrorCode, action_named};
 use crate::v2_client::{self, Client, DeleteOptions, GetOptions, Response, SetOptions};
+use futures_util::future::BoxFuture;
 use futures_util::stream::{BoxStream, StreamExt as _};
 use std::time::Duration;
 
@@ -88,48 +89,72 @@ pub(super) fn watch(
     events.boxed()
 }
 
-pub(super) async fn members(client: &Client) -> Result<Vec<Member>, Error> {
-    let members = client.members().await.map_err(|error| Error::from_http(error, false))?;
-    members.into_iter().map(member).collect()
-}
-
-pub(super) async fn leader(client: &Client) -> Result<Member, Error> {
-    member(client.leader().await.map_err(|error| Error::from_http(error, false))?)
-}
-
-pub(super) async fn add_member(client: &Client, peer_urls: &[String]) -> Result<Member, Error> {
-    member(client.member_add(peer_urls).await.map_err(|error| Error::from_http(error, true))?)
-}
-
-pub(super) async fn promote_member(client: &Client, id: u64) -> Result<(), Error> {
-    client.member_promote(&format!("{id:x}")).await.map_err(|error| Error::from_http(error, true))
-}
-
-pub(super) async fn new_discovery_url(client: &Client, size: u32) -> Result<String, Error> {
-    client.new_discovery_url(size).await.map_err(|error| match error {
-        v2_client::Error::Refused { status: 404, .. } => {
-            Error::Invalid("this server has no discovery service".into())
-        }
-        error => Error::from_http(error, false),
+pub(super) fn members(client: &Client) -> BoxFuture<'_, Result<Vec<Member>, Error>> {
+    Box::pin(async move {
+        let members = client.members().await.map_err(|error| Error::from_http(error, false))?;
+        members.into_iter().map(member).collect()
     })
 }
 
-pub(super) async fn remove_member(client: &Client, id: u64) -> Result<(), Error> {
-    client.member_remove(&format!("{id:x}")).await.map_err(|error| Error::from_http(error, true))
+pub(super) fn leader(client: &Client) -> BoxFuture<'_, Result<Member, Error>> {
+    Box::pin(async move { member(client.leader().await.map_err(|error| Error::from_http(error, false))?) })
 }
 
-pub(super) async fn update_member(client: &Client, id: u64, peer_urls: &[String]) -> Result<(), Error> {
-    client.member_update(&format!("{id:x}"), peer_urls).await.map_err(|error| Error::from_http(error, true))
+pub(super) fn add_member<'a>(
+    client: &'a Client,
+    peer_urls: &'a [String],
+) -> BoxFuture<'a, Result<Member, Error>> {
+    Box::pin(async move {
+        member(client.member_add(peer_urls).await.map_err(|error| Error::from_http(error, true))?)
+    })
 }
 
-pub(super) async fn finish_upgrade(client: &Client) -> Result<bool, Error> {
-    match client.finish_upgrade().await {
-        Ok(versions) => Ok(versions.enabled >= versions.newest),
-        Err(v2_client::Error::Refused { status: 404, .. }) => {
-            Err(Error::Invalid("this server has no upgrades to finish".into()))
+pub(super) fn promote_member(client: &Client, id: u64) -> BoxFuture<'_, Result<(), Error>> {
+    Box::pin(async move {
+        client.member_promote(&format!("{id:x}")).await.map_err(|error| Error::from_http(error, true))
+    })
+}
+
+pub(super) fn new_discovery_url(client: &Client, size: u32) -> BoxFuture<'_, Result<String, Error>> {
+    Box::pin(async move {
+        client.new_discovery_url(size).await.map_err(|error| match error {
+            v2_client::Error::Refused { status: 404, .. } => {
+                Error::Invalid("this server has no discovery service".into())
+            }
+            error => Error::from_http(error, false),
+        })
+    })
+}
+
+pub(super) fn remove_member(client: &Client, id: u64) -> BoxFuture<'_, Result<(), Error>> {
+    Box::pin(async move {
+        client.member_remove(&format!("{id:x}")).await.map_err(|error| Error::from_http(error, true))
+    })
+}
+
+pub(super) fn update_member<'a>(
+    client: &'a Client,
+    id: u64,
+    peer_urls: &'a [String],
+) -> BoxFuture<'a, Result<(), Error>> {
+    Box::pin(async move {
+        client
+            .member_update(&format!("{id:x}"), peer_urls)
+            .await
+            .map_err(|error| Error::from_http(error, true))
+    })
+}
+
+pub(super) fn finish_upgrade(client: &Client) -> BoxFuture<'_, Result<bool, Error>> {
+    Box::pin(async move {
+        match client.finish_upgrade().await {
+            Ok(versions) => Ok(versions.enabled >= versions.newest),
+            Err(v2_client::Error::Refused { status: 404, .. }) => {
+                Err(Error::Invalid("this server has no upgrades to finish".into()))
+            }
+            Err(error) => Err(Error::from_http(error, true)),
         }
-        Err(error) => Err(Error::from_http(error, true)),
-    }
+    })
 }
 
 fn member(member: v2_client::Member) -> Result<Member, Error> {

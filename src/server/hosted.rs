@@ -5,6 +5,7 @@ use super::config::Config;
 use super::error::StartError;
 use super::fleet::agent::SharedMachine;
 use super::running::Server;
+use futures_util::future::BoxFuture;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
@@ -31,18 +32,25 @@ impl Server {
     /// # Panics
     /// Outside of a tokio runtime.
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        let data_dir = config.data_dir();
-        while let Some(ended) = abandoned_start(&data_dir) {
-            ended.cancelled().await;
-        }
-        let (runtime, cancel) = (Handle::current(), CancellationToken::new());
-        let mut start = Start { data_dir, runtime: runtime.clone(), cancel: cancel.clone(), thread: None };
-        // With this level, every filter that passes an event also passes the span.
-        let span = tracing::error_span!(parent: None, "member", name = config.name);
-        let work = move || span.in_scope(|| runtime.block_on(launch(config, &cancel)));
-        let started = start.thread.insert(tokio::task::spawn_blocking(work)).await;
-        start.thread = None;
-        started.map_err(|error| StartError::Thread(error.into()))?
+        Self::start_on_thread(config).await
+    }
+
+    fn start_on_thread(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
+        Box::pin(async move {
+            let data_dir = config.data_dir();
+            while let Some(ended) = abandoned_start(&data_dir) {
+                ended.cancelled().await;
+            }
+            let (runtime, cancel) = (Handle::current(), CancellationToken::new());
+            let mut start =
+                Start { data_dir, runtime: runtime.clone(), cancel: cancel.clone(), thread: None };
+            // With this level, every filter that passes an event also passes the span.
+            let span = tracing::error_span!(parent: None, "member", name = config.name);
+            let work = move || span.in_scope(|| runtime.block_on(launch(config, &cancel)));
+            let started = start.thread.insert(tokio::task::spawn_blocking(work)).await;
+            start.thread = None;
+            started.map_err(|error| StartError::Thread(error.into()))?
+        })
     }
 }
 

@@ -11,6 +11,7 @@ use crate::member::{Handle, Member, ServerError, Status, StopCause};
 use crate::replica::{Description, Input, MemberChange, Presence};
 use crate::storage::DataDir;
 use crate::transport::Transport;
+use futures_util::future::BoxFuture;
 use std::fmt;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -180,7 +181,11 @@ impl Server {
 
     /// Returns the text of `/metrics`, in the format of Prometheus.
     pub async fn metrics(&self) -> String {
-        self.front.metrics().await
+        self.render_metrics().await
+    }
+
+    fn render_metrics(&self) -> BoxFuture<'_, String> {
+        Box::pin(self.front.metrics())
     }
 
     /// Stops the member: transfers leadership, finishes the requests in flight, ends the watches,
@@ -203,14 +208,20 @@ impl Server {
     /// # Errors
     /// The error that had already stopped the member.
     pub async fn shutdown(self) -> Result<(), ServerError> {
-        self.release_guards().await;
-        if self.heals()
-            && let Err(reason) = self.depart(Presence::Stopping).await
-            && self.own_entry().is_some_and(|own| !own.learner)
-        {
-            tracing::warn!(parent: &self.span, reason, "this member stops with its vote: keep its data directory");
-        }
-        self.stop().await
+        self.stop_for_now().await
+    }
+
+    fn stop_for_now(self) -> BoxFuture<'static, Result<(), ServerError>> {
+        Box::pin(async move {
+            self.release_guards().await;
+            if self.heals()
+                && let Err(reason) = self.depart(Presence::Stopping).await
+                && self.own_entry().is_some_and(|own| !own.learner)
+            {
+                tracing::warn!(parent: &self.span, reason, "this member stops with its vote: keep its data directory");
+            }
+            self.stop().await
+        })
     }
 
     /// Like [`Server::shutdown`], for a member that will not return. Afterwards, its data directory can be deleted.
@@ -223,24 +234,30 @@ impl Server {
     /// # Errors
     /// The member is the last voter, the cluster has no quorum without it, or an error had already stopped it.
     pub async fn leave(self) -> Result<(), LeaveError> {
-        self.release_guards().await;
-        let id = self.handle.status().id;
-        // Self-healing never drops a standby that an operator has added.
-        let is_manual =
-            self.handle.summary().member_infos.get(&id).is_some_and(|own| own.standby && !own.is_spare());
-        let left = if self.is_removed() {
-            Ok(())
-        } else if self.heals() && !is_manual {
-            self.depart(Presence::Leaving).await.map_err(str::to_owned)
-        } else {
-            self.handle
-                .change_members(MemberChange::Remove { id })
-                .await
-                .map(drop)
-                .map_err(|error| error.to_string())
-        };
-        self.stop().await?;
-        left.map_err(LeaveError::StillMember)
+        self.stop_for_good().await
+    }
+
+    fn stop_for_good(self) -> BoxFuture<'static, Result<(), LeaveError>> {
+        Box::pin(async move {
+            self.release_guards().await;
+            let id = self.handle.status().id;
+            // Self-healing never drops a standby that an operator has added.
+            let is_manual =
+                self.handle.summary().member_infos.get(&id).is_some_and(|own| own.standby && !own.is_spare());
+            let left = if self.is_removed() {
+                Ok(())
+            } else if self.heals() && !is_manual {
+                self.depart(Presence::Leaving).await.map_err(str::to_owned)
+            } else {
+                self.handle
+                    .change_members(MemberChange::Remove { id })
+                    .await
+                    .map(drop)
+                    .map_err(|error| error.to_string())
+            };
+            self.stop().await?;
+            left.map_err(LeaveError::StillMember)
+        })
     }
 
     fn heals(&self) -> bool {

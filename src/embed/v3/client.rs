@@ -97,22 +97,24 @@ impl Client {
     }
 
     /// Returns the first response, and the later ones.
-    pub(super) async fn start(&self, call: &Call) -> Result<(Bytes, Messages), Error> {
-        match &self.0 {
-            Transport::Member(embedded) => {
-                let Embedded { member, services } = &**embedded;
-                member.serving()?;
-                let responses = services.call(call.path, call.requests());
-                let responses = read_ahead(responses, &member.span, |error| Err(interrupted(error)));
-                call.receive(responses).await.map_err(|status| call::failed(call, &status))
+    pub(super) fn start<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<(Bytes, Messages), Error>> {
+        Box::pin(async move {
+            match &self.0 {
+                Transport::Member(embedded) => {
+                    let Embedded { member, services } = &**embedded;
+                    member.serving()?;
+                    let responses = services.call(call.path, call.requests());
+                    let responses = read_ahead(responses, &member.span, |error| Err(interrupted(error)));
+                    call.receive(responses).await.map_err(|status| call::failed(call, &status))
+                }
+                Transport::Grpc(remote) => {
+                    remote.follow_members();
+                    let (remote, sent) = (Arc::clone(remote), call.clone());
+                    let ended = in_task(async move { remote.start(&sent).await }).await;
+                    ended.map_err(|error| call::failed(call, &interrupted(&error)))?
+                }
             }
-            Transport::Grpc(remote) => {
-                remote.follow_members();
-                let (remote, sent) = (Arc::clone(remote), call.clone());
-                let ended = in_task(async move { remote.start(&sent).await }).await;
-                ended.map_err(|error| call::failed(call, &interrupted(&error)))?
-            }
-        }
+        })
     }
 
     /// Calls a method that has one response.

@@ -13,6 +13,7 @@ use crate::embed::error::Error;
 use crate::embed::view::update::{Change, Freshness, Source, Step, Steps, follow};
 use crate::embed::view::{Snapshot, View};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::watch;
@@ -41,7 +42,7 @@ impl Client {
     /// # Errors
     /// The first read failed. It needs a quorum; see [`follow_allow_stale`](Self::follow_allow_stale).
     pub async fn follow(&self, keys: impl Into<Keys>) -> Result<View<KeyValue>, Error> {
-        follow(self.local(), Followed::new(self, keys.into()), Freshness::Confirmed).await
+        self.start_view(keys.into(), Freshness::Confirmed).await
     }
 
     /// Like [`follow`](Self::follow), but also starts without a quorum.
@@ -54,7 +55,11 @@ impl Client {
     /// # Errors
     /// No member could be read, or the member is new and has no keys yet.
     pub async fn follow_allow_stale(&self, keys: impl Into<Keys>) -> Result<View<KeyValue>, Error> {
-        follow(self.local(), Followed::new(self, keys.into()), Freshness::Stale).await
+        self.start_view(keys.into(), Freshness::Stale).await
+    }
+
+    fn start_view(&self, keys: Keys, first_list: Freshness) -> BoxFuture<'_, Result<View<KeyValue>, Error>> {
+        Box::pin(follow(self.local(), Followed::new(self, keys), first_list))
     }
 }
 

@@ -10,6 +10,7 @@ use crate::embed::error::Error;
 use crate::embed::keeper::Keeper;
 use crate::embed::operations::renewable;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
@@ -91,27 +92,29 @@ impl Client {
         self.acquire(name.as_ref(), value.as_ref(), ttl, IfTaken::Wait).await
     }
 
-    async fn acquire(
-        &self,
-        name: &[u8],
-        value: &[u8],
+    fn acquire<'a>(
+        &'a self,
+        name: &'a [u8],
+        value: &'a [u8],
         ttl: Duration,
         if_taken: IfTaken,
-    ) -> Result<Lock, Error> {
-        let (queue, value) = (Queue::new(self, name), Bytes::copy_from_slice(value));
-        let keeper = Keeper::start(self.local(), |elected, stop| async move {
-            let mut candidate =
-                Candidate { queue, value, ttl: renewable(ttl), if_taken, lease: None, is_elected: false };
-            let run = Box::pin(candidate.run(elected));
-            let outcome = stop.requested.run_until_cancelled(run).await.unwrap_or(Ok(()));
-            if candidate.is_elected {
-                stop.dropped.cancelled().await;
-            }
-            outcome.and(candidate.queue.client.give_up(candidate.lease).await)
-        });
-        let (keeper, (place, valid_until)) = keeper.await?;
-        let token = place.create_revision.cast_unsigned();
-        Ok(Lock { place, leadership: Leadership { token, valid_until, keeper } })
+    ) -> BoxFuture<'a, Result<Lock, Error>> {
+        Box::pin(async move {
+            let (queue, value) = (Queue::new(self, name), Bytes::copy_from_slice(value));
+            let keeper = Keeper::start(self.local(), |elected, stop| async move {
+                let mut candidate =
+                    Candidate { queue, value, ttl: renewable(ttl), if_taken, lease: None, is_elected: false };
+                let run = Box::pin(candidate.run(elected));
+                let outcome = stop.requested.run_until_cancelled(run).await.unwrap_or(Ok(()));
+                if candidate.is_elected {
+                    stop.dropped.cancelled().await;
+                }
+                outcome.and(candidate.queue.client.give_up(candidate.lease).await)
+            });
+            let (keeper, (place, valid_until)) = keeper.await?;
+            let token = place.create_revision.cast_unsigned();
+            Ok(Lock { place, leadership: Leadership { token, valid_until, keeper } })
+        })
     }
 
     /// Returns the key and the value of the process that is elected under this name.

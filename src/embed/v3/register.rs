@@ -7,6 +7,7 @@ use crate::embed::keep_alive::KeepAlive;
 use crate::embed::keeper::Keeper;
 use crate::embed::operations::renewable;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
@@ -29,26 +30,38 @@ impl Client {
         ttl: Duration,
     ) -> Result<KeepAlive, Error> {
         let (key, value) = (Bytes::copy_from_slice(key.as_ref()), Bytes::copy_from_slice(value.as_ref()));
-        let mut service = Service { client: self.clone(), key, value, ttl: renewable(ttl), lease: None };
-        let keeper = Keeper::start(self.local(), |registered, stop| async move {
-            let keep = async {
-                let mut sent = Instant::now();
-                let mut interval = service.register().await?;
-                _ = registered.send(());
-                loop {
-                    sleep_until(sent + interval).await;
-                    sent = Instant::now();
-                    interval = service.renew().await.unwrap_or_else(|error| {
+        self.start_service(key, value, ttl).await
+    }
+
+    fn start_service(
+        &self,
+        key: Bytes,
+        value: Bytes,
+        ttl: Duration,
+    ) -> BoxFuture<'_, Result<KeepAlive, Error>> {
+        Box::pin(async move {
+            let mut service = Service { client: self.clone(), key, value, ttl: renewable(ttl), lease: None };
+            let keeper = Keeper::start(self.local(), |registered, stop| async move {
+                let keep = async {
+                    let mut sent = Instant::now();
+                    let mut interval = service.register().await?;
+                    _ = registered.send(());
+                    loop {
+                        sleep_until(sent + interval).await;
+                        sent = Instant::now();
+                        interval = service.renew().await.unwrap_or_else(|error| {
                         tracing::warn!(key = ?service.key, %error, "could not renew the key, trying again");
                         interval.min(RETRY)
                     });
-                }
-            };
-            // A write that is still on its way fails without the lease.
-            let kept: Result<(), Error> = stop.requested.run_until_cancelled(keep).await.unwrap_or(Ok(()));
-            kept.and(service.client.give_up(service.lease).await)
-        });
-        Ok(KeepAlive(keeper.await?.0))
+                    }
+                };
+                // A write that is still on its way fails without the lease.
+                let kept: Result<(), Error> =
+                    stop.requested.run_until_cancelled(keep).await.unwrap_or(Ok(()));
+                kept.and(service.client.give_up(service.lease).await)
+            });
+            Ok(KeepAlive(keeper.await?.0))
+        })
     }
 }
 
