@@ -60,6 +60,14 @@ groups:
           summary: If one more voter fails, the cluster accepts no writes
           description: Start the members that are down, or new machines (deploy/healing.md). Do not restart others before that.
 
+      - alert: QuorateTokenLost
+        expr: quorate_token_lost{job="quorate"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: The discovery token belongs to another cluster, which new machines will join
+          description: Stop that cluster, and give all machines a new token (deploy/healing.md).
+
       - alert: QuorateFrequentElections
         expr: increase(etcd_server_leader_changes_seen_total{job="quorate"}[15m]) > 3
         labels: { severity: warning }

@@ -9,6 +9,7 @@ import urllib.parse
 from checking import check, eventually, expect, expect_equal
 from checks_disk import FaultyDisk
 from cluster import Member, can_write, connect, free_port, request
+from fleet import Fleet, wipe
 from operating import Archiver, endpoints, quorate
 
 DEPLOY = pathlib.Path(__file__).parents[2] / "deploy"
@@ -104,6 +105,17 @@ def with_short_certificate(ctx):
     key.chmod(0o600)
     member = ctx.member("tls", "-name", "tls", "-addr", "{client}", "-peer-addr", "{peer}", "-cert-file", cert, "-key-file", key)
     return member, cert
+
+
+def with_lost_token(ctx):
+    """A member that has lost its token to a second cluster."""
+    fleet = Fleet(ctx, size=1)
+    fleet.pause(first := fleet.join())
+    ctx.wait_healthy([wipe(fleet.service).start()])
+    ctx.put(fleet.service, f"/_etcd/registry/{fleet.token.rpartition('/')[2]}/_config/size", "1")
+    fleet.join()
+    fleet.resume(first)
+    return first
 
 
 class TlsMember:
@@ -205,6 +217,11 @@ def alerts(ctx):
     prometheus.expect_alert("QuorateMemberLags", leader)
     follower.resume()
     ctx.wait_healthy(members)
+
+    outcast = with_lost_token(ctx)
+    prometheus.set_targets([*members, outcast])
+    prometheus.expect_alert("QuorateTokenLost", outcast)
+    prometheus.set_targets(members)
 
     # A stopping leader transfers its leadership.
     deadline = time.monotonic() + 60
