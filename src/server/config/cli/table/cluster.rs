@@ -124,7 +124,7 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
         "WHAT",
         |c| if c.standby { "standby" } else { "exit" }.into(),
         "2.0",
-        "What to do if the cluster at the discovery service is full: standby (or proxy) joins it without a vote, exit ends with an error",
+        "What to do if the cluster of the token has formed without this machine: standby (or proxy) joins it without a vote, exit ends with an error",
         |d, v| {
             // A standby can replace an etcd proxy, because it serves clients too.
             d.config.standby = match v {
