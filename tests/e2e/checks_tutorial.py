@@ -29,7 +29,7 @@ def expect_session(ctx, text, timeout, is_pasted=False):
         (ctx.dir / f"{at}.pattern").write_text(patterns[-1])
         is_repeated = command.startswith(PATIENT) and not is_pasted
         script += REPEAT.format(command, at) if is_repeated else f"{{ {command}\n}} > {at}.out\n"
-        if not is_pasted and (started := re.fullmatch(r"quorate -name .* -addr (\S+) .*&", command)):
+        if not is_pasted and (started := re.fullmatch(r"quorate -name .* -addr (\S+) .*&(?: \w+=\$!)?", command)):
             script += AWAIT_PORT.format(started[1])
     path = f"{os.path.dirname(ctx.programs['quorate'])}:{os.environ['PATH']}"
     done = ctx.run("unshare", "--net", "--pid", "--mount-proc", "--kill-child", "bash", "-c", script, env={"PATH": path}, timeout=timeout)
