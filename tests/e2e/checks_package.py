@@ -60,7 +60,7 @@ def install(machine, packages, network, number):
     [file] = [path for path in packages.iterdir() if path.name in command]
     machine.copy(file, f"/root/{file.name}")
     machine.run(f"cd /root; {command}", timeout=180)
-    [settings, *_] = blocks("Form a cluster")
+    [settings, *_] = blocks("Form a cluster from a list")
     machine.write("/etc/default/quorate", re.sub(r"(ADDR=10.0.0.)1", rf"\g<1>{number}", settings).encode())
 
 
@@ -123,7 +123,7 @@ def run_cluster(ctx, packages):
     expect(re.search(r"commit [0-9a-f]{12}", n1.run("quorate version")), "the version of the program names no commit")
     expect("API version: 3" in n1.run("quoratectl version"), "the client does not pass on a command of v3")
 
-    [_, start, look] = blocks("Form a cluster")
+    [_, start, look] = blocks("Form a cluster from a list")
     n1.run("systemctl start --no-block quorate")
     status = "systemctl show --property StatusText quorate"
     eventually(lambda: "; no connection to n" in n1.run(status), 20, "the status names the missing members")

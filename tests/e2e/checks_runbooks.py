@@ -1,4 +1,4 @@
-"""Runs the commands of the recovery pages on machines with systemd, and checks the data of both APIs afterwards."""
+"""Runs the recipe for a fleet and the commands of the recovery pages on machines with systemd, and checks the data afterwards."""
 
 import json
 import pathlib
@@ -6,6 +6,7 @@ import re
 
 from checking import MOUNTS, CheckFailed, check, eventually, expect, expect_equal
 from checks_documented import MANUAL, blocks
+from checks_sessions import is_shown, steps
 from machines import Machine, Network
 
 DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
@@ -175,7 +176,7 @@ def restore(site, data, file):
 @check("documented-recovery", timeout=400, needs=[MOUNTS])
 def recovery(ctx):
     site = Site(ctx)
-    site.form(blocks("Form a cluster")[0])
+    site.form(blocks("Form a cluster from a list")[0])
     data = Data(site)
     replace_dead_machine(site, data)
     lose_quorum(site, data)
@@ -184,6 +185,48 @@ def recovery(ctx):
     restore(site, data, "keys.gz")
     site.network.run(snapshot)
     restore(site, data, "keys.db")
+
+
+def type_on(machine, block):
+    """Runs the commands of a block, and compares what they print with the page. Returns the last output."""
+    for command, shown in steps(block):
+        printed = machine.run(f"exec 2>&1; {command}")
+        expect(is_shown(printed, shown), f"{command} prints on {machine.name}:\n{printed}")
+    return printed
+
+
+@check("documented-fleet", timeout=300, needs=[MOUNTS])
+def fleet(ctx):
+    """Forms a fleet as install.md recommends, and replaces all its founders."""
+    site = Site(ctx)
+    [service] = blocks("Start the discovery service")
+    [settings, start] = blocks("Run a daemon on each machine")
+    [use] = blocks("Use the local daemon")
+    [wait, stop, read] = blocks("Update the fleet")
+    url = type_on(site.boot(9), service).strip()
+
+    def configure(number):
+        machine = site.boot(number)
+        machine.write("/etc/default/quorate", for_machine(settings, number).replace("http://10.0.0.9:4001/TOKEN", url).encode())
+        return machine
+
+    founders = [configure(number) for number in (1, 2, 3)]
+    # The command of the page would wait for 30 seconds on each of the first two machines.
+    for machine in founders[:2]:
+        machine.run("systemctl start --no-block quorate")
+    for machine in reversed(founders):
+        type_on(machine, start)
+    # A person is slower than the members, which first have to connect to each other.
+    [(status, healthy), (put, ok)] = steps(use)
+    eventually(lambda: is_shown(founders[0].try_run(status).stdout, healthy), 60, f"{status} prints what the page shows")
+    expect_equal(founders[0].run(put), ok, f"the output of {put}")
+
+    for number, old in enumerate(founders, 4):
+        new = configure(number)
+        type_on(new, start + wait)
+        type_on(old, stop)
+        old.power_off()
+    type_on(new, read)
 
 
 @check("documented-ports-of-etcd-3", needs=[MOUNTS])

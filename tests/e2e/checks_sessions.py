@@ -14,9 +14,14 @@ from operating import PATIENCE, Client, answer_on_terminal, endpoints, put_op, q
 VARYING = r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b[0-9a-f]{8,16}\b|(?<![\d.])\d+\.\d+\.\d+(?![\d.])|\b[\d.]+ (?:ms|[KMGT]iB)\b"
 
 
+def steps(text):
+    """The commands that follow a prompt, each with the output that the page shows."""
+    return re.findall(r"^\$ (.+)\n((?:[^$\n].*\n)*)", text, re.MULTILINE)
+
+
 def session(heading):
-    """The commands of a section that follow a prompt, each with the output that the page shows."""
-    return re.findall(r"^\$ (.+)\n((?:[^$\n].*\n)*)", "\n".join(blocks(heading)), re.MULTILINE)
+    """The steps of all blocks of a section."""
+    return steps("\n".join(blocks(heading)))
 
 
 def is_shown(printed, shown):
@@ -142,12 +147,12 @@ def mistakes(ctx):
 
     [to_a_point, plan, apply] = session("Undo")
     [from_backup, from_archive] = session("Undo from a backup")
-    for steps in (session("Find the mistake"), [to_a_point], [plan, apply], [from_backup], [from_archive]):
+    for example in (session("Find the mistake"), [to_a_point], [plan, apply], [from_backup], [from_archive]):
         client.delete("/app/")
         wait_for_archive()
-        for step in steps:
+        for step in example:
             terminal.type(step, replacing=points)
-        expect_equal(client.values("/app/"), keys, f"the keys after {steps[-1][0]}")
+        expect_equal(client.values("/app/"), keys, f"the keys after {example[-1][0]}")
 
     wait_for_archive()
     terminal.type(verify)

@@ -59,7 +59,7 @@ def fetch(port, path="/", host="127.0.0.1"):
 
 class Machines(Fleet):
     def create(self):
-        name, [settings] = self.next_name(), blocks("Run a daemon on each machine")
+        name, [settings, _] = self.next_name(), blocks("Run a daemon on each machine")
         settings = replaced(settings, ("http://10.0.0.9:4001/TOKEN", self.token), ("10.0.0.1:4001", "{client}"), ("10.0.0.1:7001", "{peer}"))
         env = dict(line.split("=", 1) for line in settings.splitlines())
         self.machines.append(self.ctx.member(name, env=env | {"ETCD_NAME": name}))
@@ -211,7 +211,7 @@ def break_back_ends(ctx, faults, traffic, env):
         back_end.fail(fault)
     traffic.wait_for_back_ends(healthy)
 
-    [command] = blocks("See who is sick")
+    [command] = blocks("See the state of each instance")
     expected = {str(number): "up" for number in healthy}
     expected |= {str(back_end.number): "expired" if fault == "dead machine" else "down" for back_end, fault in faults.items()}
 
