@@ -161,6 +161,16 @@ impl RaftNode {
         self.progress(member).map_or(0, |progress| progress.matched)
     }
 
+    /// Whether a member has told this leader that it knows the last change of the members to be committed. Until
+    /// then, it would hold an election with the voters from before that change, or refuse to campaign.
+    pub(crate) fn knows_present_members(&self, member: u64) -> bool {
+        let changed_at = self.raft().pending_conf_index;
+        if member == self.id() {
+            return self.applied() >= changed_at;
+        }
+        self.progress(member).is_some_and(|progress| progress.committed_index >= changed_at)
+    }
+
     /// Whether this leader is transferring its leadership.
     pub(crate) fn is_transferring(&self) -> bool {
         self.raw.raft.lead_transferee.is_some()

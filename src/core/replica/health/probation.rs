@@ -10,9 +10,12 @@
 //!  the voters                                   a quorum and one more have entry 7
 //! ```
 //!
-//! The dead voter never gets that entry, so the probation lasts until a standby has its vote. If nobody can
-//! take the vote, waiting is useless, and the probation ends too. It never begins again, so that the machines
-//! that serve stay healthy when another one dies.
+//! The dead voter never gets that entry, so the probation lasts until a standby has its vote. The other
+//! voters must also know of that: if only the leader did, its death would leave them with two voters, one of
+//! them dead.
+//!
+//! If nobody can take the vote, waiting is useless, and the probation ends too. It never begins again, so that
+//! the machines that serve stay healthy when another one dies.
 
 use crate::proto::peer::Safety;
 use crate::replica::state::members::MemberInfo;

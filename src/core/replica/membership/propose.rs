@@ -210,7 +210,13 @@ impl ChangeQueue {
             return Next::Wait;
         }
         if member == node.id() {
-            return if self.healer.take_transfer(node) { Next::TransferLeadership } else { Next::Wait };
+            // An attempt that the successor ignores would hold up all writes for an election timeout.
+            let is_ready = node.has_quorum_of(|id| node.knows_present_members(id));
+            return if is_ready && self.healer.take_transfer(node) {
+                Next::TransferLeadership
+            } else {
+                Next::Wait
+            };
         }
 
         // The state refuses a duplicate, so the request needs no session.

@@ -27,7 +27,7 @@ use crate::replica::state::healing::Healing;
 use crate::replica::state::members::ChangeError;
 use std::collections::BTreeMap;
 
-/// A leader that must give up its vote first hands over. A new voter may ignore that, so the second attempt
+/// A leader that must give up its vote first hands over. The successor may ignore that, so the second attempt
 /// follows after one election timeout. Each attempt holds up writes, so the interval doubles up to this.
 const TRANSFER_INTERVAL_MAX_TIMEOUTS: u64 = 8;
 
@@ -137,6 +137,7 @@ impl Healer {
                 info,
                 is_voter: node.is_voter(*id),
                 matched: node.matched(*id),
+                knows_members: node.knows_present_members(*id),
                 silence: record.silence(timeout),
                 is_quiet,
                 is_fit: !peers.is_stalled(node, *id) && !admission.is_peer_low(*id),

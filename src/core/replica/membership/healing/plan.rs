@@ -19,6 +19,8 @@ pub(super) struct Seat<'a> {
     pub(super) is_voter: bool,
     /// The last entry that it has acknowledged.
     pub(super) matched: u64,
+    /// It knows that the last change of the members is committed.
+    pub(super) knows_members: bool,
     /// The time since its last answer.
     pub(super) silence: Duration,
     /// It has not answered for an election timeout.
@@ -102,8 +104,8 @@ impl<'a> Cluster<'a> {
         if !self.healing.guards_updates() {
             return None;
         }
-        let mut matched: Vec<u64> =
-            self.voters().filter(|voter| voter.stays()).map(|voter| voter.matched).collect();
+        let dependable = self.voters().filter(|voter| voter.stays() && voter.knows_members);
+        let mut matched: Vec<u64> = dependable.map(|voter| voter.matched).collect();
         matched.sort_unstable_by_key(|index| Reverse(*index));
         let quorum = self.voters().count() / 2 + 1;
 

@@ -54,6 +54,7 @@ fn with_cluster<T>(size: usize, members: &str, judge: impl Fn(&Cluster) -> T) ->
             info,
             is_voter: word.starts_with('v'),
             matched: number(word, "log=").unwrap_or(9),
+            knows_members: !has(word, "unaware"),
             silence,
             is_quiet: !silence.is_zero(),
             is_fit: !has(word, "full"),
@@ -130,6 +131,7 @@ fn the_safe_index_survives_the_loss_of_a_voter() {
     for (size, members, expected) in [
         (3, "v v v s", Some((9, false))),
         (3, "v v v:log=4 s", Some((4, false))),
+        (3, "v v:unaware v s", Some((0, false))),
         (3, "v v v:silent=2 s", Some((0, true))),
         (3, "v v v:stops s:joins", Some((0, true))),
         (3, "v v v:stops v", Some((0, true))),
