@@ -36,7 +36,7 @@ pub struct JoinRequest {
     /// The machine needs an entry for its probation, so the question goes into the log even if the cluster is full.
     #[serde(default)]
     pub needs_entry: bool,
-    /// A forwarder checks its member. That answers at once, and admits nobody.
+    /// The machine only checks that the member is there. That answers at once, and admits nobody.
     #[serde(default)]
     pub only_checks: bool,
 }

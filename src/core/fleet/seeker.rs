@@ -77,6 +77,11 @@ impl Seeker {
             {
                 found
             }
+            (Event::Answered { answer, .. }, Awaited::SignOfCluster(_)) => {
+                self.answered_at = now;
+                known.learn_answer(&answer);
+                known.ask_all()
+            }
             (Event::Answered { answer, .. }, _) => self.on_answer(known, now, &answer),
             (Event::Unanswered(_), Awaited::SignOfCluster(found)) => found,
             (Event::Unanswered(_), Awaited::CertifiedClientPort) => {
@@ -140,14 +145,20 @@ impl Seeker {
         }
         self.awaited = Awaited::SignOfCluster(found);
         let limit = Some(known.timeouts(FOUNDING_TIMEOUTS));
-        Action::Ask(Box::new(Question { at_once: true, limit, ..known.question() }))
+        let mut question = Question { at_once: true, limit, ..known.question() };
+        // A place needs a leader, so that answer could come too late, and an open token would become a second
+        // cluster. A founder of the token asks for its place, because only that answer says whether it has run.
+        question.request.only_checks = may_join_instead;
+        Action::Ask(Box::new(question))
     }
 
     /// Whether the answer comes from a cluster that has formed without this machine.
     fn shows_cluster(&self, answer: &JoinAnswer) -> bool {
         match answer.verdict {
             Verdict::Admitted { id } => id != self.founder_id,
-            Verdict::Wait { .. } => answer.heals,
+            Verdict::Wait { .. } => {
+                answer.heals || answer.members.iter().all(|member| member.id != self.founder_id)
+            }
             _ => true,
         }
     }

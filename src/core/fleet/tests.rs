@@ -12,7 +12,7 @@ fn answered(url: &str, kind: &str) -> Event {
     let verdict = match kind {
         "admitted" => Verdict::Admitted { id: 9 },
         "founder" => Verdict::Admitted { id: FOUNDER },
-        "wait" | "forming" => Verdict::Wait { reason: String::new() },
+        "wait" | "forming" | "young" => Verdict::Wait { reason: String::new() },
         "closed" => Verdict::Refused { reason: String::new() },
         "users" => Verdict::NotCertified,
         _ => Verdict::Full { sync_interval_ms: 5000 },
@@ -23,11 +23,16 @@ fn answered(url: &str, kind: &str) -> Event {
         peer_urls: vec![name.to_owned()],
         client_urls: vec![name.to_uppercase()],
     };
-    let listed = [(2, "a"), (3, "b")].into_iter().chain((kind == "admitted").then_some((9, "own")));
+    let own = match kind {
+        "admitted" => Some((9, "own")),
+        "forming" => Some((FOUNDER, "own")),
+        _ => None,
+    };
+    let listed = [(2, "a"), (3, "b")].into_iter().chain(own);
     let is_repairing = kind == "repairing";
     let answer = JoinAnswer {
         cluster: CLUSTER,
-        heals: kind != "forming",
+        heals: !matches!(kind, "forming" | "young"),
         members: listed.map(member).collect(),
         verdict,
         is_unwell: kind == "unwell",
@@ -114,19 +119,21 @@ fn each_case_leads_to_its_role() {
     for (script, expected) in [
         // Founders.
         ("empty open", "Found"),
-        ("peers open", "Ask"),
+        ("peers open", "Check"),
         ("peers open silent", "Found"),
         ("empty ours", "Found"),
         ("peers ours a:founder", "Found"),
         ("peers ours a:forming", "Found"),
         // A machine that knows of the cluster never founds.
-        ("peers open a:admitted", "Join"),
-        ("peers open a:wait woke open", "Ask a b"),
-        ("peers open a:wait woke open silent", "Pause"),
-        ("peers ours a:wait woke ours silent", "Pause"),
+        ("peers open a:full", "Ask a b"),
+        ("peers open a:young", "Ask a b"),
+        ("peers open a:full a:admitted", "Join"),
+        ("peers open a:wait a:wait woke open", "Ask a b"),
+        ("peers open a:wait silent woke open silent", "Pause"),
+        ("peers ours a:wait a:wait woke ours silent", "Pause"),
         ("empty running silent woke open silent", "Pause"),
         ("empty running silent woke open later silent", "NoAnswer"),
-        ("peers open a:wait woke foreign", "Ask a b"),
+        ("peers open a:wait a:wait woke foreign", "Ask a b"),
         // Newcomers.
         ("empty running", "Ask a"),
         ("empty running a:admitted", "Join"),
