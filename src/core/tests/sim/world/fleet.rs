@@ -240,6 +240,13 @@ impl World {
         true
     }
 
+    /// A process that begins to forward has no vote to pass on. It ends, and starts again unless it was to go for good.
+    pub(super) fn end_departure(&mut self, at: usize) {
+        if self.fleet.departures.remove(&self.members[at].id).is_some_and(|departure| departure.is_final) {
+            self.operator.lost.insert(self.members[at].id);
+        }
+    }
+
     /// Checks a change that a member has applied.
     pub(super) fn check_healed(&mut self, at: usize, healed: &Healed) {
         let Healed { member, kind, reason, .. } = *healed;
@@ -337,9 +344,16 @@ impl World {
         while is_remembered(self) && self.now < forgotten {
             self.step_for(1_000);
         }
+        // A move of a vote can free a place for a missing zone, whose machine asks only after its sync interval. So
+        // each zone may cause one more move.
         self.step_for(self.options.vote_delay_ms + 6_000);
-        let before = voters(self);
-        self.step_for(self.options.vote_delay_ms + 3_000);
-        assert_eq!(voters(self), before, "the votes move although all members are well");
+        for _ in 0..if self.has_zones() { ZONES } else { 1 } {
+            let before = voters(self);
+            self.step_for(self.options.vote_delay_ms + 6_000);
+            if voters(self) == before {
+                return;
+            }
+        }
+        panic!("the votes move although all members are well");
     }
 }

@@ -9,7 +9,7 @@ use quorate_core::fleet::{
     Action, Claim, Door, Event, JoinRequest, Judgement, Machine, NoAnswer, OwnState, Question, Settings,
     Token, TokenOwner, Verdict,
 };
-use quorate_core::replica::{self, COMMAND_VERSION, ChangeError, Input, State};
+use quorate_core::replica::{self, COMMAND_VERSION, ChangeError, HEALING_VERSION, Input, State};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -58,8 +58,15 @@ struct Process {
 enum Task {
     /// The action ends at this time, with this event or with `Woke`.
     Until(u64, Option<Event>),
-    /// The member at an index has proposed a change, which has this token.
-    Proposed { until: u64, at: usize, token: replica::Token, request: Box<JoinRequest> },
+    /// The member at an index has proposed a change, which has this token. Without its answer, the machine soon
+    /// asks the `further` addresses too.
+    Proposed {
+        until: u64,
+        at: usize,
+        token: replica::Token,
+        request: Box<JoinRequest>,
+        further: Option<(u64, Vec<u64>)>,
+    },
     /// The machine has registered as a founder.
     Founding,
 }
@@ -154,6 +161,7 @@ impl World {
         for id in self.ids() {
             self.follow_member(id);
             self.forward_client(id);
+            self.ask_further(id);
             if let Some(event) = self.finished_action(id) {
                 self.continue_machine(id, event);
             }
@@ -256,6 +264,7 @@ impl World {
                 if self.process(id).run.take().is_some() {
                     self.stop(at, u64::MAX, false);
                     self.members[at].stopped = true;
+                    self.end_departure(at);
                 }
                 Task::Until(now + 1, None)
             }
@@ -294,10 +303,43 @@ impl World {
         }
         addresses.shuffle(&mut self.rng);
         let deadline = self.now + limit.map_or(QUESTION_MS, |limit| limit.as_millis() as u64);
+        match self.ask_each(id, &request, &addresses, at_once, limit.map(|_| deadline)) {
+            Task::Until(_, event @ Some(Event::Unanswered(_))) if limit.is_some() => {
+                Task::Until(deadline, event)
+            }
+            task => task,
+        }
+    }
+
+    /// A member may never answer, for example because it has given its own place to the machine.
+    fn ask_further(&mut self, id: u64) {
+        let now = self.now;
+        let task = self.machines.processes.get_mut(&id).map(|process| &mut process.task);
+        let Some(Task::Proposed { until, request, further, .. }) = task else { return };
+        let Some((_, addresses)) = further.take_if(|(at, _)| *at <= now) else { return };
+        let (deadline, request) = (*until, request.clone());
+        let task = self.ask_each(id, &request, &addresses, false, Some(deadline));
+        let is_better = match &task {
+            Task::Until(_, Some(Event::Answered { answer, .. })) => answer.is_decision(),
+            other => matches!(other, Task::Proposed { .. }),
+        };
+        if is_better {
+            self.process(id).task = task;
+        }
+    }
+
+    fn ask_each(
+        &mut self,
+        id: u64,
+        request: &JoinRequest,
+        addresses: &[u64],
+        at_once: bool,
+        deadline: Option<u64>,
+    ) -> Task {
         let mut answered_at = self.now + 1 + self.rng.random_range(0..=2 * self.options.delay_ms);
         let mut undecided = Event::Unanswered(NoAnswer::default());
 
-        for address in addresses {
+        for (number, address) in addresses.iter().copied().enumerate() {
             let reaches = |at: &usize| {
                 let other = self.members[*at].id;
                 !self.network.is_cut(id, other) && !self.network.is_cut(other, id)
@@ -306,38 +348,37 @@ impl World {
                 answered_at += if at_once { 0 } else { NEXT_AFTER_MS };
                 continue;
             };
-            if limit.is_some() && answered_at > deadline {
+            if deadline.is_some_and(|deadline| answered_at > deadline) {
                 break;
             }
             let Some(door) = self.door(at) else { continue };
             // A healthy member stands for one that can make a linearizable read.
-            let verdict = match (door.answer_at_once(&request), door.judge(&request)) {
+            let verdict = match (door.answer_at_once(request), door.judge(request)) {
                 (Some(verdict), _) => verdict,
                 _ if !door.is_current => Verdict::Wait { reason: String::new() },
                 (None, Judgement::Answer(verdict)) => verdict,
                 (None, Judgement::Propose(change)) => {
                     let token = self.request_change(at, change);
-                    return Task::Proposed { until: deadline, at, token, request: Box::new(request) };
+                    let until = deadline.unwrap_or(self.now + QUESTION_MS);
+                    let further = Some((self.now + NEXT_AFTER_MS, addresses[number + 1..].to_vec()));
+                    return Task::Proposed { until, at, token, request: Box::new(request.clone()), further };
                 }
             };
-            let answer = Box::new(door.answer(&request, verdict));
+            let answer = Box::new(door.answer(request, verdict));
             let is_decision = answer.is_decision();
             undecided = Event::Answered { url: url_of(address), answer };
             if is_decision {
                 break;
             }
         }
-        if matches!(undecided, Event::Unanswered(_)) && limit.is_some() {
-            answered_at = deadline;
-        }
         Task::Until(answered_at, Some(undecided))
     }
 
-    /// `None` if the member has no state yet, or no settings for self-healing.
+    /// `None` if the member has no state yet, or its cluster cannot have settings for self-healing.
     fn door(&self, at: usize) -> Option<Door<'_>> {
         let replica = self.members[at].replica.as_ref()?;
         let state = replica.state();
-        state.healing.is_some().then(|| Door {
+        (state.enabled_version >= HEALING_VERSION).then(|| Door {
             cluster: state.cluster_id,
             members: &state.members,
             healing: state.healing,
