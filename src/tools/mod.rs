@@ -29,6 +29,7 @@ mod healing;
 mod import;
 mod launchers;
 mod limit;
+mod listener;
 #[cfg(feature = "v3")]
 mod lookup;
 mod manual;

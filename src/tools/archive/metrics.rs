@@ -1,13 +1,8 @@
 //! The metrics of `quorate archive`.
 
 use crate::member::Metrics;
-use axum::Router;
-use axum::http::StatusCode;
-use axum::routing::get;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use tokio::net::TcpListener;
 
 /// How far the archive is behind its cluster.
 #[derive(Debug)]
@@ -37,7 +32,7 @@ impl Lag {
         self.failed_bases.fetch_add(1, Ordering::Relaxed);
     }
 
-    fn encode(&self) -> Result<String, String> {
+    pub(super) fn encode(&self) -> Result<String, String> {
         let confirmed = Duration::from_millis(self.confirmed_ms.load(Ordering::Relaxed));
         let (mut metrics, count) =
             (Metrics::default(), |counter: &AtomicU64| counter.load(Ordering::Relaxed) as f64);
@@ -57,13 +52,5 @@ impl Lag {
             count(&self.failed_bases),
         );
         metrics.encode()
-    }
-
-    /// Serves `/metrics` for ever.
-    pub(super) async fn serve(self: Arc<Self>, listener: TcpListener) -> std::io::Result<()> {
-        let respond = move || {
-            std::future::ready(self.encode().map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error)))
-        };
-        axum::serve(listener, Router::new().route("/metrics", get(respond))).await
     }
 }

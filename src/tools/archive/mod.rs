@@ -4,6 +4,7 @@ mod follow;
 mod metrics;
 
 use crate::tools::connection::ConnectionArgs;
+use crate::tools::listener::start_metrics;
 use crate::tools::remote::Remote;
 use crate::tools::tool::{Failure, Tool};
 use crate::transfer::archive::Writer;
@@ -14,7 +15,6 @@ use metrics::Lag;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// The arguments after `quorate archive`.
@@ -56,10 +56,8 @@ async fn follow(args: Args) -> Result<(), Failure> {
     let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
     let writer = Writer::open(&args.dir, u64::try_from(args.keep.as_millis()).unwrap_or(u64::MAX))?;
     if let Some(address) = args.listen_metrics.filter(|address| !address.is_empty()) {
-        let listener = TcpListener::bind(&address)
-            .await
-            .map_err(|error| format!("cannot listen on {address}: {error}"))?;
-        tokio::spawn(Arc::clone(&lag).serve(listener));
+        let lag = Arc::clone(&lag);
+        start_metrics(&address, move || lag.encode()).await?;
     }
     tokio::select! {
         failure = Follower::new(writer, remote, lag).run() => Err(failure),

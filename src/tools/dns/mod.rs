@@ -13,13 +13,10 @@ pub(super) use responder::Responder;
 pub(super) use sockets::Sockets;
 
 use super::connection::ConnectionArgs;
+use super::listener::start_metrics;
 use super::lookup::{Prefix, feed};
 use super::tool::{Failure, Tool};
-use axum::Router;
-use axum::http::StatusCode;
-use axum::routing::get;
 use std::net::SocketAddr;
-use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
 pub(super) const DEFAULT_DOMAIN: &str = "quorate.internal";
@@ -58,11 +55,15 @@ impl Tool for Args {
         let sockets = Sockets::bind(self.listen).await;
         let sockets = sockets.map_err(|error| format!("cannot listen on {}: {error}", self.listen))?;
         if let Some(address) = self.listen_metrics.filter(|address| !address.is_empty()) {
-            let listener = TcpListener::bind(&address).await;
-            let listener = listener.map_err(|error| format!("cannot listen on {address}: {error}"))?;
-            tokio::spawn(serve_metrics(listener, responder.clone()));
+            let responder = responder.clone();
+            start_metrics(&address, move || responder.metrics()).await?;
         }
         feed::log(format_args!("answering for {} on {}", self.domain, sockets.address()?));
+        if self.listen.ip().is_unspecified() {
+            feed::log(
+                "UDP may work only at the first address of each interface; name an address in --listen to be sure",
+            );
+        }
 
         // The zone changes on this thread, and the runtime's worker answers the queries.
         let serving = tokio::spawn(sockets.serve(responder.clone()));
@@ -73,11 +74,4 @@ impl Tool for Args {
             _ = interrupt.recv() => Ok(()),
         }
     }
-}
-
-async fn serve_metrics(listener: TcpListener, responder: Responder) -> std::io::Result<()> {
-    let respond = move || {
-        std::future::ready(responder.metrics().map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, error)))
-    };
-    axum::serve(listener, Router::new().route("/metrics", get(respond))).await
 }

@@ -1,33 +1,28 @@
 //! The UDP and TCP sockets of `quorate dns`.
 //!
-//! hickory's `Server` serves only UDP here. Its TCP listener accepts any number of connections, so clients
-//! could take the file descriptors that this process needs to reach the members.
+//! hickory's `Server` serves only UDP here. Its TCP listener accepts any number of connections.
 
 use super::responder::Responder;
+use crate::tools::listener::accept;
 use futures_util::StreamExt as _;
 use hickory_server::Server;
 use hickory_server::net::BufDnsStreamHandle;
 use hickory_server::net::xfer::Protocol;
 use hickory_server::proto::op::MessageType;
 use hickory_server::server::{Request, ResponseHandle};
-use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 /// Upper bound of the TCP connections. A process may often open only 1,024 files.
 const CONNECTIONS_MAX: usize = 256;
 
 /// How long a TCP client may take to send its next query and to read the response.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Pause after a failed `accept`. Most causes last a while.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct Sockets {
     udp: UdpSocket,
@@ -49,32 +44,13 @@ impl Sockets {
     pub(crate) async fn serve(self, responder: Responder) -> Result<Infallible, String> {
         let mut server = Server::new(responder.clone());
         server.register_socket(self.udp);
+        let converse = |stream, peer| converse(stream, peer, responder.clone());
         tokio::select! {
             ended = server.block_until_done() => {
                 Err(ended.map_or_else(|error| error.to_string(), |()| "the UDP socket is closed".to_owned()))
             }
-            never = accept(self.tcp, responder) => Ok(never),
+            never = accept(self.tcp, CONNECTIONS_MAX, converse) => Ok(never),
         }
-    }
-}
-
-async fn accept(listener: TcpListener, responder: Responder) -> Infallible {
-    let (mut tasks, mut open) = (JoinSet::new(), VecDeque::<AbortHandle>::new());
-    loop {
-        let Ok((stream, peer)) = listener.accept().await else {
-            sleep(ACCEPT_PAUSE).await;
-            continue;
-        };
-        while tasks.try_join_next().is_some() {}
-        open.retain(|task| !task.is_finished());
-        // The oldest connection gives way, so that idle ones cannot lock new clients out.
-        if open.len() >= CONNECTIONS_MAX
-            && let Some(oldest) = open.pop_front()
-        {
-            oldest.abort();
-            tasks.join_next().await;
-        }
-        open.push_back(tasks.spawn(converse(stream, peer, responder.clone())));
     }
 }
 
