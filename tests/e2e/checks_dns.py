@@ -103,6 +103,18 @@ def answers(ctx):
     expect_equal(server.process.process.returncode, 0, "the exit code after SIGTERM")
 
 
+@check("dns-order")
+def order(ctx):
+    """A client that asks for both kinds of addresses, as getaddrinfo does, gets each instance first at times."""
+    [member] = ctx.static_cluster(size=1)
+    for number in (1, 2):
+        ctx.put(member, f"/services/web/{number}", f"10.0.0.{number}:80")
+    server = Server(ctx, member)
+    server.wait_for("web.DOMAIN", "10.0.0.1", "10.0.0.2")
+    addresses = server.dig("+short " + "web.DOMAIN A web.DOMAIN AAAA " * 40).split()
+    expect_equal(set(addresses[::2]), {"10.0.0.1", "10.0.0.2"}, "the first addresses")
+
+
 @check("dns-bad-clients")
 def bad_clients(ctx):
     [member] = ctx.static_cluster(size=1)
@@ -129,6 +141,9 @@ def bad_clients(ctx):
     with contextlib.ExitStack() as connections:
         for _ in range(400):
             connections.enter_context(socket.create_connection(address, PATIENCE)).sendall(b"\xff")
+        for _ in range(100):
+            connections.enter_context(socket.create_connection(("127.0.0.1", int(server.metrics.split(":")[1])), PATIENCE))
+        expect_equal(server.metric("instances"), 1, "a metric beside idle connections")
         # Two queries in one segment get two responses.
         tcp = connections.enter_context(socket.create_connection(address, PATIENCE))
         tcp.sendall((struct.pack(">H", len(query)) + query) * 2)
@@ -137,6 +152,6 @@ def bad_clients(ctx):
             response = responses.read(int.from_bytes(responses.read(2)))
             expect(response.endswith(socket.inet_aton("10.0.0.1")), f"the response beside idle connections: {response}")
         files = len(list(pathlib.Path(f"/proc/{server.process.process.pid}/fd").iterdir()))
-        expect(files < 300, f"the server has {files} open files")
+        expect(files < 320, f"the server has {files} open files")
     server.wait_for("web.DOMAIN", "10.0.0.1")
     expect("panicked" not in server.process.output(), "the server has panicked")

@@ -5,9 +5,10 @@ import time
 
 import gateway
 from checking import check, eventually, expect, expect_equal
+from checks_dns import Server
 from checks_documented import expect_printed
 from cluster import ROOT, is_running
-from operating import PATIENCE
+from operating import PATIENCE, quorate
 from programs import start
 
 
@@ -73,6 +74,9 @@ def lists(ctx):
     keeping.wait_for(line(6))
     expect("" not in keeping.runs(), f"--keep-last has passed an empty list: {keeping.runs()}")
 
+    ctx.put(member, "/services/db", "10.0.0.7:5432")
+    Follower(ctx, member, "single", prefix="/services/db").wait_for("10.0.0.7:5432 /services/db")
+
 
 @check("follow-runs")
 def runs(ctx):
@@ -134,6 +138,18 @@ def silent_member(ctx):
     late.wait_for(line(1), line(2))
     late.wait_for_log("no quorum confirms")
 
+    # That member may be behind, so it cannot say that a service has no instances.
+    unsure = Follower(ctx, members[1], "unsure", prefix="/services/db")
+    dns = Server(ctx, members[1])
+    dns.wait_for("web.DOMAIN", "10.0.0.1", "10.0.0.2")
+    unsure.wait_for_log("no quorum confirms")
+    expect_equal(dns.head("db.DOMAIN")[0], "SERVFAIL", "the code for a name that the member lacks")
+    time.sleep(1)
+    expect_equal(unsure.runs(), [], "the runs before a quorum has confirmed the empty list")
+    members[2].resume()
+    unsure.wait_for()
+    eventually(lambda: dns.head("db.DOMAIN")[0] == "NXDOMAIN", PATIENCE, "a quorum confirms that the name does not exist")
+
 
 @check("follow-without-the-right", modes=("users",))
 def without_the_right(ctx):
@@ -154,3 +170,9 @@ def without_the_right(ctx):
     register(ctx, member, 2)
     follower.wait_for(line(1), line(2))
     expect_equal(len(follower.runs()), 2, "the number of runs")
+
+    # The right to the keys below the prefix is enough.
+    change_user("revoke-role")
+    for command in ("role add web", "role grant-permission web --prefix read /services/web/", "user grant-role app web"):
+        quorate(ctx, "ctl", "--endpoints", member.url, "--user", ROOT, *command.split())
+    Follower(ctx, member, "narrow").wait_for(line(1), line(2))

@@ -5,7 +5,8 @@ use super::metrics::Counters;
 use super::zone::Zone;
 use crate::embed::Snapshot;
 use crate::embed::v3::{Client, KeyValue};
-use crate::tools::lookup::{Prefix, feed};
+use crate::tools::lookup::Prefix;
+use crate::tools::lookup::feed::{self, Certainty};
 use hickory_server::net::runtime::Time;
 use hickory_server::net::xfer::Protocol;
 use hickory_server::proto::op::{Edns, Header, HeaderCounts, Metadata, OpCode, ResponseCode};
@@ -13,7 +14,7 @@ use hickory_server::proto::rr::DNSClass;
 use hickory_server::server::{Request, RequestHandler, ResponseHandler, ResponseInfo};
 use hickory_server::zone_handler::MessageResponseBuilder;
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 /// Upper bound of a response over UDP, in bytes, if the client allows that much. HAProxy 2.6 does not
@@ -29,8 +30,8 @@ struct Shared {
     /// `None` until the first keys have arrived.
     zone: RwLock<Option<Zone>>,
     is_stale: AtomicBool,
-    /// See [`Question::turn`].
-    turn: AtomicUsize,
+    /// Whether a quorum has ever confirmed the zone.
+    was_confirmed: AtomicBool,
     counters: Counters,
 }
 
@@ -40,7 +41,7 @@ impl Responder {
             domain,
             zone: RwLock::default(),
             is_stale: AtomicBool::new(true),
-            turn: AtomicUsize::new(0),
+            was_confirmed: AtomicBool::new(false),
             counters: Counters::default(),
         }))
     }
@@ -53,12 +54,13 @@ impl Responder {
         log: fn(String),
     ) -> Result<Infallible, String> {
         let mut known = Snapshot::empty();
-        let publish = |keys: Snapshot<KeyValue>, is_stale| {
+        let publish = |keys: Snapshot<KeyValue>, certainty| {
             self.update(prefix, &known, &keys).into_iter().for_each(log);
-            self.0.is_stale.store(is_stale, Ordering::Relaxed);
+            self.0.is_stale.store(certainty != Certainty::Current, Ordering::Relaxed);
+            self.0.was_confirmed.store(certainty != Certainty::Unconfirmed, Ordering::Release);
             known = keys;
         };
-        feed::run(client, prefix, log, publish).await
+        feed::run(client, prefix, prefix.keys(), log, publish).await
     }
 
     /// Applies the differences between two snapshots as one change. Returns the warnings.
@@ -95,9 +97,18 @@ impl Responder {
             name: query.original().name(),
             kind: query.query_type(),
             size_limit: size_limit.into(),
-            turn: self.0.turn.fetch_add(1, Ordering::Relaxed),
+            // With a counter, a client that always asks for A and AAAA would get only every second turn.
+            turn: rand::random::<u32>() as usize,
         };
-        self.0.domain.answer(self.0.zone.read().unwrap_or_else(PoisonError::into_inner).as_ref(), &question)
+        let was_confirmed = self.0.was_confirmed.load(Ordering::Acquire);
+        let answer = self
+            .0
+            .domain
+            .answer(self.0.zone.read().unwrap_or_else(PoisonError::into_inner).as_ref(), &question);
+        if answer.code == ResponseCode::NXDomain && !was_confirmed {
+            return Answer::error(ResponseCode::ServFail);
+        }
+        answer
     }
 
     pub(super) async fn respond(&self, request: &Request, mut client: impl ResponseHandler) -> ResponseInfo {

@@ -46,7 +46,11 @@ fn instances<'a>(
     prefix: &Prefix,
     pairs: impl Iterator<Item = Pair<'a>>,
 ) -> impl Iterator<Item = (String, &'a [u8])> {
-    pairs.filter_map(|(key, value)| Some((prefix.key(&prefix.instance(key)?), value)))
+    pairs.filter_map(|(key, value)| {
+        let own = prefix.own_key();
+        let key = if key == own.as_bytes() { own.to_owned() } else { prefix.key(&prefix.instance(key)?) };
+        Some((key, value))
+    })
 }
 
 #[cfg(test)]
@@ -68,6 +72,12 @@ mod tests {
         assert_eq!(list.skipped, ["/web/3 is left out: the value is not HOST:PORT".to_owned()].into());
         assert!(!list.is_empty);
         assert!(List::lines(&prefix, PAIRS[2..].iter().copied()).is_empty);
+    }
+
+    #[test]
+    fn the_key_of_a_service_with_one_instance_is_listed() {
+        let pairs: [Pair<'_>; 2] = [(b"/db", b"10.0.0.1:80"), (b"/db-old/1", b"10.0.0.2:80")];
+        assert_eq!(List::lines(&"/db/".parse().unwrap(), pairs.into_iter()).text, "10.0.0.1:80 /db\n");
     }
 
     #[test]

@@ -5,7 +5,7 @@ mod run;
 
 use super::connection::ConnectionArgs;
 use super::lookup::Prefix;
-use super::lookup::feed::{self, log};
+use super::lookup::feed::{self, Certainty, log};
 use super::tool::{Failure, Tool};
 use crate::embed::Snapshot;
 use crate::embed::v3::KeyValue;
@@ -59,7 +59,7 @@ fn parse_timeout(text: &str) -> Result<Duration, &'static str> {
 }
 
 /// `None` until the first keys have arrived.
-type Keys = watch::Receiver<Option<Snapshot<KeyValue>>>;
+type Keys = watch::Receiver<Option<(Snapshot<KeyValue>, Certainty)>>;
 
 impl Tool for Args {
     async fn execute(self) -> Result<(), Failure> {
@@ -77,10 +77,14 @@ impl Tool for Args {
         });
 
         let (sender, keys) = watch::channel(None);
+        let publish = |keys, certainty| _ = sender.send_replace(Some((keys, certainty)));
+        let feed = async {
+            // A user may have the right only to the keys below the prefix.
+            _ = Box::pin(feed::run(&client, &self.prefix, self.prefix.keys_with_own(), log, &publish)).await;
+            Box::pin(feed::run(&client, &self.prefix, self.prefix.keys(), log, &publish)).await
+        };
         tokio::select! {
-            Err(refusal) = feed::run(&client, &self.prefix, log, |keys, _| _ = sender.send_replace(Some(keys))) => {
-                Err(refusal.into())
-            }
+            Err(refusal) = feed => Err(refusal.into()),
             ended = self.run_for_changes(keys, &stop) => ended,
         }
     }
@@ -136,10 +140,13 @@ impl Args {
             // A clone waits, so that `keys` counts the change as seen only when the list has it.
             _ = keys.clone().changed().await;
             sleep(SETTLE).await;
-            let Some(snapshot) = keys.borrow_and_update().clone() else { continue };
+            let Some((snapshot, certainty)) = keys.borrow_and_update().clone() else { continue };
             let pairs = snapshot.iter().map(|kv| (&kv.key[..], &kv.value[..]));
             let list =
                 if self.json { List::json(&self.prefix, pairs) } else { List::lines(&self.prefix, pairs) };
+            if list.is_empty && certainty == Certainty::Unconfirmed {
+                continue;
+            }
 
             let before = seen.take().unwrap_or_default();
             list.skipped.difference(&before.skipped).for_each(log);

@@ -8,6 +8,7 @@
 //!
 //! No other key with a segment that begins with `_` has a meaning, because the v2 API hides such keys.
 
+use crate::embed::v3::Keys;
 use std::fmt;
 use std::str::FromStr;
 
@@ -50,6 +51,23 @@ impl fmt::Display for Prefix {
 impl Prefix {
     pub(crate) fn as_str(&self) -> &str {
         &self.0
+    }
+
+    /// The keys below this prefix.
+    pub(crate) fn keys(&self) -> Keys {
+        Keys::prefix(&self.0)
+    }
+
+    /// The prefix without its slash. If the prefix is that of a service, this is the key of its only instance.
+    pub(crate) fn own_key(&self) -> &str {
+        &self.0[..self.0.len() - 1]
+    }
+
+    /// [`Self::keys`] and [`Self::own_key`], with the keys between them, such as `/web-old` for `/web/`.
+    pub(crate) fn keys_with_own(&self) -> Keys {
+        let own = self.own_key();
+        // `0` follows the slash.
+        if own.is_empty() { self.keys() } else { Keys::between(own, format!("{own}0")) }
     }
 
     /// Returns the meaning of a key, if it has one.

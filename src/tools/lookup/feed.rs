@@ -19,6 +19,16 @@ const FIRST_CONFIRMATION: Duration = Duration::from_secs(3);
 /// Time between two attempts to create a view.
 const RETRY: Duration = Duration::from_secs(1);
 
+/// How far the published keys can be trusted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Certainty {
+    /// They come from one member, which may be far behind. So a key that is missing may well exist.
+    Unconfirmed,
+    /// They were current, but no quorum confirms them now.
+    Stale,
+    Current,
+}
+
 /// Returns a client that also uses the members that it learns of.
 pub(crate) fn client(settings: v2_client::Client) -> Client {
     let given = settings.endpoints();
@@ -26,8 +36,8 @@ pub(crate) fn client(settings: v2_client::Client) -> Client {
 }
 
 /// Creates a view, also during an outage. It is stale only if no quorum has confirmed it in time.
-pub(crate) async fn open(client: &Client, prefix: &Prefix) -> Result<View<KeyValue>, Error> {
-    let mut view = client.follow_allow_stale(Keys::prefix(prefix.as_str())).await?;
+pub(crate) async fn open(client: &Client, keys: Keys) -> Result<View<KeyValue>, Error> {
+    let mut view = client.follow_allow_stale(keys).await?;
     // The member may be far behind. Its keys are only better than none.
     let confirmed = async {
         while view.is_stale() {
@@ -39,14 +49,15 @@ pub(crate) async fn open(client: &Client, prefix: &Prefix) -> Result<View<KeyVal
     Ok(view)
 }
 
-/// Calls `publish` with the first keys, and after each change of them or of their staleness.
+/// Calls `publish` with the first `keys` of a prefix, and after each change of them or of their certainty.
 ///
 /// Fails only if the cluster refuses the first read. Later, the caller keeps its last keys through all errors.
 pub(crate) async fn run(
     client: &Client,
     prefix: &Prefix,
+    keys: Keys,
     log: fn(String),
-    mut publish: impl FnMut(Snapshot<KeyValue>, bool),
+    mut publish: impl FnMut(Snapshot<KeyValue>, Certainty),
 ) -> Result<Infallible, String> {
     // A state is logged when it begins.
     let mut logged = String::new();
@@ -57,16 +68,20 @@ pub(crate) async fn run(
         }
     };
     let mut view = loop {
-        match Box::pin(open(client, prefix)).await {
+        match Box::pin(open(client, keys.clone())).await {
             Ok(view) => break view,
             Err(error) if error.may_pass() => report(format!("waiting for the keys of {prefix}: {error}")),
             Err(error) => return Err(format!("cannot read {prefix}: {error}")),
         }
         sleep(RETRY).await;
     };
+    let mut without_quorum = Certainty::Unconfirmed;
     loop {
         let is_stale = view.is_stale();
-        publish(view.current(), is_stale);
+        if !is_stale {
+            without_quorum = Certainty::Stale;
+        }
+        publish(view.current(), if is_stale { without_quorum } else { Certainty::Current });
         report(if is_stale {
             format!("no quorum confirms the keys of {prefix}; using the last known ones")
         } else {
@@ -76,11 +91,11 @@ pub(crate) async fn run(
 
         // The user may have lost its right for a moment. The new view needs a quorum, because the keys of a
         // single member can be older than the published ones.
-        publish(view.current(), true);
+        publish(view.current(), without_quorum);
         view = loop {
             report(format!("cannot read {prefix}: {error}; using the last known keys"));
             sleep(RETRY).await;
-            match Box::pin(client.follow(Keys::prefix(prefix.as_str()))).await {
+            match Box::pin(client.follow(keys.clone())).await {
                 Ok(view) => break view,
                 Err(next) => error = next,
             }

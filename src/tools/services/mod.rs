@@ -41,7 +41,7 @@ impl Tool for Args {
     async fn execute(self) -> Result<(), Failure> {
         let (v2, prefix) = (self.connection.client()?, &self.prefix);
         let v3 = feed::client(v2.clone());
-        let view = Box::pin(feed::open(&v3, prefix)).await;
+        let view = Box::pin(feed::open(&v3, prefix.keys())).await;
         let view = view.map_err(|error| format!("cannot read {prefix}: {error}"))?;
         let (keys, is_stale, now) = (view.current(), view.is_stale(), now_ms());
         drop(view);
