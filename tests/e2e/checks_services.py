@@ -1,4 +1,4 @@
-"""`quorate services` shows who is sick, and the consumers of the manual follow the back ends."""
+"""`quorate services` shows the state of each instance, and the consumers of the manual follow the back ends."""
 
 import json
 
@@ -41,6 +41,10 @@ def states(ctx):
     ctl(ctx, member, "put", "/services/web/_down/flaps", SICK)
     ctx.put(member, "/services/web/stopped", "10.0.0.3:80")
     ctx.http("DELETE", member.key("/services/web/stopped"))
+    # The announcer of this instance dies while its check fails.
+    ctx.put(member, "/services/web/abandoned", "10.0.0.5:80")
+    ctx.http("DELETE", member.key("/services/web/abandoned"))
+    ctx.put(member, "/services/web/_down/abandoned", SICK, ttl=1)
     # Both keys of this directory expire in one revision.
     for name in ("a", "b"):
         ctx.put(member, f"/services/dead/{name}", "10.0.0.4:80")
@@ -56,7 +60,7 @@ def states(ctx):
 
     present = {"db/1": "down", "mail": "down", "web/bad": "invalid", "web/flaps": "down", "web/up": "up"}
     rows = instances(services(ctx, member, "--json"))
-    gone = {"dead/a": "expired", "dead/b": "expired", "web/stopped": "removed"}
+    gone = {"dead/a": "expired", "dead/b": "expired", "web/abandoned": "expired", "web/stopped": "removed"}
     expect_equal({key: row["state"] for key, row in rows.items()}, present | gone, "the states")
     expect_equal([key for key, row in rows.items() if row["flapping"]], ["web/flaps"], "the instances that flap")
     expect_equal((rows["db/1"]["since"], rows["db/1"]["reason"]), tuple(json.loads(SICK).values()), "the time and the reason")

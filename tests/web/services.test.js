@@ -115,6 +115,10 @@ test("a page that is opened later shows who has expired, also with a shared leas
   await set("/services/web/1", "10.0.0.1:80", 1);
   await set("/services/web/2", "10.0.0.2:80");
   await cluster.keys("DELETE", "/services/web/2");
+  // The announcer of this instance dies while its check fails.
+  await set("/services/web/3", "10.0.0.4:80");
+  await cluster.keys("DELETE", "/services/web/3");
+  await set("/services/web/_down/3", "sick", 1);
   const { ID: lease } = await call("lease/grant", { TTL: 10 });
   await put("/services/db/1", "10.0.0.3:5432", lease);
   await put("/services/mail/1", "10.0.0.3:25", lease);
@@ -123,7 +127,8 @@ test("a page that is opened later shows who has expired, also with a shared leas
   const page = await open();
   await expectInstances(page, [
     "db /services/db/1 expired", "mail /services/mail/1 expired", "web /services/web/1 expired", "web /services/web/2 removed",
+    "web /services/web/3 expired",
   ]);
-  await summary(page, "bad").getByText("3 services: 0 up, 3 expired").waitFor();
+  await summary(page, "bad").getByText("3 services: 0 up, 4 expired").waitFor();
   assert.deepEqual(await accessibilityProblems(page), []);
 });

@@ -5,15 +5,16 @@
 
 use super::report::{Event, History, Transition};
 use crate::embed::Error;
-use crate::embed::v3::{Client, Keys};
+use crate::embed::v3::Client;
 use crate::tools::changes::{Next, Page};
-use crate::tools::lookup::Prefix;
+use crate::tools::lookup::{DOWN, Entry, Prefix};
 use crate::tools::remote::Remote;
 use crate::tools::tool::Failure;
 use crate::transfer::changes::Change;
 use crate::v2_client::form;
 use bytes::Bytes;
 use reqwest::Method;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -29,7 +30,7 @@ pub(super) async fn read(
     period: Range<u64>,
     revision: i64,
 ) -> Result<History, Failure> {
-    let changes = changes(&mut remote, prefix, period.start, revision).await?;
+    let changes = changes(&mut remote, prefix.as_str(), period.start, revision).await?;
     // This comes second, because the history gets shorter at its old end.
     let oldest = page(&mut remote, "after=0").await?;
     let mut begins_ms = period.start;
@@ -39,7 +40,7 @@ pub(super) async fn read(
     }
 
     let mut changes = &changes[..];
-    loop {
+    let mut events = loop {
         match events(client, prefix, changes).await {
             // A busy cluster has meanwhile dropped the oldest changes.
             Err(Error::EventsLost(_)) => {
@@ -47,19 +48,50 @@ pub(super) async fn read(
                 begins_ms =
                     begins_ms.max(changes.first().and_then(|first| first.time_ms).unwrap_or(period.end));
             }
-            events => return Ok(History { begins_ms, events: events? }),
+            events => break events?,
+        }
+    };
+    events.extend(abandoned(&mut remote, prefix, &events, revision).await?);
+    Ok(History { begins_ms, events })
+}
+
+/// Finds the instances that were down when their announcer died. Only the key with their reason has expired.
+async fn abandoned(
+    remote: &mut Remote,
+    prefix: &Prefix,
+    events: &[Event],
+    last: i64,
+) -> Result<Vec<Event>, Failure> {
+    let mut removals: BTreeMap<_, _> = events.iter().map(|event| (&event.instance, event)).collect();
+    removals.retain(|_, event| event.transition == Transition::Removed);
+    let Some(first_ms) = removals.values().map(|event| event.time_ms).min() else { return Ok(Vec::new()) };
+
+    // v2 hides the reasons from a list of the prefix.
+    let keys = removals.keys().map(|instance| prefix.key(instance));
+    let directories: BTreeSet<String> =
+        keys.filter_map(|key| Some(format!("{}/{DOWN}/", key.rsplit_once('/')?.0))).collect();
+    let mut found = Vec::new();
+    for directory in directories {
+        for change in changes(remote, &directory, first_ms, last).await? {
+            if let Some(Entry::Down(instance)) = prefix.entry(change.first_key.as_bytes())
+                && let Some(time_ms) = change.time_ms.filter(|_| change.kind == "expire")
+                && removals.get(&instance).is_some_and(|removal| removal.time_ms <= time_ms)
+            {
+                found.push(Event { instance, transition: Transition::Abandoned, time_ms });
+            }
         }
     }
+    Ok(found)
 }
 
 /// The revisions that have created or removed keys of the prefix, oldest first.
 async fn changes(
     remote: &mut Remote,
-    prefix: &Prefix,
+    prefix: &str,
     after_ms: u64,
     last: i64,
 ) -> Result<Vec<Change>, Failure> {
-    let filter = format!("{}&before={}", form([("prefix", prefix.as_str())]), last.saturating_add(1));
+    let filter = format!("{}&before={}", form([("prefix", prefix)]), last.saturating_add(1));
     let mut position = format!("after=0&afterMs={after_ms}");
     let mut changes = Vec::new();
     loop {
@@ -86,7 +118,7 @@ async fn page(remote: &mut Remote, query: &str) -> Result<Page, Failure> {
 async fn events(client: &Client, prefix: &Prefix, changes: &[Change]) -> Result<Vec<Event>, Error> {
     let mut events = Vec::new();
     let (Some(first), Some(last)) = (changes.first(), changes.last()) else { return Ok(events) };
-    let mut watch = client.watch(Keys::prefix(prefix.as_str())).after(first.revision - 1).await?;
+    let mut watch = client.watch(prefix.keys()).after(first.revision - 1).await?;
     while watch.revision() < last.revision {
         let next = timeout(PATIENCE, watch.next()).await.ok().flatten();
         let event = next.ok_or_else(|| Error::Unavailable("the member sends no events".to_owned()))??;

@@ -21,7 +21,7 @@ const COLUMN_CHARS_MAX: usize = 48;
 pub(super) struct History {
     /// The events are complete from this time on, in milliseconds since 1970.
     pub(super) begins_ms: u64,
-    /// Oldest first.
+    /// Those of each instance are in order, the oldest first.
     pub(super) events: Vec<Event>,
 }
 
@@ -36,6 +36,8 @@ pub(super) enum Transition {
     Registered,
     Expired,
     Removed,
+    /// The key was gone already, and the reason for that has expired.
+    Abandoned,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,9 +100,12 @@ impl<'a> Report<'a> {
         let mut rows = BTreeMap::<Instance, Row>::new();
         for event in history.iter().flat_map(|history| &history.events) {
             let row = rows.entry(event.instance.clone()).or_default();
-            row.state = if event.transition == Transition::Expired { State::Expired } else { State::Removed };
+            row.state = match event.transition {
+                Transition::Expired | Transition::Abandoned => State::Expired,
+                Transition::Registered | Transition::Removed => State::Removed,
+            };
             row.since_ms = Some(event.time_ms);
-            row.losses += usize::from(event.transition != Transition::Registered);
+            row.losses += usize::from(matches!(event.transition, Transition::Expired | Transition::Removed));
         }
 
         // The present keys override the history. The key of an instance wins, because consumers use it.

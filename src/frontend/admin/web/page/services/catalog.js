@@ -6,7 +6,7 @@ import { Store } from "../lib/ui.js";
 import { decode, encode, percentEncode } from "../v3/bytes.js";
 import { positionOf } from "../v3/pages.js";
 import { History } from "./history.js";
-import { DOWN, RECENT, groupServices, serviceOf } from "./instances.js";
+import { DOWN, RECENT, groupServices, reasonKey, serviceOf } from "./instances.js";
 
 /** Number of keys and directories that are read. */
 export const KEYS_MAX = 2000;
@@ -46,6 +46,8 @@ export class Catalog extends Store {
   #history = new History();
   /** The revision up to which the history was read, and when. */
   #position = { revision: 0, time: 0 };
+  /** @type {Map<string, number>} That revision for the reason of each instance that was removed. */
+  #reasonPositions = new Map();
 
   /**
    * @param {Client} client
@@ -172,7 +174,25 @@ export class Catalog extends Store {
       const { json } = await this.client.get(`/debug/v3/history?key=${inQuery(key)}`, signal);
       this.#history.explain(key, json.items);
     }
+    await this.#readReasons(signal);
     this.#history.prune(present, Date.now());
+  }
+
+  /**
+   * Finds out whether an instance that seems removed was down, and has lost its announcer since.
+   * @param {AbortSignal} signal
+   */
+  async #readReasons(signal) {
+    const removed = this.services.flatMap(({ instances }) => instances).filter(({ state }) => state === "removed");
+    const positions = new Map(removed.map(({ key, since }) => [key, { since, after: this.#reasonPositions.get(key) ?? 0 }]));
+    this.#reasonPositions = new Map([...positions].map(([key, { after }]) => [key, after]));
+    const due = [...positions].sort(([, a], [, b]) => a.after - b.after).slice(0, LOOKUPS_MAX);
+    for (const [key, { since, after }] of due) {
+      const path = `/debug/v3/changes?prefix=${inQuery(reasonKey(key))}&afterMs=${since}&after=${after}`;
+      const { json } = await this.client.get(path, signal);
+      this.#history.addReasons(json.items);
+      this.#reasonPositions.set(key, json.next?.after ?? this.#position.revision);
+    }
   }
 }
 

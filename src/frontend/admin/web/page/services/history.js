@@ -74,6 +74,13 @@ export class History {
     }
   }
 
+  /** @param {Revision[]} revisions Changes in a directory `_down`, which `add` does not get if v2 hides it. */
+  addReasons(revisions) {
+    for (const { revision, timeMs, kind, firstKey } of revisions) {
+      if (kind === "expire") this.#record(firstKey, { revision, time: timeMs, kind });
+    }
+  }
+
   /**
    * Drops what no longer matters. A key that exists keeps its last change, which says since when it is up.
    * @param {Set<string>} present

@@ -42,6 +42,14 @@ export function serviceOf(prefix, key) {
 }
 
 /**
+ * The key that says why an instance is down.
+ * @param {string} key
+ */
+export function reasonKey(key) {
+  return key.replace(/\/(?=[^/]*$)/, `/${DOWN}/`);
+}
+
+/**
  * The services, sorted by name.
  * @param {string} prefix
  * @param {Entry[]} entries The keys below the prefix, with those in `_down`.
@@ -57,6 +65,12 @@ export function groupServices(prefix, entries, history, now) {
     const last = changes.at(-1);
     if (!last || !isRecentLoss(last)) continue;
     states.set(key, { state: last.kind === "expire" ? "expired" : "removed", since: last.time });
+  }
+  // If the announcer of an instance that is down dies, only the reason expires.
+  for (const [key, { state, since }] of states) {
+    const last = history.get(reasonKey(key))?.at(-1);
+    if (state !== "removed" || last?.kind !== "expire" || (last.time ?? 0) < (since ?? 0)) continue;
+    states.set(key, { state: "expired", since: last.time });
   }
   for (const { key, value } of entries) {
     const [, directory, leaf] = key.match(/^(.*)\/_down\/([^/]+)$/s) ?? [];
