@@ -6,7 +6,7 @@ use std::io;
 use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -50,10 +50,7 @@ async fn execute(
 
     let pipes = (child.stdout.take(), child.stderr.take());
     let mut reading = pin!(async {
-        tokio::join!(
-            read_tail(pipes.0, stdout, tokio::io::sink()),
-            read_tail(pipes.1, stderr, tokio::io::stderr()),
-        );
+        tokio::join!(read_tail(pipes.0, stdout), read_tail(pipes.1, stderr));
     });
     let mut waiting = pin!(async {
         let status = timeout(limit, child.wait()).await;
@@ -69,20 +66,14 @@ async fn execute(
     }
 }
 
-/// Passes everything from `pipe` on to `copy`, and keeps its end in `tail`.
-async fn read_tail(
-    pipe: Option<impl AsyncRead + Unpin>,
-    tail: &mut Vec<u8>,
-    mut copy: impl AsyncWrite + Unpin,
-) {
+/// Reads all of `pipe`, and keeps its end in `tail`.
+async fn read_tail(pipe: Option<impl AsyncRead + Unpin>, tail: &mut Vec<u8>) {
     let Some(mut pipe) = pipe else { return };
     let mut buffer = vec![0; TAIL_BYTES];
     while let Ok(count @ 1..) = pipe.read(&mut buffer).await {
         tail.extend_from_slice(&buffer[..count]);
         tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
-        _ = copy.write_all(&buffer[..count]).await;
     }
-    _ = copy.flush().await;
 }
 
 /// Adds the last line of stderr to a failure, or else that of stdout.
