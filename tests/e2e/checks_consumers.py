@@ -5,6 +5,7 @@ import time
 
 import gateway
 from checking import check, eventually, expect, expect_equal
+from fleet import Fleet
 from operating import metric
 from programs import start
 
@@ -89,6 +90,46 @@ def outlive(ctx):
     revision = gateway.put(new, "/other", "last")["header"]["revision"]
     ctx.put(new, "/key", "last")
     eventually(is_archived, 30, "the archive has a write to the new member", interval=0.5)
+
+
+@check("consumers-report-a-gap-in-the-history")
+def gap(ctx):
+    """A watch that has missed events fails, instead of continuing without them."""
+    (member,) = ctx.static_cluster(size=1, extra=["--history-events", "12"])
+    watchers = start_watchers(ctx, [member])
+    eventually(lambda: metric(member.url, WATCHERS) == len(watchers), 30, "all watch")
+    ctx.put(member, "/key", "event 1")
+    expect_events(watchers, ["event 1"])
+
+    for watcher in watchers:
+        watcher.pause()
+    member.kill()
+    ctx.wait_healthy([member.start()])
+    ctx.put(member, "/key", "event 2")
+    for number in range(50):
+        ctx.put(member, "/other", str(number))
+    ctx.put(member, "/key", "event 3")
+    for watcher in watchers:
+        watcher.resume()
+        expect(watcher.wait_for_exit(60) != 0 and "401" in watcher.output(), f"{watcher.name} has printed {watcher.output()}")
+    expect_events(watchers, ["event 1"])
+
+
+@check("consumers-know-the-standbys")
+def standbys(ctx):
+    """A standby gets the only vote, and the old voter is gone before the commands ask for the members again."""
+    fleet = Fleet(ctx, size=1)
+    old, new = fleet.join(), fleet.join()
+    watcher = command(ctx, "ctl", [old], "watch", "/key")
+    eventually(lambda: metric(old.url, "etcd_debugging_mvcc_watcher_total") == 1, 30, "the command watches")
+    ctx.put(old, "/key", "event 1")
+    expect_events([watcher], ["event 1"])
+    # The command asks for the members just after its start.
+    time.sleep(2)
+    old.stop(30)
+    ctx.wait_healthy([new])
+    ctx.put(new, "/key", "event 2")
+    expect_events([watcher], ["event 1", "event 2"])
 
 
 def join(ctx, old, flags):

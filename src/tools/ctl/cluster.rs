@@ -35,6 +35,9 @@ const PENALTY: Duration = Duration::from_millis(300);
 /// The lead that the endpoints of the user get over those that were learned. Less than [`PENALTY`].
 const LEARNED_DELAY: Duration = Duration::from_millis(150);
 
+/// The same for a learner, which refuses most calls if it is an etcd. It may be a voter when it is needed.
+const LEARNER_DELAY: Duration = Duration::from_millis(250);
+
 /// The first response of a call, and the later ones.
 type Responses = (Bytes, Messages);
 
@@ -42,8 +45,8 @@ pub(super) struct Cluster {
     pub(super) settings: Rc<Settings>,
     /// The endpoints of the user.
     pub(super) endpoints: Vec<Endpoint>,
-    /// The further URLs of the voters; see [`Self::lasting`].
-    learned: RefCell<Vec<Endpoint>>,
+    /// The further URLs of the members, each with the time that it waits; see [`Self::lasting`].
+    learned: RefCell<Vec<(Endpoint, Duration)>>,
     /// Locked while a call connects, so that the others share its connection.
     link: Mutex<Option<Rc<Link>>>,
     /// The name of the endpoint of the latest link.
@@ -112,13 +115,21 @@ impl Cluster {
         if !responded.has_host() {
             return;
         }
-        // A learner of etcd refuses most calls.
-        let voters = list.members.into_iter().filter(|member| !member.is_learner);
-        let urls = voters.flat_map(|member| member.client_ur_ls).filter_map(|url| Url::parse(&url).ok());
-        let mut urls =
-            usable(urls.filter(|url| ["http", "https"].contains(&url.scheme())).collect(), responded);
+        let urls_of = |members: &[pb::Member]| -> Vec<Url> {
+            let urls = members.iter().flat_map(|member| &member.client_ur_ls);
+            let urls = urls.filter_map(|url| Url::parse(url).ok());
+            urls.filter(|url| ["http", "https"].contains(&url.scheme())).collect()
+        };
+        let mut urls = usable(urls_of(&list.members), responded);
         urls.retain(|url| self.endpoints.iter().all(|given| origin(&given.url) != origin(url)));
-        self.learned.replace(urls.into_iter().map(|url| Endpoint { name: origin(&url), url }).collect());
+
+        let voters: Vec<_> = list.members.into_iter().filter(|member| !member.is_learner).collect();
+        let of_voters = urls_of(&voters);
+        let endpoint = |url: Url| {
+            let delay = if of_voters.contains(&url) { LEARNED_DELAY } else { LEARNER_DELAY };
+            (Endpoint { name: origin(&url), url }, delay)
+        };
+        self.learned.replace(urls.into_iter().map(endpoint).collect());
     }
 
     /// How long a call of this method may take.
@@ -252,7 +263,7 @@ impl Cluster {
             return Ok(Rc::clone(link));
         }
         let given = self.endpoints.iter().cloned().map(|endpoint| (endpoint, Duration::ZERO));
-        let learned = self.learned.borrow().clone().into_iter().map(|endpoint| (endpoint, LEARNED_DELAY));
+        let learned = self.learned.borrow().clone();
         let attempts = given.chain(learned).map(|(endpoint, delay)| Box::pin(self.connect(endpoint, delay)));
         let ((link, name), _) = select_ok(attempts).await?;
 
