@@ -114,7 +114,7 @@ fn leave(answers: &str, context: &DriverContext) {
         error = "the member has been permanently removed from the cluster",
         "this member was removed from its cluster, and stops. To let this machine join again, add it \
          with `quorate ctl member add`, and start it with an empty data directory and \
-         -initial-cluster-state existing"
+         -initial-cluster-state existing. If the cluster heals itself, the empty directory and the token suffice"
     );
     context.alarms.left.cancel();
 }

@@ -7,7 +7,7 @@ pub(crate) fn describe_finished(versions: CommandVersions) -> Result<&'static st
     if versions.enabled < versions.newest {
         return Err(
             "The upgrade is not finished: some members have not started with the new program yet. Upgrade or remove \
-             them, and repeat this command.",
+             them, also standbys that have stopped, and repeat this command.",
         );
     }
     Ok(describe(versions))
