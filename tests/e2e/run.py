@@ -55,6 +55,7 @@ import checks_healing  # noqa: F401
 import checks_healing_settings  # noqa: F401
 import checks_joining  # noqa: F401
 import checks_rollouts  # noqa: F401
+import checks_large_fleets
 import checks_accidents  # noqa: F401
 import checks_leaving  # noqa: F401
 import checks_abandoned  # noqa: F401
@@ -106,7 +107,7 @@ def parse_arguments():
     parser.add_argument("--tls", action="store_true", help="run the checks for clients over TLS, with client certificates")
     parser.add_argument("--users", action="store_true", help="run the checks for clients with authentication enabled")
     parser.add_argument("--all-modes", action="store_true", help="run the plain checks, those of --tls, and those of --users")
-    parser.add_argument("--short", action="store_true", help="run each check in its first mode only, and leave out the slowest foreign programs")
+    parser.add_argument("--short", action="store_true", help="run each check in its first mode only, without large fleets and the slowest programs")
     parser.add_argument("--jobs", metavar="N", type=int, default=1, help="run up to N checks at the same time")
     parser.add_argument("--only", metavar="NAME", action="append", help="run only checks whose name starts with NAME; may be repeated")
     parser.add_argument("--repeat", metavar="N", type=int, default=1, help="run all checks N times")
@@ -182,6 +183,7 @@ def main():
     checks = [entry for entry in CHECKS if arguments.target in entry[1] and any(modes.issubset(entry[4]) for modes in rounds)]
     if arguments.short:
         checks = [(*entry[:4], entry[4][:1], entry[5]) for entry in checks if entry[0] not in SLOW_FOREIGN_PROGRAMS]
+        checks = [entry for entry in checks if entry[3].__module__ != checks_large_fleets.__name__]
     if not arguments.old_quorate:
         checks = [entry for entry in checks if entry[0] != "upgrade-from-v2-only"]
     if not arguments.previous_quorate:
