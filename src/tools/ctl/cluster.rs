@@ -35,9 +35,6 @@ const PENALTY: Duration = Duration::from_millis(300);
 /// The lead that the endpoints of the user get over those that were learned. Less than [`PENALTY`].
 const LEARNED_DELAY: Duration = Duration::from_millis(150);
 
-/// The same for a learner, which refuses most calls if it is an etcd. It may be a voter when it is needed.
-const LEARNER_DELAY: Duration = Duration::from_millis(250);
-
 /// The first response of a call, and the later ones.
 type Responses = (Bytes, Messages);
 
@@ -45,8 +42,8 @@ pub(super) struct Cluster {
     pub(super) settings: Rc<Settings>,
     /// The endpoints of the user.
     pub(super) endpoints: Vec<Endpoint>,
-    /// The further URLs of the members, each with the time that it waits; see [`Self::lasting`].
-    learned: RefCell<Vec<(Endpoint, Duration)>>,
+    /// The further URLs of the members; see [`Self::lasting`].
+    learned: RefCell<Vec<Endpoint>>,
     /// Locked while a call connects, so that the others share its connection.
     link: Mutex<Option<Rc<Link>>>,
     /// The name of the endpoint of the latest link.
@@ -115,21 +112,13 @@ impl Cluster {
         if !responded.has_host() {
             return;
         }
-        let urls_of = |members: &[pb::Member]| -> Vec<Url> {
-            let urls = members.iter().flat_map(|member| &member.client_ur_ls);
-            let urls = urls.filter_map(|url| Url::parse(url).ok());
-            urls.filter(|url| ["http", "https"].contains(&url.scheme())).collect()
-        };
-        let mut urls = usable(urls_of(&list.members), responded);
+        // Learners count too, because they may be the only voters when they are needed.
+        let urls = list.members.into_iter().flat_map(|member| member.client_ur_ls);
+        let urls = urls.filter_map(|url| Url::parse(&url).ok());
+        let mut urls =
+            usable(urls.filter(|url| ["http", "https"].contains(&url.scheme())).collect(), responded);
         urls.retain(|url| self.endpoints.iter().all(|given| origin(&given.url) != origin(url)));
-
-        let voters: Vec<_> = list.members.into_iter().filter(|member| !member.is_learner).collect();
-        let of_voters = urls_of(&voters);
-        let endpoint = |url: Url| {
-            let delay = if of_voters.contains(&url) { LEARNED_DELAY } else { LEARNER_DELAY };
-            (Endpoint { name: origin(&url), url }, delay)
-        };
-        self.learned.replace(urls.into_iter().map(endpoint).collect());
+        self.learned.replace(urls.into_iter().map(|url| Endpoint { name: origin(&url), url }).collect());
     }
 
     /// How long a call of this method may take.
@@ -228,10 +217,17 @@ impl Cluster {
                     return Ok(responses);
                 }
                 Err(Failure::NotSent(error)) => error.to_string(),
-                Err(Failure::Login(status)) if self.may_repeat(Kind::Repeatable, &status) => {
+                Err(Failure::Login(status) | Failure::Sent(status))
+                    if is_from_learner(&status) && self.has_several_endpoints() =>
+                {
+                    // If it is closer than the voters, it would otherwise win each attempt to connect.
+                    self.learned.borrow_mut().retain(|endpoint| endpoint.name != name);
                     format!("{name}: {}", status.message())
                 }
-                Err(Failure::Sent(status)) if self.may_repeat(kind, &status) => {
+                Err(Failure::Login(status)) if may_repeat(Kind::Repeatable, &status) => {
+                    format!("{name}: {}", status.message())
+                }
+                Err(Failure::Sent(status)) if may_repeat(kind, &status) => {
                     format!("{name}: {}", status.message())
                 }
                 Err(Failure::Login(status) | Failure::Sent(status)) => return Err(status.into()),
@@ -240,13 +236,6 @@ impl Cluster {
             self.note(&name, problem);
             sleep(PAUSE).await;
         }
-    }
-
-    fn may_repeat(&self, kind: Kind, status: &Status) -> bool {
-        if status.message().ends_with("rpc not supported for learner") {
-            return self.has_several_endpoints();
-        }
-        status.code() == Code::Unavailable && kind != Kind::Write
     }
 
     fn note(&self, name: &str, problem: String) {
@@ -263,7 +252,7 @@ impl Cluster {
             return Ok(Rc::clone(link));
         }
         let given = self.endpoints.iter().cloned().map(|endpoint| (endpoint, Duration::ZERO));
-        let learned = self.learned.borrow().clone();
+        let learned = self.learned.borrow().clone().into_iter().map(|endpoint| (endpoint, LEARNED_DELAY));
         let attempts = given.chain(learned).map(|(endpoint, delay)| Box::pin(self.connect(endpoint, delay)));
         let ((link, name), _) = select_ok(attempts).await?;
 
@@ -294,6 +283,15 @@ impl Cluster {
             sleep(PAUSE * 2).await;
         }
     }
+}
+
+/// A learner of etcd refuses most calls.
+fn is_from_learner(status: &Status) -> bool {
+    status.message().ends_with("rpc not supported for learner")
+}
+
+fn may_repeat(kind: Kind, status: &Status) -> bool {
+    status.code() == Code::Unavailable && kind != Kind::Write && !is_from_learner(status)
 }
 
 fn check_size(action: &str, bytes: usize, limit: usize) -> Result {
