@@ -240,7 +240,7 @@ impl World {
         true
     }
 
-    /// A process that begins to forward has no vote to pass on. It ends, and starts again unless it was to go for good.
+    /// A process that begins to forward has no vote to pass on. A machine that was to go for good is then lost.
     pub(super) fn end_departure(&mut self, at: usize) {
         if self.fleet.departures.remove(&self.members[at].id).is_some_and(|departure| departure.is_final) {
             self.operator.lost.insert(self.members[at].id);

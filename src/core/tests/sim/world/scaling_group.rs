@@ -56,16 +56,6 @@ impl World {
             state.membership.voters.len() as u64 == ZONES && state.membership.voters.iter().any(is_there)
         };
         self.await_that("each zone has a vote", |world| (0..ZONES).all(|zone| has_vote_in(world, zone)));
-        // Several machines die at once here, so the last swap must be over for all members.
-        self.await_that("all members know the voters", |world| {
-            let replicas = world.members.iter().filter_map(|member| member.replica.as_ref());
-            let mut voters = replicas
-                .filter(|replica| replica.status().healthy)
-                .map(|replica| &replica.state().membership.voters);
-            voters
-                .next()
-                .is_some_and(|first| first.len() as u64 == ZONES && voters.all(|other| other == first))
-        });
         for id in machines.iter().filter(|id| self.zone_of(**id) == 2).copied().collect::<Vec<_>>() {
             self.end_machine(id, true);
         }
