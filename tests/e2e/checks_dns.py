@@ -152,6 +152,6 @@ def bad_clients(ctx):
             response = responses.read(int.from_bytes(responses.read(2)))
             expect(response.endswith(socket.inet_aton("10.0.0.1")), f"the response beside idle connections: {response}")
         files = len(list(pathlib.Path(f"/proc/{server.process.process.pid}/fd").iterdir()))
-        expect(files < 320, f"the server has {files} open files")
+        expect(files < 300, f"the server has {files} open files")
     server.wait_for("web.DOMAIN", "10.0.0.1")
     expect("panicked" not in server.process.output(), "the server has panicked")

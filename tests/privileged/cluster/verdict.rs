@@ -20,6 +20,8 @@ const OUTAGE_MIN: u64 = 2_500_000;
 const PROMISE_MIN: u64 = 500_000;
 /// The voters have learned this long afterwards that a promise is settled, even if TCP repeats packets.
 const WITHDRAWAL_MAX: u64 = 1_000_000;
+/// A silent leader has made no promise for this long before its successor is elected.
+const ELECTION_TIMEOUT: u64 = 1_000_000;
 
 /// All keys with a value, as listed by one member in the end.
 pub type Tree = BTreeMap<String, Value>;
@@ -255,9 +257,10 @@ fn restarted_at(history: &History, writes: &[u64], lease: &Lease) -> Option<u64>
         let is_outage =
             |other: &[u64]| other[1] - other[0] >= OUTAGE_MIN && (from..=gap[1]).contains(&other[1]);
         let settled = gap[0].saturating_sub(WITHDRAWAL_MAX);
+        let failed = gap[0].max(gap[1].saturating_sub(ELECTION_TIMEOUT));
         history.has_start_between(from, gap[1])
             || gaps().any(is_outage)
-            || history.has_late_keep_alive(PROMISE_MIN, settled, gap[1])
+            || history.has_late_keep_alive(PROMISE_MIN, settled, failed)
     });
     restarts.rfind(|gap| lease.acknowledged < gap[1] && gap[0] <= lease.seen).map(|gap| gap[1])
 }
