@@ -14,7 +14,7 @@ use std::time::Duration;
 /// The context of a vote whose sender knows of open promises.
 const OPEN_PROMISES: &[u8] = b"open promises";
 
-/// The age of a report that may be of any time. Older programs send only such reports.
+/// Stands for the term and the time of a report if they are unknown, as in the votes of older programs.
 const UNDATED: (u64, u64) = (0, 0);
 
 /// What every member knows about promises. It is kept in memory only.

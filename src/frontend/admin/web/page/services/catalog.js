@@ -46,7 +46,7 @@ export class Catalog extends Store {
   #history = new History();
   /** The revision up to which the history was read, and when. */
   #position = { revision: 0, time: 0 };
-  /** @type {Map<string, number>} That revision for the reason of each instance that was removed. */
+  /** @type {Map<string, number>} For each removed instance, the revision up to which its key in `_down` was checked. */
   #reasonPositions = new Map();
 
   /**
