@@ -274,6 +274,25 @@ def first_leader(ctx):
         expect(waiting.result() == 200 or read() == 200, "the call succeeds after the election")
 
 
+@check("network-watch-begins-during-an-election")
+def watch_during_election(ctx):
+    """etcd's `etcdctl watch` requires a leader, and would end after "no leader". The long timeout prolongs the election."""
+    member, leader = sorted(ctx.static_cluster(2, extra=("--election-timeout", "20000")), key=lambda member: member.leads())
+    gateway.put(member, "/key", "before")
+    leader.kill()
+    eventually(lambda: metric(member.url, "etcd_server_has_leader") == 0, 30, "the member has no leader")
+    watch = start(ctx, "watch", *etcdctl_command(ctx, [member]), "watch", "--rev=1", "/key")
+
+    def await_value(value):
+        eventually(lambda: value in watch.output().splitlines() or not watch.alive, 60, f"the watch gets {value}")
+        expect(watch.alive, f"the watch has ended: {watch.output()}")
+
+    await_value("before")
+    ctx.wait_healthy([leader.start(), member], 60)
+    gateway.put(member, "/key", "after")
+    await_value("after")
+
+
 def restart_alone(member, others):
     member.stop()
     for other in others:

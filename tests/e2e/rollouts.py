@@ -9,6 +9,8 @@ does not become healthy. Needs root, and the environment of run.py.
 """
 
 import argparse
+import contextlib
+import http.client
 import itertools
 import os
 import signal
@@ -29,6 +31,17 @@ TTL = 10
 HEALTHY_WITHIN = 120
 
 
+def read(call):
+    """Repeats a read, as clients do: a machine without a place ends its connections when it changes its member or its role."""
+
+    def attempt():
+        with contextlib.suppress(OSError, http.client.HTTPException, CheckFailed):
+            return [call()]
+        return None
+
+    return wait_for(attempt, "a read succeeds")[0]
+
+
 class Services:
     """The programs of one machine. They know only its own daemon."""
 
@@ -41,7 +54,7 @@ class Services:
             done = wait_for(lambda: (done := ctx.run(*theirs, *arguments)).returncode == 0 and done, f"etcdctl {arguments[0]}")
             return done.stdout
 
-        watch = ["watch", "--prefix", f"--rev={Client(machine).revision() + 1}", PREFIX]
+        watch = ["watch", "--prefix", f"--rev={read(Client(machine).revision) + 1}", PREFIX]
         self.watches = [start(ctx, f"{machine.name}-watch-{at}", *tool, *watch) for at, tool in enumerate((theirs, ours))]
         lease = etcdctl("lease", "grant", ttl).split()[1]
         announce = [ctx.programs["quorate"], "v2", "--no-sync", "--endpoints", machine.url, "announce", "--ttl", ttl, self.keys[1], "up"]
@@ -131,7 +144,7 @@ def run(ctx, count, machines, kills, zones=0, flags=(), ttl=TTL, report=lambda l
     # The key of a lost renewal expires meanwhile.
     time.sleep(ttl)
     group.verify(f"{PREFIX}marker")
-    first = Client(group.running[0].machine).pairs(PREFIX)
+    first = read(lambda: Client(group.running[0].machine).pairs(PREFIX))
     expect({key for services in group.running for key in services.keys} <= set(first), f"the keys at the end are {sorted(first)}")
     return f"{count} replacements; new machines were healthy after {statistics.median(waits):.1f} s (median), and {max(waits):.1f} s at most"
 

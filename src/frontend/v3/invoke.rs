@@ -93,7 +93,10 @@ async fn admit(app: &App, method: &Method, needs_leader: bool) -> Result<()> {
     if !app.is_announced() || (needs_leader && !app.member.has_found_leader()) {
         Box::pin(admit_during_start(app, method, needs_leader)).await?;
     }
-    if needs_leader && (app.member.status().leader == 0 || app.member.is_cut_off()) {
+    // A watch often arrives during an election, because its last member was the leader. etcd's Go client would
+    // give it up after "no leader". So it gets the time that an open watch has.
+    let awaits_election = method.path == WATCH;
+    if needs_leader && (app.member.is_cut_off() || (app.member.status().leader == 0 && !awaits_election)) {
         return Err(BackendError::NoLeader.into());
     }
     Ok(())
