@@ -19,8 +19,8 @@ pub struct ReplicaConfig {
     pub seed: u64,
     /// The interval of [`Input::Tick`](super::Input::Tick).
     pub tick: Duration,
-    /// Minimum election timeout, in ticks. The actual timeout is random, between one and two times
-    /// this value.
+    /// The election timeout, in ticks. An election that fails is repeated after a random time, between
+    /// one and two times this value.
     pub election_ticks: usize,
     /// Time after which a request fails.
     pub request_timeout: Duration,

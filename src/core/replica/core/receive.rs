@@ -38,6 +38,7 @@ impl Replica {
         for message in messages {
             self.receive_message(now, from, message);
         }
+        self.elections.failover().on_heard(&self.node, now, from);
         self.update_status(now);
         if !is_member {
             return;

@@ -54,7 +54,7 @@ impl Replica {
         let raft = self.node.raft();
         let is_reluctant = raft.leader_id != 0 && self.log.disk().health(now) != DiskHealth::Normal;
         if raft.state == StateRole::Leader || (self.may_campaign() && !is_reluctant) {
-            self.elections.tick(&mut self.node, &self.peers, &self.participant, &mut self.rng);
+            self.elections.tick(&mut self.node, &self.peers, &self.participant, &mut self.rng, now);
         } else {
             elections::tick_without_campaign(&mut self.node, &self.participant);
         }

@@ -1,7 +1,7 @@
 //! Decides when this member campaigns.
 //!
-//! Normally `raft` campaigns after an election timeout without a leader. A member campaigns earlier
-//! after its start, and when the process of its leader is gone (`failover`). It campaigns later if its
+//! `raft` campaigns after a random time of one to two election timeouts without a leader. A member campaigns
+//! earlier after its start, and when it has lost its leader (`failover`). It campaigns later if its
 //! disk is slow, and not at all while it could not lead ([`may_campaign`]).
 
 mod failover;
@@ -14,6 +14,7 @@ use crate::replica::peers::Peers;
 use raft::StateRole;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
+use std::time::Duration;
 
 /// After a start, a member without a leader campaigns within this many ticks instead of a whole
 /// election timeout. Pre-vote makes this harmless if there is a leader.
@@ -75,9 +76,11 @@ impl Elections {
         peers: &Peers,
         participant: &Participant,
         rng: &mut ChaCha8Rng,
+        now: Duration,
     ) {
         self.draw_timeout(node, rng);
         node.raw_mut().tick();
+        self.failover.tick(node, now);
         self.campaign_early(node, peers, participant);
     }
 
@@ -85,11 +88,13 @@ impl Elections {
     /// replaces them with timeouts from the seed of this member, so that a run can be repeated.
     fn draw_timeout(&mut self, node: &mut RaftNode, rng: &mut ChaCha8Rng) {
         let ticks = node.config().election_ticks;
+        // The turns of `failover` come first.
+        let shortest = if failover::has_leader(node) { ticks + ticks / 2 } else { ticks };
         let raft = node.raft_mut();
         let current = (raft.term, raft.state, raft.leader_id);
         if self.drawn_for != current {
             self.drawn_for = current;
-            self.timeout = rng.random_range(ticks..2 * ticks);
+            self.timeout = rng.random_range(shortest..2 * ticks);
         }
         raft.set_randomized_election_timeout(self.timeout);
     }

@@ -24,8 +24,10 @@ fn announce(net: &mut Net, id: u64) {
     net.run(3);
 }
 
+/// Leaves time for an election, because the restarted member may have been the leader.
 fn announce_all(net: &mut Net) {
     (1..=3).for_each(|id| announce(net, id));
+    net.run(20);
 }
 
 fn finish_upgrade(net: &mut Net, at: u64) {

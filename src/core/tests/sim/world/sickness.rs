@@ -77,13 +77,14 @@ impl World {
     /// Causes each fault once, in a random order.
     pub fn run_sicknesses(&mut self) {
         self.begin_renewals();
-        let mut faults: [fn(&mut Self, usize, usize); 8] = [
+        let mut faults: [fn(&mut Self, usize, usize); 9] = [
             Self::leader_hangs,
             Self::leader_is_slow,
             Self::follower_hangs,
             Self::all_hang,
             Self::all_are_slow,
             Self::leader_is_killed,
+            Self::leader_falls_silent,
             Self::one_link_is_refused,
             Self::follower_returns,
         ];
@@ -287,6 +288,18 @@ impl World {
         let was_split = self.members.len() > 3 && self.status_of(follower).term > term + 1;
         self.coverage.note_many("split votes after a kill", u64::from(was_split));
         assert!(was_split || self.now - killed <= 250, "a write took {} ms", self.now - killed);
+    }
+
+    /// The limits allow for the last heartbeat, and for clocks that are 10 % off.
+    fn leader_falls_silent(&mut self, leader: usize, follower: usize) {
+        let (term, killed) = (self.status_of(leader).term, self.now);
+        self.stop(leader, killed + 3_000, true);
+        self.live_for(750);
+        assert_eq!(self.status_of(follower).leader, self.members[leader].id, "a campaign before the timeout");
+        self.expect_write(follower, 2_500);
+        let was_split = self.members.len() > 3 && self.status_of(follower).term > term + 1;
+        self.coverage.note_many("split votes after a silence", u64::from(was_split));
+        assert!(was_split || self.now - killed <= 1_300, "a write took {} ms", self.now - killed);
     }
 
     fn one_link_is_refused(&mut self, leader: usize, follower: usize) {
