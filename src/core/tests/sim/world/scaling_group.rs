@@ -14,6 +14,9 @@ pub(super) const ZONES: u64 = 3;
 /// The longest time for which the discovery service is down.
 const SERVICE_DOWN_MS: u64 = 5_000;
 
+/// The time without power for a zone that the quorum needs.
+const ZONE_DOWN_MS: u64 = 5_000;
+
 impl World {
     pub fn run_scaling_group(&mut self, group: Group) {
         let mut machines: VecDeque<u64> = (1..=self.options.members).collect();
@@ -55,8 +58,15 @@ impl World {
             let is_there = |id: &u64| world.zone_of(*id) == zone && !world.operator.lost.contains(id);
             state.membership.voters.len() as u64 == ZONES && state.membership.voters.iter().any(is_there)
         };
-        self.await_that("each zone has a vote", |world| (0..ZONES).all(|zone| has_vote_in(world, zone)));
-        for id in machines.iter().filter(|id| self.zone_of(**id) == 2).copied().collect::<Vec<_>>() {
+        let in_zone: Vec<u64> = machines.iter().copied().filter(|id| self.zone_of(*id) == 2).collect();
+        loop {
+            self.await_that("each zone has a vote", |world| (0..ZONES).all(|zone| has_vote_in(world, zone)));
+            if self.has_quorum_without(&in_zone) {
+                break;
+            }
+            self.switch_off_and_on(&in_zone);
+        }
+        for id in in_zone {
             self.end_machine(id, true);
         }
         let count = self.options.members_max.min(6);
@@ -71,6 +81,26 @@ impl World {
         self.start_in_zone(2, None);
         self.await_that("the zone has a vote again", |world| has_vote_in(world, 2));
         self.coverage.note("zones that returned");
+    }
+
+    /// Whether the other machines are a quorum of the voters that they know. They may not know of the last swap yet.
+    fn has_quorum_without(&self, gone: &[u64]) -> bool {
+        let stays = |id: &u64| !gone.contains(id) && !self.operator.lost.contains(id);
+        let others = self.members.iter().filter(|member| stays(&member.id));
+        let states = others.filter_map(|member| Some(member.replica.as_ref()?.state()));
+        states.max_by_key(|state| state.applied).is_some_and(|state| quorum(&state.membership, stays))
+    }
+
+    /// Without a quorum, the cluster only promises to continue when the members return.
+    fn switch_off_and_on(&mut self, machines: &[u64]) {
+        for at in machines.iter().map(|id| (id - 1) as usize) {
+            if self.members[at].replica.is_some() {
+                self.stop(at, self.now + ZONE_DOWN_MS, true);
+            }
+        }
+        self.step_for(ZONE_DOWN_MS);
+        self.await_health(machines);
+        self.coverage.note("zones that failed during a swap");
     }
 
     fn start_in_zone(&mut self, zone: u64, at_address_of: Option<u64>) -> u64 {
