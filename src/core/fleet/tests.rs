@@ -38,7 +38,11 @@ fn answered(url: &str, kind: &str) -> Event {
         is_unwell: kind == "unwell",
         offers_place: kind == "offer",
         applied: 5,
-        safety: Some(Safety { safe_index: if is_repairing { 0 } else { 5 }, is_repairing, awaited_voter: 0 }),
+        safety: Some(Safety {
+            safe_index: if is_repairing { 0 } else { 5 },
+            is_repairing,
+            ..Safety::default()
+        }),
     };
     Event::Answered { url: url.to_owned(), answer: Box::new(answer) }
 }

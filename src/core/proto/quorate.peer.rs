@@ -303,6 +303,9 @@ pub struct Safety {
     /// The voter that is silent or stops; 0 if there is none.
     #[prost(fixed64, tag = "3")]
     pub awaited_voter: u64,
+    /// The term of the leader that has measured this.
+    #[prost(uint64, tag = "4")]
+    pub term: u64,
 }
 /// How a member has answered the heartbeats of this leader and of those before it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -33,6 +33,8 @@ pub struct Probation {
     index: Option<u64>,
     /// Since when the leader has had nothing to repair.
     idle_since: Option<Duration>,
+    /// The term and the awaited voter of the last report.
+    situation: (u64, u64),
     is_over: bool,
 }
 
@@ -68,6 +70,11 @@ impl Probation {
     pub(crate) fn observe(&mut self, now: Duration, election_timeout: Duration, safety: Option<Safety>) {
         let Some(safety) = safety else { return self.end() };
         let Some(index) = self.index else { return };
+        // A machine that forwards gets few reports, and may have missed a repair between two that differ.
+        let situation = (safety.term, safety.awaited_voter);
+        if std::mem::replace(&mut self.situation, situation) != situation {
+            self.interrupt();
+        }
         self.idle_since = (!safety.is_repairing).then(|| self.idle_since.unwrap_or(now));
         let is_useless =
             self.idle_since.is_some_and(|since| now >= since + election_timeout * PATIENCE_TIMEOUTS);
@@ -87,7 +94,8 @@ impl Probation {
 #[cfg(test)]
 #[test]
 fn a_probation_ends_with_a_safe_index_or_when_nothing_can_be_repaired() {
-    // One report per second, after entry 7. A digit is the safe index, `r` a repair, and `|` an election.
+    // One report per second, after entry 7. A digit is the safe index, `r` a repair, and `|` a gap. `t` is from
+    // a later term, and `v` names a voter that nobody can replace.
     for (reports, is_over) in [
         ("7", true),
         ("666", false),
@@ -97,12 +105,17 @@ fn a_probation_ends_with_a_safe_index_or_when_nothing_can_be_repaired() {
         ("666r666", false),
         ("666|666", false),
         ("7rrr", true),
+        ("66ttt", false),
+        ("66tttt", true),
+        ("666vvv", false),
+        ("6vvvv", true),
     ] {
         let mut probation = Probation::default();
         probation.begin(7);
         for (second, report) in (0..).zip(reports.chars()) {
             let safe_index = report.to_digit(10).unwrap_or(0).into();
-            let safety = Safety { safe_index, is_repairing: report == 'r', awaited_voter: 0 };
+            let (awaited_voter, term) = ((report == 'v').into(), (report == 't').into());
+            let safety = Safety { safe_index, is_repairing: report == 'r', awaited_voter, term };
             match report {
                 '|' => probation.interrupt(),
                 _ => probation.observe(Duration::from_secs(second), Duration::from_secs(1), Some(safety)),

@@ -72,7 +72,7 @@ impl Healer {
 
     /// What the leader reports to all members. `None` while self-healing is off.
     pub(super) fn outlook(&self, node: &RaftNode, peers: &Peers, admission: &Admission) -> Option<Outlook> {
-        let safety = self.cluster(node, peers, admission, settings(node)?).safety();
+        let safety = self.cluster(node, peers, admission, settings(node)?).safety(node.raft().term);
         let timeout = node.config().election_timeout();
         let attendance = self.records.iter().filter_map(|(id, record)| record.report(*id, timeout)).collect();
         Some(Outlook { safety, attendance })

@@ -100,7 +100,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Tells machines that have just started whether an update may continue.
-    pub(super) fn safety(&self) -> Option<Safety> {
+    pub(super) fn safety(&self, term: u64) -> Option<Safety> {
         if !self.healing.guards_updates() {
             return None;
         }
@@ -125,6 +125,7 @@ impl<'a> Cluster<'a> {
             safe_index: matched.get(quorum).copied().unwrap_or(0),
             is_repairing: lacks_voter && has_help,
             awaited_voter: awaited.map_or(0, |voter| voter.id),
+            term,
         })
     }
 

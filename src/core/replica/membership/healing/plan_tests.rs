@@ -145,7 +145,7 @@ fn the_safe_index_survives_the_loss_of_a_voter() {
         (3, "v v v:silent=2 m m s:silent=2", Some((0, true))),
         (2, "v v s", None),
     ] {
-        let safety = with_cluster(size, members, |cluster| cluster.safety());
+        let safety = with_cluster(size, members, |cluster| cluster.safety(1));
         assert_eq!(safety.map(|it| (it.safe_index, it.is_repairing)), expected, "size {size}: {members}");
     }
 }
