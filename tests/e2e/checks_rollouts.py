@@ -1,9 +1,11 @@
 """Self-healing in a fleet whose machines come and go: health during an update, places, forwarders, and the one cluster."""
 
+import concurrent.futures
 import contextlib
 import json
 import shutil
 import socket
+import threading
 import time
 
 import gateway
@@ -153,6 +155,33 @@ def forwarder_leaves(ctx):
             client.recv(4096)
     wait_for(lambda: can_write(forwarder, "/own"), "a write after the change")
     expect_equal(ctx.get(stranger, "/own").status, 404, "the status of the key in the other cluster")
+
+
+@check("rollout-forwarder-gets-a-place", timeout=300)
+def forwarder_gets_a_place(ctx):
+    """Connections that still wait for a member end when the daemon becomes one. They would otherwise wait for 7 seconds."""
+    fleet = Fleet(ctx, flags=("-cluster-max-members", 4), vote_delay=NEVER)
+    fleet.start(4)
+    forwarder = fleet.join()
+    wait_for_log([forwarder], FORWARDS)
+    [standby] = fleet.standbys()
+    is_member = threading.Event()
+
+    def connect_repeatedly():
+        while not is_member.is_set():
+            with contextlib.suppress(ConnectionError), socket.create_connection((forwarder.host, forwarder.client_port), 6) as client:
+                client.sendall(b"GET /livez HTTP/1.1\r\nHost: 127.0.0.1\r\n\r\n")
+                client.recv(4096)
+            time.sleep(0.005)
+
+    with concurrent.futures.ThreadPoolExecutor(8) as pool:
+        clients = [pool.submit(connect_repeatedly) for _ in range(8)]
+        try:
+            standby.stop(PATIENCE)
+            wait_for_log([forwarder], "ready to serve client requests")
+        finally:
+            is_member.set()
+        expect_equal([error for client in clients if (error := client.exception())], [], "the errors of the clients")
 
 
 @check("rollout-token-is-lost", timeout=300)

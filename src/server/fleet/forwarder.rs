@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 /// The phase of the start while the daemon forwards.
 pub(crate) const FORWARDING: &str =
@@ -93,7 +93,12 @@ impl Forwarder {
                 }
             }
         };
-        let Ok((mut member, number)) = timeout(self.patience, connected).await else { return };
+        let (mut member, number) = tokio::select! {
+            connected = connected => connected,
+            () = sleep(self.patience) => return,
+            // The client should connect again, to the member that this daemon has become.
+            () = self.ended() => return,
+        };
         // A Unix socket has none of these options.
         _ = (tune(&client), tune(&member));
         tokio::select! {
@@ -130,6 +135,11 @@ impl Forwarder {
                 None
             }
         }
+    }
+
+    /// Returns when the machine no longer forwards.
+    async fn ended(&self) {
+        _ = self.route.clone().wait_for(|_| false).await;
     }
 
     /// Returns when the machine has left a route, or no longer forwards.
