@@ -37,6 +37,28 @@ fn a_standby_gets_a_vote_only_after_its_promotion() {
 }
 
 #[test]
+fn a_standby_of_a_busy_leader_has_caught_up_if_it_lacks_only_recent_entries() {
+    let mut net = Net::founded(1..=1);
+    net.change(1, MemberChange::Add { id: 2, peer_urls: vec!["http://m2:1".into()], standby: true }).unwrap();
+    net.join(2);
+    net.run(30);
+
+    // It answers heartbeats, but acknowledges none of the next entries.
+    net.full.insert(2, Vec::new());
+    for token in (0..200).map(Token) {
+        let key = Key::parse(b"/k");
+        let command = Command::Set { key, value: "v".into(), dir: false, ttl: None, refresh: false };
+        net.step(1, Input::Write { token, command });
+    }
+    for (ticks, has_caught_up) in [(2, true), (5, false)] {
+        net.run(ticks);
+        let leader = &net.members[&1];
+        assert!(leader.node.last_index() >= leader.node.matched(2) + 200);
+        assert_eq!(leader.peers.has_caught_up(&leader.node, 2), has_caught_up, "after {ticks} more ticks");
+    }
+}
+
+#[test]
 fn no_member_may_be_stopped_as_soon_as_the_leader_is_unreachable() {
     let mut net = Net::founded(1..=3);
     for (id, peer) in [(1, 2), (1, 3), (2, 1), (2, 3), (3, 1), (3, 2)] {
