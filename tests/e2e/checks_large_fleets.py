@@ -37,7 +37,9 @@ def with_default_settings(ctx):
 
 @check("large-fleet-with-data-on-each-machine", timeout=500, needs=[PROCESSOR])
 def with_data_everywhere(ctx):
-    start_at_once(ctx, members=MACHINES, flags=("-cluster-max-members", MACHINES))
+    """Each member shakes hands with all others. They share one processor here, so they get ten times the usual timeouts."""
+    timeouts = ("-election-timeout", 10_000, "-heartbeat-interval", 1000)
+    start_at_once(ctx, members=MACHINES, flags=("-cluster-max-members", MACHINES, *timeouts))
 
 
 @check("large-load-and-a-distant-standby", timeout=300, needs=[PROCESSOR])
