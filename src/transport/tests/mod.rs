@@ -32,6 +32,7 @@ const CLUSTER: u64 = 0xc1;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 #[derive(Debug, PartialEq)]
+#[expect(clippy::large_enum_variant, reason = "most events are frames")]
 enum Event {
     Frame(u64, Frame),
     Snapshot(u64, Bytes, Vec<Record>),
