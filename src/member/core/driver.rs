@@ -448,6 +448,9 @@ impl Driver {
 
     fn write_to_log(&mut self, write: LogWrite) -> Result<(), ServerError> {
         crash_point!("write.sent");
+        if let Some(state) = &write.install {
+            self.checkpoint_plan.on_snapshot(state.applied.index);
+        }
         self.checkpoint_plan.on_write(write.entries.iter().map(|e| e.data.len() as u64 + 64).sum());
         if self.context.disk.send(DiskJob::Write(write)).is_err() {
             return Err(self.log_thread_error());

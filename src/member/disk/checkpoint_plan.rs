@@ -110,6 +110,15 @@ impl CheckpointPlan {
         self.bytes_since += bytes;
     }
 
+    /// The snapshot of a leader replaces the state. It becomes a checkpoint itself, so the log counts from here.
+    pub(crate) fn on_snapshot(&mut self, index: u64) {
+        (self.last_index, self.bytes_since) = (index, 0);
+        if let Some(running) = &mut self.running {
+            // The snapshot can only be saved after it.
+            (running.priority, running.before) = (CheckpointPriority::Urgent, (index, 0));
+        }
+    }
+
     /// Returns a priority if a checkpoint of this state is due. The caller must then write it and report
     /// the result. `free_bytes` is the free space of the disk.
     pub(crate) fn begin_if_due(
@@ -351,6 +360,25 @@ mod tests {
         plan.on_done(MS);
         plan.on_write(999);
         assert!(!plan.is_due(&members(2), MS));
+    }
+
+    #[test]
+    fn the_state_of_a_snapshot_is_not_written_again() {
+        let ends: [fn(&mut CheckpointPlan, Duration); 2] =
+            [CheckpointPlan::on_done, CheckpointPlan::on_failed];
+        for end in ends {
+            let mut plan = CheckpointPlan::new(POLICY, 1, 0, 0);
+            assert!(plan.is_due(&state(100), MS));
+            assert!(!plan.is_late());
+            plan.on_snapshot(800);
+            assert!(plan.is_late(), "the snapshot waits for the running checkpoint");
+            end(&mut plan, MS);
+            plan.set_low_space(true);
+            assert!(!plan.is_due(&state(800), MS + PAUSE));
+            plan.set_low_space(false);
+            assert!(!plan.is_due(&state(899), MS + PAUSE));
+            assert!(plan.is_due(&state(900), MS + PAUSE));
+        }
     }
 
     #[test]
