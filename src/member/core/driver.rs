@@ -366,7 +366,7 @@ impl Driver {
         let now = self.context.clock.now();
         // The flush applies entries. Old copies of the state decide whether it may, and what it costs.
         let held_until = self.limit_old_states(now);
-        self.publisher.reclaim_view(&self.context);
+        self.publisher.reclaim_view(&self.replica, &self.context);
         let mut effects = self
             .replica
             .flush(now)

@@ -34,10 +34,10 @@ impl Publisher {
         self.readers.push(reply);
     }
 
-    /// Withdraws the published state if nobody has read it, so that the replica can change it in
-    /// place. Must be called before the state changes.
-    pub(crate) fn reclaim_view(&mut self, context: &DriverContext) {
-        if !context.published.take_was_read() {
+    /// Withdraws the published state if nobody has read it and entries will be applied, so that the
+    /// replica can change it in place. Must be called before the state changes.
+    pub(crate) fn reclaim_view(&mut self, replica: &Replica, context: &DriverContext) {
+        if !context.published.take_was_read() && replica.has_entries_to_apply() {
             context.published.set_view(None);
             self.view = None;
         }

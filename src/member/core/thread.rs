@@ -22,7 +22,9 @@ impl CoreRuntime {
     pub(crate) fn run(mut self, driver: Driver, linger: oneshot::Receiver<()>) {
         let Some(runtime) = &mut self.0 else { return };
         crate::store::on_start_of_freeing(crate::system::lower_thread_priority);
-        let checkpoint_thread = runtime.block_on(driver.run());
+        // A task runs as soon as a message wakes it. For the future of `block_on`, tokio would first poll the sockets again.
+        let driver = runtime.spawn(driver.run());
+        let checkpoint_thread = runtime.block_on(driver).expect("the driver catches its panics");
         let _ = runtime.block_on(linger);
         // Waits for the checkpoint, so that nothing writes to the data directory afterwards.
         drop(checkpoint_thread);

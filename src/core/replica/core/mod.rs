@@ -120,6 +120,11 @@ impl Replica {
         }
     }
 
+    /// Whether entries are committed but not applied, so that the next [`Self::flush`] may change the store.
+    pub fn has_entries_to_apply(&self) -> bool {
+        self.node.committed() > self.node.applied()
+    }
+
     /// Whether clients should go to another member. An election or a hand-over does not cause this.
     pub fn is_cut_off(&self) -> bool {
         self.health.is_cut_off(&self.node, &self.peers)
