@@ -28,12 +28,20 @@ use crate::proto::state::{Record, record::Body};
 /// 18 MiB with this size. Smaller items would need more space for sled's index.
 const ITEM_LEN: usize = 8 << 10;
 
+/// Most of sled's work is for each item, not for each byte. So the items after the first [`SMALL_ITEMS`] are
+/// larger. The cache then has 72 MiB, which a member with so many keys can afford.
+const LARGE_ITEM_LEN: usize = 32 << 10;
+const SMALL_ITEMS: u64 = (256 << 20) / ITEM_LEN as u64;
+
 /// Number of empty items after the last written one. sled splits a leaf with 17 keys.
 const ITEMS_AHEAD: u64 = 17;
 
 /// Number of lookups of each item. sled evicts pages from a shard of its cache only at every 64th
 /// access to the shard. Without the lookups, the cache would grow to hundreds of megabytes.
 const CACHE_LOOKUPS: usize = 8;
+
+/// The two insertions of an item access its leaf as often as this many lookups.
+const INSERT_ACCESSES: usize = 4;
 
 /// Configured size of sled's cache, in bytes. For the actual size, see [`ITEM_LEN`].
 const CACHE_BYTES: u64 = 4 << 20;
@@ -126,14 +134,14 @@ impl Writer {
         let start = self.stream.len();
         encode(&mut self.stream);
         self.checksum.add(&self.stream[start..]);
-        self.write_items(self.stream.len() - self.stream.len() % ITEM_LEN)
+        self.write_items(self.stream.len() - self.stream.len() % self.items.item_len())
     }
 
     /// Moves the first `len` bytes of the stream to the database.
     fn write_items(&mut self, len: usize) -> Result<(), StorageError> {
         let dir = &self.written.dir;
-        for item in self.stream[..len].chunks(ITEM_LEN) {
-            self.unchecked_bytes += ITEM_LEN as u64;
+        for item in self.stream[..len].chunks(self.items.item_len()) {
+            self.unchecked_bytes += item.len() as u64;
             if self.unchecked_bytes >= SPACE_CHECK_BYTES {
                 self.unchecked_bytes = 0;
                 files::check_space("writing a checkpoint in", dir, self.reserve_bytes)?;
@@ -190,10 +198,14 @@ impl ItemWriter {
         Ok(Self { tree, next: 0 })
     }
 
+    fn item_len(&self) -> usize {
+        if self.next < SMALL_ITEMS { ITEM_LEN } else { LARGE_ITEM_LEN }
+    }
+
     fn write(&mut self, item: &[u8]) -> sled::Result<()> {
         self.tree.insert((self.next + ITEMS_AHEAD).to_be_bytes(), sled::IVec::default())?;
         self.tree.insert(self.next.to_be_bytes(), item)?;
-        evict_older(&self.tree, self.next)?;
+        evict_older(&self.tree, self.next, CACHE_LOOKUPS - INSERT_ACCESSES)?;
         self.next += 1;
         if self.next.is_multiple_of(FLUSH_ITEMS) {
             self.tree.flush()?;
@@ -203,8 +215,8 @@ impl ItemWriter {
 }
 
 /// Makes sled drop leaves before that of `item` from its cache; see [`CACHE_LOOKUPS`].
-fn evict_older(tree: &sled::Tree, item: u64) -> sled::Result<()> {
-    (0..CACHE_LOOKUPS).try_for_each(|_| tree.contains_key(item.to_be_bytes()).map(drop))
+fn evict_older(tree: &sled::Tree, item: u64, lookups: usize) -> sled::Result<()> {
+    (0..lookups).try_for_each(|_| tree.contains_key(item.to_be_bytes()).map(drop))
 }
 
 /// Passes the records of a database without the tail to `build`. Returns its result if all records
@@ -292,7 +304,7 @@ impl<'a> RecordReader<'a> {
                 self.trees.pop();
                 continue;
             };
-            evict_older(tree, self.next).map_err(failed)?;
+            evict_older(tree, self.next, CACHE_LOOKUPS).map_err(failed)?;
             if *key != self.next.to_be_bytes() {
                 return Err(self.damaged("an item is missing"));
             }

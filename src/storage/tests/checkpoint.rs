@@ -54,6 +54,22 @@ fn records_of_any_size_are_loaded_in_order() {
     }
 }
 
+#[test]
+fn a_checkpoint_with_both_sizes_of_items_is_loaded_whole() {
+    let (dir, checkpoints) = saved(&[]);
+    let page = |number: usize| {
+        let value = vec![number as u8; 1_000_000 + number];
+        let node = Node { key: format!("/{number}").into(), value: value.into(), ..Node::default() };
+        Record { body: Some(Body::Page(Page { nodes: vec![node] })) }
+    };
+    let records = || state(at(7, 2), 3).into_iter().chain((0..290).map(page));
+    checkpoints.save(at(7, 2), records()).unwrap();
+    let blobs = fs::read_dir(dir.path().join("0000000000000007/blobs")).unwrap().count();
+    assert_eq!(blobs, 0, "sled writes no leaf again as a whole");
+    let loaded = checkpoints.load_newest(0, |loaded| loaded.eq(records())).unwrap();
+    assert!(loaded.unwrap().content);
+}
+
 /// Root can check the directory of another user. An interrupted check must not leave files there.
 #[test]
 fn reading_without_writing_creates_no_files_in_the_directory() {
