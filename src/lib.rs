@@ -139,6 +139,7 @@ mod logging;
 mod member;
 mod proto;
 mod server;
+mod setting;
 mod storage;
 mod system;
 mod text;

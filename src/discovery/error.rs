@@ -1,5 +1,7 @@
 //! Errors of discovery. Most messages contain a remedy.
 
+use crate::setting::{Audience, Setting};
+use std::fmt;
 use std::time::Duration;
 
 /// An error that prevents a member from joining through discovery. Retrying does not help, because
@@ -8,7 +10,6 @@ use std::time::Duration;
 #[non_exhaustive]
 pub enum DiscoveryError {
     /// The discovery URL is invalid.
-    #[error("discovery: bad discovery URL {url:?}: {reason}")]
     BadUrl {
         /// The URL.
         url: String,
@@ -16,10 +17,6 @@ pub enum DiscoveryError {
         reason: String,
     },
     /// The service did not return a usable response in time.
-    #[error(
-        "discovery: no answer from {url} within {} s: {reason}; is the URL right, and the service up?",
-        waited.as_secs()
-    )]
     Unreachable {
         /// The discovery URL.
         url: String,
@@ -29,10 +26,6 @@ pub enum DiscoveryError {
         reason: String,
     },
     /// The response is not one of the v2 keys API.
-    #[error(
-        "discovery: bad discovery endpoint: {url} returned {answer}, which is no response of the etcd v2 keys API; \
-         check the URL and its token"
-    )]
     BadEndpoint {
         /// The requested URL.
         url: String,
@@ -40,33 +33,21 @@ pub enum DiscoveryError {
         answer: String,
     },
     /// The token does not exist.
-    #[error(
-        "discovery: size key not found: the token of {url} does not exist; check the URL. If its cluster runs, do not \
-         create the token: the leader restores it, and -peers finds the members meanwhile. For a new cluster, get a \
-         token with `curl http://HOST:4001/new?size=N` at a running member"
-    )]
     SizeMissing {
         /// The discovery URL.
         url: String,
     },
     /// The settings for a service with the v3 API are invalid.
-    #[error("discovery: {reason}")]
     BadSettings {
         /// The problem.
         reason: String,
     },
     /// The token does not exist at a service with the v3 API.
-    #[error(
-        "discovery: size key not found: {url} does not exist; check -discovery-token. If its cluster runs, do not create \
-         the token: the leader restores it, and -peers finds the members meanwhile. For a new cluster, create it with \
-         `quorate ctl put /_etcd/registry/TOKEN/_config/size N` at the service"
-    )]
     TokenMissing {
         /// The endpoints and the directory of the token.
         url: String,
     },
     /// The size of the cluster is not a positive number.
-    #[error("discovery: size key is bad: {url}/_config/size is {size:?}, it must be a positive number")]
     SizeBad {
         /// The discovery URL.
         url: String,
@@ -74,12 +55,6 @@ pub enum DiscoveryError {
         size: String,
     },
     /// Other members have taken all slots.
-    #[error(
-        "discovery: cluster is full: all {size} slots of {url} are taken, by {}; \
-         add this member with `quorate ctl member add` and start it with -initial-cluster-state existing, or use a new \
-         discovery URL for a new cluster",
-        holders.join(", ")
-    )]
     Full {
         /// The discovery URL.
         url: String,
@@ -89,10 +64,6 @@ pub enum DiscoveryError {
         holders: Vec<String>,
     },
     /// This member's ID is registered with another value.
-    #[error(
-        "discovery: found duplicate id {id:x}: it is registered as {theirs:?}, but this member is {ours:?}; \
-         start this member with the registered name and peer URLs, or use a new discovery URL"
-    )]
     DuplicateId {
         /// The ID.
         id: u64,
@@ -102,10 +73,6 @@ pub enum DiscoveryError {
         ours: String,
     },
     /// Another member has the same name.
-    #[error(
-        "discovery: found duplicate name {name:?}: {theirs:?} is registered as {their_id}, and this member is \
-         {ours:?} ({id:x}); give each member a unique -name, and if both are registered, use a new discovery URL"
-    )]
     DuplicateName {
         /// The name.
         name: String,
@@ -119,10 +86,6 @@ pub enum DiscoveryError {
         theirs: String,
     },
     /// Another member has a peer URL of this member, which has not registered.
-    #[error(
-        "discovery: {peer_url} belongs to {theirs:?}, and this member is {ours:?}; correct its \
-         -initial-advertise-peer-urls"
-    )]
     DuplicateUrl {
         /// The common URL.
         peer_url: String,
@@ -132,9 +95,6 @@ pub enum DiscoveryError {
         ours: String,
     },
     /// Two registrations have a name or a URL in common.
-    #[error(
-        "discovery: registrations {first:?} and {second:?} at {url} have {what} in common; use a new discovery URL"
-    )]
     Collision {
         /// The discovery URL.
         url: String,
@@ -146,7 +106,6 @@ pub enum DiscoveryError {
         what: String,
     },
     /// The value of a registration is invalid.
-    #[error("discovery: invalid registration {key} = {value:?}: {reason}")]
     BadRegistration {
         /// The key.
         key: String,
@@ -156,11 +115,75 @@ pub enum DiscoveryError {
         reason: String,
     },
     /// The service rejected a request.
-    #[error("discovery: {url} refused: {reason}")]
     Refused {
         /// The requested URL.
         url: String,
         /// The error that the service returned.
         reason: String,
     },
+}
+
+impl DiscoveryError {
+    pub(crate) fn message(&self, audience: Audience) -> String {
+        let peers = audience.name(Setting::Peers);
+        match self {
+            Self::BadUrl { url, reason } => format!("discovery: bad discovery URL {url:?}: {reason}"),
+            Self::Unreachable { url, waited, reason } => format!(
+                "discovery: no answer from {url} within {} s: {reason}; is the URL right, and the service up?",
+                waited.as_secs()
+            ),
+            Self::BadEndpoint { url, answer } => format!(
+                "discovery: bad discovery endpoint: {url} returned {answer}, which is no response of the etcd v2 keys API; \
+                 check the URL and its token"
+            ),
+            Self::SizeMissing { url } => format!(
+                "discovery: size key not found: the token of {url} does not exist; check the URL. If its cluster runs, do not \
+                 create the token: the leader restores it, and {peers} finds the members meanwhile. For a new cluster, get a \
+                 token with `curl http://HOST:4001/new?size=N` at a running member"
+            ),
+            Self::BadSettings { reason } => format!("discovery: {reason}"),
+            Self::TokenMissing { url } => format!(
+                "discovery: size key not found: {url} does not exist; check -discovery-token. If its cluster runs, do not create \
+                 the token: the leader restores it, and {peers} finds the members meanwhile. For a new cluster, create it with \
+                 `quorate ctl put /_etcd/registry/TOKEN/_config/size N` at the service"
+            ),
+            Self::SizeBad { url, size } => format!(
+                "discovery: size key is bad: {url}/_config/size is {size:?}, it must be a positive number"
+            ),
+            Self::Full { url, size, holders } => format!(
+                "discovery: cluster is full: all {size} slots of {url} are taken, by {}; \
+                 add this member with {} and start it with {}, or use a new \
+                 discovery URL for a new cluster",
+                holders.join(", "),
+                audience.add_member(),
+                audience.join()
+            ),
+            Self::DuplicateId { id, theirs, ours } => format!(
+                "discovery: found duplicate id {id:x}: it is registered as {theirs:?}, but this member is {ours:?}; \
+                 start this member with the registered name and peer URLs, or use a new discovery URL"
+            ),
+            Self::DuplicateName { name, id, ours, their_id, theirs } => format!(
+                "discovery: found duplicate name {name:?}: {theirs:?} is registered as {their_id}, and this member is \
+                 {ours:?} ({id:x}); give each member a unique {}, and if both are registered, use a new discovery URL",
+                audience.name(Setting::Name)
+            ),
+            Self::DuplicateUrl { peer_url, theirs, ours } => format!(
+                "discovery: {peer_url} belongs to {theirs:?}, and this member is {ours:?}; correct its {}",
+                audience.name(Setting::InitialAdvertisePeerUrls)
+            ),
+            Self::Collision { url, first, second, what } => format!(
+                "discovery: registrations {first:?} and {second:?} at {url} have {what} in common; use a new discovery URL"
+            ),
+            Self::BadRegistration { key, value, reason } => {
+                format!("discovery: invalid registration {key} = {value:?}: {reason}")
+            }
+            Self::Refused { url, reason } => format!("discovery: {url} refused: {reason}"),
+        }
+    }
+}
+
+impl fmt::Display for DiscoveryError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message(Audience::Operator))
+    }
 }

@@ -72,7 +72,7 @@ impl Config {
     pub fn validate(&self) -> Result<Bootstrap, ConfigError> {
         let current = config::Config::from(self.clone());
         current.validate()?;
-        current.bootstrap().map_err(ConfigError::for_programs)
+        current.bootstrap()
     }
 
     /// Returns warnings about settings that are valid, but probably a mistake.

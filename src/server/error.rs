@@ -1,8 +1,9 @@
 //! Errors of the start of a member, and of its departure.
 
-use super::config::{ConfigError, for_programs};
+use super::config::ConfigError;
 use crate::discovery::DiscoveryError;
 use crate::member::ServerError;
+use crate::setting::{Audience, Setting};
 use crate::storage::StorageError;
 use crate::tls::TlsError;
 use std::error::Error;
@@ -84,20 +85,27 @@ pub enum StartError {
 impl StartError {
     /// The message with flags and commands.
     pub(crate) fn for_operator(&self) -> String {
+        self.message(Audience::Operator)
+    }
+
+    fn message(&self, audience: Audience) -> String {
         match self {
             Self::Config(error) => error.to_string(),
             Self::Tls(error) => error.to_string(),
             Self::Storage(error) => error.to_string(),
-            Self::Discovery(error) => error.to_string(),
-            Self::Dns(reason) => format!("cannot find the members with -discovery-srv: {reason}"),
+            Self::Discovery(error) => error.message(audience),
+            Self::Dns(reason) => {
+                format!("cannot find the members with {}: {reason}", audience.name(Setting::DiscoverySrv))
+            }
             Self::Listen { address, what, source } => {
-                format!("cannot listen on {address} for {what}: {source}{}", advice(source, what))
+                format!("cannot listen on {address} for {what}: {source}{}", advice(source, what, audience))
             }
             Self::Diverged { path, index } => format!(
                 "a majority of the other members confirmed that the state in {path} differs from theirs at log index {index}: it \
                  must not be served. Remove this member from the cluster, keep the directory for a bug report, and let the \
                  member join again with an empty one. If this state is the right one after all, start the member once with \
-                 -accept-state-at {index}"
+                 {} {index}",
+                audience.name(Setting::AcceptStateAt)
             ),
             Self::Damaged(reason) => format!(
                 "the data directory is damaged: {reason}; move it away, and let the member join the cluster again"
@@ -106,14 +114,18 @@ impl StartError {
             Self::Newer(reason) => {
                 format!("{reason}; start the version that wrote the data directory, or a newer one")
             }
-            Self::NotAdded { name, urls } => format!(
-                "the running cluster does not know a member at {urls}: add it with `quorate ctl member add {name} \
-                 --peer-urls={urls}`, then start this member again"
-            ),
+            Self::NotAdded { name, urls } => {
+                let command = format!("`quorate ctl member add {name} --peer-urls={urls}`");
+                format!(
+                    "the running cluster does not know a member at {urls}: add it with {}, then start this member again",
+                    audience.choose(&*command, audience.add_member())
+                )
+            }
             Self::AmongEtcds(url) => format!(
                 "this member has no data, but {url} belongs to an etcd, which Quorate cannot join. To swap a member, start it \
-                 with the data directory of its etcd; check --data-dir and its mount. To add or replace one, start etcd here \
-                 first, or swap the others first"
+                 with the data directory of its etcd; check {} and its mount. To add or replace one, start etcd here \
+                 first, or swap the others first",
+                audience.name(Setting::DataDir)
             ),
             Self::NoAnswer(reason) => {
                 format!("no member of the running cluster answers, so this member cannot join it: {reason}")
@@ -123,10 +135,11 @@ impl StartError {
                  raise its limit with `quorate healing --max-members`"
             ),
             Self::Refused(reason) => format!("the running cluster refuses this machine: {reason}"),
-            Self::Replaced { id } => crate::member::peers::participation::replaced_message(*id),
+            Self::Replaced { id } => crate::member::peers::participation::replaced_message(*id, audience),
             Self::Copied { id, url } => format!(
                 "member {id:x} already runs at {url}, with a copy of this data directory. Stop one of the two: both would \
-                 vote. To add another member, use `quorate ctl member add`, and start it with an empty data directory"
+                 vote. To add another member, use {}, and start it with an empty data directory",
+                audience.add_member()
             ),
             Self::Thread(error) => format!("cannot start a thread: {error}"),
         }
@@ -135,7 +148,7 @@ impl StartError {
 
 impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&for_programs(&self.for_operator()))
+        f.write_str(&self.message(Audience::Program))
     }
 }
 
@@ -187,18 +200,21 @@ pub enum LeaveError {
 }
 
 /// Returns advice for an address that is not available.
-fn advice(source: &io::Error, what: &str) -> String {
-    let flag =
-        if what == "clients" { "-addr or -listen-client-urls" } else { "-peer-addr or -listen-peer-urls" };
+fn advice(source: &io::Error, what: &str, audience: Audience) -> String {
+    let settings = match what {
+        "clients" => [Setting::Addr, Setting::ListenClientUrls],
+        _ => [Setting::PeerAddr, Setting::ListenPeerUrls],
+    };
+    let settings = settings.map(|setting| audience.name(setting)).join(" or ");
     match source.kind() {
         io::ErrorKind::AddrInUse => {
-            format!("; another process uses it: stop that process, or choose another address with {flag}")
+            format!("; another process uses it: stop that process, or choose another address with {settings}")
         }
         io::ErrorKind::AddrNotAvailable => {
-            format!("; this machine does not have this address: choose another with {flag}")
+            format!("; this machine does not have this address: choose another with {settings}")
         }
         io::ErrorKind::PermissionDenied => {
-            format!("; ports below 1024 need a privilege: choose another with {flag}")
+            format!("; ports below 1024 need a privilege: choose another with {settings}")
         }
         _ => String::new(),
     }

@@ -63,10 +63,7 @@ async fn launch(config: Config, cancel: &CancellationToken) -> Result<Server, St
         started = Box::pin(Server::launch(config, warnings, &machine, watch::Sender::default(), &mut tasks)) => started,
     };
     tasks.shutdown().await;
-    started.map_err(|error| match error {
-        StartError::Config(error) => error.for_programs().into(),
-        other => other,
-    })
+    started
 }
 
 fn abandoned_start(data_dir: &Path) -> Option<CancellationToken> {

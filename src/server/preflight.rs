@@ -5,6 +5,7 @@ use super::config::{Config, ConfigError, HttpUrl};
 use super::error::StartError;
 use super::start::{bootstrap, saved_data};
 use super::tls;
+use crate::setting::Setting;
 use crate::storage;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -12,7 +13,7 @@ use std::net::{SocketAddr, ToSocketAddrs as _};
 /// Checks the settings, the TLS files and the data directory, and adds to `warnings`. With
 /// `-strict-config`, the warnings become the error.
 pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(), StartError> {
-    config.validate_for_operator()?;
+    config.validate()?;
     warnings.extend(tls::inspect(config)?);
     let takes_over = saved_data::etcd_log_to_take_over(config).is_some();
     let is_new = !takes_over && !storage::has_member(&config.data_dir());
@@ -21,13 +22,16 @@ pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(
         saved_data::check(config, bootstrap::joins(config))?;
     }
     let inspect = if takes_over { storage::inspect_beside_etcd } else { storage::inspect };
-    warnings.extend(inspect(&config.data_dir(), config.wal_dir.as_deref())?);
+    warnings.extend(inspect(&config.data_dir(), config.wal_dir.as_deref(), config.audience)?);
     if is_new && saved_data::backup_to_restore(config).is_none() {
         config.bootstrap().inspect_err(|error| warnings.retain(|warning| *warning != error.0))?;
         if config.force_new_cluster {
             warnings.push(format!(
-                "-force-new-cluster has nothing to recover, because {} has no data: check -data-dir, or remove the flag",
-                config.data_dir().display()
+                "{} has nothing to recover, because {} has no data: check {}, or remove the {}",
+                config.name_of(Setting::ForceNewCluster),
+                config.data_dir().display(),
+                config.name_of(Setting::DataDir),
+                config.audience.choose("flag", "setting")
             ));
         }
     }
@@ -40,7 +44,8 @@ pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(
     warnings.retain(|warning| seen.insert(warning.clone()));
     if config.strict_config && !warnings.is_empty() {
         let all = std::mem::take(warnings).join(" | ");
-        return Err(ConfigError(format!("-strict-config allows no warnings: {all}")).into());
+        let strict = config.name_of(Setting::StrictConfig);
+        return Err(ConfigError(format!("{strict} allows no warnings: {all}")).into());
     }
     Ok(())
 }

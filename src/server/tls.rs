@@ -1,6 +1,7 @@
 //! TLS on both ports of a member.
 
 use super::config::{Config, Port};
+use crate::setting::Setting;
 use crate::tls::{AllowedNames, Credentials, TlsError, TlsPort, self_signed};
 use std::future::pending;
 use std::sync::Arc;
@@ -21,9 +22,10 @@ pub(super) fn inspect(config: &Config) -> Result<Vec<String>, TlsError> {
         && clients.shares_authority_with(members)
         && config.peer_allowed == AllowedNames::default()
     {
-        let text = "clients and members have the same certificate authority, so every client can connect to the \
-                    peer port: use another one in -peer-trusted-ca-file, or set -peer-cert-allowed-cn";
-        warnings.push(text.to_owned());
+        warnings.push(format!(
+            "clients and members have the same certificate authority, so every client can connect to the peer port: \
+             use another one in {}, or set {}",
+            config.name_of(Setting::PeerTrustedCaFile), config.name_of(Setting::PeerCertAllowedCn)));
     }
     Ok(warnings)
 }

@@ -1,5 +1,6 @@
 //! The data directory: its lock, the identity, and other small files.
 
+use crate::setting::Audience;
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
@@ -18,6 +19,9 @@ use super::layout;
 use super::log_dir::{self, LogDir};
 use super::recovery::{Recovered, Storage, recover};
 use super::unread_log::UnreadLog;
+
+/// Tools open directories directly. The start of a member has [inspected](layout::inspect) them before, for its own audience.
+const AUDIENCE: Audience = Audience::Operator;
 
 /// Time to wait for the lock. After a member has stopped, a process that its program has just created still
 /// holds the lock until it executes another program.
@@ -49,20 +53,20 @@ impl DataDir {
 
     /// Like [`DataDir::open`]. A new member keeps its log below `wal_dir`.
     pub fn open_with_wal(path: &Path, wal_dir: Option<&Path>) -> Result<DataDir, StorageError> {
-        layout::inspect(path, wal_dir)?;
+        layout::inspect(path, wal_dir, AUDIENCE)?;
         create(path)?;
         let member = path.join("member");
         files::create_dir(&member)?;
         restrict_mode(&member)?;
         // Until now, other users may have been able to add links.
-        layout::inspect(path, wal_dir)?;
+        layout::inspect(path, wal_dir, AUDIENCE)?;
         let lock = take_lock(&member.join("lock"))?;
         for name in files::names(&member)?.iter().filter(|name| name.ends_with(files::TMP_SUFFIX)) {
             files::remove(&member.join(name))?;
         }
         check_writable(&member)?;
         files::create_dir(&member.join("notes"))?;
-        let log = LogDir::find(&member, wal_dir)?.record(&member)?;
+        let log = LogDir::find(&member, wal_dir, AUDIENCE)?.record(&member)?;
         Ok(DataDir { member, log, _lock: lock })
     }
 
@@ -76,11 +80,11 @@ impl DataDir {
             }
             found => found.context("reading the metadata of", &member)?,
         };
-        layout::check_no_hidden_data(path, None)?;
+        layout::check_no_hidden_data(path, None, AUDIENCE)?;
         let lock_path = member.join("lock");
         let lock = files::options().read(true).open(&lock_path).context("opening", &lock_path)?;
         lock_exclusively(&lock, &lock_path)?;
-        let log = LogDir::find(&member, None)?.path;
+        let log = LogDir::find(&member, None, AUDIENCE)?.path;
         Ok(DataDir { member, log, _lock: lock })
     }
 
@@ -89,7 +93,7 @@ impl DataDir {
     pub(crate) fn open_beside_etcd(path: &Path) -> Result<DataDir, StorageError> {
         let member = path.join("member");
         let lock = take_lock(&member.join("lock"))?;
-        Ok(DataDir { log: LogDir::find(&member, None)?.path, member, _lock: lock })
+        Ok(DataDir { log: LogDir::find(&member, None, AUDIENCE)?.path, member, _lock: lock })
     }
 
     /// The identity of the member; `None` before [`DataDir::create_identity`].
@@ -210,7 +214,7 @@ impl DataDir {
 
     /// Fails if the member has lost its log.
     pub(super) fn check_log_exists(&self) -> Result<(), StorageError> {
-        log_dir::check_exists(&self.member, &self.log)
+        log_dir::check_exists(&self.member, &self.log, AUDIENCE)
     }
 
     /// Removes the log and the checkpoints that an interrupted first start has left.

@@ -105,7 +105,7 @@ pub enum StorageError {
 /// Remedy for a member that has lost acknowledged data.
 pub(crate) const ADVICE_REJOIN: &str = "with healthy peers, remove this member from the cluster, delete its data directory and add it again; \
      otherwise restore a backup. If this is the last data, `quorate backup --salvage --data-dir DIR --out FILE` saves what is \
-     consistent, and changes nothing. A copy of a running member starts with -force-new-cluster, without its last writes";
+     consistent, and changes nothing. `quorate -force-new-cluster` starts a copy of a running member, without its last writes";
 
 impl StorageError {
     /// Converts an error of the operating system that occurred during `operation`.

@@ -3,6 +3,7 @@
 //! Unrelated files only cause a warning. Data of an etcd or of a member in the wrong place is
 //! refused, because the member would start empty, and its clients would not find their keys.
 
+use crate::setting::{Audience, Setting};
 use std::path::{Path, PathBuf};
 
 use super::error::StorageError;
@@ -47,30 +48,35 @@ pub fn has_member(data_dir: &Path) -> bool {
 ///
 /// Fails if the member could not write there, or would ignore data, or has lost its log, or if there
 /// are links among its files.
-pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<Vec<String>, StorageError> {
-    check_no_hidden_data(data_dir, wal_dir)?;
-    inspect_beside_etcd(data_dir, wal_dir)
+pub fn inspect(
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+    audience: Audience,
+) -> Result<Vec<String>, StorageError> {
+    check_no_hidden_data(data_dir, wal_dir, audience)?;
+    inspect_beside_etcd(data_dir, wal_dir, audience)
 }
 
 /// Like [`inspect`], for a member that will take over the data of an etcd.
 pub(crate) fn inspect_beside_etcd(
     data_dir: &Path,
     wal_dir: Option<&Path>,
+    audience: Audience,
 ) -> Result<Vec<String>, StorageError> {
     let member = data_dir.join("member");
     access::check_writable(&member)?;
     // The files of etcd are only read, and are often on another disk.
     access::check_no_links(&member, &MEMBER_NAMES[6..])?;
     Identity::read(&member.join("identity"))?;
-    let log = LogDir::find(&member, wal_dir)?;
-    log_dir::check_exists(&member, &log.path)?;
+    let log = LogDir::find(&member, wal_dir, audience)?;
+    log_dir::check_exists(&member, &log.path, audience)?;
     access::check_writable(&log.path)?;
     access::check_no_links(&log.path, &[])?;
     let warnings = [
         access::warning(data_dir).or_else(|| access::warning(&member)),
         wal_dir.filter(|dir| *dir != data_dir).and_then(access::warning),
-        unrelated_files(data_dir, &DATA_DIR_NAMES, &log.path),
-        unrelated_files(&member, &MEMBER_NAMES, &log.path),
+        unrelated_files(data_dir, &DATA_DIR_NAMES, &log.path, audience),
+        unrelated_files(&member, &MEMBER_NAMES, &log.path, audience),
         log.warning,
     ];
     Ok(warnings.into_iter().flatten().collect())
@@ -88,7 +94,11 @@ pub(crate) fn check_not_lost_after_takeover(data_dir: &Path) -> Result<(), Stora
 }
 
 /// Fails if the directories contain data that a member would not use.
-pub(super) fn check_no_hidden_data(data_dir: &Path, wal_dir: Option<&Path>) -> Result<(), StorageError> {
+pub(super) fn check_no_hidden_data(
+    data_dir: &Path,
+    wal_dir: Option<&Path>,
+    audience: Audience,
+) -> Result<(), StorageError> {
     const IMPORT: &str =
         "use an empty or a new directory, and copy the keys with `quorate import --v3 --from-dir`";
     if let Some((dir, found)) = find_etcd(data_dir, wal_dir) {
@@ -113,8 +123,9 @@ pub(super) fn check_no_hidden_data(data_dir: &Path, wal_dir: Option<&Path>) -> R
     for dir in wrong_levels(data_dir) {
         if !files_with_suffix(&dir.join("log"), ".raftlog").is_empty() || dir.join("identity").is_file() {
             let reason = format!(
-                "it contains the files of a member, which belong in {}; correct -data-dir, or move them there",
-                data_dir.join("member").display()
+                "it contains the files of a member, which belong in {}; correct {}, or move them there",
+                data_dir.join("member").display(),
+                audience.name(Setting::DataDir)
             );
             return Err(StorageError::unusable(&dir, reason));
         }
@@ -153,7 +164,7 @@ fn etcd_error(dir: &Path, found: &str, remedy: &str) -> StorageError {
 }
 
 /// Returns a warning if `dir` contains more than the `known` names and the path to the `log`.
-fn unrelated_files(dir: &Path, known: &[&str], log: &Path) -> Option<String> {
+fn unrelated_files(dir: &Path, known: &[&str], log: &Path, audience: Audience) -> Option<String> {
     let absolute = std::path::absolute(dir).ok()?;
     let is_own = |name: &str| {
         known.contains(&name)
@@ -167,9 +178,10 @@ fn unrelated_files(dir: &Path, known: &[&str], log: &Path) -> Option<String> {
         names.iter().filter(|name| !is_own(name)).take(3).map(|name| format!("{name:?}")).collect();
     (!examples.is_empty()).then(|| {
         format!(
-            "{} contains unrelated files, such as {}: check -data-dir, and move them away",
+            "{} contains unrelated files, such as {}: check {}, and move them away",
             dir.display(),
-            examples.join(", ")
+            examples.join(", "),
+            audience.name(Setting::DataDir)
         )
     })
 }

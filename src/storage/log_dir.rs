@@ -5,6 +5,7 @@
 //! the log of another data directory, and an older program fails instead of creating an empty log.
 //! After a zero byte, the file has the path of `member` itself, by which a copy is recognized.
 
+use crate::setting::{Audience, Setting};
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -26,18 +27,25 @@ pub(super) struct LogDir {
 
 impl LogDir {
     /// Finds the log of the directory `member`, or chooses a place for it. Changes nothing.
-    pub(super) fn find(member: &Path, wal_dir: Option<&Path>) -> Result<Self, StorageError> {
-        let Some((log, owner)) = read_reference(member)? else { return Self::choose(member, None, wal_dir) };
-        let found = Self::choose(member, Some(log), wal_dir)?;
+    pub(super) fn find(
+        member: &Path,
+        wal_dir: Option<&Path>,
+        audience: Audience,
+    ) -> Result<Self, StorageError> {
+        let Some((log, owner)) = read_reference(member)? else {
+            return Self::choose(member, None, wal_dir, audience);
+        };
+        let found = Self::choose(member, Some(log), wal_dir, audience)?;
         if is_same(&owner, member) {
             return Ok(found);
         }
         if read_reference(&owner).ok().flatten().is_some_and(|(log, _)| is_same(&log, &found.path)) {
             let reason = format!(
-                "it is a copy of {}, and would change its log; copy {} too, and set -wal-dir to the parent \
+                "it is a copy of {}, and would change its log; copy {} too, and set {} to the parent \
                  of that copy, or move the original data directory away",
                 owner.display(),
-                found.path.display()
+                found.path.display(),
+                audience.name(Setting::WalDir)
             );
             return Err(StorageError::unusable(member, reason));
         }
@@ -48,6 +56,7 @@ impl LogDir {
         member: &Path,
         recorded: Option<PathBuf>,
         wal_dir: Option<&Path>,
+        audience: Audience,
     ) -> Result<Self, StorageError> {
         let path = recorded.clone().unwrap_or_else(|| member.join("log"));
         let Some(wal_dir) = wal_dir else { return Self::new(path, false) };
@@ -60,13 +69,15 @@ impl LogDir {
         }
         if path.exists() || member.join("identity").exists() {
             let warning = format!(
-                "-wal-dir has no effect, because this member already keeps its log in {}: remove the flag, or \
-                 replace the member with a new one",
-                path.display()
+                "{} has no effect, because this member already keeps its log in {}: remove the {}, or replace the \
+                 member with a new one",
+                audience.name(Setting::WalDir),
+                path.display(),
+                audience.choose("flag", "setting")
             );
             return Ok(Self { warning: Some(warning), ..Self::new(path, false)? });
         }
-        check_unused(&wal_dir)?;
+        check_unused(&wal_dir, audience)?;
         Self::new(wal_dir.join(format!("{PREFIX}{:016x}", rand::random::<u64>())), true)
     }
 
@@ -118,16 +129,20 @@ fn is_same(one: &Path, other: &Path) -> bool {
 }
 
 /// Fails if a new member finds a log in `wal_dir`. Its data directory is probably not mounted.
-fn check_unused(wal_dir: &Path) -> Result<(), StorageError> {
+fn check_unused(wal_dir: &Path, audience: Audience) -> Result<(), StorageError> {
     let names = files::names(wal_dir).unwrap_or_default();
     let Some(name) = names.iter().find(|name| name.starts_with(PREFIX)) else { return Ok(()) };
-    let reason = "it is the log of another data directory; check -data-dir and -wal-dir, or delete this log if \
-                  you have deleted its data directory";
+    let reason = format!(
+        "it is the log of another data directory; check {} and {}, or delete this log if you have deleted its data \
+         directory",
+        audience.name(Setting::DataDir),
+        audience.name(Setting::WalDir)
+    );
     Err(StorageError::unusable(&wal_dir.join(name), reason))
 }
 
 /// Fails if a member has a checkpoint, but no log. It would forget its vote and its latest writes.
-pub(super) fn check_exists(member: &Path, log: &Path) -> Result<(), StorageError> {
+pub(super) fn check_exists(member: &Path, log: &Path, audience: Audience) -> Result<(), StorageError> {
     let has_checkpoint = files::names(&member.join("state")).is_ok_and(|names| !names.is_empty());
     if !has_checkpoint || !member.join("identity").exists() || !log_files(log).is_empty() {
         return Ok(());
@@ -136,7 +151,8 @@ pub(super) fn check_exists(member: &Path, log: &Path) -> Result<(), StorageError
         return Err(error);
     }
     let reason = format!(
-        "the log of this member is missing; mount its disk, or correct -wal-dir. If it is lost: {ADVICE_REJOIN}"
+        "the log of this member is missing; mount its disk, or correct {}. If it is lost: {ADVICE_REJOIN}",
+        audience.name(Setting::WalDir)
     );
     Err(StorageError::unusable(log, reason))
 }

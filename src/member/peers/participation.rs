@@ -12,6 +12,7 @@ use crate::member::{ServerError, StopCause};
 use crate::replica::{
     LogPosition, Participation, ParticipationChange, Problem, Replica, Split, SplitSign, Unreadable,
 };
+use crate::setting::{Audience, Setting};
 use std::sync::atomic::Ordering;
 
 /// Advice for a member that may have the only copy of the data.
@@ -60,7 +61,7 @@ pub(crate) fn on_change(
         Participation::Ended(Problem::Removed) => leave(&answers, context),
         Participation::Ended(Problem::Replaced) => {
             let id = context.status.load().status.id;
-            return Err(ServerError::new(StopCause::LostData, replaced_message(id)));
+            return Err(ServerError::new(StopCause::LostData, replaced_message(id, Audience::Operator)));
         }
         Participation::Ended(Problem::Diverged | Problem::Conflict) => {
             stop_serving_diverged_state(&answers, applied, context);
@@ -197,12 +198,15 @@ pub(crate) fn on_unreadable_entry(entry: &Unreadable, context: &DriverContext) {
 }
 
 /// Why a member that has lost its log stops, and what the operator can do.
-pub(crate) fn replaced_message(id: u64) -> String {
+pub(crate) fn replaced_message(id: u64, audience: Audience) -> String {
+    let remove =
+        audience.choose(format!("`quorate ctl member remove {id:x}`"), "`Client::remove_member`".to_owned());
+    let (add, join, force) =
+        (audience.add_member(), audience.join(), audience.name(Setting::ForceNewCluster));
     format!(
         "the other members know member {id:x} with another data directory. Log entries that the member acknowledged are \
          missing in this one, so it must not vote. Put the old data directory back; or remove the member with \
-         `quorate ctl member remove {id:x}`, add it again with `quorate ctl member add`, and start it with an empty data \
-         directory and -initial-cluster-state existing. If the others have no leader, first start one that has its \
-         data with -force-new-cluster"
+         {remove}, add it again with {add}, and start it with an empty data directory and {join}. If the others have no \
+         leader, first start one that has its data with {force}"
     )
 }

@@ -2,6 +2,7 @@
 
 use super::Config;
 use crate::replica::{Description, HealingSettings, Presence};
+use crate::setting::Setting;
 use std::time::Duration;
 
 impl Config {
@@ -57,13 +58,20 @@ impl Config {
         if self.first_healing_settings(has_token).is_none()
             && cluster_settings(self) != cluster_settings(&Self::default())
         {
-            warnings.push("-cluster-active-size and the other -cluster flags have no effect without -self-healing: set that too, or remove them".to_owned());
+            warnings.push(format!(
+                "{} and the other {} have no effect without {}: set that too, or remove them",
+                self.name_of(Setting::ClusterActiveSize),
+                self.audience.choose("-cluster flags", "cluster settings"),
+                self.name_of(Setting::SelfHealing)
+            ));
         }
         if !self.peers.is_empty() && !has_token {
-            warnings.push(
-                "-peers is not supported without a discovery token: use -initial-cluster or -discovery"
-                    .to_owned(),
-            );
+            warnings.push(format!(
+                "{} is not supported without a discovery token: use {} or {}",
+                self.name_of(Setting::Peers),
+                self.name_of(Setting::InitialCluster),
+                self.name_of(Setting::Discovery)
+            ));
         }
         warnings
     }

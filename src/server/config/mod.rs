@@ -18,7 +18,6 @@ mod healing;
 mod port;
 mod validate;
 mod warnings;
-mod wording;
 
 pub use crate::url::{HttpUrl, UrlError};
 #[cfg(feature = "server")]
@@ -26,12 +25,12 @@ pub(crate) use cli::suggestion;
 #[cfg(feature = "server")]
 pub use cli::{Invocation, ReadFile, UsageError, command, parse, parse_as_etcd3, read_text};
 pub(super) use port::Port;
-pub(super) use wording::for_programs;
 
 use crate::discovery::{DiscoveryService, V3Settings, redact};
 use crate::frontend::ServeConfig;
 use crate::member::core::short_history::Retention;
 use crate::replica::Healing;
+use crate::setting::{Audience, Setting};
 use crate::tls::{AllowedNames, TlsFiles, TlsProtocol};
 use std::fmt;
 use std::path::PathBuf;
@@ -252,6 +251,8 @@ pub struct Config {
     pub restore: Option<PathBuf>,
     /// Whether empty client URLs are a mistake.
     pub(crate) needs_client_urls: bool,
+    /// Decides whether errors and warnings name flags or fields.
+    pub(crate) audience: Audience,
 }
 
 /// Shows what identifies the member, and no secrets.
@@ -361,6 +362,7 @@ impl Default for Config {
             memory_bytes: None,
             restore: None,
             needs_client_urls: true,
+            audience: Audience::Program,
         }
     }
 }
@@ -428,6 +430,12 @@ pub enum Bootstrap {
 pub struct ConfigError(pub(crate) String);
 
 impl Config {
+    /// The defaults of the program `quorate`.
+    #[cfg(feature = "server")]
+    pub(crate) fn for_operator() -> Self {
+        Self { audience: Audience::Operator, ..Self::default() }
+    }
+
     /// The defaults of the edition for etcd 3.
     #[cfg(feature = "server")]
     fn etcd3() -> Self {
@@ -441,8 +449,13 @@ impl Config {
             log_json: true,
             small_revisions: true,
             is_etcd3: true,
-            ..Self::default()
+            ..Self::for_operator()
         }
+    }
+
+    /// What messages call a setting.
+    pub(crate) fn name_of(&self, setting: Setting) -> &'static str {
+        self.audience.name(setting)
     }
 
     /// The data directory, or its default.

@@ -1,6 +1,7 @@
 //! Derives the TLS settings of both ports from a [`Config`], and checks that they fit its URLs.
 
 use super::{Config, HttpUrl};
+use crate::setting::Setting;
 use crate::tls::{AllowedNames, Role, Settings, TlsFiles, TlsProtocol, Verified};
 use std::collections::BTreeSet;
 
@@ -18,8 +19,18 @@ pub(in crate::server) struct Port<'a> {
     advertised: &'a [HttpUrl],
     /// `client` or `peer`.
     pub(in crate::server) name: &'static str,
-    /// The start of most of its flags.
-    prefix: &'static str,
+    names: Names,
+}
+
+/// What messages call the settings of a port.
+struct Names {
+    listen: &'static str,
+    cert: &'static str,
+    key: &'static str,
+    client_cert: &'static str,
+    client_key: &'static str,
+    trusted_ca: &'static str,
+    auto_tls: &'static str,
 }
 
 impl Config {
@@ -36,7 +47,15 @@ impl Config {
             sockets: &self.listen_client_sockets,
             advertised: &self.advertise_client_urls,
             name: "client",
-            prefix: "",
+            names: Names {
+                listen: self.name_of(Setting::ListenClientUrls),
+                cert: self.name_of(Setting::CertFile),
+                key: self.name_of(Setting::KeyFile),
+                client_cert: self.name_of(Setting::ClientCertFile),
+                client_key: self.name_of(Setting::ClientKeyFile),
+                trusted_ca: self.name_of(Setting::TrustedCaFile),
+                auto_tls: self.name_of(Setting::AutoTls),
+            },
         };
         let members = Port {
             config: self,
@@ -49,7 +68,15 @@ impl Config {
             sockets: &[],
             advertised: &self.initial_advertise_peer_urls,
             name: "peer",
-            prefix: "peer-",
+            names: Names {
+                listen: self.name_of(Setting::ListenPeerUrls),
+                cert: self.name_of(Setting::PeerCertFile),
+                key: self.name_of(Setting::PeerKeyFile),
+                client_cert: self.name_of(Setting::PeerClientCertFile),
+                client_key: self.name_of(Setting::PeerClientKeyFile),
+                trusted_ca: self.name_of(Setting::PeerTrustedCaFile),
+                auto_tls: self.name_of(Setting::PeerAutoTls),
+            },
         };
         [clients, members]
     }
@@ -77,7 +104,11 @@ impl Config {
     pub(super) fn check_tls(&self) -> Result<(), String> {
         let TlsProtocol { min_version, max_version, .. } = self.tls_protocol;
         if max_version.is_some_and(|max| max < min_version) {
-            return Err("-tls-max-version is lower than -tls-min-version".to_owned());
+            return Err(format!(
+                "{} is lower than {}",
+                self.name_of(Setting::TlsMaxVersion),
+                self.name_of(Setting::TlsMinVersion)
+            ));
         }
         self.ports().iter().filter(|port| port.uses_tls()).try_for_each(Port::check)
     }
@@ -150,43 +181,44 @@ impl Port<'_> {
     }
 
     fn check(&self) -> Result<(), String> {
-        let (Self { name, prefix: p, .. }, files) = (self, self.files);
+        let Self { name, files, names: Names { cert, key, client_cert, client_key, auto_tls, .. }, .. } =
+            self;
         let is_metrics = |url: &str| self.config.listen_metrics_urls.iter().any(|it| it.as_str() == url);
         match (&files.cert, &files.key, self.tls_listener()) {
-            (Some(_), None, _) => Err(format!("-{p}cert-file needs -{p}key-file")),
-            (None, Some(_), _) => Err(format!("-{p}key-file needs -{p}cert-file")),
+            (Some(_), None, _) => Err(format!("{cert} needs {key}")),
+            (None, Some(_), _) => Err(format!("{key} needs {cert}")),
             // The first words are those of etcd.
             (None, None, Some(url)) if !self.auto_tls && is_metrics(&url) => Err(format!(
-                "client TLS key/cert (--cert-file, --key-file) must be provided for metrics secure url {url}, \
-                     or -auto-tls"
+                "client TLS key/cert ({}) must be provided for metrics secure url {url}, or {auto_tls}",
+                self.config.audience.choose("--cert-file, --key-file".to_owned(), format!("{cert}, {key}"))
             )),
             (None, None, Some(url)) if !self.auto_tls => {
-                Err(format!("the {name} URL {url} needs -{p}cert-file and -{p}key-file, or -{p}auto-tls"))
+                Err(format!("the {name} URL {url} needs {cert} and {key}, or {auto_tls}"))
             }
             _ if files.client_cert.is_some() != files.client_key.is_some() => {
-                Err(format!("-{p}client-cert-file and -{p}client-key-file need each other"))
+                Err(format!("{client_cert} and {client_key} need each other"))
             }
             _ => Ok(()),
         }
     }
 
     pub(super) fn warnings(&self) -> impl Iterator<Item = String> + use<> {
-        let p = self.prefix;
+        let Names { cert, auto_tls, .. } = self.names;
         let unused = (self.auto_tls && !self.is_self_signed())
-            .then(|| format!("-{p}auto-tls has no effect, because -{p}cert-file is set: remove one of them"));
+            .then(|| format!("{auto_tls} has no effect, because {cert} is set: remove one of them"));
         unused.into_iter().chain(self.weakness())
     }
 
     /// Describes why the port is less protected than its settings suggest.
     fn weakness(&self) -> Option<String> {
-        let (Self { name, prefix: p, .. }, files) = (self, self.files);
+        let Self { name, files, names: Names { listen, trusted_ca, auto_tls, .. }, .. } = self;
         let is_metrics = |url: &HttpUrl| self.config.listen_metrics_urls.contains(url);
         let https_listener = self.listen.iter().copied().find(|url| url.is_https());
         if https_listener.is_none_or(is_metrics) && self.tls_socket().is_none() {
             let expects_tls =
                 files.cert.is_some() || files.key.is_some() || self.auto_tls || self.restricts_callers();
             return expects_tls.then(|| {
-                format!("the TLS settings do not protect the {name} port: use an https:// URL in -listen-{name}-urls")
+                format!("the TLS settings do not protect the {name} port: use an https:// URL in {listen}")
             });
         }
         let is_open = |url: &&HttpUrl| !url.is_https() && self.config.has_both_schemes(url);
@@ -194,7 +226,7 @@ impl Port<'_> {
             && self.restricts_callers()
             && let Some(url) = self.config.listen_client_urls.iter().find(is_open)
         {
-            return Some(format!("clients need no certificate at {url}: remove it from -listen-client-urls"));
+            return Some(format!("clients need no certificate at {url}: remove it from {listen}"));
         }
         let mut urls =
             self.sockets.iter().map(String::as_str).chain(self.listen.iter().map(|url| url.as_str()));
@@ -207,9 +239,10 @@ impl Port<'_> {
         }
         let problem = match (self.verified(), self.role) {
             (Verified::Nobody, _) => {
-                let text = "-peer-auto-tls encrypts, but authenticates nobody, and ignores the other TLS files of \
-                            the peer port: create certificates with `quorate cert`";
-                return Some(text.to_owned());
+                return Some(format!(
+                    "{auto_tls} encrypts, but authenticates nobody, and ignores the other TLS files of the peer port: \
+                     create certificates with `quorate cert`"
+                ));
             }
             (Verified::Everybody, _) if files.trusted_ca.is_none() => {
                 "accepts certificates of all authorities of the system"
@@ -220,6 +253,6 @@ impl Port<'_> {
             (Verified::Servers, Role::Members) => "accepts callers without a certificate",
             _ => return None,
         };
-        Some(format!("the {name} port {problem}: set -{p}trusted-ca-file"))
+        Some(format!("the {name} port {problem}: set {trusted_ca}"))
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{Bootstrap, ClusterState, Config, ConfigError, HttpUrl, InitialMember};
 use crate::discovery::{DiscoveryService, redact};
+use crate::setting::Setting;
 use crate::store::COMMAND_BYTES_MAX;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,21 +13,9 @@ const ELECTION_TIMEOUT_MAX: Duration = Duration::from_secs(50);
 /// Under load, the log, the histories and a checkpoint need most of this.
 const MEMORY_BYTES_MIN: u64 = 256 << 20;
 
-impl ConfigError {
-    /// Names the fields of [`Config`] instead of flags.
-    pub(crate) fn for_programs(self) -> Self {
-        Self(super::for_programs(&self.0))
-    }
-}
-
 impl Config {
     /// Checks the settings that every start needs.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        self.validate_for_operator().map_err(ConfigError::for_programs)
-    }
-
-    /// Like [`Self::validate`], but the error names the flag. Checks that etcd has too use its messages.
-    pub(in crate::server) fn validate_for_operator(&self) -> Result<(), ConfigError> {
         self.check().map_err(ConfigError)
     }
 
@@ -43,50 +32,55 @@ impl Config {
     }
 
     fn check(&self) -> Result<(), String> {
-        check_name(&self.name)?;
+        self.check_name(&self.name)?;
         let needed = |sockets: &[String]| self.needs_client_urls && sockets.is_empty();
-        for (flag, urls, is_needed) in [
-            ("listen-client-urls", &self.listen_client_urls, needed(&self.listen_client_sockets)),
-            ("listen-peer-urls", &self.listen_peer_urls, true),
-            ("advertise-client-urls", &self.advertise_client_urls, needed(&self.advertise_client_sockets)),
-            ("initial-advertise-peer-urls", &self.initial_advertise_peer_urls, true),
+        for (setting, urls, is_needed) in [
+            (Setting::ListenClientUrls, &self.listen_client_urls, needed(&self.listen_client_sockets)),
+            (Setting::ListenPeerUrls, &self.listen_peer_urls, true),
+            (
+                Setting::AdvertiseClientUrls,
+                &self.advertise_client_urls,
+                needed(&self.advertise_client_sockets),
+            ),
+            (Setting::InitialAdvertisePeerUrls, &self.initial_advertise_peer_urls, true),
         ] {
             if !urls.is_empty() || is_needed {
-                check_urls(flag, urls)?;
+                check_urls(self.name_of(setting), urls)?;
             }
         }
-        for (flag, urls, listen) in [
-            ("advertise-client-urls", &self.advertise_client_urls, &self.listen_client_urls),
-            ("initial-advertise-peer-urls", &self.initial_advertise_peer_urls, &self.listen_peer_urls),
+        for (setting, urls, listen) in [
+            (Setting::AdvertiseClientUrls, &self.advertise_client_urls, &self.listen_client_urls),
+            (Setting::InitialAdvertisePeerUrls, &self.initial_advertise_peer_urls, &self.listen_peer_urls),
         ] {
             // The system chooses a port for a URL with port 0 on which the member listens.
-            check_dialable(flag, urls.iter().filter(|url| url.host().is_empty() || !listen.contains(url)))?;
+            let fixed = urls.iter().filter(|url| url.host().is_empty() || !listen.contains(url));
+            check_dialable(self.name_of(setting), fixed)?;
         }
         self.check_tls()?;
         let (heartbeat, election) = (self.heartbeat_interval.as_millis(), self.election_timeout.as_millis());
+        let (interval, timeout) =
+            (self.name_of(Setting::HeartbeatInterval), self.name_of(Setting::ElectionTimeout));
         if heartbeat == 0 {
-            return Err("-heartbeat-interval must be at least 1 ms".to_owned());
+            return Err(format!("{interval} must be at least 1 ms"));
         }
         if election < heartbeat.saturating_mul(5) {
             return Err(format!(
-                "-election-timeout[{election}ms] must be at least 5 times -heartbeat-interval[{heartbeat}ms]"
+                "{timeout}[{election}ms] must be at least 5 times {interval}[{heartbeat}ms]"
             ));
         }
         if self.election_timeout > ELECTION_TIMEOUT_MAX {
             let most = ELECTION_TIMEOUT_MAX.as_millis();
-            return Err(format!(
-                "-election-timeout[{election}ms] is too long, and should be set less than {most}ms"
-            ));
+            return Err(format!("{timeout}[{election}ms] is too long, and should be set less than {most}ms"));
         }
-        for (flag, value) in [
-            ("history-events", self.history_events as u64),
-            ("history-bytes", self.history_bytes as u64),
-            ("snapshot-count", self.snapshot_count),
-            ("max-request-bytes", self.max_request_bytes as u64),
-            ("max-connections-per-address", self.max_connections_per_address.unwrap_or(1).into()),
+        for (setting, value) in [
+            (Setting::HistoryEvents, self.history_events as u64),
+            (Setting::HistoryBytes, self.history_bytes as u64),
+            (Setting::SnapshotCount, self.snapshot_count),
+            (Setting::MaxRequestBytes, self.max_request_bytes as u64),
+            (Setting::MaxConnectionsPerAddress, self.max_connections_per_address.unwrap_or(1).into()),
         ] {
             if value == 0 {
-                return Err(format!("-{flag} must be at least 1"));
+                return Err(format!("{} must be at least 1", self.name_of(setting)));
             }
         }
         if self.memory_bytes.is_some_and(|bytes| bytes < MEMORY_BYTES_MIN) {
@@ -94,7 +88,8 @@ impl Config {
         }
         if self.max_request_bytes > COMMAND_BYTES_MAX {
             return Err(format!(
-                "-max-request-bytes must be at most {COMMAND_BYTES_MAX}: members cannot send larger writes to each other"
+                "{} must be at most {COMMAND_BYTES_MAX}: members cannot send larger writes to each other",
+                self.name_of(Setting::MaxRequestBytes)
             ));
         }
         Ok(())
@@ -110,10 +105,14 @@ impl Config {
         let token = self.initial_cluster_token.clone();
         let sources =
             [!self.initial_cluster.is_empty(), self.discovery.is_some(), self.discovery_srv.is_some()];
+        let [listed, discovery, srv] =
+            [Setting::InitialCluster, Setting::Discovery, Setting::DiscoverySrv].map(|it| self.name_of(it));
         if sources.into_iter().filter(|is_set| *is_set).count() > 1 {
-            return Err("multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \
-                        \"discovery\" or \"discovery-srv\""
-                .to_owned());
+            let of_etcd = "multiple discovery or bootstrap flags are set. Choose one of \"initial-cluster\", \
+                           \"discovery\" or \"discovery-srv\"";
+            return Err(self
+                .audience
+                .choose(of_etcd.to_owned(), format!("set only one of {listed}, {discovery} and {srv}")));
         }
         if let Some(domain) = &self.discovery_srv {
             let suffix = self.discovery_srv_name.as_ref().map(|name| format!("-{name}")).unwrap_or_default();
@@ -122,14 +121,11 @@ impl Config {
         }
         if let Some(url) = &self.discovery {
             if self.initial_cluster_state == ClusterState::Existing {
-                return Err(
-                    "-discovery creates a new cluster: to join an existing one, set -initial-cluster instead"
-                        .to_owned(),
-                );
+                return Err(self.creates_cluster(discovery));
             }
             if authority_of(url).is_none() {
                 return Err(format!(
-                    "-discovery must be an http:// or https:// URL with a token: {}",
+                    "{discovery} must be an http:// or https:// URL with a token: {}",
                     redact(url)
                 ));
             }
@@ -140,9 +136,10 @@ impl Config {
         }
         if self.initial_cluster.is_empty() {
             if self.initial_cluster_state == ClusterState::Existing {
-                return Err(
-                    "-initial-cluster-state is \"existing\", but -initial-cluster is not set".to_owned()
-                );
+                return Err(format!(
+                    "{} is \"existing\", but {listed} is not set",
+                    self.name_of(Setting::InitialClusterState)
+                ));
             }
             let member = InitialMember {
                 name: self.name.clone(),
@@ -153,13 +150,19 @@ impl Config {
         self.listed_members()
     }
 
+    /// Only flags can choose a service with the v3 API.
     fn v3_discovery(&self) -> Result<Bootstrap, String> {
         if self.initial_cluster_state == ClusterState::Existing {
-            return Err("-discovery-token creates a new cluster: to join an existing one, set -initial-cluster instead".to_owned());
+            return Err(self.creates_cluster("-discovery-token"));
         }
         let service =
             self.discovery_service().ok_or("-discovery-token and -discovery-endpoints need each other")?;
         Ok(Bootstrap::Discovery { service })
+    }
+
+    fn creates_cluster(&self, given: &str) -> String {
+        let listed = self.name_of(Setting::InitialCluster);
+        format!("{given} creates a new cluster: to join an existing one, set {listed} instead")
     }
 
     fn listed_members(&self) -> Result<Bootstrap, String> {
@@ -172,15 +175,16 @@ impl Config {
     }
 
     fn check_initial_cluster(&self) -> Result<(), String> {
+        let listed = self.name_of(Setting::InitialCluster);
         let mut names = BTreeSet::new();
         let mut urls = BTreeSet::new();
         for member in &self.initial_cluster {
-            check_name(&member.name)?;
+            self.check_name(&member.name)?;
             if !names.insert(&member.name) {
                 return Err(format!("initial cluster has duplicate name {:?}", member.name));
             }
-            check_urls("initial-cluster", &member.peer_urls)?;
-            check_dialable("initial-cluster", &member.peer_urls)?;
+            check_urls(listed, &member.peer_urls)?;
+            check_dialable(listed, &member.peer_urls)?;
             if let Some(url) = member.peer_urls.iter().find(|url| !urls.insert(*url)) {
                 return Err(format!(
                     "initial cluster {} has duplicate url {url}",
@@ -198,10 +202,11 @@ impl Config {
         let set = |urls: &[HttpUrl]| urls.iter().cloned().collect::<BTreeSet<HttpUrl>>();
         if set(&own.peer_urls) != set(&self.initial_advertise_peer_urls) {
             return Err(format!(
-                "{} has different advertised URLs in the cluster and advertised peer URLs list: -initial-cluster \
-                 has {}, -initial-advertise-peer-urls has {}",
+                "{} has different advertised URLs in the cluster and advertised peer URLs list: {listed} \
+                 has {}, {} has {}",
                 self.name,
                 joined(&own.peer_urls),
+                self.name_of(Setting::InitialAdvertisePeerUrls),
                 joined(&self.initial_advertise_peer_urls)
             ));
         }
@@ -214,42 +219,42 @@ impl Config {
         };
         self.initial_cluster.iter().flat_map(pairs).collect::<Vec<_>>().join(",")
     }
+
+    fn check_name(&self, name: &str) -> Result<(), String> {
+        const BYTES_MAX: usize = 255;
+        let problem = if name.is_empty() {
+            "must not be empty"
+        } else if name.len() > BYTES_MAX {
+            "must not be longer than 255 bytes"
+        } else if name.contains(['=', ',']) || name.chars().any(char::is_control) {
+            "must not contain \"=\", \",\" or control characters"
+        } else {
+            return Ok(());
+        };
+        Err(format!("{} {problem}: {name:?}", self.name_of(Setting::Name)))
+    }
 }
 
-fn check_name(name: &str) -> Result<(), String> {
-    const BYTES_MAX: usize = 255;
-    let problem = if name.is_empty() {
-        "must not be empty"
-    } else if name.len() > BYTES_MAX {
-        "must not be longer than 255 bytes"
-    } else if name.contains(['=', ',']) || name.chars().any(char::is_control) {
-        "must not contain \"=\", \",\" or control characters"
-    } else {
-        return Ok(());
-    };
-    Err(format!("-name {problem}: {name:?}"))
-}
-
-fn check_urls(flag: &str, urls: &[HttpUrl]) -> Result<(), String> {
+fn check_urls(setting: &str, urls: &[HttpUrl]) -> Result<(), String> {
     if urls.is_empty() {
-        return Err(format!("-{flag} has no URL"));
+        return Err(format!("{setting} has no URL"));
     }
     // A program can create a URL from a host without parsing it.
     if let Some(error) =
         urls.iter().filter(|url| !url.is_socket()).find_map(|url| url.as_str().parse::<HttpUrl>().err())
     {
-        return Err(format!("-{flag}: {error}"));
+        return Err(format!("{setting}: {error}"));
     }
     let distinct: BTreeSet<&HttpUrl> = urls.iter().collect();
     if distinct.len() < urls.len() {
-        return Err(format!("-{flag} has the same URL twice: {}", joined(urls)));
+        return Err(format!("{setting} has the same URL twice: {}", joined(urls)));
     }
     Ok(())
 }
 
-fn check_dialable<'a>(flag: &str, urls: impl IntoIterator<Item = &'a HttpUrl>) -> Result<(), String> {
+fn check_dialable<'a>(setting: &str, urls: impl IntoIterator<Item = &'a HttpUrl>) -> Result<(), String> {
     match urls.into_iter().find(|url| !url.is_dialable()) {
-        Some(url) => Err(format!("-{flag} has {url}, which cannot be dialled")),
+        Some(url) => Err(format!("{setting} has {url}, which cannot be dialled")),
         None => Ok(()),
     }
 }

@@ -3,36 +3,40 @@
 use super::port::Port;
 use super::validate::authority_of;
 use super::{Config, HttpUrl};
+use crate::setting::Setting;
 use reqwest::Url;
 
 impl Config {
     /// Returns warnings about settings that are valid, but probably a mistake.
     #[must_use]
     pub fn warnings(&self) -> Vec<String> {
-        let mut warnings: Vec<String> = self.cors.iter().filter_map(|origin| cors_warning(origin)).collect();
-        for (flag, urls, listen_flag, listen) in [
+        let cors = self.name_of(Setting::Cors);
+        let mut warnings: Vec<String> =
+            self.cors.iter().filter_map(|origin| cors_warning(cors, origin)).collect();
+        for (setting, urls, listen_setting, listen) in [
             (
-                "advertise-client-urls",
+                Setting::AdvertiseClientUrls,
                 &self.advertise_client_urls,
-                "listen-client-urls",
+                Setting::ListenClientUrls,
                 &self.listen_client_urls,
             ),
             (
-                "initial-advertise-peer-urls",
+                Setting::InitialAdvertisePeerUrls,
                 &self.initial_advertise_peer_urls,
-                "listen-peer-urls",
+                Setting::ListenPeerUrls,
                 &self.listen_peer_urls,
             ),
         ] {
+            let (setting, listen_setting) = (self.name_of(setting), self.name_of(listen_setting));
             if let Some(url) = urls.iter().find(|url| url.is_unspecified()) {
                 warnings.push(format!(
-                    "-{flag} has {url}, which cannot be dialled from another machine: use an address of this one"
+                    "{setting} has {url}, which cannot be dialled from another machine: use an address of this one"
                 ));
             } else if let Some(url) = urls.iter().find(|url| !url.is_loopback())
                 && listen.iter().all(HttpUrl::is_loopback)
             {
                 warnings.push(format!(
-                    "-{flag} has {url}, but this member listens only on the loopback interface: set -{listen_flag}"
+                    "{setting} has {url}, but this member listens only on the loopback interface: set {listen_setting}"
                 ));
             }
         }
@@ -40,14 +44,17 @@ impl Config {
             && let Some(url) = self.initial_advertise_peer_urls.iter().find(|url| url.is_loopback())
         {
             warnings.push(format!(
-                "members on other machines cannot reach the peer URL {url}: is -peer-addr or \
-                 -initial-advertise-peer-urls missing?"
+                "members on other machines cannot reach the peer URL {url}: is {} or {} missing?",
+                self.name_of(Setting::PeerAddr),
+                self.name_of(Setting::InitialAdvertisePeerUrls)
             ));
         }
+        let [listed, discovery, srv] =
+            [Setting::InitialCluster, Setting::Discovery, Setting::DiscoverySrv].map(|it| self.name_of(it));
         if self.joins_listed_members() && (self.discovery.is_some() || self.discovery_srv.is_some()) {
-            let text = "this member joins the members of -initial-cluster without discovery: remove -discovery or \
-                        -discovery-srv";
-            warnings.push(text.to_owned());
+            warnings.push(format!(
+                "this member joins the members of {listed} without discovery: remove {discovery} or {srv}"
+            ));
         }
         if self.discovery_v3.is_set() && self.has_other_bootstrap() {
             let text = "-discovery-token and -discovery-endpoints have no effect beside -initial-cluster, -discovery or \
@@ -61,11 +68,11 @@ impl Config {
 }
 
 /// A member compares the value with the header `Origin`, which browsers write in exactly one way.
-fn cors_warning(value: &str) -> Option<String> {
+fn cors_warning(setting: &str, value: &str) -> Option<String> {
     let remedy = match Url::parse(value).ok().filter(|url| url.has_host() && !value.contains('*')) {
         _ if ["*", "null"].contains(&value) => {
             return Some(format!(
-                "-cors {value:?} lets every web page that is open in a browser on this network read and change all \
+                "{setting} {value:?} lets every web page that is open in a browser on this network read and change all \
                  keys and members: list the origins of your pages instead"
             ));
         }
@@ -76,7 +83,7 @@ fn cors_warning(value: &str) -> Option<String> {
         }
         None => "list each origin in the form https://HOST[:PORT]".to_owned(),
     };
-    Some(format!("-cors {value:?} can never match the origin of a web page: {remedy}"))
+    Some(format!("{setting} {value:?} can never match the origin of a web page: {remedy}"))
 }
 
 fn is_remote(url: &str) -> bool {

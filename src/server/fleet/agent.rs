@@ -252,7 +252,7 @@ impl Agent {
             match join::request_standby(&self.config, client, peer, cluster, own_urls).await {
                 Ok(()) => {
                     let peers = std::slice::from_ref(peer);
-                    return join::find_added(&self.config.name, own_urls, peers, &self.tls).await.map(Some);
+                    return join::find_added(&self.config, own_urls, peers, &self.tls).await.map(Some);
                 }
                 Err(reason) => failures.push(reason),
             }

@@ -111,7 +111,7 @@ pub(crate) async fn create_member(
         Bootstrap::Static { members, state: ClusterState::Existing, .. } => {
             let others: Vec<String> = members.iter().flat_map(|m| name_and_urls(m).1).collect();
             phase.send_replace("waiting for an answer of the running cluster".to_owned());
-            let joined = join::find_added(&config.name, &own_urls, &others, tls).await?;
+            let joined = join::find_added(config, &own_urls, &others, tls).await?;
             crash_point!("join.found");
             return create_joining_member(config, dir, limits, joined);
         }
@@ -119,10 +119,10 @@ pub(crate) async fn create_member(
             (with_ids(members.iter().map(name_and_urls).collect(), token), token)
         }
         Bootstrap::Dns { domain, suffix, state, token } => {
-            let found = dns::find_members(domain, suffix, &config.initial_advertise_peer_urls).await?;
+            let found = dns::find_members(domain, suffix, config).await?;
             own_urls = vec![found.own_url];
             if *state == ClusterState::Existing {
-                let joined = join::find_added(&config.name, &own_urls, &found.urls, tls).await?;
+                let joined = join::find_added(config, &own_urls, &found.urls, tls).await?;
                 return create_joining_member(config, dir, limits, joined);
             }
             // The other members do not know this one's name yet, and all must start from the same state.

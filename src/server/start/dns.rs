@@ -1,7 +1,8 @@
 //! Finds the members of a cluster with DNS SRV records, as etcd does.
 
 use crate::server::StartError;
-use crate::server::config::HttpUrl;
+use crate::server::config::{Config, HttpUrl};
+use crate::setting::{Audience, Setting};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use tokio::net::lookup_host;
@@ -21,14 +22,16 @@ pub(super) struct DnsMembers {
 pub(super) async fn find_members(
     domain: &str,
     suffix: &str,
-    advertised: &[HttpUrl],
+    config: &Config,
 ) -> Result<DnsMembers, StartError> {
+    let advertised = &config.initial_advertise_peer_urls;
     let found = crate::discovery::dns::find_urls("etcd-server", suffix, domain).await;
     let found = found.map_err(|error| StartError::Dns(error.to_string()))?;
-    let members = select(&found.urls.into_iter().collect(), advertised).await.map_err(|reason| {
-        let cause = found.failure.as_ref().map(|failure| format!("{failure}, and "));
-        StartError::Dns(cause.unwrap_or_default() + &reason)
-    })?;
+    let members =
+        select(&found.urls.into_iter().collect(), advertised, config.audience).await.map_err(|reason| {
+            let cause = found.failure.as_ref().map(|failure| format!("{failure}, and "));
+            StartError::Dns(cause.unwrap_or_default() + &reason)
+        })?;
     if let Some(failure) = found.failure {
         tracing::warn!("{failure}; continuing with the records of the other scheme");
     }
@@ -38,11 +41,15 @@ pub(super) async fn find_members(
 
 /// Chooses one URL for each member. A host with records for both schemes counts with the scheme of this
 /// member, which is https if it has both.
-async fn select(urls: &BTreeSet<String>, advertised: &[HttpUrl]) -> Result<DnsMembers, String> {
+async fn select(
+    urls: &BTreeSet<String>,
+    advertised: &[HttpUrl],
+    audience: Audience,
+) -> Result<DnsMembers, String> {
     let encrypted: Vec<HttpUrl> = advertised.iter().filter(|url| url.is_https()).cloned().collect();
-    let own_url = match find_own(urls, &encrypted).await {
+    let own_url = match find_own(urls, &encrypted, audience).await {
         Ok(url) => url,
-        Err(_) => find_own(urls, advertised).await?,
+        Err(_) => find_own(urls, advertised, audience).await?,
     };
     let parse =
         |url: &String| url.parse().map_err(|error| format!("the record for {url} is invalid: {error}"));
@@ -54,7 +61,11 @@ async fn select(urls: &BTreeSet<String>, advertised: &[HttpUrl]) -> Result<DnsMe
 }
 
 /// Returns the URL of this member: one that it advertises, or one with the same addresses.
-async fn find_own(urls: &BTreeSet<String>, advertised: &[HttpUrl]) -> Result<String, String> {
+async fn find_own(
+    urls: &BTreeSet<String>,
+    advertised: &[HttpUrl],
+    audience: Audience,
+) -> Result<String, String> {
     if let Some(url) = advertised.iter().find_map(|url| urls.get(&url.as_str().to_ascii_lowercase())) {
         return Ok(url.clone());
     }
@@ -76,9 +87,10 @@ async fn find_own(urls: &BTreeSet<String>, advertised: &[HttpUrl]) -> Result<Str
     match &found[..] {
         [url] => Ok(url.clone()),
         [] => Err(format!(
-            "none of the members in the DNS ({}) has the address of this one ({}): set -initial-advertise-peer-urls",
+            "none of the members in the DNS ({}) has the address of this one ({}): set {}",
             all(),
-            advertised()
+            advertised(),
+            audience.name(Setting::InitialAdvertisePeerUrls)
         )),
         _ => Err(format!("several records have the address of this member: {}", found.join(", "))),
     }
@@ -105,7 +117,9 @@ mod tests {
             (mixed, "https://b:1", mixed),
         ] {
             let own: Vec<HttpUrl> = advertised.split(' ').map(|url| url.parse().unwrap()).collect();
-            let members = select(&records.split(' ').map(str::to_owned).collect(), &own).await.unwrap();
+            let members = select(&records.split(' ').map(str::to_owned).collect(), &own, Audience::Operator)
+                .await
+                .unwrap();
             assert_eq!(members.urls.join(" "), expected, "{advertised}");
             assert!(members.urls.contains(&members.own_url), "{advertised}");
         }
@@ -115,7 +129,9 @@ mod tests {
     async fn a_member_finds_itself_by_its_url_or_address() {
         let urls = ["http://localhost:7001", "http://10.0.0.2:7001", "https://127.0.0.1:7002"];
         let urls: BTreeSet<String> = urls.map(str::to_owned).into();
-        let find = async |advertised: &str| find_own(&urls, &[advertised.parse().unwrap()]).await;
+        let find = async |advertised: &str| {
+            find_own(&urls, &[advertised.parse().unwrap()], Audience::Operator).await
+        };
         assert_eq!(find("http://10.0.0.2:7001").await.unwrap(), "http://10.0.0.2:7001");
         assert_eq!(find("http://127.0.0.1:7001").await.unwrap(), "http://localhost:7001");
         for other in ["http://10.0.0.3:7001", "http://127.0.0.1:7002"] {

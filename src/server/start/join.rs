@@ -9,6 +9,7 @@ use crate::replica::MemberInfo;
 use crate::server::StartError;
 use crate::server::config::Config;
 use crate::server::tls::TlsPorts;
+use crate::setting::Setting;
 use crate::tls;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -58,14 +59,17 @@ struct MemberList {
 /// No member answers within [`TIMEOUT`], no member lists this one, or this member has already run
 /// with another data directory.
 pub(crate) async fn find_added(
-    name: &str,
+    config: &Config,
     own_urls: &[String],
     peers: &[String],
     tls: &TlsPorts,
 ) -> Result<Joined, StartError> {
     let others: Vec<&str> = peers.iter().filter(|url| !own_urls.contains(url)).map(String::as_str).collect();
     if others.is_empty() {
-        return Err(StartError::NoAnswer("-initial-cluster names no other member".into()));
+        return Err(StartError::NoAnswer(format!(
+            "{} names no other member",
+            config.name_of(Setting::InitialCluster)
+        )));
     }
     let client = PeerClient::new(tls.members.as_deref())?;
     let started = Instant::now();
@@ -88,7 +92,7 @@ pub(crate) async fn find_added(
         }
         match first_answer {
             Some(first) if first.elapsed() >= NOT_LISTED_TIMEOUT => {
-                return Err(StartError::NotAdded { name: name.to_owned(), urls: own_urls.join(",") });
+                return Err(StartError::NotAdded { name: config.name.clone(), urls: own_urls.join(",") });
             }
             None if started.elapsed() >= TIMEOUT => return Err(StartError::NoAnswer(failures.join("; "))),
             None if !is_logged => {

@@ -5,6 +5,7 @@
 //! cases it stops, and names the commands that restore.
 
 use crate::server::config::{Config, HttpUrl};
+use crate::setting::Setting;
 use crate::storage::{self, BACKUP_NAME, StorageError};
 use crate::text::quoted;
 use crate::transfer::{Saved, recognize};
@@ -37,7 +38,7 @@ pub(super) fn needs_choice(config: &Config, choice: &str) -> StorageError {
         "the data of this etcd needs your choice: {choice}. Add any flag to the `quorate import` below. Of several members, \
          import the one with the newest log"
     );
-    refusal(&member, &problem, &import_etcd(config, &member).unwrap_or_default())
+    refusal(config, &member, &problem, &import_etcd(config, &member).unwrap_or_default())
 }
 
 /// Fails if `-force-new-cluster` would make an empty cluster of a member that still waits for the data of an etcd.
@@ -46,8 +47,11 @@ pub(super) fn check_no_etcd_is_hidden(config: &Config) -> Result<(), StorageErro
     if !storage::etcd_path(&data_dir.join("member"), "snap").is_dir() && !data_dir.join("proxy").exists() {
         return Ok(());
     }
-    let reason = "-force-new-cluster would lose all keys, because this member has not received them from the others yet. \
-                  To continue with its own data of etcd, run `quorate swap back` first";
+    let reason = format!(
+        "{} would lose all keys, because this member has not received them from the others yet. To continue with its \
+         own data of etcd, run `quorate swap back` first",
+        config.name_of(Setting::ForceNewCluster)
+    );
     Err(StorageError::unusable(&data_dir, reason))
 }
 
@@ -62,21 +66,29 @@ pub(crate) fn check(config: &Config, joins: bool) -> Result<(), StorageError> {
     storage::check_not_lost_after_takeover(&data_dir)?;
     if let Some((dir, found)) = storage::find_etcd(&data_dir, config.wal_dir.as_deref()) {
         let problem = format!("it is a data directory of etcd (it contains {found})");
-        return import_etcd(config, &dir).map_or(Ok(()), |commands| Err(refusal(&dir, &problem, &commands)));
+        return import_etcd(config, &dir)
+            .map_or(Ok(()), |commands| Err(refusal(config, &dir, &problem, &commands)));
     }
     if let Some(kind) = recognize(&data_dir) {
         let new = data_dir.with_extension("restored");
         let problem = format!(
-            "it is a backup or a snapshot, but -data-dir must name a directory; change it to {}",
+            "it is a backup or a snapshot, but {} must name a directory; change it to {}",
+            config.name_of(Setting::DataDir),
             quoted(&new)
         );
-        return Err(refusal(&data_dir, &problem, &restore_file(config, &data_dir, kind, &new)));
+        return Err(refusal(config, &data_dir, &problem, &restore_file(config, &data_dir, kind, &new)));
     }
     #[cfg(feature = "server")]
     if crate::transfer::archive::is_archive(&data_dir) {
         let new = data_dir.with_extension("restored");
-        let problem = format!("it is an archive; change -data-dir to {}", quoted(&new));
-        return Err(refusal(&data_dir, &problem, &(restore(config, &data_dir, &new) + " --until POINT")));
+        let problem =
+            format!("it is an archive; change {} to {}", config.name_of(Setting::DataDir), quoted(&new));
+        return Err(refusal(
+            config,
+            &data_dir,
+            &problem,
+            &(restore(config, &data_dir, &new) + " --until POINT"),
+        ));
     }
     if joins || backup_to_restore(config).is_some() {
         return Ok(());
@@ -84,7 +96,7 @@ pub(crate) fn check(config: &Config, joins: bool) -> Result<(), StorageError> {
     let Some((file, kind)) = newest_saved(&data_dir) else { return Ok(()) };
     let problem =
         "it is a backup or a snapshot, which a new cluster would lack; move it away if you want no keys";
-    Err(refusal(&file, problem, &restore_file(config, &file, kind, &data_dir)))
+    Err(refusal(config, &file, problem, &restore_file(config, &file, kind, &data_dir)))
 }
 
 /// The error for a member that has never stored a key, but was told to recover beside a backup.
@@ -92,17 +104,19 @@ pub(super) fn hidden_by_empty_member(config: &Config, backup: &Path) -> StorageE
     let data_dir = config.data_dir();
     let new = data_dir.with_extension("restored");
     let problem = format!(
-        "-force-new-cluster cannot restore it, because the directory already has a member, which has no keys; change \
-         -data-dir to {}",
+        "{} cannot restore it, because the directory already has a member, which has no keys; change {} to {}",
+        config.name_of(Setting::ForceNewCluster),
+        config.name_of(Setting::DataDir),
         quoted(&new)
     );
-    refusal(backup, &problem, &restore(config, backup, &new))
+    refusal(config, backup, &problem, &restore(config, backup, &new))
 }
 
-fn refusal(path: &Path, problem: &str, commands: &str) -> StorageError {
+fn refusal(config: &Config, path: &Path, problem: &str, commands: &str) -> StorageError {
     let reason = format!(
         "{problem}. To serve these keys, run `{commands}`, and start again. All members of a cluster must be restored \
-         from the same file, and with the same -initial-cluster"
+         from the same file, and with the same {}",
+        config.name_of(Setting::InitialCluster)
     );
     StorageError::unusable(path, reason)
 }

@@ -6,6 +6,7 @@ use super::peer_client::{PeerClient, read_json};
 use crate::server::StartError;
 use crate::server::config::{ClusterState, Config};
 use crate::server::tls::TlsPorts;
+use crate::setting::Setting;
 use crate::storage::StorageError;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -37,8 +38,14 @@ async fn check_one(config: &Config, client: &PeerClient, url: &str) -> Result<()
     check_peer(client, url).await?;
     if config.initial_cluster_state == ClusterState::New && has_taken_over(client, url).await {
         let reason = format!(
-            "it has no data, but the member at {url} continues the cluster of an etcd. Check --data-dir. If the data \
-             is lost, run `quorate ctl member remove` and `member add`, and start with --initial-cluster-state existing"
+            "it has no data, but the member at {url} continues the cluster of an etcd. Check {}. If the data \
+             is lost, run {}, and start with {}",
+            config.name_of(Setting::DataDir),
+            config.audience.choose(
+                "`quorate ctl member remove` and `member add`",
+                "`Client::remove_member` and `add_member`"
+            ),
+            config.audience.join()
         );
         return Err(StorageError::unusable(&config.data_dir(), reason).into());
     }

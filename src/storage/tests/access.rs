@@ -2,6 +2,7 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
 use std::path::Path;
 
+use crate::setting::Audience;
 use crate::storage::{DataDir, StorageError, inspect};
 
 const NOBODY: u32 = 65534;
@@ -61,7 +62,7 @@ fn the_data_directory_and_member_may_be_links_of_this_user() {
 
 /// The only warning about a directory that can be used.
 fn warning(path: &Path) -> String {
-    let [warning] = inspect(path, None).unwrap().try_into().unwrap();
+    let [warning] = inspect(path, None, Audience::Operator).unwrap().try_into().unwrap();
     DataDir::open(path).unwrap();
     warning
 }
@@ -70,13 +71,13 @@ fn warning(path: &Path) -> String {
 fn directories_that_other_users_may_write_to_cause_a_warning() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("data");
-    assert!(inspect(&path, None).unwrap().is_empty() && !path.exists());
+    assert!(inspect(&path, None, Audience::Operator).unwrap().is_empty() && !path.exists());
     drop(DataDir::open(&path).unwrap());
     for directory in [path.join("member"), path.clone()] {
         set_mode(&directory, 0o777);
         assert!(warning(&path).ends_with(&format!("run `chmod o-w {}`", directory.display())));
         set_mode(&directory, 0o2770);
-        assert!(inspect(&path, None).unwrap().is_empty());
+        assert!(inspect(&path, None, Audience::Operator).unwrap().is_empty());
         if rustix::process::geteuid().is_root() {
             chown(&directory, Some(NOBODY), None).unwrap();
             assert!(warning(&path).ends_with(&format!("run `chown -R 0 {}`", directory.display())));

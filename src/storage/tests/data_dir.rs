@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use super::{damaged_path, flip};
+use crate::setting::Audience;
 use crate::storage::{DataDir, Identity, PrivateKey, StorageError, inspect};
 
 fn identity() -> Identity {
@@ -51,7 +52,7 @@ fn with_files(names: &[&str]) -> tempfile::TempDir {
 fn unrelated_files_cause_one_warning_and_are_kept() {
     for name in ["photo.jpg", "log", "line\nbreak", "member/photo.jpg"] {
         let dir = with_files(&[name, "fixtures/peer/key.pem"]);
-        let warnings = inspect(dir.path(), None).unwrap();
+        let warnings = inspect(dir.path(), None, Audience::Operator).unwrap();
         let shown = format!("such as {:?}:", name.trim_start_matches("member/"));
         assert!(warnings.len() == 1 && warnings[0].contains(&shown), "{warnings:?}");
         DataDir::open(dir.path()).unwrap().open_storage(|_| ()).unwrap();

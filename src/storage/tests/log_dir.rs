@@ -3,6 +3,7 @@ use std::path::Path;
 
 use super::recovery::identity;
 use super::{CLUSTER_ID, at, content, copy_dir, entries, hard_state, state};
+use crate::setting::Audience;
 use crate::storage::{DataDir, StorageError, check, inspect};
 
 /// Creates a member whose log ends at 5.
@@ -35,7 +36,7 @@ fn a_separate_log_is_found_with_and_without_the_flag() {
         create(&data, Some(&wal));
         assert!(content(&wal).iter().any(|(path, _)| path.ends_with("0000000000000001.raftlog")));
         for flag in [Some(&*wal), None] {
-            assert_eq!(inspect(&data, flag).unwrap(), [""; 0]);
+            assert_eq!(inspect(&data, flag, Audience::Operator).unwrap(), [""; 0]);
             assert_eq!(last_index(&data, flag).unwrap(), 5);
         }
         assert!(check(&data).unwrap().has_no_problems());
@@ -64,7 +65,7 @@ fn an_existing_member_keeps_its_log_and_needs_it() {
     let dir = tempfile::tempdir().unwrap();
     let [data, wal] = ["data", "wal"].map(|name| dir.path().join(name));
     create(&data, None);
-    assert!(inspect(&data, Some(&wal)).unwrap()[0].starts_with("-wal-dir has no effect"));
+    assert!(inspect(&data, Some(&wal), Audience::Operator).unwrap()[0].starts_with("-wal-dir has no effect"));
     assert_eq!(last_index(&data, Some(&wal)).unwrap(), 5);
     fs::remove_dir_all(data.join("member/log")).unwrap();
     assert_refused(&data, None, "the log of this member is missing");

@@ -117,7 +117,7 @@ fn restore(args: RestoreArgs) -> Result<(), Failure> {
         initial_cluster: members.into_iter().map(member).collect::<Result<_, Failure>>()?,
         initial_cluster_token: args.initial_cluster_token,
         small_revisions: true,
-        ..Config::default()
+        ..Config::for_operator()
     };
     use_listed_urls(&mut config);
     let data_dir = config.data_dir();

@@ -37,7 +37,7 @@ where
     E: IntoIterator<Item = (String, String)>,
 {
     let args: Vec<String> = args.into_iter().collect();
-    let inputs = Inputs { env: env.into_iter().collect(), read_file, defaults: Config::default() };
+    let inputs = Inputs { env: env.into_iter().collect(), read_file, defaults: Config::for_operator() };
     match args.split_first() {
         Some((word, rest)) if word == "config" => inputs.show_config(rest),
         _ => inputs.serve(&args),
@@ -157,7 +157,7 @@ impl Inputs<'_> {
         if !config.has_other_bootstrap() && !config.discovery_v3.is_set() && self.has_empty_token(&settings) {
             warnings.push(EMPTY_TOKEN.to_owned());
         }
-        config.validate_for_operator().map_err(|error| error.to_string())?;
+        config.validate().map_err(|error| error.to_string())?;
         warnings.extend(config.warnings());
         Ok((config, settings))
     }

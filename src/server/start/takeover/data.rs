@@ -9,6 +9,7 @@ use crate::server::config::Config;
 use crate::server::memory;
 use crate::server::start::restore::load;
 use crate::server::start::saved_data;
+use crate::setting::Setting;
 use crate::storage::{StorageError, disk_space, read_ahead};
 use crate::store::Node;
 use crate::store::v3::KeyRange;
@@ -100,10 +101,11 @@ impl Data {
         let used = store.memory_bytes();
         let memory = memory::available(config);
         let (quota, remedy) = match config.quota_backend_bytes {
-            0 => (memory::default_quota(memory), "the default for this memory; add memory"),
-            bytes => {
-                (u64::try_from(bytes).unwrap_or(u64::MAX), "--quota-backend-bytes; raise or remove that flag")
-            }
+            0 => (memory::default_quota(memory), "the default for this memory; add memory".to_owned()),
+            bytes => (
+                u64::try_from(bytes).unwrap_or(u64::MAX),
+                format!("{}; raise or remove it", config.name_of(Setting::QuotaBackendBytes)),
+            ),
         };
         let mut obstacles =
             Vec::from_iter(ImportError::check_memory(used, memory).err().map(|error| error.to_string()));

@@ -51,7 +51,7 @@ fn the_sample_file_of_etcd_works() {
         log_level: "debug".to_owned(),
         tls_protocol: config.tls_protocol.clone(),
         retention: Some(Retention::Time(std::time::Duration::from_secs(3600))),
-        ..Config::default()
+        ..Config::for_operator()
     };
     assert_eq!(config, expected);
     assert_eq!(config.tls_protocol.cipher_suites.len(), 2);
@@ -169,7 +169,7 @@ fn the_shown_configuration_is_a_valid_file() {
     let explicit = format!("{args} -data-dir n1.etcd");
     assert_eq!(serve("-config-file f", &[], &[("f", &text)]).unwrap(), serve(&explicit, &[], &[]).unwrap());
     let (default, _) = show("", &[], &[]);
-    let expected = Config { data_dir: Some("default.etcd".into()), ..Config::default() };
+    let expected = Config { data_dir: Some("default.etcd".into()), ..Config::for_operator() };
     assert_eq!(serve("-config-file f", &[], &[("f", &default)]).unwrap().0, expected);
 }
 

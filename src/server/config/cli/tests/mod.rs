@@ -57,7 +57,7 @@ fn texts(urls: &[HttpUrl]) -> Vec<&str> {
 #[test]
 fn the_default_is_a_single_member_on_the_loopback_interface() {
     let (config, warnings) = parse_config("", &[("HOME", "/root"), ("ETCDCTL_PEERS", "x")]);
-    assert_eq!(config, Config::default());
+    assert_eq!(config, Config::for_operator());
     assert!(warnings.is_empty(), "{warnings:?}");
     assert_eq!(config.data_dir(), PathBuf::from("default.etcd"));
     let own = InitialMember {
@@ -134,7 +134,7 @@ fn other_flags_set_the_config() {
         max_connections_per_address: Some(10),
         log_level: "debug".to_owned(),
         initial_cluster_token: "tok".to_owned(),
-        ..Config::default()
+        ..Config::for_operator()
     };
     assert_eq!(config, expected);
 }
@@ -375,30 +375,30 @@ fn the_initial_cluster_is_parsed_and_checked() {
 #[test]
 fn an_embedded_config_is_checked_too() {
     let url = |text: &str| text.parse::<HttpUrl>().unwrap();
-    let free_ports = Config { listen_client_urls: vec![url("http://127.0.0.1:0")], ..Config::default() };
+    let free_ports = Config { listen_client_urls: vec![url("http://127.0.0.1:0")], ..Config::for_operator() };
     assert!(free_ports.validate().is_ok());
     let cases = [
-        (Config { name: String::new(), ..Config::default() }, "-name must not be empty: \"\""),
-        (Config { listen_peer_urls: Vec::new(), ..Config::default() }, "-listen-peer-urls has no URL"),
+        (Config { name: String::new(), ..Config::for_operator() }, "-name must not be empty: \"\""),
+        (Config { listen_peer_urls: Vec::new(), ..Config::for_operator() }, "-listen-peer-urls has no URL"),
         (
-            Config { advertise_client_urls: vec![url("http://h:0")], ..Config::default() },
+            Config { advertise_client_urls: vec![url("http://h:0")], ..Config::for_operator() },
             "-advertise-client-urls has http://h:0, which cannot be dialled",
         ),
         (
-            Config { listen_client_urls: vec![url("http://h:1"), url("http://h:1")], ..Config::default() },
+            Config {
+                listen_client_urls: vec![url("http://h:1"), url("http://h:1")],
+                ..Config::for_operator()
+            },
             "-listen-client-urls has the same URL twice: http://h:1,http://h:1",
         ),
-        (Config { history_events: 0, ..Config::default() }, "-history-events must be at least 1"),
+        (Config { history_events: 0, ..Config::for_operator() }, "-history-events must be at least 1"),
         (
-            Config { heartbeat_interval: Duration::ZERO, ..Config::default() },
+            Config { heartbeat_interval: Duration::ZERO, ..Config::for_operator() },
             "-heartbeat-interval must be at least 1 ms",
         ),
     ];
     for (config, expected) in cases {
-        assert_eq!(
-            config.validate_for_operator().map_err(|error| error.to_string()),
-            Err(expected.to_owned())
-        );
+        assert_eq!(config.validate().map_err(|error| error.to_string()), Err(expected.to_owned()));
     }
 }
 
@@ -414,17 +414,17 @@ fn flags_ask_for_the_version_and_for_help() {
 
 #[test]
 fn the_help_lists_every_flag_and_fits_the_screen() {
-    let text = help::complete(&Config::default());
+    let text = help::complete(&Config::for_operator());
     for flag in table::all() {
         assert!(text.contains(&format!("-{}", flag.name)), "{}", flag.name);
         flag.variables.iter().for_each(|name| assert!(flag.help.is_empty() || text.contains(name), "{name}"));
     }
-    for text in [text, help::short(&Config::default())] {
+    for text in [text, help::short(&Config::for_operator())] {
         let wide: Vec<&str> =
             text.lines().filter(|line| line.len() > help::WIDTH || line.trim_end() != *line).collect();
         assert!(wide.is_empty(), "{wide:#?}");
     }
-    assert!(help::short(&Config::default()).lines().count() < 50);
+    assert!(help::short(&Config::for_operator()).lines().count() < 50);
 }
 
 #[test]
@@ -434,8 +434,8 @@ fn flag_names_are_unique_and_the_help_has_the_correct_defaults() {
     let shown = table::all().filter(|flag| flag.group != table::Group::Etcd04 && flag.default.is_value());
     for flag in shown {
         assert_eq!(
-            config(&format!("-{}={}", flag.name, flag.default.text(&Config::default()))),
-            Config::default(),
+            config(&format!("-{}={}", flag.name, flag.default.text(&Config::for_operator()))),
+            Config::for_operator(),
             "{}",
             flag.name
         );

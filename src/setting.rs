@@ -1,0 +1,125 @@
+//! How messages name a setting. An operator knows it as a flag, and a program as a field of
+//! [`Config`](crate::Config).
+
+/// For whom a message is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// Runs the program `quorate`.
+    Operator,
+    /// Embeds a member.
+    Program,
+}
+
+impl Audience {
+    /// The flag or the field of a setting.
+    pub(crate) fn name(self, setting: Setting) -> &'static str {
+        let (flag, field) = setting.names();
+        self.choose(flag, field)
+    }
+
+    /// Chooses between two texts for the same thing, such as a command and a method.
+    pub(crate) fn choose<T>(self, for_operator: T, for_program: T) -> T {
+        match self {
+            Self::Operator => for_operator,
+            Self::Program => for_program,
+        }
+    }
+
+    /// What adds a member to a cluster.
+    pub(crate) fn add_member(self) -> &'static str {
+        self.choose("`quorate ctl member add`", "`Client::add_member`")
+    }
+
+    /// What makes an added member join its cluster.
+    pub(crate) fn join(self) -> &'static str {
+        self.choose("-initial-cluster-state existing", "`Config::join`")
+    }
+}
+
+macro_rules! settings {
+    ($($name:ident: $flag:literal, $field:literal;)*) => {
+        /// A setting that messages name.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum Setting {
+            $($name,)*
+        }
+
+        impl Setting {
+            fn names(self) -> (&'static str, &'static str) {
+                match self {
+                    $(Self::$name => (concat!("-", $flag), concat!("`Config::", $field, "`")),)*
+                }
+            }
+        }
+
+        #[test]
+        fn all_flags_and_fields_exist() {
+            $(tests::assert_exist($flag, $field);)*
+        }
+    };
+}
+
+settings! {
+    AcceptStateAt: "accept-state-at", "accept_state_at";
+    Addr: "addr", "client_url";
+    AdvertiseClientUrls: "advertise-client-urls", "advertise_client_urls";
+    AutoTls: "auto-tls", "auto_tls";
+    CertFile: "cert-file", "client_tls.cert";
+    ClientCertFile: "client-cert-file", "client_tls.client_cert";
+    ClientKeyFile: "client-key-file", "client_tls.client_key";
+    ClusterActiveSize: "cluster-active-size", "cluster_active_size";
+    Cors: "cors", "cors";
+    DataDir: "data-dir", "data_dir";
+    Discovery: "discovery", "discovery";
+    DiscoverySrv: "discovery-srv", "discovery_srv";
+    ElectionTimeout: "election-timeout", "election_timeout";
+    ForceNewCluster: "force-new-cluster", "force_new_cluster";
+    HeartbeatInterval: "heartbeat-interval", "heartbeat_interval";
+    HistoryBytes: "history-bytes", "history_bytes";
+    HistoryEvents: "history-events", "history_events";
+    InitialAdvertisePeerUrls: "initial-advertise-peer-urls", "initial_advertise_peer_urls";
+    InitialCluster: "initial-cluster", "initial_cluster";
+    InitialClusterState: "initial-cluster-state", "initial_cluster_state";
+    KeyFile: "key-file", "client_tls.key";
+    ListenClientUrls: "listen-client-urls", "listen_client_urls";
+    ListenPeerUrls: "listen-peer-urls", "listen_peer_urls";
+    MaxConnectionsPerAddress: "max-connections-per-address", "max_connections_per_address";
+    MaxRequestBytes: "max-request-bytes", "max_request_bytes";
+    Name: "name", "name";
+    PeerAddr: "peer-addr", "peer_url";
+    PeerAutoTls: "peer-auto-tls", "peer_auto_tls";
+    PeerCertAllowedCn: "peer-cert-allowed-cn", "peer_allowed.common_names";
+    PeerCertFile: "peer-cert-file", "peer_tls.cert";
+    PeerClientCertFile: "peer-client-cert-file", "peer_tls.client_cert";
+    PeerClientKeyFile: "peer-client-key-file", "peer_tls.client_key";
+    PeerKeyFile: "peer-key-file", "peer_tls.key";
+    PeerTrustedCaFile: "peer-trusted-ca-file", "peer_tls.trusted_ca";
+    Peers: "peers", "peers";
+    QuotaBackendBytes: "quota-backend-bytes", "quota_backend_bytes";
+    SelfHealing: "self-healing", "self_healing";
+    SnapshotCount: "snapshot-count", "snapshot_count";
+    StrictConfig: "strict-config", "strict_config";
+    TlsMaxVersion: "tls-max-version", "tls_protocol.max_version";
+    TlsMinVersion: "tls-min-version", "tls_protocol.min_version";
+    TrustedCaFile: "trusted-ca-file", "client_tls.trusted_ca";
+    WalDir: "wal-dir", "wal_dir";
+}
+
+#[cfg(test)]
+mod tests {
+    const FLAGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/flags.md");
+    const SOURCES: [&str; 3] = [
+        include_str!("server/config/mod.rs"),
+        include_str!("server/config/builder.rs"),
+        include_str!("tls/config.rs"),
+    ];
+
+    pub(super) fn assert_exist(flag: &str, field: &str) {
+        let flags = std::fs::read_to_string(FLAGS).unwrap();
+        assert!([' ', '`'].iter().any(|end| flags.contains(&format!("`-{flag}{end}"))), "{flag}");
+        for name in field.split('.') {
+            let forms = [format!("pub {name}:"), format!("pub fn {name}(")];
+            assert!(SOURCES.iter().any(|source| forms.iter().any(|form| source.contains(form))), "{field}");
+        }
+    }
+}
