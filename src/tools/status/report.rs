@@ -131,6 +131,11 @@ impl Answer {
         self.uptime.is_some_and(|seconds| seconds < CONNECTED_AFTER_SECONDS)
     }
 
+    /// Whether it does not belong to a cluster yet, or still loads its data. Its problem then says what it waits for.
+    fn is_starting(&self) -> bool {
+        self.problems.iter().any(|(check, _)| check == "started")
+    }
+
     fn link_to(&self, id: &str) -> Option<&Listed> {
         self.members.iter().find(|member| member.id == id)
     }
@@ -162,7 +167,7 @@ impl Report {
                 "the endpoints belong to several clusters".to_owned(),
                 "Correct --endpoints, or -advertise-client-urls.",
             );
-        } else if report.leader.is_none() {
+        } else if report.leader.is_none() && !answers.iter().all(Answer::is_starting) {
             report.add(
                 "there is no leader, so all writes fail".to_owned(),
                 "Start or reconnect a majority of the members. If they are lost, see repair.md.",
@@ -346,7 +351,11 @@ fn each_problem_is_named_once() {
         all.truncate(1);
         (all[0].members[1].connected, all[0].ready_standbys) = (Some(false), ready_standbys);
     }
-    let cases: [(Fault, &str); 14] = [
+    fn wait_for_founders(all: &mut Vec<Answer>) {
+        let problems = [("started".to_owned(), "it waits".to_owned())].into();
+        *all = vec![Answer { name: "a".to_owned(), problems, ..Answer::default() }];
+    }
+    let cases: [(Fault, &str); 15] = [
         (|_| (), ""),
         (|all| all.truncate(1), ""), // it has no client port
         (|all| lose_b(all, None), "If it is lost, replace it"),
@@ -360,6 +369,7 @@ fn each_problem_is_named_once() {
         (|all| all[1].cluster_id = "2".to_owned(), "several clusters"),
         (|all| all.iter_mut().for_each(|answer| answer.leader = None), "no leader"),
         (|all| all[1].awaited_voters = vec!["c".to_owned()], "no quorum without these voters: c"),
+        (wait_for_founders, "a: it waits"),
         (Vec::clear, "no member answers"),
     ];
     for (fault, expected) in cases {
