@@ -145,6 +145,8 @@ async fn errors_of_a_start_name_the_fields_of_the_config() {
     let saved = tempfile::tempdir().unwrap();
     let server = start(config(&dir.path().join("source"))).await;
     server.client().backup(saved.path().join("data")).await.unwrap();
+    let mut inside = config(dir.path());
+    inside.data_dir = Some(dir.path().join("source/data/member"));
     let mut strict = config(&dir.path().join("strict"));
     (strict.strict_config, strict.cors) = (true, vec!["-name".to_owned()]);
     let own = ("127.0.0.1", crate::support::process::free_port());
@@ -153,7 +155,7 @@ async fn errors_of_a_start_name_the_fields_of_the_config() {
     for (config, expected) in [
         (strict, "`Config::strict_config` allows no warnings: `Config::cors` \"-name\" can never match"),
         (joining, "`Config::initial_cluster` names no other member"),
-        (config(&dir.path().join("source/data/member")), "correct `Config::data_dir`, or move them there"),
+        (inside, "correct `Config::data_dir`, or move them there"),
         (keyless, "`Config::client_tls.cert` needs `Config::client_tls.key`"),
         (in_use, "choose another address with `Config::peer_url` or `Config::listen_peer_urls`"),
         (config(saved.path()), "`Config::data_dir` must name a directory"),
