@@ -24,9 +24,12 @@ DIRECTORIES = ("/a", "/a/b", "/c", "/_hidden")
 def restored_keys(ctx, archive, point):
     """Restores a point without starting a member. Returns its revision, and the nodes that `quorate check` prints by key."""
     data, backup = ctx.dir / "point", ctx.dir / "point.gz"
-    quorate(ctx, "restore", archive, "--until", point, "-name", "point", "-data-dir", data)
+    restored = quorate(ctx, "restore", archive, "--until", point, "-name", "point", "-data-dir", data)
+    revision = int(re.search(r"this point has the revision (\d+)", restored)[1])
     quorate(ctx, "backup", "--data-dir", data, "--out", backup)
-    revision = int(re.search(r"Revision: (\d+)", quorate(ctx, "check", backup))[1])
+    # The report has no revision until a client has used v3.
+    if reported := re.search(r"Revision: (\d+)", quorate(ctx, "check", backup)):
+        expect_equal(int(reported[1]), revision, f"the revision of the data at {point}")
     nodes = map(json.loads, quorate(ctx, "check", "--json", backup).splitlines())
     shutil.rmtree(data)
     backup.unlink()
@@ -189,6 +192,8 @@ def restore_random_points(ctx, seed):
     whole, short = Archiver(ctx, members), Archiver(ctx, members[::-1], "--keep", "4s", name="short")
     whole.catch_up()
     load, began = Load(members, seed), time.time()
+    # Revision 2 is from before the first request of v3.
+    Client(members[0]).try_v2("PUT", "/a/0", value="first")
     with ThreadPoolExecutor(WRITERS + 1) as threads:
         writers = [threads.submit(load.add_users), *(threads.submit(load.write, number) for number in range(WRITERS))]
         try:
@@ -205,9 +210,9 @@ def restore_random_points(ctx, seed):
         expect_equal(archiver.process.process.returncode, 0, "exit code after SIGTERM")
         quorate(ctx, "check", archiver.dir)
 
-    for revision in [*inner, *choose.sample(range(2, last + 1), 10 - len(inner))]:
+    for revision in [2, *inner, *choose.sample(range(2, last + 1), 10 - len(inner))]:
         expect_point(ctx, client, whole.dir, revision, [revision])
-    for moment in (choose.uniform(began, ended) for _ in range(10)):
+    for moment in (began, *(choose.uniform(began, ended) for _ in range(9))):
         revision = expect_point(ctx, client, whole.dir, timestamp(moment), load.revisions_at(moment))
 
     restored = Client(start_restored(ctx, whole.dir, "--until", timestamp(moment)))
