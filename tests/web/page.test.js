@@ -91,6 +91,18 @@ test("control and direction characters are shown and copied as escapes", async (
   await page.context().close();
 });
 
+test("a link that is followed before the first paint opens its view", async () => {
+  const page = await openPage(browser, cluster.members[0].url);
+  await page.addInitScript(() => {
+    new MutationObserver(() => {
+      if (document.querySelector("main") && !location.hash) location.hash = "#/events";
+    }).observe(document, { childList: true, subtree: true });
+  });
+  await page.reload();
+  await page.getByRole("heading", { level: 1, name: "Events" }).waitFor();
+  await page.context().close();
+});
+
 test("a value is shown as JSON, as bytes or as a link", async () => {
   const page = await openPage(browser, cluster.members[0].url);
   const value = page.locator("pre.value");

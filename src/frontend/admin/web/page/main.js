@@ -1,7 +1,7 @@
 // The frame of the page: navigation, login, and the view that the URL names.
 
 import { Client } from "./lib/client.js";
-import { html, render, useEffect, useState, useStore } from "./lib/ui.js";
+import { html, render, useEffect, useLayoutEffect, useState, useStore } from "./lib/ui.js";
 import { Monitor } from "./cluster/monitor.js";
 import { headline } from "./cluster/state.js";
 import { ClusterView } from "./cluster/view.js";
@@ -32,7 +32,8 @@ function useRoute() {
     return { view, argument: decode(argument) };
   };
   const [route, setRoute] = useState(read);
-  useEffect(() => {
+  // `useEffect` would run only after the next paint, and miss a change before that.
+  useLayoutEffect(() => {
     const update = () => setRoute(read());
     addEventListener("hashchange", update);
     return () => removeEventListener("hashchange", update);

@@ -2,7 +2,7 @@
 
 import htm from "htm";
 import { h } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useState } from "preact/hooks";
 import { printableLines } from "./format.js";
 
 export { render } from "preact";
@@ -35,7 +35,8 @@ export class Store {
 /** Renders the component again whenever the store changes. */
 export function useStore(store) {
   const [, setVersion] = useState(0);
-  useEffect(() => store.subscribe(() => setVersion((version) => version + 1)), [store]);
+  // `useEffect` would run only after the next paint, and miss a change before that.
+  useLayoutEffect(() => store.subscribe(() => setVersion((version) => version + 1)), [store]);
   return store;
 }
 
