@@ -88,7 +88,7 @@ def measure(args: argparse.Namespace, data: Path) -> dict[str, float]:
         _, status, usage = os.wait4(process.pid, 0)
     assert status == 0, "the restore failed"
     seconds = time.monotonic() - started
-    with running([args.quorate, *flags(data, args.port), "--snapshot-count=1"], args.port) as pid:
+    with running([args.quorate, *flags(data, args.port), "--log-bytes-min=1", "--log-bytes-max=1"], args.port) as pid:
         found = json.loads(fetch(args.port, "/v3/kv/range", b'{"key": "AA==", "range_end": "AA==", "count_only": true}'))
         while not re.search(r"^quorate_checkpoint_duration_seconds_count [1-9]", fetch(args.port, "/metrics"), re.MULTILINE):
             time.sleep(0.5)
