@@ -21,15 +21,16 @@ WRITERS = 6
 DIRECTORIES = ("/a", "/a/b", "/c", "/_hidden")
 
 
-def restored_keys(ctx, archive, point):
+def restored_keys(ctx, archive, point, v3_used_at=0):
     """Restores a point without starting a member. Returns its revision, and the nodes that `quorate check` prints by key."""
     data, backup = ctx.dir / "point", ctx.dir / "point.gz"
     restored = quorate(ctx, "restore", archive, "--until", point, "-name", "point", "-data-dir", data)
     revision = int(re.search(r"this point has the revision (\d+)", restored)[1])
     quorate(ctx, "backup", "--data-dir", data, "--out", backup)
     # The report has no revision until a client has used v3.
-    if reported := re.search(r"Revision: (\d+)", quorate(ctx, "check", backup)):
-        expect_equal(int(reported[1]), revision, f"the revision of the data at {point}")
+    reported = re.search(r"Revision: (\d+)", quorate(ctx, "check", backup))
+    if reported or revision >= v3_used_at:
+        expect_equal(reported and int(reported[1]), revision, f"the revision of the data at {point}")
     nodes = map(json.loads, quorate(ctx, "check", "--json", backup).splitlines())
     shutil.rmtree(data)
     backup.unlink()
@@ -130,9 +131,9 @@ def keys_at(client, revision):
     }
 
 
-def expect_point(ctx, client, archive, point, revisions):
+def expect_point(ctx, client, archive, point, revisions, v3_used_at=0):
     """Returns the restored revision."""
-    revision, nodes = restored_keys(ctx, archive, point)
+    revision, nodes = restored_keys(ctx, archive, point, v3_used_at)
     expect(revision in revisions, f"{point} gives the revision {revision}, which is not in {revisions}")
     expected = keys_at(client, revision)
     expect_equal(sorted(nodes), sorted(expected), f"the keys at {point}")
@@ -210,10 +211,11 @@ def restore_random_points(ctx, seed):
         expect_equal(archiver.process.process.returncode, 0, "exit code after SIGTERM")
         quorate(ctx, "check", archiver.dir)
 
+    v3_used_at = min(revision for _, _, revision in load.puts)
     for revision in [2, *inner, *choose.sample(range(2, last + 1), 10 - len(inner))]:
-        expect_point(ctx, client, whole.dir, revision, [revision])
+        expect_point(ctx, client, whole.dir, revision, [revision], v3_used_at)
     for moment in (began, *(choose.uniform(began, ended) for _ in range(9))):
-        revision = expect_point(ctx, client, whole.dir, timestamp(moment), load.revisions_at(moment))
+        revision = expect_point(ctx, client, whole.dir, timestamp(moment), load.revisions_at(moment), v3_used_at)
 
     restored = Client(start_restored(ctx, whole.dir, "--until", timestamp(moment)))
     expected, found = keys_at(client, revision), keys_at(restored, 0)
