@@ -28,8 +28,8 @@ use crate::proto::state::{Record, record::Body};
 /// 18 MiB with this size. Smaller items would need more space for sled's index.
 const ITEM_LEN: usize = 8 << 10;
 
-/// Most of sled's work is for each item, not for each byte. So the items after the first [`SMALL_ITEMS`] are
-/// larger. The cache then has 72 MiB, which a member with so many keys can afford.
+/// Most of sled's work is for each item, not for each byte. So the items after the first [`SMALL_ITEMS`] have
+/// this size. They raise the cache to 72 MiB, so small checkpoints do not use them.
 const LARGE_ITEM_LEN: usize = 32 << 10;
 const SMALL_ITEMS: u64 = (256 << 20) / ITEM_LEN as u64;
 
