@@ -61,3 +61,9 @@ def build(tools, programs, directory):
     files = {"bin/busybox": (tools / "debian/bin/busybox").read_bytes(), "pause": PAUSE}
     write_image(directory / "image-busybox.tar", [names["pause"], BUSYBOX], files, ["/pause"])
     (directory / "pause").write_text(names["pause"])
+
+
+def build_service(program, directory):
+    """Writes the image that the manifest of the example service names."""
+    files = program_files(program, shared_libraries(program))
+    write_image(directory / "image-service.tar", ["app:1"], files, [f"/bin/{program.name}"])

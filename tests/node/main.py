@@ -22,6 +22,7 @@ def parse_arguments():
     parser = argparse.ArgumentParser(prog="tests/node/run", description="Runs a Kubernetes node on Quorate's image.")
     parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=f"{', '.join(SCENARIOS)} (default: all)")
     parser.add_argument("--programs", metavar="DIR", type=Path, help="contains quorate and etcdctl (default: a new release build)")
+    parser.add_argument("--service", metavar="FILE", type=Path, help="the example service for `embedded` (default: a new release build)")
     parser.add_argument("--hold", action="store_true", help="keep the node of a failed scenario running until Ctrl-C")
     parser.add_argument("--tools", type=Path, required=True, help=argparse.SUPPRESS)
     parser.add_argument("--scratch", type=Path, help=argparse.SUPPRESS)
@@ -60,11 +61,15 @@ def run_scenario(arguments, scratch, name):
         shutil.rmtree(scratch / name)
 
 
+def build_release(tools, targets):
+    """Returns the directory of the programs."""
+    sandbox.output("cargo", "build", "--locked", "--release", targets, "--manifest-path", images.PACKAGE.parents[1] / "Cargo.toml")
+    return tools.parent / "release"
+
+
 def run_all(arguments):
-    programs = arguments.programs
-    if not programs:
-        sandbox.output("cargo", "build", "--locked", "--release", "--bins", "--manifest-path", images.PACKAGE.parents[1] / "Cargo.toml")
-        programs = arguments.tools.parent / "release"
+    names = arguments.scenarios or SCENARIOS
+    programs = arguments.programs or build_release(arguments.tools, "--bins")
     with tempfile.TemporaryDirectory(prefix="quorate-node-") as directory:
         scratch = Path(directory)
         # The programs may be rebuilt during the run.
@@ -72,7 +77,11 @@ def run_all(arguments):
         sandbox.output(scratch / "programs/quorate", "launchers", scratch / "etcd3")
         (scratch / "etcd3/quorate").symlink_to(scratch / "programs/quorate")
         images.build(arguments.tools, scratch / "programs", scratch / "images")
-        return [name for name in arguments.scenarios or SCENARIOS if not run_scenario(arguments, scratch, name)]
+        if "embedded" in names:
+            service = arguments.service or build_release(arguments.tools, "--example=service") / "examples/service"
+            sandbox.output("install", "--strip", service, scratch / "service")
+            images.build_service(scratch / "service", scratch / "images")
+        return [name for name in names if not run_scenario(arguments, scratch, name)]
 
 
 def main():

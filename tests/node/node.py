@@ -83,7 +83,7 @@ def get(*arguments):
 
 
 def fetch(url):
-    """Returns the body of a successful response, or else None."""
+    """Returns the body of a successful response, or else None. `url` may be a `Request`."""
     with contextlib.suppress(OSError), urllib.request.urlopen(url, timeout=30) as response:
         return response.read().decode()
 

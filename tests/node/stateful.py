@@ -23,16 +23,35 @@ DNS = f""".:53 {{
 """
 
 
-def create_volumes():
-    for pod in PODS:
-        path = f"/var/lib/volumes/{pod}"
+def create_volumes(count):
+    for name in (f"volume-{number}" for number in range(count)):
+        path = f"/var/lib/volumes/{name}"
         os.makedirs(path)
         spec = {
             "capacity": {"storage": "4Gi"}, "accessModes": ["ReadWriteOnce"], "local": {"path": path},
             "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [{"key": "kubernetes.io/os", "operator": "Exists"}]}]}},
         }  # fmt: skip
-        volume = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": pod}, "spec": spec}
+        volume = {"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec}
         run("kubectl", "create", "--filename=-", stdin=json.dumps(volume))
+
+
+def install(node, manifest, secret, volumes):
+    """Starts the node with DNS and a number of volumes, creates a cluster secret with the name `secret`, and applies the manifest."""
+    node.start_containerd()
+    ctr("images", "import", *node.images.glob("quorate-*-image-amd64.tar"))
+    node.init(REPOSITORY, etcd_tag(node.tools))
+    Path("/etc/Corefile").write_text(DNS)
+    start("coredns", "coredns", "-conf", "/etc/Corefile")
+    create_volumes(volumes)
+    # The API server then refuses Pods that lack a setting of its strictest policy.
+    run("kubectl", "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
+    run("kubectl", "create", "secret", "generic", secret, "--from-file=secret=/dev/stdin", stdin=secrets.token_urlsafe(32))
+    run("kubectl", "apply", "--filename", manifest)
+
+
+def restart_in_turn(name):
+    run("kubectl", "rollout", "restart", f"statefulset/{name}")
+    run("kubectl", "rollout", "status", f"statefulset/{name}", f"--timeout={TIMEOUT}s")
 
 
 def volume_of(pod):
@@ -52,16 +71,7 @@ def expect_keys(written, event):
 
 
 def statefulset(node):
-    node.start_containerd()
-    ctr("images", "import", *node.images.glob("quorate-*-image-amd64.tar"))
-    node.init(REPOSITORY, etcd_tag(node.tools))
-    Path("/etc/Corefile").write_text(DNS)
-    start("coredns", "coredns", "-conf", "/etc/Corefile")
-    create_volumes()
-    # The API server then refuses Pods that lack a setting of its strictest policy.
-    run("kubectl", "label", "namespace", "default", "pod-security.kubernetes.io/enforce=restricted")
-    run("kubectl", "create", "secret", "generic", "quorate", "--from-file=secret=/dev/stdin", stdin=secrets.token_urlsafe(32))
-    run("kubectl", "apply", "--filename", PACKAGE.parent / "containers/statefulset.yaml")
+    install(node, PACKAGE.parent / "containers/statefulset.yaml", secret="quorate", volumes=len(PODS))
     written = []
     expect_keys(written, "the cluster has formed")
     run("kubectl", "delete", "pod", PODS[1])
@@ -69,6 +79,5 @@ def statefulset(node):
     shutil.rmtree(f"/var/lib/volumes/{volume_of(PODS[2])}/data")
     run("kubectl", "delete", "pod", PODS[2])
     before = expect_keys(written, "a Pod has returned without its data")
-    run("kubectl", "rollout", "restart", "statefulset/quorate")
-    run("kubectl", "rollout", "status", "statefulset/quorate", f"--timeout={TIMEOUT}s")
+    restart_in_turn("quorate")
     expect(before.isdisjoint(expect_keys(written, "all Pods were restarted in turn")), "a Pod was not restarted")
