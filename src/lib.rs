@@ -169,7 +169,9 @@ pub use legacy::{
 ///
 /// [backup]: #other-pages
 /// [discovery]: #other-pages
+/// [example]: #a-complete-service
 /// [healing]: #other-pages
+/// [manifest]: #its-manifest
 /// [repair]: #other-pages
 /// [secret]: #other-pages
 /// [sizing]: #other-pages
@@ -182,7 +184,7 @@ pub use legacy::{
 ///
 /// This guide is a page of the manual in the directory `deploy` of the repository. Its links lead to
 /// `backup.md`, `discovery.md`, `healing.md`, `repair.md`, `secret.md`, `sizing.md`, `tls.md` and
-/// `upgrade.md` there. The example follows below, and its manifest is `src/embed/examples/service.yaml`.
+/// `upgrade.md` there.
 ///
 /// # A complete service
 ///
@@ -190,6 +192,12 @@ pub use legacy::{
 ///
 /// ```no_run
 #[doc = include_str!("embed/examples/service.rs")]
+/// ```
+///
+/// ## Its manifest
+///
+/// ```yaml
+#[doc = include_str!("embed/examples/service.yaml")]
 /// ```
 pub mod guide {}
 

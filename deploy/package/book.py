@@ -28,8 +28,18 @@ OTHER_PAGES = {
 }
 # A link to another file of the repository. An address with a colon leads to the web.
 LINK = re.compile(r"\[(?P<text>[^\[\]]*)\]\((?P<path>[^)#:]+)(?P<anchor>#[^)]*)?\)")
+# The definition of such a link. The guide for embedders has these, because the rustdoc must give them other targets.
+DEFINITION = re.compile(r"^\[(\w+)\]: ([^:\s]+)\n", re.MULTILINE)
 
 Names = dict[pathlib.Path, str]
+
+
+def with_inline_links(page: pathlib.Path) -> str:
+    """The text of a page, with `[text](path)` in place of `[text][name]`."""
+    text = page.read_text(encoding="utf-8")
+    for name, path in DEFINITION.findall(text):
+        text = text.replace(f"][{name}]", f"]({path})")
+    return DEFINITION.sub("", text)
 
 
 def target(page: pathlib.Path, link: re.Match[str]) -> pathlib.Path:
@@ -60,14 +70,14 @@ def with_packaged_links(page: pathlib.Path, names: Names) -> str:
             return f"[{link['text']}]({names[path]}{link['anchor'] or ''})"
         return f"{link['text']} (`{path.relative_to(ROOT)}` in the source)"
 
-    return LINK.sub(packaged, page.read_text(encoding="utf-8"))
+    return LINK.sub(packaged, with_inline_links(page))
 
 
 def linked_files(pages: Names) -> Names:
     """The units, manifests and other files to which the pages link, with their names in the book."""
     names = {}
     for page in pages:
-        for link in LINK.finditer(page.read_text(encoding="utf-8")):
+        for link in LINK.finditer(with_inline_links(page)):
             path = target(page, link)
             if path.is_file() and path.suffix != ".md":
                 # A browser shows a text file, but would download most others.
