@@ -46,7 +46,8 @@ async fn not_for_clients(headers: HeaderMap) -> Response {
         // After `Unimplemented`, a client would not try its other endpoints.
         return tonic::Status::unknown(MESSAGE).into_http();
     }
-    (StatusCode::NOT_FOUND, json_value(&json!({ "message": MESSAGE }))).into_response()
+    // Clients of the keys of v2 show only an error that has a code.
+    (StatusCode::NOT_FOUND, json_value(&json!({ "errorCode": 0, "message": MESSAGE }))).into_response()
 }
 
 fn json_bytes(body: Bytes) -> impl IntoResponse + use<> {

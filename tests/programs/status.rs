@@ -79,28 +79,41 @@ fn the_only_founder_of_a_token_is_no_problem() {
     }
 }
 
-#[test]
-fn the_tools_recognize_a_peer_port() {
-    let (member, dir) = (Single::start(Product::Quorate, &[]), TempDir::new().unwrap());
+/// Points each tool at the peer port of a member, and expects the text for its protocol.
+fn expect_tools_at_peer_port(flags: &[&str], over_http: &str, over_grpc: &str) {
+    let (member, dir) = (Single::start(Product::Quorate, flags), TempDir::new().unwrap());
     let backup = dir.path().join("backup");
-    let commands: [&[&str]; 5] = [
-        &["status"],
-        &["healing"],
-        &["backup", "--out", backup.to_str().unwrap()],
-        &["ctl", "get", "/k"],
-        &["v2", "member", "list"],
+    let commands: [(&[&str], &str); 8] = [
+        (&["status"], over_http),
+        (&["healing"], over_http),
+        (&["backup", "--out", backup.to_str().unwrap()], over_http),
+        (&["v2", "member", "list"], over_http),
+        (&["v2", "get", "/k"], over_http),
+        (&["v2", "set", "/k", "v"], over_http),
+        (&["ctl", "get", "/k"], over_grpc),
+        // The launcher `etcdctl` of the edition for etcd 3 passes these arguments.
+        (&["--launch=etcdctl", "etcdctl", "put", "/k", "v"], over_grpc),
     ];
     std::thread::scope(|scope| {
-        for command in commands {
+        for (command, expected) in commands {
             let peer_url = &member.peer_url;
             scope.spawn(move || {
                 let error = run(peer_url, command).unwrap_err();
-                assert!(error.contains("this is the peer port"), "{command:?}: {error}");
+                assert!(error.contains(expected) && !error.contains("errorCode"), "{command:?}: {error}");
             });
         }
     });
-    // The commands for the keys of v2 keep the text of etcd's tool.
-    assert!(
-        run(&member.peer_url, &["v2", "get", "/k"]).unwrap_err().contains("not valid etcd cluster endpoint")
-    );
+}
+
+#[test]
+fn the_tools_recognize_a_peer_port() {
+    expect_tools_at_peer_port(&[], "this is the peer port", "this is the peer port");
+}
+
+#[test]
+fn the_tools_recognize_a_peer_port_with_a_secret() {
+    let secret = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&secret, "0123456789abcdef".repeat(4)).unwrap();
+    let flags = ["-cluster-secret-file", secret.path().to_str().unwrap()];
+    expect_tools_at_peer_port(&flags, "This is a peer port", "If it is a peer port, use the client port");
 }

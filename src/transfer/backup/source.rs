@@ -9,6 +9,7 @@ use crate::storage::Owner;
 use crate::text::root_cause;
 use crate::v2_client::Client;
 use bytes::Bytes;
+use reqwest::StatusCode;
 use std::io::Cursor;
 use std::path::Path;
 use std::time::Duration;
@@ -134,11 +135,16 @@ impl<'a> Source<'a> {
             return Ok(response);
         }
         let body = next_chunk(&mut response).await?.unwrap_or_default();
-        if status == reqwest::StatusCode::NOT_FOUND {
+        let json = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default();
+        match (status, json["message"].as_str()) {
             // A peer port says what it is.
-            let json = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default();
-            let guess = "this server has no backups; it is an etcd, or an older version of quorate";
-            return Err(json["message"].as_str().unwrap_or(guess).into());
+            (StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST, Some(message)) => return Err(message.into()),
+            (StatusCode::NOT_FOUND, None) => {
+                return Err(
+                    "this server has no backups; it is an etcd, or an older version of quorate".into()
+                );
+            }
+            _ => {}
         }
         let reason = format!("{status}: {}", String::from_utf8_lossy(&body).trim());
         let lacks_quorum = [BackendError::NoLeader, BackendError::Timeout]
