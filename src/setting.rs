@@ -1,5 +1,21 @@
 //! How messages name a setting. An operator knows it as a flag, and a program as a field of
 //! [`Config`](crate::Config).
+//!
+//! A command stays in a message for a program if the crate has no call for it, such as `quorate import`.
+
+/// Phrases for an operator, and their replacements for a program; see [`Audience::reword`].
+const PHRASES: [(&str, &str); 7] = [
+    ("increase -quota-backend-bytes", "increase `Config::quota_backend_bytes`"),
+    ("`quorate -force-new-cluster`", "`Config::force_new_cluster`"),
+    ("see -force-new-cluster", "see `Config::force_new_cluster`"),
+    ("-discovery-fallback exit", "`Config::standby = false`"),
+    ("`quorate cert secret`", "`openssl rand -hex 32`"),
+    ("quorate ctl upgrade finish", FINISH_UPGRADE),
+    ("etcdctl upgrade finish", FINISH_UPGRADE),
+];
+
+/// Names the command too, because some tools print the errors of a [`Client`](crate::Client).
+const FINISH_UPGRADE: &str = "call `Client::finish_upgrade`, or run `quorate ctl upgrade finish`";
 
 /// For whom a message is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +39,13 @@ impl Audience {
             Self::Operator => for_operator,
             Self::Program => for_program,
         }
+    }
+
+    /// Adapts a message that was written for an operator. Only for a message whose author cannot know
+    /// the audience, such as another member or the storage.
+    pub(crate) fn reword(self, message: &str) -> String {
+        let phrases = self.choose(&[][..], &PHRASES);
+        phrases.iter().fold(message.to_owned(), |text, (old, new)| text.replace(old, new))
     }
 
     /// What adds a member to a cluster.

@@ -139,9 +139,11 @@ impl DiscoveryError {
             Self::SizeMissing { url } => format!(
                 "discovery: size key not found: the token of {url} does not exist; check the URL. If its cluster runs, do not \
                  create the token: the leader restores it, and {peers} finds the members meanwhile. For a new cluster, get a \
-                 token with `curl http://HOST:4001/new?size=N` at a running member"
+                 token with {} at a running member",
+                audience.choose("`curl http://HOST:4001/new?size=N`", "`Client::new_discovery_url`")
             ),
             Self::BadSettings { reason } => format!("discovery: {reason}"),
+            // Only flags can choose a service with the v3 API.
             Self::TokenMissing { url } => format!(
                 "discovery: size key not found: {url} does not exist; check -discovery-token. If its cluster runs, do not create \
                  the token: the leader restores it, and {peers} finds the members meanwhile. For a new cluster, create it with \
@@ -184,6 +186,6 @@ impl DiscoveryError {
 
 impl fmt::Display for DiscoveryError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message(Audience::Operator))
+        f.write_str(&self.message(Audience::Program))
     }
 }

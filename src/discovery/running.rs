@@ -13,6 +13,7 @@ use super::registry::{CLUSTER_NAME, registration_value};
 use super::service::Timing;
 use super::settings::DiscoveryService;
 use crate::fleet::{Claim, Token};
+use crate::setting::Audience;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -41,8 +42,12 @@ pub(crate) async fn await_token(
 }
 
 /// Reads a token, but gives up if the service does not answer at once.
-pub(crate) async fn read_token(service: &DiscoveryService, cluster_id: ClusterId) -> Result<Token, String> {
-    attempt(async { read(&mut impatient(service)?, cluster_id).await }).await
+pub(crate) async fn read_token(
+    service: &DiscoveryService,
+    cluster_id: ClusterId,
+    audience: Audience,
+) -> Result<Token, String> {
+    attempt(async { read(&mut impatient(service)?, cluster_id, audience).await }).await
 }
 
 /// Lets a token lead to the members of a cluster. Returns `false` if it belongs to another one.
@@ -57,7 +62,7 @@ pub(crate) async fn register_cluster(
     let (id, value) = (cluster.id, registration_value(CLUSTER_NAME, cluster.peer_urls));
     attempt(async {
         let mut service = impatient(service)?;
-        match read(&mut service, cluster_id).await?.claim(id, cluster.peer_urls) {
+        match read(&mut service, cluster_id, Audience::Operator).await?.claim(id, cluster.peer_urls) {
             Claim::Holds => return Ok(true),
             Claim::Lost => return Ok(false),
             Claim::Update => return service.update(id, &value).await.map(|()| true),
@@ -71,16 +76,20 @@ pub(crate) async fn register_cluster(
             }
         }
         // Founders may have taken the last places first.
-        Ok(matches!(read(&mut service, cluster_id).await?, Token::Owned(owner) if owner.id == id))
+        Ok(matches!(read(&mut service, cluster_id, Audience::Operator).await?, Token::Owned(owner) if owner.id == id))
     })
     .await
 }
 
-async fn read(service: &mut Registrar, cluster_id: ClusterId) -> Result<Token, DiscoveryError> {
+async fn read(
+    service: &mut Registrar,
+    cluster_id: ClusterId,
+    audience: Audience,
+) -> Result<Token, DiscoveryError> {
     match service.registry().await {
         Ok((registry, _)) => Ok(registry.owner(cluster_id).map_or(Token::Open, Token::Owned)),
         Err(error @ (DiscoveryError::SizeMissing { .. } | DiscoveryError::TokenMissing { .. })) => {
-            Ok(Token::Missing(error.to_string()))
+            Ok(Token::Missing(error.message(audience)))
         }
         Err(error) => Err(error),
     }

@@ -5,6 +5,7 @@ use super::registry::{LocalMember, Progress, Registry, parse_size, registration_
 use super::response::{Failure, HttpResponse, Reply};
 use super::service::{Service, Timing};
 use super::*;
+use crate::setting::Audience;
 use crate::tls::TlsFiles;
 use crate::v2_client::Node;
 use proptest::prelude::*;
@@ -180,7 +181,7 @@ fn conflicting_registrations_are_found_before_registering() {
     for (nodes, expected) in cases {
         let nodes = nodes.iter().zip(1..).map(|((id, value), created)| node(id, value, created)).collect();
         let error = registry(4, nodes).progress(ME).expect_err(expected);
-        assert_eq!(error.to_string(), *expected);
+        assert_eq!(error.message(Audience::Operator), *expected);
     }
 }
 

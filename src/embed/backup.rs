@@ -3,6 +3,7 @@
 use super::client::{Client, Connection};
 use super::error::Error;
 use crate::member::Consistency;
+use crate::setting::Audience;
 use crate::transfer::backup::{BackupError, BackupFile, Source};
 use futures_util::TryStreamExt as _;
 use futures_util::future::BoxFuture;
@@ -81,6 +82,6 @@ impl Client {
 fn failed(error: BackupError) -> Error {
     match error {
         error @ BackupError::Io { .. } => Error::Invalid(error.to_string()),
-        error => Error::Unavailable(error.to_string()),
+        error => Error::Unavailable(Audience::Program.reword(&error.to_string())),
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::member::{BackendError, MembersError, ServerError};
 use crate::replica::ChangeError;
+use crate::setting::Audience;
 use crate::store::{ErrorCode, OVER_QUOTA, StoreError};
 use crate::v2_client::{self, ApiError, EndpointError, FailureKind};
 
@@ -106,7 +107,7 @@ impl Error {
 
     /// The error of an embedded member.
     pub(super) fn from_member(error: &BackendError, is_write: bool) -> Self {
-        let text = || error.to_string().trim_start_matches("etcdserver: ").to_owned();
+        let text = || Audience::Program.reword(error.to_string().trim_start_matches("etcdserver: "));
         match error {
             BackendError::Store(error) => error.into(),
             BackendError::Timeout

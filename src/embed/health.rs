@@ -2,7 +2,7 @@
 
 use super::error::Error;
 use crate::server::Server;
-use crate::setting::{Audience, Setting};
+use crate::setting::Audience;
 
 impl Server {
     /// Checks whether this member serves reads and writes now, as `/health` does. It does not wait.
@@ -23,11 +23,7 @@ impl Server {
         self.front.checks().into_iter().try_for_each(|check| match check {
             (_, None) => Ok(()),
             ("leader" | "caught-up", Some(problem)) => Err(Error::NoQuorum(problem)),
-            ("writes", Some(problem)) => {
-                // The text is that of the route, which operators read.
-                let quota = |audience: Audience| audience.name(Setting::QuotaBackendBytes);
-                Err(Error::NoSpace(problem.replace(quota(Audience::Operator), quota(Audience::Program))))
-            }
+            ("writes", Some(problem)) => Err(Error::NoSpace(Audience::Program.reword(&problem))),
             (_, Some(problem)) => Err(Error::Unavailable(problem)),
         })
     }

@@ -88,6 +88,17 @@ impl StartError {
         self.message(Audience::Operator)
     }
 
+    /// Adapts the reasons that the storage and other members have written.
+    pub(super) fn reworded(mut self, audience: Audience) -> Self {
+        if let Self::Storage(StorageError::Corrupt { reason, .. } | StorageError::Unusable { reason, .. })
+        | Self::Damaged(reason)
+        | Self::Refused(reason) = &mut self
+        {
+            *reason = audience.reword(reason);
+        }
+        self
+    }
+
     pub(super) fn message(&self, audience: Audience) -> String {
         match self {
             Self::Config(error) => error.to_string(),

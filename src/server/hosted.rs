@@ -57,7 +57,7 @@ impl Server {
 }
 
 async fn launch(config: Config, cancel: &CancellationToken) -> Result<Server, StartError> {
-    let (warnings, mut tasks) = (config.warnings(), JoinSet::new());
+    let (warnings, audience, mut tasks) = (config.warnings(), config.audience, JoinSet::new());
     let (machine, mut kept) = (SharedMachine::new(&config, false), KeptPorts::default());
     let started = tokio::select! {
         biased; // the runtime may have lost its timers
@@ -65,7 +65,7 @@ async fn launch(config: Config, cancel: &CancellationToken) -> Result<Server, St
         started = Box::pin(Server::launch(config, warnings, &machine, false, watch::Sender::default(), &mut tasks, &mut kept)) => started,
     };
     tasks.shutdown().await;
-    started
+    started.map_err(|error| error.reworded(audience))
 }
 
 fn abandoned_start(data_dir: &Path) -> Option<CancellationToken> {

@@ -2,6 +2,7 @@
 
 use crate::embed::error::Error;
 use crate::member::BackendError;
+use crate::setting::Audience;
 use crate::v3_client::{Call, Failure, Failures, Kind, needs_login};
 use tonic::{Code, Status};
 
@@ -38,7 +39,7 @@ pub(super) fn error(status: &Status, is_write: bool) -> Error {
     if let Some(known) = BackendError::from_text(status.message()) {
         return Error::from_member(&known, is_write);
     }
-    let text = status.message().trim_start_matches("etcdserver: ").to_owned();
+    let text = Audience::Program.reword(status.message().trim_start_matches("etcdserver: "));
     let is_refusal = matches!(
         status.code(),
         Code::InvalidArgument
@@ -68,5 +69,16 @@ pub(super) fn error(status: &Status, is_write: bool) -> Error {
         _ if text.starts_with("request timed out") || text == "leader changed" => Error::NoQuorum(text),
         _ if text.contains("is cut off from the cluster") => Error::NoQuorum(text),
         _ => Error::Unavailable(text),
+    }
+}
+
+#[cfg(test)]
+#[test]
+fn errors_before_the_end_of_an_upgrade_name_the_call_that_ends_it() {
+    let not_started = crate::store::v3::Error::NotStarted.to_string();
+    for text in [not_started, BackendError::UpgradeNotFinished.to_string()] {
+        let message = error(&Status::unavailable(text), true).to_string();
+        let advice = "finished: call `Client::finish_upgrade`, or run `quorate ctl upgrade finish`";
+        assert!(message.ends_with(advice), "{message}");
     }
 }

@@ -106,7 +106,9 @@ impl Driver {
         // After a panic, the driver is only dropped.
         let reason = match AssertUnwindSafe(self.run_batches()).catch_unwind().await {
             Ok(Ok(())) => ServerError::new(StopCause::Shutdown, "the member was stopped"),
-            Ok(Err(failure)) => failure,
+            Ok(Err(failure)) => {
+                ServerError::new(failure.cause(), self.context.audience.reword(&failure.to_string()))
+            }
             Err(_) => ServerError::panic_of("core"),
         };
         _ = self.context.alarms.stopped.set(reason);

@@ -37,7 +37,8 @@ impl Config {
     pub(super) fn check_secret(&self) -> Result<(), String> {
         let Some(text) = &self.cluster_secret else { return Ok(()) };
         let name = self.name_of(Setting::ClusterSecret);
-        ClusterSecret::parse(text).map_err(|problem| format!("{name} is invalid: {problem}"))?;
+        ClusterSecret::parse(text)
+            .map_err(|problem| format!("{name} is invalid: {}", self.audience.reword(&problem)))?;
 
         // Anybody with the token can name a peer URL with https://, and such a URL does not use the secret.
         let [_, members] = self.ports();

@@ -106,7 +106,9 @@ async fn ask_discovery_service(service: DiscoveryService, config: &Config, handl
                 }
                 peers.set_hints(hints);
             }
-            Err(error) => tracing::warn!(%error, "cannot look for members that have moved"),
+            Err(error) => {
+                tracing::warn!(error = %error.message(config.audience), "cannot look for members that have moved");
+            }
         }
     }
 }

@@ -165,7 +165,9 @@ impl Agent {
                 Action::Pause(time) => self.pause(host, time).await,
                 Action::ReadToken { is_needed } => Event::Token(match &self.service {
                     Some(service) if is_needed => Ok(discovery::await_token(service, ids::cluster_id).await?),
-                    Some(service) => discovery::read_token(service, ids::cluster_id).await,
+                    Some(service) => {
+                        discovery::read_token(service, ids::cluster_id, self.config.audience).await
+                    }
                     None => Err("this machine has a list instead of a token".to_owned()),
                 }),
                 Action::Ask(question) => {

@@ -68,3 +68,22 @@ async fn an_instance_beyond_the_limit_is_told_to_use_a_client() {
     assert!(matches!(error, StartError::Full { members: 2 }), "{error}");
     assert!(error.to_string().contains("Client::new"), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_instance_that_must_not_be_a_standby_is_told_the_field_that_forbids_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let founder = ("127.0.0.1", free_port());
+    let replica = |name: &str, address| {
+        Config::new(name, dir.path().join(name))
+            .peer_url(address)
+            .initial_cluster([("a", founder)])
+            .cluster_secret("0123456789abcdef".repeat(4))
+            .without_client_port()
+    };
+    let _founder = start(replica("a", founder)).await;
+    let mut config = replica("b", ("127.0.0.1", free_port()));
+    config.standby = false;
+
+    let error = soon(Server::start(config)).await.unwrap_err();
+    assert!(error.to_string().contains("which `Config::standby = false` forbids"), "{error}");
+}

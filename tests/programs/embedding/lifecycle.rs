@@ -153,7 +153,9 @@ async fn errors_of_a_start_name_the_fields_of_the_config() {
     let mut joining = config(&dir.path().join("joining")).peer_url(own).initial_cluster([("guest", own)]);
     joining.initial_cluster_state = quorate::config::ClusterState::Existing;
     let restoring = config(&dir.path().join("restoring")).restore(saved.path().join("data"));
+    let guessable = config(&dir.path().join("guessable")).cluster_secret("short");
     for (config, expected) in [
+        (guessable, "`openssl rand -hex 32` prints a new one"),
         (
             restoring.discovery(server.client().new_discovery_url(1).await.unwrap()),
             "needs a `Config::initial_cluster`",
@@ -169,6 +171,35 @@ async fn errors_of_a_start_name_the_fields_of_the_config() {
         let message = Server::start(config).await.unwrap_err().to_string();
         assert!(message.contains(expected), "{message}");
     }
+}
+
+#[tokio::test]
+async fn the_causes_of_a_failed_start_name_fields_and_calls() {
+    let dir = tempfile::tempdir().unwrap();
+    let registry = start(config(dir.path())).await;
+    let unknown = format!("{}/{:032}", registry.client_urls()[0], 1);
+    let lost = config(&dir.path().join("lost")).peer_url(("127.0.0.1", free_port())).discovery(unknown);
+    let error = soon(Server::start(lost)).await.unwrap_err();
+    let StartError::Discovery(cause) = error else { panic!("{error}") };
+    for expected in ["`Config::peers` finds the members", "get a token with `Client::new_discovery_url`"] {
+        assert!(cause.to_string().contains(expected), "{cause}");
+    }
+
+    registry.shutdown().await.unwrap();
+    std::fs::write(dir.path().join("data/member/identity"), "damaged").unwrap();
+    let error = Server::start(config(dir.path())).await.unwrap_err();
+    let StartError::Storage(cause) = error else { panic!("{error}") };
+    assert!(cause.to_string().contains("`Config::force_new_cluster` starts a copy"), "{cause}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_without_a_quorum_names_the_field_that_recovers_the_cluster() {
+    let (mut cluster, dir) = (Cluster::start(3).await, tempfile::tempdir().unwrap());
+    let client = Client::new(cluster.members[0].server.as_ref().unwrap().client_urls()).unwrap();
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+    let names_field = |error: Error| error.to_string().contains("see `Config::force_new_cluster`");
+    eventually(async || client.backup(dir.path().join("backup")).await.is_err_and(names_field)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
