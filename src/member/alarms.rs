@@ -35,6 +35,8 @@ pub(crate) struct Alarms {
     pub split: AtomicBool,
     /// Clients should go to another member. Health checks name the cause instead.
     pub cut_off: watch::Sender<bool>,
+    /// Keep-alives have a long backlog, so new leases wait.
+    pub renewals_wait: watch::Sender<bool>,
     /// Set when this member knows a leader for the first time since its start.
     pub found_leader: SetOnce<()>,
     /// The voters that were missing for a quorum in the last survey.
@@ -52,6 +54,10 @@ impl Alarms {
         } else if has_changed {
             tracing::info!("this member is no longer cut off");
         }
+    }
+
+    pub(crate) fn set_renewals_wait(&self, wait: bool) {
+        self.renewals_wait.send_if_modified(|known| std::mem::replace(known, wait) != wait);
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = (Alarm, bool)> {

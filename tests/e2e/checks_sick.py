@@ -1,13 +1,15 @@
 """One member with a slow or hanging disk, a long absence, or a late start harms no client."""
 
 import contextlib
+import json
+import socket
 import threading
 import time
 
 import gateway
 from checking import PROCESSOR, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
 from cluster import request
-from disks import HANGS, faulty_cluster
+from disks import HANGS, FaultyDisk, faulty_cluster
 from membership import followers
 from websocket import WebSocket
 
@@ -171,6 +173,50 @@ def one_stream(ctx):
     for disk in disks.values():
         disk.heal()
     expect_equal({answer(), answer()}, {(long, "600"), (revoked, None)}, "the answers afterwards")
+
+
+def grant_many(member, leases):
+    """Sends all requests before it reads a response, which needs little processor time."""
+    with contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(socket.create_connection((member.host, member.client_port), 60)) for _ in range(64)]
+        for at, connection in enumerate(connections):
+            bodies = [json.dumps({"ID": lease, "TTL": 600}) for lease in leases[at :: len(connections)]]
+            head = f"POST /v3/lease/grant HTTP/1.1\r\nHost: {member.address}\r\nContent-Length:"
+            requests = [f"{head} {len(body)}\r\n\r\n{body}" for body in bodies]
+            requests[-1] = requests[-1].replace("\r\n", "\r\nConnection: close\r\n", 1)
+            connection.sendall("".join(requests).encode())
+        granted = sum(stack.enter_context(connection.makefile("rb")).read().count(b"HTTP/1.1 200") for connection in connections)
+    expect_equal(granted, len(leases), "the number of granted leases")
+
+
+@check("sick-backlog-of-keep-alives", timeout=180)
+def backlog_of_keep_alives(ctx):
+    """A slow disk gets more keep-alives than it can store. A put passes them, and a new lease waits for them."""
+    running_max = 4096
+    [member] = ctx.static_cluster(1, start=False, extra=["--election-timeout", "5000"])
+    disk = FaultyDisk(ctx, member)
+    ctx.wait_healthy([member.start()])
+    leases = range(1, 8 * running_max)
+    grant_many(member, leases)
+    stream = WebSocket(ctx, member, "lease/keepalive")
+
+    def revision(response):
+        return int(response["header"]["revision"])
+
+    disk.delay("sync", 1000)
+    for lease in leases:
+        stream.send({"ID": lease})
+    answers = [stream.receive()["result"] for _ in range(running_max + 1)]
+    after_put = revision(gateway.put(member, "/other", "v"))
+    grant = gateway.attempt(member, "lease/grant", {"TTL": 600}, timeout=60)
+    expect(grant.status == 200 or "too many requests" in grant.text, f"the grant has failed with {grant.text}")
+    after_grant = revision(gateway.put(member, "/other", "v"))
+    disk.heal()
+    answers += [stream.receive()["result"] for _ in leases[len(answers) :]]
+
+    expect_equal({int(answer["ID"]) for answer in answers if answer.get("TTL") == "600"}, set(leases), "the renewed leases")
+    expect(revision(answers[-1]) >= after_put, "the put has waited for all keep-alives")
+    expect(grant.status != 200 or revision(answers[-1]) < after_grant, "the new lease has passed keep-alives")
 
 
 @check("sick-member-catches-up-from-the-log", needs=[PROCESSOR])

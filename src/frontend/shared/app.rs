@@ -8,8 +8,6 @@ use super::granted::Granted;
 use super::new_tokens::NewTokens;
 use super::queue_order::QueueOrders;
 use super::rates::Rates;
-#[cfg(feature = "v3")]
-use super::renewal_turns::RenewalTurns;
 use super::state::ConnectionState;
 use super::statistics::activity::Activity;
 use super::statistics::counters::Counters;
@@ -49,8 +47,6 @@ pub(crate) struct App {
     /// Limits the memory for slow clients.
     pub(crate) client_memory: Arc<ClientMemory>,
     pub(crate) write_turns: WriteTurns,
-    #[cfg(feature = "v3")]
-    pub(crate) renewal_turns: RenewalTurns,
     pub(crate) rates: Rates,
     /// Limits the number of backups at the same time.
     pub(crate) backups: Arc<Semaphore>,
@@ -88,8 +84,6 @@ impl App {
             snapshots: Arc::new(Snapshots::new(config.client_memory_bytes as u64)),
             client_memory: ClientMemory::new(config.client_memory_bytes),
             write_turns: WriteTurns::new(),
-            #[cfg(feature = "v3")]
-            renewal_turns: RenewalTurns::new(config.election_timeout),
             rates: Rates::default(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             passwords: Passwords::new(),

@@ -17,8 +17,6 @@ pub(super) mod queue_order;
 pub(super) mod rates;
 pub(super) mod readiness;
 pub(super) mod registry;
-#[cfg(feature = "v3")]
-mod renewal_turns;
 pub(crate) mod resuming;
 pub(super) mod state;
 pub(super) mod statistics;

@@ -40,13 +40,16 @@ pub(crate) enum Waiter {
 
 pub(crate) struct Waiters {
     by_token: HashMap<Token, Waiter>,
+    /// The requests whose tokens have the bit [`LASTING`].
+    lasting: HashMap<Token, Waiter>,
     next_token: u64,
     pub(crate) slow_writes: SlowWrites,
 }
 
 impl Waiters {
     pub(crate) fn new(stats: Arc<ServerStats>) -> Self {
-        Self { by_token: HashMap::new(), next_token: 0, slow_writes: SlowWrites::new(stats) }
+        let (by_token, lasting) = Default::default();
+        Self { by_token, lasting, next_token: 0, slow_writes: SlowWrites::new(stats) }
     }
 
     /// Adds a client, and returns the token for its request.
@@ -61,14 +64,26 @@ impl Waiters {
 
     fn insert(&mut self, token: Token, waiter: Waiter) -> Token {
         self.next_token += 1;
-        self.by_token.insert(token, waiter);
+        self.map_of(token).insert(token, waiter);
         token
+    }
+
+    fn map_of(&mut self, token: Token) -> &mut HashMap<Token, Waiter> {
+        if token.0 & LASTING == 0 { &mut self.by_token } else { &mut self.lasting }
+    }
+
+    fn remove(&mut self, token: Token) -> Option<Waiter> {
+        self.map_of(token).remove(&token)
+    }
+
+    /// Number of requests from [`Self::add_lasting`] that have no reply yet.
+    pub(crate) fn lasting_count(&self) -> usize {
+        self.lasting.len()
     }
 
     /// Removes the changes whose clients have given up, and returns their tokens.
     pub(crate) fn take_abandoned(&mut self) -> BTreeSet<Token> {
-        let abandoned =
-            self.by_token.extract_if(|token, waiter| token.0 & LASTING == 0 && waiter.is_abandoned());
+        let abandoned = self.by_token.extract_if(|_, waiter| waiter.is_abandoned());
         abandoned.map(|(token, _)| token).collect()
     }
 
@@ -83,18 +98,18 @@ impl Waiters {
     pub(crate) fn answer(&mut self, reply: Reply, replica: &Replica, view: impl FnOnce() -> Arc<View>) {
         match reply {
             Reply::Write { token, result } => {
-                if let Some(Waiter::Write(reply, timing)) = self.by_token.remove(&token) {
+                if let Some(Waiter::Write(reply, timing)) = self.remove(token) {
                     self.slow_writes.end(&timing);
                     let _ = reply.send(written(result, replica));
                 }
             }
             Reply::WriteV3 { token, result } => {
-                if let Some(Waiter::WriteV3(reply, timing)) = self.by_token.remove(&token) {
+                if let Some(Waiter::WriteV3(reply, timing)) = self.remove(token) {
                     self.slow_writes.end(&timing);
                     let _ = reply.send(result.map_err(V3Error::Store));
                 }
             }
-            Reply::Read { token } => match self.by_token.remove(&token) {
+            Reply::Read { token } => match self.remove(token) {
                 Some(Waiter::Read(reply, taken) | Waiter::ImpatientRead(reply, taken)) => {
                     let _ = reply.send(Ok((view(), taken)));
                 }
@@ -118,7 +133,7 @@ impl Waiters {
     }
 
     fn fail(&mut self, token: Token, error: BackendError) {
-        if let Some(waiter) = self.by_token.remove(&token) {
+        if let Some(waiter) = self.remove(token) {
             if let Waiter::Write(_, timing) | Waiter::WriteV3(_, timing) = &waiter {
                 self.slow_writes.end(timing);
             }
@@ -127,7 +142,7 @@ impl Waiters {
     }
 
     fn answer_change(&mut self, token: Token, changed: Changed) {
-        if let Some(Waiter::Change(reply)) = self.by_token.remove(&token) {
+        if let Some(Waiter::Change(reply)) = self.remove(token) {
             let _ = reply.send(Ok(changed));
         }
     }

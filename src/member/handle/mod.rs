@@ -129,6 +129,15 @@ impl Handle {
         }
     }
 
+    /// Waits until the keep-alives of the present leases have no long backlog.
+    #[cfg(feature = "v3")]
+    pub(crate) async fn room_for_leases(&self) {
+        if let Ok(running) = self.running() {
+            // This handle keeps the sender, so there is no error.
+            _ = running.alarms.renewals_wait.subscribe().wait_for(|wait| !wait).await;
+        }
+    }
+
     /// Whether this member has known a leader since its start.
     pub(crate) fn has_found_leader(&self) -> bool {
         self.running().is_ok_and(|running| running.alarms.found_leader.initialized())

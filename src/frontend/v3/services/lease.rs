@@ -9,8 +9,8 @@ use crate::frontend::v3::responder::respond;
 use crate::member::Consistency;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::store::v3::{Command, Error, Lease};
-use std::pin::pin;
 use std::time::Duration;
+use tokio::time::timeout;
 use tonic::Code;
 
 /// The limit of etcd, in seconds.
@@ -20,9 +20,8 @@ pub(crate) async fn grant(call: Call, request: pb::LeaseGrantRequest) -> Result<
     if request.ttl > TTL_MAX {
         return Err(error::etcd(Code::OutOfRange, "too large lease TTL"));
     }
-    if !call.app.renewal_turns.admits_new_lease(call.app.config.request_timeout).await {
-        return Err(error::too_many_requests());
-    }
+    let room = timeout(call.app.config.request_timeout, call.app.member.room_for_leases());
+    room.await.map_err(|_| error::too_many_requests())?;
     let ttl = request.ttl.max(ttl_min(call.app.config.election_timeout));
     let id = if request.id == 0 { rand::random_range(1..=i64::MAX) } else { request.id };
     let applied = call.write(Command::Grant { id, ttl }, &may_use_leases).await?;
@@ -40,8 +39,7 @@ pub(crate) async fn revoke(call: Call, request: pb::LeaseRevokeRequest) -> Resul
 }
 
 pub(super) async fn renew(call: &Call, id: i64) -> Result<pb::LeaseKeepAliveResponse> {
-    let renewal = pin!(call.write(Command::KeepAlive(id), &may_use_leases));
-    let (header, ttl) = match call.app.renewal_turns.run(renewal).await {
+    let (header, ttl) = match call.write(Command::KeepAlive(id), &may_use_leases).await {
         Ok(applied) => (call.header(applied.revision), applied.ttl),
         Err(status) if status.code() == Code::NotFound => (call.current_header(), 0),
         Err(status) => return Err(status),
