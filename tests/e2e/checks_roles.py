@@ -11,8 +11,8 @@ from checking import BRIDGE, CheckFailed, check, eventually, expect, expect_equa
 from cluster import REQUEST_TIMEOUT, can_write, connect, request
 from disks import HANGS, FaultyDisk, fill, give_own_disk
 from driver import Loop, expect_alive
-from fleet import NEVER, VOTE_DELAY, Fleet, HostFleet, answering_name, healing, names, probe, wait_for, wait_for_log, wait_for_reserve
-from operating import PATIENCE
+from fleet import NEVER, VOTE_DELAY, Fleet, HostFleet, answering_name, healing, names, new_token, probe, wait_for, wait_for_log, wait_for_reserve
+from operating import PATIENCE, endpoints
 
 # In seconds. Meanwhile, a forwarder with the flags of `with_places` asks for a place several times.
 SEVERAL_ATTEMPTS = 5
@@ -96,6 +96,22 @@ def silent_service(ctx):
     running.service.resume()
     wait_for(lambda: (newcomer.alive or newcomer.start()) and of_newcomer.is_active(), "the newcomer is active")
     running.expect_keys(["/key"], [newcomer])
+
+
+@check("roles-restart-with-a-blocked-peer-port", timeout=300, needs=[BRIDGE])
+def restart_with_blocked_port(ctx):
+    """The voter never hears from its leader. But the others answer its questions, so systemd waits for longer than 30 seconds."""
+    fleet, systemd = HostFleet(ctx, vote_delay=NEVER), Systemd(ctx, "voter")
+    voter = fleet.start(3)[0]
+    voter.stop(PATIENCE)
+    fleet.write("/key")
+    fleet.block(voter, fleet.PEER_PORT)
+    voter.env = voter.env | systemd.env
+    voter.start()
+    wait_for(lambda: systemd.is_active() or systemd.lines, "the voter tells systemd what it waits for")
+    keep_checking(35, lambda: expect(not systemd.is_active(), f"systemd calls a voter active that is cut off: {systemd.lines[-3:]}"))
+    fleet.unblock(voter)
+    wait_for(systemd.is_active, "the voter is active")
 
 
 @check("roles-blocked-client-port", timeout=300, needs=[BRIDGE])
@@ -234,18 +250,42 @@ def hanging_disk(ctx):
     expect_vote_moves_first(fleet, sick)
 
 
-@check("roles-voter-with-a-full-disk", timeout=300)
-def full_disk(ctx):
-    fleet, sick, _ = start_with_disks(ctx, give_own_disk)
-    fill(sick, 0)
+def fill_up(fleet, machine):
+    fill(machine, 0)
 
     # The log first uses the space that it has allocated.
     def is_full():
-        ctx.put(fleet.leader(), "/large", base64.b64encode(os.urandom(100_000)))
-        return "DISKFULL" in probe(sick, "/health")[1]
+        fleet.ctx.put(fleet.leader(), "/large", base64.b64encode(os.urandom(100_000)))
+        return "DISKFULL" in probe(machine, "/health")[1]
 
-    eventually(is_full, PATIENCE, f"{sick.name} reports its full disk")
+    eventually(is_full, PATIENCE, f"{machine.name} reports its full disk")
+
+
+@check("roles-voter-with-a-full-disk", timeout=300)
+def full_disk(ctx):
+    fleet, sick, _ = start_with_disks(ctx, give_own_disk)
+    fill_up(fleet, sick)
     expect_vote_moves_first(fleet, sick)
+
+
+@check("roles-only-standby-has-a-full-disk", timeout=300)
+def unfit_standby(ctx):
+    """The standby keeps its place, and cannot take the vote of a dead voter. A further machine could, so it is not healthy."""
+    fleet = Fleet(ctx, flags=with_places(4))
+    fleet.start(3)
+    standby = fleet.create()
+    give_own_disk(ctx, standby)
+    ctx.wait_healthy([standby.start()], PATIENCE)
+    fill_up(fleet, standby)
+    dead = next(voter for voter in fleet.voters() if voter is not fleet.leader())
+    dead.kill()
+    further = fleet.create().start()
+    fleet.join("-may-vote=false")
+    keep_checking(SEVERAL_ATTEMPTS, lambda: expect(not further.healthy(), "a machine that could take the vote is healthy without it"))
+
+    standby.kill()
+    ctx.wait_healthy([further], PATIENCE)
+    expect(further in fleet.voters() and dead not in fleet.voters(), "the machine is healthy before it has the vote")
 
 
 @check("roles-healing-off-changes-no-members", timeout=300)
@@ -262,3 +302,38 @@ def healing_off(ctx):
     # The standby has not said that it stops, so it keeps its place for the vote delay.
     healing(fleet, "on", "--vote-delay", "3s")
     wait_for(lambda: answering_name(forwarder) == forwarder.name, "the forwarder has a place")
+
+
+@check("roles-new-token", timeout=300)
+def replace_token(ctx):
+    """Follows "Replace the token" in healing.md. The member that keeps the old token has become the leader."""
+    fleet = Fleet(ctx, flags=with_places(4), vote_delay=NEVER)
+    members, forwarders = fleet.start(4), fleet.start(3)
+    fleet.write("/key")
+    old, fleet.token = fleet.token, new_token(ctx, f"http://{fleet.service.address}", 3)
+
+    def restart(machines):
+        for machine in machines:
+            machine.stop(PATIENCE)
+            machine.argv[machine.argv.index(old)] = fleet.token
+            ctx.wait_healthy([machine.start()], PATIENCE)
+            fleet.expect_keys(["/key"])
+
+    def let_lead(voter):
+        def leads():
+            ctx.run(ctx.programs["quorate"], "ctl", *endpoints([fleet.leader()]), "move-leader", *fleet.ids(voter))
+            return fleet.leader() is voter
+
+        wait_for(leads, f"{voter.name} leads")
+
+    # The only standby gets the vote of the first voter that stops.
+    wait_for_reserve(fleet, 1, 1)
+    [last] = fleet.standbys()
+    others = [member for member in members if member is not last]
+    restart(others[:1])
+    let_lead(last)
+    restart(others[1:])
+
+    let_lead(next(voter for voter in fleet.voters() if voter is not last))
+    fleet.wait_for_token(members)
+    restart([*forwarders, last])

@@ -105,7 +105,9 @@ impl Door<'_> {
             }
         };
         let safety = if self.is_current {
-            Safety::of(self.healing, self.members, self.outlook)
+            // If the standbys of a full cluster are unfit, this machine could help as soon as one of them stops.
+            let helper = (!request.declines_vote).then_some(request.id);
+            Safety::of(self.healing, self.members.keys().copied().chain(helper), self.outlook)
         } else {
             Some(Safety::UNKNOWN)
         };

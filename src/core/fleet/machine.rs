@@ -96,11 +96,11 @@ impl Machine {
         matches!(&self.role, Role::Seeker(seeker) if !seeker.knows_cluster(&self.knowledge))
     }
 
-    /// Whether the cluster has refused the running member because it is full. Such a member is not alone, although it
-    /// hears from no leader.
+    /// Whether the running member has got an answer that proves a quorum. Then it is not alone, even if it hears
+    /// from no leader.
     #[must_use]
-    pub fn was_turned_away(&self) -> bool {
-        matches!(&self.role, Role::Member(member) if member.was_turned_away)
+    pub fn has_seen_quorum(&self) -> bool {
+        matches!(&self.role, Role::Member(member) if member.has_seen_quorum)
     }
 
     /// During [`Action::Found`], the service has shown the registration of this machine.

@@ -22,8 +22,8 @@ pub(super) struct Member {
     has_read_token: bool,
     /// The answer of this round without a decision.
     undecided: Option<Box<JoinAnswer>>,
-    /// Whether its cluster has ever answered that it is full.
-    pub(super) was_turned_away: bool,
+    /// Whether its cluster has ever given it a decision, which needs a quorum.
+    pub(super) has_seen_quorum: bool,
 }
 
 impl Member {
@@ -77,7 +77,7 @@ impl Member {
     }
 
     fn on_answer(&mut self, known: &mut Knowledge, answer: &JoinAnswer) -> Action {
-        self.was_turned_away |= matches!(answer.verdict, Verdict::Full { .. });
+        self.has_seen_quorum |= answer.is_decision();
         let reason = match &answer.verdict {
             Verdict::Full { .. } => "the cluster is full",
             Verdict::NotCertified => {

@@ -21,7 +21,7 @@ pub enum Readiness {
 pub struct MemberStart {
     /// A member that has just joined has none.
     pub has_data: bool,
-    /// Whether it has known a leader since its start, or its full cluster has turned it away.
+    /// Whether it has known a leader since its start, or another member has proved that there is one.
     pub has_met_cluster: bool,
     /// Whether the cluster has applied the announcement of this process.
     pub is_announced: bool,

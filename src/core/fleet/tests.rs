@@ -229,13 +229,16 @@ fn only_a_registered_founder_may_be_alone() {
 }
 
 #[test]
-fn a_member_remembers_that_its_full_cluster_has_answered() {
+fn a_member_remembers_that_its_cluster_has_a_quorum() {
     for (script, expected) in [
         ("data lost silent", false),
+        ("data lost a:wait open", false),
+        ("data lost a:admitted", true),
+        ("data lost a:closed", true),
         ("data lost a:repairing", true),
         ("data lost a:repairing lost silent", true),
     ] {
-        assert_eq!(play(script).0.was_turned_away(), expected, "{script}");
+        assert_eq!(play(script).0.has_seen_quorum(), expected, "{script}");
     }
 }
 

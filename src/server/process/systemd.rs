@@ -26,7 +26,7 @@ pub(super) fn readiness_of(
 ) -> Readiness {
     let start = MemberStart {
         has_data: summary.raft_index > 0,
-        has_met_cluster: status.leader != 0 || status.leader_contact.is_some() || machine.was_turned_away(),
+        has_met_cluster: status.leader != 0 || status.leader_contact.is_some() || machine.has_seen_quorum(),
         is_announced,
         is_on_probation: status.probation(summary).is_some(),
     };

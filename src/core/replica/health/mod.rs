@@ -101,7 +101,8 @@ impl Health {
             if node.state().sessions.contains(node.config().session) {
                 self.probation.begin(node.applied());
             }
-            self.probation.observe(Safety::of(node.state().healing, &node.state().members, outlook.as_ref()));
+            let members = node.state().members.keys().copied();
+            self.probation.observe(Safety::of(node.state().healing, members, outlook.as_ref()));
         }
         self.outlook = outlook.map(Arc::new);
     }

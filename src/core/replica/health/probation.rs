@@ -36,14 +36,15 @@ impl Safety {
     pub const UNKNOWN: Self = Self { safe_index: 0, is_repairing: true, awaited_voter: 0, term: 0 };
 
     /// Returns the report by which a probation is judged, or `None` if there is nothing to wait for. The arguments
-    /// are from a member that follows a working leader.
+    /// are from a member that follows a working leader. `machines` are the ids of all that might take a vote, in
+    /// the order of the members.
     pub(crate) fn of(
         healing: Option<Healing>,
-        members: &BTreeMap<u64, MemberInfo>,
+        machines: impl Iterator<Item = u64>,
         outlook: Option<&Outlook>,
     ) -> Option<Self> {
-        // A member that has joined since the report may be able to help.
-        let is_helpless = outlook.is_some_and(|outlook| outlook.helpless.iter().eq(members.keys()));
+        // A machine that the leader has not judged may be able to help.
+        let is_helpless = outlook.is_some_and(|outlook| outlook.helpless.iter().copied().eq(machines));
         let must_wait = healing.is_some_and(|healing| healing.guards_updates()) && !is_helpless;
         must_wait.then(|| outlook.and_then(|outlook| outlook.safety).unwrap_or(Self::UNKNOWN))
     }
@@ -59,7 +60,7 @@ impl Probation {
     /// Says what a machine on probation waits for.
     #[must_use]
     pub fn describe(safety: Option<Safety>, members: &BTreeMap<u64, MemberInfo>) -> String {
-        let repair = safety.filter(|safety| safety.is_repairing);
+        let repair = safety.filter(|safety| safety.is_repairing || safety.awaited_voter != 0);
         let awaited = match repair.map(|safety| members.get(&safety.awaited_voter)) {
             Some(Some(voter)) => format!("until {:?} answers again, or a standby has its vote", voter.name),
             Some(None) => "until the cluster has all its voters".to_owned(),
@@ -91,7 +92,6 @@ impl Probation {
 #[cfg(test)]
 #[test]
 fn only_a_safe_index_or_a_helpless_leader_ends_a_probation() {
-    let members = [1, 2, 3].map(|id| (id, MemberInfo::default())).into();
     let report = |safe_index, helpless: &[u64]| Outlook {
         safety: Some(Safety { safe_index, ..Safety::default() }),
         helpless: helpless.to_vec(),
@@ -106,8 +106,7 @@ fn only_a_safe_index_or_a_helpless_leader_ends_a_probation() {
         (3, None, false, "there is no report"),
         (2, None, true, "two voters never survive a loss"),
     ] {
-        let safety =
-            Safety::of(Some(Healing { is_on: true, ..Healing::off(size) }), &members, outlook.as_ref());
+        let safety = Safety::of(Some(Healing { is_on: true, ..Healing::off(size) }), 1..=3, outlook.as_ref());
         let mut probation = Probation::default();
         probation.observe(safety);
         assert!(!probation.is_over(), "it has not begun");

@@ -111,8 +111,8 @@ impl Healing {
 
     /// Whether there is a place for a newcomer from a zone, which may be empty. `version` is the enabled one.
     ///
-    /// A full cluster still takes a machine that may vote, if it has no standby that may, or if it needs the zone to
-    /// spread its votes. So it exceeds its limit by at most one standby, and one machine for each voter.
+    /// A full cluster that heals itself still takes a machine that may vote, if it has no standby that may, or if it
+    /// needs the zone to spread its votes. So it exceeds its limit by at most one standby, and one machine for each voter.
     #[must_use]
     pub fn has_place(
         &self,
@@ -126,13 +126,9 @@ impl Healing {
             let may_vote = members.values().filter(|info| !info.standby || info.may_get_vote());
             let zones: BTreeSet<&str> =
                 may_vote.map(|info| &*info.description.zone).filter(|it| !it.is_empty()).collect();
-            self.is_on
-                && version >= PLACES_VERSION
-                && !zone.is_empty()
-                && !zones.contains(zone)
-                && zones.len() < self.size
+            version >= PLACES_VERSION && !zone.is_empty() && !zones.contains(zone) && zones.len() < self.size
         };
-        let is_needed = || !newcomer.declines_vote && (lacks_standby() || lacks_zone());
+        let is_needed = || self.is_on && !newcomer.declines_vote && (lacks_standby() || lacks_zone());
         members.len() < MEMBERS_MAX && (members.len() < self.members_max || is_needed())
     }
 }
@@ -183,6 +179,7 @@ mod tests {
         for (zones, is_on, version, zone, declines_vote, has_place) in [
             ("aaa", true, 7, "a", false, true),
             ("aaa", true, 7, "a", true, false),
+            ("aaa", false, 7, "a", false, false),
             ("aaaa", true, 7, "", false, false),
             ("aaaa", false, 7, "b", false, false),
             ("abab", true, 7, "c", false, true),

@@ -196,7 +196,7 @@ impl World {
                     has_data: state.applied.index > 0,
                     has_met_cluster: replica.status().leader != 0
                         || replica.last_leader_contact().is_some()
-                        || process.machine.was_turned_away(),
+                        || process.machine.has_seen_quorum(),
                     is_announced: member.announced,
                     is_on_probation: is_guarded && self.is_on_probation(id, replica),
                 };
