@@ -100,8 +100,8 @@ def expect_no_way_back(driver, member):
 
 @check("upgrade-in-place", timeout=900, needs=[PROCESSOR], slow=True, older=PREVIOUS)
 def in_place(ctx):
-    """It has no watchers: etcd's ends if its daemon starts without a leader, as a standby does that 0.5.0 has dropped meanwhile."""
-    upgrade(ctx, Driver.install)
+    """0.5.0 may drop a standby while it restarts, which then has no leader. etcd's tool ends its watch there, so only ours watches."""
+    upgrade(ctx, Driver.install, [Services.our_watch])
 
 
 @check("upgrade-with-new-machines", timeout=900, needs=[PROCESSOR], slow=True, older=PREVIOUS)
