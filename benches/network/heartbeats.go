@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"os/exec"
 	"strconv"
 	"strings"
 	"sync"
@@ -23,6 +24,8 @@ type fleet interface {
 	// grow registers the services up to this number, until the context ends. It returns how many there are.
 	grow(ctx context.Context, size int) int
 	renewals() int64
+	// refusals counts the registrations that have failed with `too many requests`.
+	refusals() int64
 	// lost counts the registered services that have expired.
 	lost() int
 }
@@ -31,6 +34,7 @@ type step struct {
 	Size       int     `json:"size"`
 	Registered int     `json:"registered"`
 	Growth     float64 `json:"growth_s"`
+	Refused    int64   `json:"refused"`
 	Lost       int     `json:"lost"`
 	Renewals   float64 `json:"renewals_per_s"`
 	Members    float64 `json:"members_cpu_pct"`
@@ -40,6 +44,7 @@ type step struct {
 	Memory     float64 `json:"memory_bytes_per_service"`
 	Puts       figures `json:"other_puts"`
 	Late       float64 `json:"abandoned_late_s"`
+	Pause      float64 `json:"generator_pause_s"`
 }
 
 // usage is what the members together, and this process, have used so far.
@@ -80,12 +85,18 @@ func heartbeats(c *cluster) {
 	}
 	var steps []step
 	c.result["largest"] = 0
-	for size := range strings.SplitSeq(c.settings["sizes"], "/") {
-		result := step{Size: must(strconv.Atoi(size))}
+	sizes, longestPause := strings.Split(c.settings["sizes"], "/"), watchPauses()
+	for at, size := range sizes {
+		result, growth := step{Size: must(strconv.Atoi(size))}, float64(growthMax)
 		began, abandon := time.Now(), keepLease(c.pinned[c.members[1]])
-		within(growthMax, func(ctx context.Context) error { result.Registered = services.grow(ctx, result.Size); return nil })
-		result.Growth = round(since(began))
+		if rivals := int(c.number("rivals", 0)); rivals > 0 && at == len(sizes)-1 {
+			c.crowd(rivals)
+			growth = 2 * ttl
+		}
+		within(growth, func(ctx context.Context) error { result.Registered = services.grow(ctx, result.Size); return nil })
+		result.Growth, result.Refused = round(since(began)), services.refusals()
 		c.hold(services, abandon, c.number("seconds", 2*ttl), empty, &result)
+		result.Pause = longestPause()
 		steps = append(steps, result)
 		c.result["steps"] = steps
 		if result.Lost > 0 || result.Registered < result.Size {
@@ -94,6 +105,38 @@ func heartbeats(c *cluster) {
 		c.result["largest"] = result.Size
 	}
 	c.expect(c.result["largest"] != 0, "the smallest fleet is too large")
+}
+
+// crowd confines the members to one core, together with this many busy processes. The generator gets another core.
+func (c *cluster) crowd(rivals int) {
+	confine := func(pid int, core string) {
+		// This fails if one of the threads ends meanwhile.
+		if waitFor(10, func() bool { return exec.Command("taskset", "-apc", core, strconv.Itoa(pid)).Run() == nil }) < 0 {
+			panic("taskset fails")
+		}
+	}
+	for _, process := range c.processes {
+		confine(process.Process.Pid, "0")
+	}
+	confine(os.Getpid(), "1")
+	for range rivals {
+		check(exec.Command("taskset", "-c", "0", "sh", "-c", "while :; do :; done").Start())
+	}
+}
+
+// watchPauses returns a function for the longest delay of a timer in this process since its last call, in seconds.
+// If that is long, the generator lacks processor time, and its services renew late.
+func watchPauses() (longest func() float64) {
+	const interval = 50 * time.Millisecond
+	var nanos atomic.Int64
+	go func() {
+		for {
+			began := time.Now()
+			time.Sleep(interval)
+			nanos.Store(max(nanos.Load(), int64(time.Since(began)-interval)))
+		}
+	}()
+	return func() float64 { return round(time.Duration(nanos.Swap(0)).Seconds()) }
 }
 
 // hold measures a fleet of constant size. Meanwhile, another client writes, and abandons a lease.
@@ -141,9 +184,10 @@ func keepLease(client *etcd.Client) (abandon func(limit float64) float64) {
 }
 
 // counters is what both kinds of fleet count.
-type counters struct{ registered, renewed atomic.Int64 }
+type counters struct{ registered, renewed, refused atomic.Int64 }
 
 func (c *counters) renewals() int64 { return c.renewed.Load() }
+func (c *counters) refusals() int64 { return c.refused.Load() }
 
 // share is the number of services that one of the machines has in a fleet of this size.
 func share(size, machine, machines int) int { return (size + machines - 1 - machine) / machines }

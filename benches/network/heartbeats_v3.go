@@ -4,12 +4,14 @@ package main
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	etcd "go.etcd.io/etcd/client/v3"
 )
 
@@ -76,6 +78,9 @@ func (f *v3Fleet) register(machine *v3Machine, key string) error {
 	ctx, cancel := context.WithTimeout(always, seconds(f.ttl))
 	defer cancel()
 	lease, err := machine.client.Grant(ctx, int64(f.ttl))
+	if errors.Is(err, rpctypes.ErrTooManyRequests) {
+		f.refused.Add(1)
+	}
 	if err != nil {
 		return err
 	}
