@@ -12,7 +12,7 @@ from cluster import REQUEST_TIMEOUT, can_write, connect, request
 from disks import HANGS, FaultyDisk, fill, give_own_disk
 from driver import Loop, expect_alive
 from fleet import NEVER, VOTE_DELAY, Fleet, HostFleet, answering_name, healing, names, new_token, probe, wait_for, wait_for_log, wait_for_reserve
-from operating import PATIENCE, endpoints
+from operating import PATIENCE
 
 # In seconds. Meanwhile, a forwarder with the flags of `with_places` asks for a place several times.
 SEVERAL_ATTEMPTS = 5
@@ -280,7 +280,8 @@ def unfit_standby(ctx):
     dead = next(voter for voter in fleet.voters() if voter is not fleet.leader())
     dead.kill()
     further = fleet.create().start()
-    fleet.join("-may-vote=false")
+    # These cannot help, so they become healthy. Each must leave the standby, if it has chosen that as its member.
+    fleet.start(3, "-may-vote=false")
     keep_checking(SEVERAL_ATTEMPTS, lambda: expect(not further.healthy(), "a machine that could take the vote is healthy without it"))
 
     standby.kill()
@@ -306,7 +307,7 @@ def healing_off(ctx):
 
 @check("roles-new-token", timeout=300)
 def replace_token(ctx):
-    """Follows "Replace the token" in healing.md. The member that keeps the old token has become the leader."""
+    """Follows "Replace the token" in healing.md. All machines serve all the time, and the forwarders found no cluster."""
     fleet = Fleet(ctx, flags=with_places(4), vote_delay=NEVER)
     members, forwarders = fleet.start(4), fleet.start(3)
     fleet.write("/key")
@@ -319,21 +320,9 @@ def replace_token(ctx):
             ctx.wait_healthy([machine.start()], PATIENCE)
             fleet.expect_keys(["/key"])
 
-    def let_lead(voter):
-        def leads():
-            ctx.run(ctx.programs["quorate"], "ctl", *endpoints([fleet.leader()]), "move-leader", *fleet.ids(voter))
-            return fleet.leader() is voter
-
-        wait_for(leads, f"{voter.name} leads")
-
-    # The only standby gets the vote of the first voter that stops.
-    wait_for_reserve(fleet, 1, 1)
-    [last] = fleet.standbys()
-    others = [member for member in members if member is not last]
-    restart(others[:1])
-    let_lead(last)
-    restart(others[1:])
-
-    let_lead(next(voter for voter in fleet.voters() if voter is not last))
+    healing(fleet, "off")
+    [standby] = fleet.standbys()
+    restart(fleet.voters())
+    healing(fleet, "on")
     fleet.wait_for_token(members)
-    restart([*forwarders, last])
+    restart([*forwarders, standby])

@@ -26,8 +26,8 @@ pub struct Door<'a> {
     pub outlook: Option<&'a Outlook>,
     /// Whether the member follows a working leader, or is one.
     pub is_current: bool,
-    /// Whether it has just started; see [`Probation`](crate::replica::Probation).
-    pub is_on_probation: bool,
+    /// Whether it fails its health check anyway, because of its [`Probation`](crate::replica::Probation) or a full disk.
+    pub is_unfit: bool,
     /// Whether it has found a second cluster with the same id. It may then belong to the outdated one.
     pub is_split: bool,
     /// Whether the machine that asks has a certificate for members.
@@ -115,7 +115,7 @@ impl Door<'_> {
             cluster: self.cluster,
             heals: self.settings().is_on,
             members: self.members.iter().map(member).collect(),
-            is_unwell: !self.is_current || self.is_on_probation || self.is_split,
+            is_unwell: !self.is_current || self.is_unfit || self.is_split,
             offers_place: self.is_current
                 && matches!(verdict, Verdict::Full { .. })
                 && self.has_room(request),

@@ -153,7 +153,7 @@ impl Doorway {
             applied: summary.raft_index,
             outlook: status.outlook.as_deref(),
             is_current: status.healthy,
-            is_on_probation: status.is_on_probation,
+            is_unfit: status.is_on_probation || status.alarms.contains(&Alarm::DiskFull),
             is_split: status.alarms.contains(&Alarm::Split),
             is_certified,
         })

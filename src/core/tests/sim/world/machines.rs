@@ -461,7 +461,7 @@ impl World {
             applied: state.applied.index,
             outlook: replica.outlook().map(|outlook| &**outlook),
             is_current: replica.status().healthy,
-            is_on_probation: replica.is_on_probation(),
+            is_unfit: replica.is_on_probation(),
             is_split: replica.split().is_some(),
             is_certified: false,
         })
