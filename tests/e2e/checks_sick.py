@@ -189,7 +189,7 @@ def grant_many(member, leases):
     expect_equal(granted, len(leases), "the number of granted leases")
 
 
-@check("sick-backlog-of-keep-alives", timeout=180)
+@check("sick-backlog-of-keep-alives", timeout=400, needs=[PROCESSOR])
 def backlog_of_keep_alives(ctx):
     """A slow disk gets more keep-alives than it can store. A put passes them, and a new lease waits for them."""
     running_max = 4096

@@ -6,7 +6,7 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: app
+  name: app-peers
 spec:
   clusterIP: None
   # Replicas become ready only after they have found each other.
@@ -36,7 +36,7 @@ kind: StatefulSet
 metadata:
   name: app
 spec:
-  serviceName: app
+  serviceName: app-peers
   replicas: 3
   # A new cluster needs all founders at the same time.
   podManagementPolicy: Parallel
@@ -72,9 +72,9 @@ spec:
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - {name: HOST, value: $(POD).app}
-            - {name: FOUNDERS, value: "app-0.app,app-1.app,app-2.app"}
-            - {name: ALL_REPLICAS, value: app}
+            - {name: HOST, value: $(POD).app-peers}
+            - {name: FOUNDERS, value: "app-0.app-peers,app-1.app-peers,app-2.app-peers"}
+            - {name: ALL_REPLICAS, value: app-peers}
             - {name: SECRET_FILE, value: /etc/app/secret}
           readinessProbe:
             httpGet: {path: /readyz, port: 8080}
