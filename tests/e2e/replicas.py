@@ -14,9 +14,11 @@ import re
 import shutil
 import threading
 import time
+import types
 
 from checking import eventually, expect, expect_equal
 from cluster import request
+from disks import FaultyDisk
 from fleet import secret_file
 from guest import run_scenario
 from hosts import Hosts
@@ -24,7 +26,7 @@ from programs import start, write
 
 MANIFEST = (pathlib.Path(__file__).resolve().parents[2] / "src/embed/examples/service.yaml").read_text()
 FOUNDERS = re.search(r'name: FOUNDERS, value: "(.*)"', MANIFEST)[1]
-ALL_REPLICAS = re.search(r"name: ALL_REPLICAS, value: (\w+)", MANIFEST)[1]
+ALL_REPLICAS = re.search(r"name: ALL_REPLICAS, value: ([\w-]+)", MANIFEST)[1]
 SOLE_FOUNDER = FOUNDERS.split(",")[0]
 REPLICAS_MAX = 5
 
@@ -33,7 +35,7 @@ WATCH_SECONDS = 10
 
 
 def host_name(ordinal):
-    return f"app-{ordinal}.app"
+    return f"app-{ordinal}.{ALL_REPLICAS}"
 
 
 class Replicas:
@@ -183,6 +185,19 @@ def scale_and_update(ctx, program):
         replicas.expect_all_writes("updated with empty disks, and scaled to 1")
 
 
+def shrink_with_slow_disks(ctx, program):
+    """Each vote that moves needs several entries, and so several seconds."""
+    replicas, all_disks = Replicas(ctx, program, FOUNDERS), types.SimpleNamespace(name="all", env={})
+    disk = FaultyDisk(ctx, all_disks)
+    replicas.settings |= all_disks.env
+    replicas.scale(5)
+    replicas.expect_all_writes("five replicas")
+    disk.delay("sync", 1000)
+    expect_equal(replicas.scale(1), [], "the replicas that have stopped with their votes")
+    disk.heal()
+    replicas.expect_all_writes("scaled to 1 with slow disks")
+
+
 def found_and_restore(ctx, program):
     replicas = Replicas(ctx, program, FOUNDERS)
     replicas.start(0)
@@ -215,7 +230,7 @@ def main():
     parser.add_argument("quorate", type=os.path.abspath, help="the program with the tools")
     parser.add_argument("service", type=os.path.abspath, help="the example")
     arguments = parser.parse_args()
-    for scenario in (scale_and_update, found_and_restore):
+    for scenario in (scale_and_update, shrink_with_slow_disks, found_and_restore):
         run_scenario(scenario, arguments.quorate, arguments.service)
 
 

@@ -9,6 +9,10 @@ use tokio::time::{sleep, timeout};
 /// A member waits for a successor for at most this many election timeouts.
 const PATIENCE_TIMEOUTS: u32 = 5;
 
+/// The same for a member that may not return. If several leave together, their votes move one after the other. With
+/// the rest of the exit, this stays within the 30 seconds that Kubernetes allows by default.
+const LEAVING_TIMEOUTS: u32 = 20;
+
 /// It gives up after this many election timeouts without a leader. That is enough for a hand-over.
 const LEADERLESS_TIMEOUTS: u32 = 2;
 
@@ -28,10 +32,12 @@ pub(crate) async fn depart(
             sleep(POLL_INTERVAL).await;
         }
     };
+    let is_leaving = description.presence() == Presence::Leaving;
+    let patience = election_timeout * if is_leaving { LEAVING_TIMEOUTS } else { PATIENCE_TIMEOUTS };
     tokio::select! {
         biased;
         () = leaderless => Err("the cluster has no leader"),
-        passed = timeout(election_timeout * PATIENCE_TIMEOUTS, pass_vote(handle, description)) => {
+        passed = timeout(patience, pass_vote(handle, description)) => {
             passed.unwrap_or(Err("no standby has taken its vote in time"))
         }
     }
