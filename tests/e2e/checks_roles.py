@@ -11,7 +11,20 @@ from checking import BRIDGE, CheckFailed, check, eventually, expect, expect_equa
 from cluster import REQUEST_TIMEOUT, can_write, connect, request
 from disks import HANGS, FaultyDisk, fill, give_own_disk
 from driver import Loop, expect_alive
-from fleet import NEVER, VOTE_DELAY, Fleet, HostFleet, answering_name, healing, names, new_token, probe, wait_for, wait_for_log, wait_for_reserve
+from fleet import (
+    NEVER,
+    VOTE_DELAY,
+    Fleet,
+    HostFleet,
+    answering_name,
+    healing,
+    names,
+    new_token,
+    probe,
+    wait_for,
+    wait_for_log,
+    wait_for_reserve,
+)
 from operating import PATIENCE
 
 # In seconds. Meanwhile, a forwarder with the flags of `with_places` asks for a place several times.

@@ -1,4 +1,4 @@
-"""Operates the example service as deploy/embed.md says, while a client writes. Takes about four minutes.
+"""Operates the example service as deploy/embed.md says, while a client writes. Takes about five minutes.
 
 Processes stand for the Pods of service.yaml, with their names and settings. After each step, every replica must have every acknowledged
 write. A second cluster would lack the earlier ones, and the first cluster would lack those of the second.
@@ -190,12 +190,18 @@ def shrink_with_slow_disks(ctx, program):
     replicas, all_disks = Replicas(ctx, program, FOUNDERS), types.SimpleNamespace(name="all", env={})
     disk = FaultyDisk(ctx, all_disks)
     replicas.settings |= all_disks.env
-    replicas.scale(5)
-    replicas.expect_all_writes("five replicas")
-    disk.delay("sync", 1000)
-    expect_equal(replicas.scale(1), [], "the replicas that have stopped with their votes")
-    disk.heal()
-    replicas.expect_all_writes("scaled to 1 with slow disks")
+    # With an fsync as long as the election timeout, the votes may not move in time. The replicas must then say so.
+    for fsync_ms, may_keep_votes in ((500, False), (1000, True)):
+        replicas.scale(5)
+        replicas.expect_all_writes("five replicas")
+        disk.delay("sync", fsync_ms)
+        needed = replicas.stop(1, 2, 3, 4)
+        expect(may_keep_votes or not needed, f"the replicas {needed} have stopped with their votes")
+        disk.heal()
+        for ordinal in needed:
+            replicas.start(ordinal)
+        replicas.await_ready(*replicas.running)
+        replicas.expect_all_writes(f"scaled to 1 with an fsync of {fsync_ms} ms")
 
 
 def found_and_restore(ctx, program):

@@ -6,15 +6,18 @@ use crate::replica::{Description, MemberChange, Presence};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// A member waits for a successor for at most this many election timeouts.
-const PATIENCE_TIMEOUTS: u32 = 5;
+/// How long a member tries to pass its vote on, in election timeouts.
+struct Patience {
+    in_all: u32,
+    without_leader: u32,
+}
 
-/// The same for a member that may not return. If several leave together, their votes move one after the other. With
-/// the rest of the exit, this stays within the 30 seconds that Kubernetes allows by default.
-const LEAVING_TIMEOUTS: u32 = 20;
+/// A member that stops will return with its vote. Two timeouts without a leader are enough for a hand-over.
+const STOPPING: Patience = Patience { in_all: 5, without_leader: 2 };
 
-/// It gives up after this many election timeouts without a leader. That is enough for a hand-over.
-const LEADERLESS_TIMEOUTS: u32 = 2;
+/// A member that leaves may not return. If several leave together, their votes move one after the other, which takes long
+/// on slow disks. The whole exit still fits into the 30 seconds that Kubernetes allows by default.
+const LEAVING: Patience = Patience { in_all: 20, without_leader: 10 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -27,25 +30,24 @@ pub(crate) async fn depart(
     description: Description,
     election_timeout: Duration,
 ) -> Result<(), &'static str> {
+    let patience = if description.presence() == Presence::Leaving { LEAVING } else { STOPPING };
     let leaderless = async {
-        while has_leader(&handle.status(), election_timeout) {
+        while has_leader(&handle.status(), election_timeout * patience.without_leader) {
             sleep(POLL_INTERVAL).await;
         }
     };
-    let is_leaving = description.presence() == Presence::Leaving;
-    let patience = election_timeout * if is_leaving { LEAVING_TIMEOUTS } else { PATIENCE_TIMEOUTS };
     tokio::select! {
         biased;
         () = leaderless => Err("the cluster has no leader"),
-        passed = timeout(patience, pass_vote(handle, description)) => {
+        passed = timeout(election_timeout * patience.in_all, pass_vote(handle, description)) => {
             passed.unwrap_or(Err("no standby has taken its vote in time"))
         }
     }
 }
 
 /// A member that has just joined knows its leader before the first heartbeat, which is its first contact.
-fn has_leader(status: &Status, election_timeout: Duration) -> bool {
-    status.leader_contact.map_or(status.leader != 0, |age| age < election_timeout * LEADERLESS_TIMEOUTS)
+fn has_leader(status: &Status, silence_max: Duration) -> bool {
+    status.leader_contact.map_or(status.leader != 0, |age| age < silence_max)
 }
 
 async fn pass_vote(handle: &Handle, description: Description) -> Result<(), &'static str> {
