@@ -125,7 +125,13 @@ impl World {
         };
         if self.heals() {
             // Members that were away list voters that are long gone.
-            return self.newest_state().is_none_or(|state| !quorum(&state.membership, can_vote));
+            let Some(newest) = self.newest_state() else { return true };
+            // If only standbys know that a vote has moved, the voters still wait for the quorum before that.
+            let voters = newest.membership.voters.iter().filter(|id| can_vote(id));
+            let states =
+                voters.filter_map(|id| self.members[(*id - 1) as usize].replica.as_ref()).map(Replica::state);
+            let known = states.max_by_key(|state| state.applied);
+            return known.into_iter().chain([newest]).any(|state| !quorum(&state.membership, can_vote));
         }
         let states = expected.iter().filter_map(|at| self.members[*at].replica.as_ref()).map(Replica::state);
         let mut states = states.filter(|state| state.applied.index > 0).peekable();

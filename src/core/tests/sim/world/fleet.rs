@@ -351,10 +351,10 @@ impl World {
         while is_remembered(self) && self.now < forgotten {
             self.step_for(1_000);
         }
-        // A move of a vote can free a place for a missing zone, whose machine asks only after its sync interval. So
-        // each zone may cause one more move.
+        // A move of a vote can free a place or an address for a machine that asks only after its sync interval. So each
+        // move may cause another one, as often as there are zones.
         self.step_for(self.options.vote_delay_ms + 6_000);
-        for _ in 0..if self.has_zones() { ZONES } else { 1 } {
+        for _ in 0..ZONES {
             let before = voters(self);
             self.step_for(self.options.vote_delay_ms + 6_000);
             if voters(self) == before {
