@@ -320,7 +320,7 @@ def healing_off(ctx):
 
 @check("roles-new-token", timeout=300)
 def replace_token(ctx):
-    """Follows "Replace the token" in healing.md. All machines serve all the time, and the forwarders found no cluster."""
+    """Follows "Replace the token" in healing.md. After each restart, all machines serve the old key, so there is no second cluster."""
     fleet = Fleet(ctx, flags=with_places(4), vote_delay=NEVER)
     members, forwarders = fleet.start(4), fleet.start(3)
     fleet.write("/key")
