@@ -3,8 +3,10 @@
 import argparse
 import contextlib
 import os
+import shutil
 import signal
 import sys
+import tempfile
 
 from checking import CheckFailed
 from cluster import Context, use_ports, use_tls, use_users
@@ -19,6 +21,15 @@ def parser(description):
     made.add_argument("--scratch", metavar="DIR", type=os.path.abspath, help="directory for the members' data")
     made.add_argument("--ports", metavar="FIRST-LAST", default="20000-31999", help="default: %(default)s")
     return made
+
+
+def keep_logs(ctx, scratch):
+    """Returns a new directory with the whole logs. In a long test, the cause of a failure may lie minutes back."""
+    directory = tempfile.mkdtemp(prefix="e2e-logs-", dir=scratch)
+    for member in ctx.members:
+        if member.log.exists():
+            shutil.copy(member.log, directory)
+    return directory
 
 
 @contextlib.contextmanager
@@ -37,6 +48,7 @@ def context(arguments, tls=False, users=False):
             use_users()
         yield ctx
     except CheckFailed as error:
-        sys.exit(f"\n{ctx.evidence()}\n{os.path.basename(sys.argv[0])}: failed: {error}")
+        logs = keep_logs(ctx, arguments.scratch)
+        sys.exit(f"\n{ctx.evidence()}\nthe whole logs are in {logs}\n{os.path.basename(sys.argv[0])}: failed: {error}")
     finally:
         ctx.close()
