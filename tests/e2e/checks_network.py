@@ -236,7 +236,7 @@ def restart(ctx):
     watcher = start(ctx, "watch", *etcdctl_command(ctx, [member]), "watch", "/key", "--rev=1")
     eventually(lambda: "before" in watcher.output(), 60, "the first event")
     restart_alone(member, others)
-    time.sleep(5)
+    time.sleep(10)  # longer than the timeout of a login
     if not ctx.is_etcd and not ctx.user:
         eventually(lambda: metric(member.url, ENDED_WATCHES), 60, "the member refuses the watch", interval=0.2)
     for other in others:
@@ -291,6 +291,31 @@ def watch_during_election(ctx):
     ctx.wait_healthy([leader.start(), member], 60)
     gateway.put(member, "/key", "after")
     await_value("after")
+
+
+@check("network-login-during-an-election", modes=("users",), timeout=240)
+def login_during_election(ctx):
+    """With a password, `etcdctl watch` logs in again when its member is gone. The long timeout prolongs the election."""
+    member, third, leader = sorted(ctx.static_cluster(extra=("--election-timeout", "20000")), key=lambda member: member.leads())
+    etcdctl(ctx, [leader], "put", "/key", "before")
+    member.pause()  # so that the watch begins at the leader
+    watch = start(ctx, "watch", *etcdctl_command(ctx, [leader, member]), "watch", "--rev=1", "/key")
+
+    def await_output(text):
+        eventually(lambda: text in watch.output() or not watch.alive, 90, f"the watch prints {text}")
+        expect(watch.alive, f"the watch has ended: {watch.output()}")
+
+    await_output("before")
+    watch.pause()
+    member.resume()
+    third.kill()
+    leader.kill()
+    eventually(lambda: metric(member.url, "etcd_server_has_leader") == 0, 30, "the member has no leader")
+    watch.resume()
+    await_output("no leader")
+    ctx.wait_healthy([third.start(), member], 60)
+    etcdctl(ctx, [member], "put", "/key", "after")
+    await_output("\nafter")
 
 
 def restart_alone(member, others):

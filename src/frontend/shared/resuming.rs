@@ -28,9 +28,14 @@ pub(crate) fn resumes_keep_alives(headers: &HeaderMap) -> bool {
 
 /// The same for a watch.
 pub(crate) fn resumes_watches(headers: &HeaderMap) -> bool {
-    // This client logs in for each new stream, and ends all its watches if that fails once.
-    let is_go_with_password = has_agent(headers, &[GO]) && headers.contains_key("token");
+    // This client logs in for each new stream. It ends all its watches if that fails at a member of 0.5.0 or earlier.
+    let is_go_with_password = is_go_client(headers) && headers.contains_key("token");
     resumes_keep_alives(headers) && !is_go_with_password
+}
+
+/// Whether the client uses gRPC for Go, as etcd's client does.
+pub(crate) fn is_go_client(headers: &HeaderMap) -> bool {
+    has_agent(headers, &[GO])
 }
 
 /// Whether the client is one of our tools, or our crate. These resume a watch after every error.

@@ -3,6 +3,7 @@
 use super::call::Call;
 use super::error::Result;
 use super::interruption::{Interruptions, WATCH};
+use super::login_retry;
 use super::messages::{Encoded, Format, Messages};
 use super::methods::Method;
 use crate::frontend::shared::access::Caller;
@@ -40,8 +41,14 @@ pub(super) async fn invoke(
     let interruption = interruption(&call, method, timeout);
     let (observed, counter) = (Arc::clone(&call.observed), Arc::clone(&call.observed));
     let requests = requests.inspect_ok(move |request| counter.received(request.len())).boxed();
-    let messages = Some((method.run)(call, requests));
-    Ok(Responses { messages, interruption, observed, is_unary: matches!(method.kind, CallType::Unary) })
+    let needs_leader = call.interruptions.needs_leader;
+    let mut messages = (method.run)(call, requests);
+    if login_retry::applies_to(method, headers) {
+        let app = Arc::clone(app);
+        messages = messages.map_err(move |status| login_retry::reword(&app, needs_leader, status)).boxed();
+    }
+    let is_unary = matches!(method.kind, CallType::Unary);
+    Ok(Responses { messages: Some(messages), interruption, observed, is_unary })
 }
 
 /// Admits a call. The caller must run its service, and report the result to `observed`.
@@ -63,9 +70,13 @@ pub(super) async fn begin(
         observed.name_user(user);
     }
     let interruptions = Interruptions::of(method.path, headers);
-    admit(app, method, interruptions.needs_leader)
-        .await
-        .inspect_err(|status| observed.finish(status.code()))?;
+    if let Err(mut status) = admit(app, method, interruptions.needs_leader).await {
+        if login_retry::applies_to(method, headers) {
+            status = login_retry::reword(app, interruptions.needs_leader, status);
+        }
+        observed.finish(status.code());
+        return Err(status);
+    }
     if !matches!(method.kind, CallType::BidiStream)
         && let Some(refusal) = gate::refuse_flood(app, &caller, gate::Cost::Request)
     {

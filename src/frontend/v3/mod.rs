@@ -14,6 +14,7 @@ mod interruption;
 mod invoke;
 mod json;
 mod lease_rights;
+mod login_retry;
 mod messages;
 mod methods;
 mod responder;

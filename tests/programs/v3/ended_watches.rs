@@ -71,6 +71,27 @@ async fn a_member_that_is_cut_off_sends_progress_only_to_watches_that_expect_it(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_the_go_client_is_told_to_repeat_a_login_and_only_if_it_needs_no_leader() {
+    let mut cluster = Cluster::start(2).await;
+    let client = connect(&cluster, 0).await;
+    let (go, java) = (as_library(&client, GO), as_library(&client, "grpc-java-netty/1.70.0"));
+    let mut strict = go.clone();
+    strict.metadata.push(("hasleader", "true".to_owned()));
+    let login = || json!({"name": "app", "password": "secret"});
+    let refusal = go.call("Authenticate", login()).await;
+    assert_eq!(refusal["message"], "etcdserver: authentication is not enabled");
+    let mut ends = watch(&go, &[("quiet", 0)]).await;
+    cluster.stop(1).await;
+    last_words(&mut ends).await;
+
+    let no_leader = json!({"code": 14, "message": "etcdserver: no leader"});
+    assert_eq!(strict.call("Authenticate", login()).await, no_leader);
+    let (of_go, of_java) = tokio::join!(go.call("Authenticate", login()), java.call("Authenticate", login()));
+    assert_eq!(of_java, no_leader);
+    assert_eq!(of_go, json!({"code": 14, "message": "etcdserver: no leader; try the login again"}));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_watch_that_could_not_resume_stays_at_a_member_that_is_cut_off() {
     let mut cluster = Cluster::start(2).await;
     let go = as_library(&connect(&cluster, 0).await, GO);
