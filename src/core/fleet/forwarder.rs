@@ -64,7 +64,12 @@ impl Forwarder {
             (Event::Woke(_), _) | (Event::Unanswered(_), Purpose::Replace) => {
                 self.ask(known, now, Purpose::Search)
             }
-            (Event::Answered { url, answer }, _) => self.on_answer(known, now, url, &answer),
+            (Event::Answered { url, answer }, _) => {
+                // The route comes first: if the last member died while it gave the place, the clients have none.
+                let action = self.on_answer(known, now, url, &answer);
+                let is_admitted = matches!(answer.verdict, Verdict::Admitted { .. });
+                if is_admitted && !self.has_place { Action::Restart } else { action }
+            }
 
             // A place needs writes, which may be slow. The next check shows whether the machine has got it.
             (Event::Unanswered(_), Purpose::Place) => self.ask(known, now, Purpose::Check),
@@ -114,9 +119,6 @@ impl Forwarder {
         answer: &JoinAnswer,
     ) -> Action {
         known.learn_answer(answer);
-        if matches!(answer.verdict, Verdict::Admitted { .. }) && !self.has_place {
-            return Action::Restart;
-        }
         let serving = || answer.members.iter().filter(|member| !member.client_urls.is_empty());
         let own = serving().find(|member| member.peer_urls.contains(&url));
         let client_urls = own.map(|member| member.client_urls.clone()).unwrap_or_default();

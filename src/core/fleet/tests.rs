@@ -186,6 +186,8 @@ fn each_case_leads_to_its_role() {
         ("empty running a:full woke b:offer b:offer", "Pause"),
         ("empty running a:full woke b:offer silent", "Check b"),
         ("empty running a:full woke b:offer b:admitted", "Restart"),
+        ("empty running a:full woke b:offer silent silent a:admitted", "Restart"),
+        ("empty running a:full woke b:offer silent silent a:admitted keep woke", "Check a"),
         ("empty running a:full woke b:offer b:admitted restart", "Ask a b"),
         ("empty running a:full woke b:offer b:admitted keep woke b:admitted", "Pause"),
         ("empty running a:full woke b:offer b:admitted keep later woke b:offer", "Pause"),
@@ -249,6 +251,8 @@ fn a_connection_needs_a_later_proof_of_the_same_member() {
     for (rest, is_covered, client_urls) in [
         ("woke", false, "B"),
         ("woke b:full", true, "B"),
+        ("woke b:admitted", true, "B"),
+        ("woke b:offer silent silent a:admitted", false, "A"),
         ("woke b:admitted keep woke b:admitted", true, "B"),
         ("woke b:admitted keep woke silent a:admitted", false, "A"),
         ("woke b:blocked a:blocked woke b:full", true, "B"),
