@@ -24,7 +24,17 @@ impl SharedRoute {
     }
 
     pub(super) fn set(&self, newest: &Route) {
-        self.route.send_if_modified(|known| std::mem::replace(known, newest.clone()) != *newest);
+        self.route.send_if_modified(|known| {
+            let old = std::mem::replace(known, newest.clone());
+            if old.client_urls != newest.client_urls {
+                if newest.client_urls.is_empty() {
+                    tracing::warn!(urls = ?old.client_urls, "a member no longer serves the forwarded clients");
+                } else {
+                    tracing::info!(urls = ?newest.client_urls, "a member serves the forwarded clients");
+                }
+            }
+            old != *newest
+        });
     }
 
     /// Waits for the next check of the member, at most for this time.
