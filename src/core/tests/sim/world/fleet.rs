@@ -291,6 +291,11 @@ impl World {
 
     /// Describes what self-healing has still to do, after the faults have ended.
     pub(super) fn unhealed(&self) -> Option<String> {
+        // Also without self-healing: members that have just restarted agree on an older state until they have a leader.
+        if self.living().any(|member| self.fleet.departures.contains_key(&member.id)) {
+            return Some("a member is stopping".to_owned());
+        }
+
         let state = self.newest_state()?;
         let Some(healing) = state.healing else {
             // A cluster whose founders have not all started in time needs `upgrade finish`.
@@ -312,11 +317,6 @@ impl World {
         }
         if let Some((id, _)) = state.members.iter().find(|(id, info)| info.is_spare() && is_lost(id)) {
             return Some(format!("the dead standby {id} is not dropped"));
-        }
-        if !self.fleet.departures.is_empty()
-            && self.living().any(|member| self.fleet.departures.contains_key(&member.id))
-        {
-            return Some("a member is stopping".to_owned());
         }
 
         let is_new = |id: &u64| state.members[id].description.presence() == Presence::Unknown;
