@@ -119,7 +119,9 @@ impl ChangeQueue {
 
         // The request stays first in the queue, so no other machine gets the place.
         if let Some(step) = self.healer.make_room(node, peers, admission, &change) {
-            return self.take_step(node, effects, step);
+            // The report of the previous leader may be outdated. Within an election timeout, this one knows better.
+            let is_gone = self.healer.misses(node, step.member);
+            return if is_gone { self.take_step(node, effects, step) } else { Next::Wait };
         }
         match self.decide(node, effects, &change) {
             Decision::Wait => Next::Wait,

@@ -9,6 +9,7 @@ mod memory;
 mod messages;
 mod migration;
 mod net;
+mod places;
 mod recovery;
 mod replay;
 mod sickness;

@@ -183,6 +183,12 @@ impl Net {
         self.start(id, State::joining(7, members, LIMITS), LogPosition::default(), HardState::default());
     }
 
+    /// The same with a program that supports commands up to `newest`.
+    pub(super) fn join_with_program(&mut self, id: u64, newest: u32) {
+        self.newest.insert(id, newest);
+        self.join(id);
+    }
+
     pub(super) fn run(&mut self, ticks: u32) {
         for _ in 0..ticks {
             self.now += TICK;

@@ -77,6 +77,11 @@ impl Healer {
         }
     }
 
+    /// Whether this leader itself has had no answer from a member for an election timeout.
+    pub(super) fn misses(&self, node: &RaftNode, member: u64) -> bool {
+        self.records.get(&member).is_some_and(|record| record.is_quiet(node.config().election_timeout()))
+    }
+
     /// What the leader reports to all members. `None` while self-healing is off.
     pub(super) fn outlook(&self, node: &RaftNode, peers: &Peers, admission: &Admission) -> Option<Outlook> {
         let outlook = self.cluster(node, peers, admission, settings(node)?).outlook(node.raft().term);

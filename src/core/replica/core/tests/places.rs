@@ -1,0 +1,55 @@
+//! The places of a full cluster.
+
+use super::net::Net;
+use super::*;
+
+const STANDBY: u64 = 4;
+const NEWCOMER: u64 = 5;
+
+fn join(id: u64) -> MemberChange {
+    let peer_urls = vec![format!("http://m{id}:1")];
+    MemberChange::Join { id, peer_urls, newcomer: Newcomer::default(), zone: String::new() }
+}
+
+/// Returns a full cluster whose only standby has stopped.
+fn with_stopped_standby() -> Net {
+    let mut net = Net::with_programs(&[COMMAND_VERSION; 3]);
+    net.run(40);
+    for id in 1..=3 {
+        net.step(id, Input::Announce { token: Token(1), name: format!("m{id}"), client_urls: vec![] });
+        net.run(2);
+    }
+    let settings = HealingSettings { is_on: Some(true), members_max: Some(4), ..HealingSettings::default() };
+    net.change(1, MemberChange::Configure { id: 1, settings, only_if_unset: false }).unwrap();
+    net.change(1, join(STANDBY)).unwrap();
+    net.join_with_program(STANDBY, COMMAND_VERSION);
+    net.run(20);
+    let description = Description { presence: Presence::Stopping.into(), ..Description::default() };
+    net.change(STANDBY, MemberChange::Describe { id: STANDBY, description }).unwrap();
+    net.cut.insert(STANDBY);
+    net.run(20);
+    net
+}
+
+#[test]
+fn a_new_leader_gives_a_place_away_only_if_it_misses_the_standby_itself() {
+    for has_returned in [false, true] {
+        let mut net = with_stopped_standby();
+        let old = net.leader();
+        net.members.remove(&old);
+        while !net.members.values().any(|member| member.status().leads) {
+            net.run(1);
+        }
+
+        // The request arrives before the first answer of the standby can.
+        let leader = net.leader();
+        net.step(leader, Input::Change { token: Token(2), change: join(NEWCOMER) });
+        if has_returned {
+            net.cut.clear();
+        }
+        net.run(20);
+        let members = &net.members[&leader].state().members;
+        let places = [STANDBY, NEWCOMER].map(|id| members.contains_key(&id));
+        assert_eq!(places, [has_returned, !has_returned]);
+    }
+}
