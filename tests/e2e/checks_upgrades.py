@@ -10,7 +10,7 @@ from driver import Driver, Loop, Services, expect_alive, read
 from fleet import Fleet, new_token, plain_service, wait_for
 from operating import PATIENCE, endpoints, quorate
 
-PREVIOUS = "0.5.0"
+PREVIOUS = "0.6.0"
 MACHINES, PLACES = 7, 5
 # In seconds. It includes the restart of a daemon, and the time until etcd's client connects again.
 TTL = 30
@@ -100,8 +100,7 @@ def expect_no_way_back(driver, member):
 
 @check("upgrade-in-place", timeout=900, needs=[PROCESSOR], slow=True, older=PREVIOUS)
 def in_place(ctx):
-    """0.5.0 may drop a standby while it restarts, which then has no leader. etcd's tool ends its watch there, so only ours watches."""
-    upgrade(ctx, Driver.install, [Services.our_watch])
+    upgrade(ctx, Driver.install, [Services.our_watch, Services.etcd_watch])
 
 
 @check("upgrade-with-new-machines", timeout=900, needs=[PROCESSOR], slow=True, older=PREVIOUS)
