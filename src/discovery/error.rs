@@ -54,7 +54,7 @@ pub enum DiscoveryError {
         /// The value of the size key.
         size: String,
     },
-    /// Other members have taken all slots.
+    /// Other members have taken all places.
     Full {
         /// The discovery URL.
         url: String,
@@ -153,7 +153,7 @@ impl DiscoveryError {
                 "discovery: size key is bad: {url}/_config/size is {size:?}, it must be a positive number"
             ),
             Self::Full { url, size, holders } => format!(
-                "discovery: cluster is full: all {size} slots of {url} are taken, by {}; \
+                "discovery: cluster is full: all {size} places of {url} are taken, by {}; \
                  add this member with {} and start it with {}, or use a new \
                  discovery URL for a new cluster",
                 holders.join(", "),

@@ -74,7 +74,7 @@ pub(super) struct LocalMember<'a> {
 /// State of the local member's registration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// The local member is not registered, and there is a free slot.
+    /// The local member is not registered, and there is a free place.
     NotRegistered,
     /// The local member is registered, but other members are missing.
     Waiting { registered: usize },
@@ -130,15 +130,15 @@ impl Registry {
         let cluster = self.founders();
         let members = self.members(cluster, local)?;
         match self.registrations.iter().position(|registration| registration.is_of(local.id)) {
-            Some(slot) if !same_member(&self.registrations[slot].value, local.value) => {
+            Some(place) if !same_member(&self.registrations[place].value, local.value) => {
                 Err(DiscoveryError::DuplicateId {
                     id: local.id,
-                    theirs: self.registrations[slot].value.clone(),
+                    theirs: self.registrations[place].value.clone(),
                     ours: local.value.to_owned(),
                 })
             }
             None if cluster.len() < self.size => Ok(Progress::NotRegistered),
-            Some(slot) if slot < cluster.len() => {
+            Some(place) if place < cluster.len() => {
                 if cluster.len() == self.size {
                     return Ok(Progress::Complete(members));
                 }

@@ -138,7 +138,7 @@ fn a_member_recognizes_its_registration_by_id_and_value() {
     );
 }
 
-/// Otherwise the member would take a slot of a cluster that cannot be completed.
+/// Otherwise the member would take a place of a cluster that cannot be completed.
 #[test]
 fn conflicting_registrations_are_found_before_registering() {
     let cases: &[(&[(&str, &str)], &str)] = &[

@@ -15,8 +15,7 @@ impl Client {
     /// Errors are ignored: the cluster may have no v3 API, or the user may have no right to these keys.
     pub(crate) async fn warn_of_v3_rival(&self, name: &str, warn: impl FnOnce(String)) -> Infallible {
         #[cfg(feature = "v3")]
-        if let Ok(key) = super::v3::queue::Queue::new(&self.v3(), name.as_bytes()).wait_for_any_place().await
-        {
+        if let Ok(key) = super::v3::queue::Queue::new(&self.v3(), name.as_bytes()).wait_for_any_key().await {
             warn(format!(
                 "{name} has two owners: this process, and the v3 client with the key {}. Use one API for all candidates",
                 String::from_utf8_lossy(&key)

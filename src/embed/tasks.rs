@@ -42,10 +42,10 @@ pub(super) fn read_ahead<T: Send + 'static>(
     }
     let (sender, mut receiver) = mpsc::channel(1);
     let forward = async move {
-        while let Ok(place) = sender.reserve().await
+        while let Ok(permit) = sender.reserve().await
             && let Some(item) = items.next().await
         {
-            place.send(item);
+            permit.send(item);
         }
     };
     let mut task = JoinSet::new();

@@ -146,7 +146,7 @@ def clients_connect_at_once(ctx):
 
 @check("idle-clients-leave-descriptors")
 def idle_clients_leave_descriptors(ctx):
-    """Clients that connect and send nothing use at most half of the descriptors, and other clients get their places."""
+    """Clients that connect and send nothing use at most half of the descriptors, and other clients get their slots."""
     limit = 400
     allow_open_files(2 * limit)
     limited = ("prlimit", f"--nofile={limit}")

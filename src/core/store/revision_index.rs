@@ -15,7 +15,7 @@ const PREFIX_BYTES_MAX: usize = 128;
 
 /// Where an event is: the revision in its block, the change in the revision, and the key in the change.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place(pub u16, pub u8, pub u8);
+pub(super) struct Location(pub u16, pub u8, pub u8);
 
 /// What an event means for the number of keys in a range.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +28,7 @@ pub(super) struct Effect {
 /// The index of one block. It refers to events by position, so it keeps no revision in memory.
 #[derive(Debug)]
 pub(super) struct BlockIndex {
-    by_key: Box<[Place]>,
+    by_key: Box<[Location]>,
     /// All keys begin with these bytes.
     prefix: Box<[u8]>,
     /// For each position of `by_key`: the next four bytes of its key. Most steps of a search need only these.
@@ -36,27 +36,27 @@ pub(super) struct BlockIndex {
     /// For each position of `by_key` and for its end: the growth by the events before it, without hidden keys.
     growth_before: Box<[i16]>,
     has_hidden: bool,
-    /// Revisions with too many events for a [`Place`]. Sorting them again would take long.
+    /// Revisions with too many events for a [`Location`]. Sorting them again would take long.
     pub(super) large: Box<[u16]>,
 }
 
 impl BlockIndex {
-    /// `places` are those of all events, except the events of the `large` revisions.
-    pub(super) fn new(mut places: Vec<(&[u8], Place, Effect)>, large: Vec<u16>) -> Self {
-        places.sort_by_key(|(key, ..)| *key);
-        let sums = places.iter().scan(0, |sum, (.., effect)| {
+    /// `locations` are those of all events, except the events of the `large` revisions.
+    pub(super) fn new(mut locations: Vec<(&[u8], Location, Effect)>, large: Vec<u16>) -> Self {
+        locations.sort_by_key(|(key, ..)| *key);
+        let sums = locations.iter().scan(0, |sum, (.., effect)| {
             *sum += if effect.is_hidden { 0 } else { i16::from(effect.growth) };
             Some(*sum)
         });
         let [first, last] =
-            [places.first(), places.last()].map(|place| place.map_or(&[][..], |(key, ..)| key));
+            [locations.first(), locations.last()].map(|location| location.map_or(&[][..], |(key, ..)| key));
         let prefix = &first[..common_prefix_len(first, last).min(PREFIX_BYTES_MAX)];
         Self {
             prefix: prefix.into(),
-            abbreviations: places.iter().map(|(key, ..)| abbreviate(&key[prefix.len()..])).collect(),
-            by_key: places.iter().map(|(_, place, _)| *place).collect(),
+            abbreviations: locations.iter().map(|(key, ..)| abbreviate(&key[prefix.len()..])).collect(),
+            by_key: locations.iter().map(|(_, location, _)| *location).collect(),
             growth_before: std::iter::once(0).chain(sums).collect(),
-            has_hidden: places.iter().any(|(.., effect)| effect.is_hidden),
+            has_hidden: locations.iter().any(|(.., effect)| effect.is_hidden),
             large: large.into(),
         }
     }
@@ -71,25 +71,26 @@ impl BlockIndex {
         start..start + self.abbreviations[start..].partition_point(|other| *other == wanted)
     }
 
-    fn positions<'a>(&self, keys: &KeyRange, key: impl Fn(Place) -> &'a [u8]) -> Range<usize> {
+    fn positions<'a>(&self, keys: &KeyRange, key: impl Fn(Location) -> &'a [u8]) -> Range<usize> {
         let near = self.near(keys.start());
-        let start = near.start + self.by_key[near].partition_point(|place| *key(*place) < keys.start()[..]);
+        let start =
+            near.start + self.by_key[near].partition_point(|location| *key(*location) < keys.start()[..]);
         let rest = &self.by_key[start..];
         match rest.first() {
             Some(first) if keys.ends_after(key(*first)) => {
-                start..start + rest.partition_point(|place| keys.ends_after(key(*place)))
+                start..start + rest.partition_point(|location| keys.ends_after(key(*location)))
             }
             _ => start..start,
         }
     }
 
-    /// The places of the events within a range in byte order, and the growth by those that the range
+    /// The locations of the events within a range in byte order, and the growth by those that the range
     /// shows. The growth is `None` if it may depend on hidden keys.
     pub(super) fn within<'a>(
         &self,
         keys: &KeyRange,
-        key: impl Fn(Place) -> &'a [u8],
-    ) -> (&[Place], Option<isize>) {
+        key: impl Fn(Location) -> &'a [u8],
+    ) -> (&[Location], Option<isize>) {
         let positions = self.positions(keys, key);
         let growth = self.growth_before[positions.end] - self.growth_before[positions.start];
         let is_exact = !(self.has_hidden && keys.may_show_hidden());
@@ -97,12 +98,12 @@ impl BlockIndex {
     }
 
     /// The offsets of the revisions that may have changed one of the keys, in ascending order.
-    pub(super) fn find<'a>(&self, keys: &KeyRange, key: impl Fn(Place) -> &'a [u8]) -> Vec<u16> {
-        let places = &self.by_key[self.positions(keys, key)];
+    pub(super) fn find<'a>(&self, keys: &KeyRange, key: impl Fn(Location) -> &'a [u8]) -> Vec<u16> {
+        let locations = &self.by_key[self.positions(keys, key)];
         // A block has at most as many revisions as events.
-        let mut is_found = vec![false; if places.is_empty() { 0 } else { BLOCK_EVENTS }];
-        for place in places {
-            is_found[usize::from(place.0)] = true;
+        let mut is_found = vec![false; if locations.is_empty() { 0 } else { BLOCK_EVENTS }];
+        for location in locations {
+            is_found[usize::from(location.0)] = true;
         }
         let found = (0..).zip(is_found).filter_map(|(offset, is_found)| is_found.then_some(offset));
         let mut offsets: Vec<u16> = found.chain(self.large.iter().copied()).collect();
@@ -134,13 +135,13 @@ mod tests {
         ) {
             let keys: Vec<_> = rests.iter().map(|rest| [&prefix[..], rest].concat()).collect();
             let effect = Effect { growth: 1, is_hidden: false };
-            let places = keys.iter().zip(0..).map(|(key, at)| (&key[..], Place(at, 0, 0), effect));
-            let index = BlockIndex::new(places.collect(), Vec::new());
+            let locations = keys.iter().zip(0..).map(|(key, at)| (&key[..], Location(at, 0, 0), effect));
+            let index = BlockIndex::new(locations.collect(), Vec::new());
 
             let [start, end] = [start, end].map(|rest| [&prefix[..kept.min(prefix.len())], &rest].concat());
             let range = KeyRange::new(start.into(), end.into());
             let scanned = (0..).zip(&keys).filter_map(|(at, key)| range.contains(key).then_some(at));
-            prop_assert_eq!(index.find(&range, |place| &keys[usize::from(place.0)]), scanned.collect::<Vec<u16>>());
+            prop_assert_eq!(index.find(&range, |location| &keys[usize::from(location.0)]), scanned.collect::<Vec<u16>>());
         }
     }
 }

@@ -9,7 +9,7 @@ use super::later_changes::LaterChanges;
 use super::node::{NODE_BYTES, Node};
 use super::origin::Origin;
 use super::removed::{FREE_INLINE_MAX, Removed};
-use super::revision_index::{BLOCK_EVENTS, BlockIndex, Effect, Place};
+use super::revision_index::{BLOCK_EVENTS, BlockIndex, Effect, Location};
 use super::time::ClusterTime;
 use super::v2::history::HistoryLimits;
 use crate::strict::Strict as _;
@@ -308,7 +308,7 @@ impl Revisions {
             let revisions = self.between(number, end);
             return (revisions.filter(|revision| revision.events(keys).next().is_some()).collect(), end);
         };
-        let offsets = index.find(keys, |place| self.event_at(first, place).node().key());
+        let offsets = index.find(keys, |location| self.event_at(first, location).node().key());
         let revisions = offsets.into_iter().map(|offset| self.in_block(first, offset));
         (revisions.filter(|revision| revision.number >= number).collect(), end)
     }
@@ -341,8 +341,8 @@ impl Revisions {
         first: i64,
         index: &'a BlockIndex,
     ) {
-        let (places, growth) = index.within(keys, |place| self.event_at(first, place).node().key());
-        let events = places.iter().map(move |place| self.event_at(first, *place));
+        let (locations, growth) = index.within(keys, |location| self.event_at(first, location).node().key());
+        let events = locations.iter().map(move |location| self.event_at(first, *location));
         let shown = events.filter(|event| keys.shows(event.node()));
         let growth = growth.unwrap_or_else(|| shown.clone().map(|event| isize::from(event.growth())).sum());
         later.add_run(growth, shown.map(|event| event.earliest_node()));
@@ -372,13 +372,13 @@ impl Revisions {
         self.get(first + i64::from(offset)).expect("the block is complete")
     }
 
-    fn event_at(&self, first: i64, Place(offset, change, pair): Place) -> Event<'_> {
+    fn event_at(&self, first: i64, Location(offset, change, pair): Location) -> Event<'_> {
         let event = self.in_block(first, offset).event(usize::from(change), usize::from(pair));
         event.expect("the index belongs to this block")
     }
 
     fn index_block(&self, first: i64, end: i64) -> BlockIndex {
-        let (mut places, mut large) = (Vec::new(), Vec::new());
+        let (mut locations, mut large) = (Vec::new(), Vec::new());
         for (revision, offset) in self.between(first, end).zip(0..) {
             if revision.event_count() > usize::from(u8::MAX) {
                 large.push(offset);
@@ -387,13 +387,13 @@ impl Revisions {
             for change in 0..revision.changes.as_slice().len() {
                 let events =
                     (0..=u8::MAX).map_while(|at| Some((revision.event(change, usize::from(at))?, at)));
-                places.extend(events.map(|(event, at)| {
+                locations.extend(events.map(|(event, at)| {
                     let effect = Effect { growth: event.growth(), is_hidden: event.node().is_hidden() };
-                    (event.node().key(), Place(offset, change as u8, at), effect)
+                    (event.node().key(), Location(offset, change as u8, at), effect)
                 }));
             }
         }
-        BlockIndex::new(places, large)
+        BlockIndex::new(locations, large)
     }
 
     /// Adds the next revision to the unfinished block, and ends the block if it is full.

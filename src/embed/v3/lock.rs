@@ -1,8 +1,8 @@
-//! Locks and elections: a place in a `queue`, and the lease that keeps it.
+//! Locks and elections: a key in a `queue`, and the lease that keeps it.
 
 use super::client::Client;
 use super::lease::RETRY;
-use super::queue::{IfTaken, Place, Queue};
+use super::queue::{IfTaken, Queue, QueueKey};
 use super::txn::Compare;
 use super::types::{KeyValue, Lease};
 use crate::embed::election::Leadership;
@@ -111,9 +111,9 @@ impl Client {
                 }
                 outcome.and(candidate.queue.client.give_up(candidate.lease).await)
             });
-            let (keeper, (place, valid_until)) = keeper.await?;
-            let token = place.create_revision.cast_unsigned();
-            Ok(Lock { place, leadership: Leadership { token, valid_until, keeper } })
+            let (keeper, (queued, valid_until)) = keeper.await?;
+            let token = queued.create_revision.cast_unsigned();
+            Ok(Lock { queued, leadership: Leadership { token, valid_until, keeper } })
         })
     }
 
@@ -132,7 +132,7 @@ impl Client {
 #[derive(Debug)]
 #[must_use = "the lock is released when this is dropped"]
 pub struct Lock {
-    place: Place,
+    queued: QueueKey,
     leadership: Leadership,
 }
 
@@ -145,7 +145,7 @@ impl Lock {
 
     /// The condition for a transaction that only the owner may apply. It relies on no clock.
     pub fn is_owner(&self) -> Compare {
-        self.place.exists()
+        self.queued.exists()
     }
 
     /// Whether this process still has the lock, as far as it knows.
@@ -173,7 +173,7 @@ impl Lock {
 }
 
 /// The key of the owner, and the time until which it certainly exists.
-type Elected = (Place, watch::Receiver<Option<Instant>>);
+type Elected = (QueueKey, watch::Receiver<Option<Instant>>);
 
 struct Candidate {
     queue: Queue,
@@ -194,20 +194,20 @@ impl Candidate {
             // The owner needs a third of the TTL to stop its work.
             let deadline = |end: &Option<Instant>| end.map_or(sent, |end| end - lease.ttl / 3);
             let turn = async {
-                let place = self.queue.wait_for_turn(lease, &self.value, self.if_taken).await?;
+                let queued = self.queue.wait_for_turn(lease, &self.value, self.if_taken).await?;
                 _ = valid_until.wait_for(|end| Instant::now() < deadline(end)).await;
-                Ok(place)
+                Ok(queued)
             };
             let turn = tokio::select! {
                 turn = turn => turn,
                 Err(error) = &mut renewals => Err(error),
             };
-            let place = match turn {
+            let queued = match turn {
                 Err(Error::NotFound(_)) => continue, // at the end of the queue
                 turn => turn?,
             };
             self.is_elected = true;
-            _ = elected.send((place.clone(), valid_until.clone()));
+            _ = elected.send((queued.clone(), valid_until.clone()));
             let overdue = async {
                 loop {
                     let due = deadline(&valid_until.borrow_and_update());
@@ -218,7 +218,7 @@ impl Candidate {
             };
             tokio::select! {
                 _ = renewals => {}
-                _ = self.queue.observe(&place) => {}
+                _ = self.queue.observe(&queued) => {}
                 () = overdue => {}
             }
             return Ok(());

@@ -47,12 +47,12 @@ impl IfTaken {
 
 /// The key of this process.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct QueueKey {
     pub(super) key: Bytes,
     pub(super) create_revision: i64,
 }
 
-impl Place {
+impl QueueKey {
     pub(super) fn exists(&self) -> Compare {
         Compare::create_revision(&self.key, Is::Equal(self.create_revision))
     }
@@ -82,19 +82,19 @@ impl Queue {
         lease: Lease,
         value: &[u8],
         if_taken: IfTaken,
-    ) -> Result<Place, Error> {
-        let place = self.enter(lease, value, if_taken).await?;
+    ) -> Result<QueueKey, Error> {
+        let queued = self.enter(lease, value, if_taken).await?;
         let mut older = self.first_by_age(SortOrder::Descend).keys_only();
-        older.request.max_create_revision = place.create_revision - 1;
+        older.request.max_create_revision = queued.create_revision - 1;
         loop {
-            let seen = self.read_at(&place, &older).await?;
-            let Some(predecessor) = found(&seen) else { return Ok(place) };
+            let seen = self.read_at(&queued, &older).await?;
+            let Some(predecessor) = found(&seen) else { return Ok(queued) };
             if_taken.may_wait()?;
             self.wait_for_change(&predecessor.key, seen.revision).await;
         }
     }
 
-    async fn enter(&self, lease: Lease, value: &[u8], if_taken: IfTaken) -> Result<Place, Error> {
+    async fn enter(&self, lease: Lease, value: &[u8], if_taken: IfTaken) -> Result<QueueKey, Error> {
         let (v3, key) = (&self.client, self.key_of(lease.id));
         let put = v3.put(&key, value).lease(lease.id);
         loop {
@@ -104,11 +104,11 @@ impl Queue {
             }
             let entered = insist(|| enter.clone()).await?;
             if entered.succeeded {
-                return Ok(Place { key, create_revision: entered.revision });
+                return Ok(QueueKey { key, create_revision: entered.revision });
             }
             // An earlier attempt was applied without a response.
             if let Some(own) = found(&entered) {
-                return Ok(Place { key, create_revision: own.create_revision });
+                return Ok(QueueKey { key, create_revision: own.create_revision });
             }
         }
     }
@@ -145,15 +145,15 @@ impl Queue {
     }
 
     /// Waits until some process is in the queue, and returns its key.
-    pub(in crate::embed) async fn wait_for_any_place(&self) -> Result<Bytes, Error> {
-        let is_place = |kv: &KeyValue| kv.lease.is_some_and(|lease| kv.key == self.key_of(lease));
+    pub(in crate::embed) async fn wait_for_any_key(&self) -> Result<Bytes, Error> {
+        let is_queued = |kv: &KeyValue| kv.lease.is_some_and(|lease| kv.key == self.key_of(lease));
         let newest = self.first_by_age(SortOrder::Descend).await?;
-        if let Some(kv) = newest.kvs.into_iter().find(is_place) {
+        if let Some(kv) = newest.kvs.into_iter().find(is_queued) {
             return Ok(kv.key);
         }
         let mut changes = self.client.watch(Keys::prefix(&self.prefix)).after(newest.revision).await?;
         while let Some(change) = changes.next().await.transpose()? {
-            if is_place(&change.kv) {
+            if is_queued(&change.kv) {
                 return Ok(change.kv.key);
             }
         }
@@ -161,17 +161,17 @@ impl Queue {
     }
 
     /// Fails with [`Error::NotFound`] when the key is gone.
-    pub(super) async fn observe(&self, place: &Place) -> Result<Infallible, Error> {
-        let own = self.client.range(&place.key).count_only();
+    pub(super) async fn observe(&self, queued: &QueueKey) -> Result<Infallible, Error> {
+        let own = self.client.range(&queued.key).count_only();
         loop {
-            let seen = self.read_at(place, &own).await?;
-            self.wait_for_change(&place.key, seen.revision).await;
+            let seen = self.read_at(queued, &own).await?;
+            self.wait_for_change(&queued.key, seen.revision).await;
         }
     }
 
-    /// Reads at a revision at which this process still has its place.
-    async fn read_at(&self, place: &Place, range: &Range) -> Result<TxnResult, Error> {
-        let seen = insist(|| self.client.txn().when(place.exists()).then(range.clone())).await?;
+    /// Reads at a revision at which this process still has its key.
+    async fn read_at(&self, queued: &QueueKey, range: &Range) -> Result<TxnResult, Error> {
+        let seen = insist(|| self.client.txn().when(queued.exists()).then(range.clone())).await?;
         if seen.succeeded { Ok(seen) } else { Err(Error::NotFound("the key of this process".to_owned())) }
     }
 

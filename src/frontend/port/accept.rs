@@ -1,7 +1,7 @@
 //! The listener: accepts connections, limits their number, and shuts them down.
 
 use super::connection;
-use super::places::Places;
+use super::slots::Slots;
 use crate::frontend::shared::affinity::CoreRuntime;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::config::ServeConfig;
@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, watch};
 /// members.
 const RESERVED_DESCRIPTORS: u64 = 1024;
 
-/// Maximum number of connections to a port for metrics. It has its own places, so that health checks
+/// Maximum number of connections to a port for metrics. It has its own slots, so that health checks
 /// succeed when clients have taken all others.
 const MONITORS_MAX: u32 = 64;
 
@@ -103,14 +103,14 @@ pub(crate) fn serve_with_sockets(
     let grace = config.shutdown_grace;
     let connections = connections_max(config);
     let per_address = config.max_connections_per_address.unwrap_or(connections);
-    let places = Arc::new(Places::new(connections, per_address, config.header_timeout));
+    let slots = Arc::new(Slots::new(connections, per_address, config.header_timeout));
     let core = config.core_runtime.clone().map(CoreRuntime::new);
     let (closing, calls) = (Arc::clone(&app.closing), app.shutdown.clone());
     async move {
         let (state, server) = watch::channel(ServerState::Running);
         {
             let accepting =
-                listeners.iter_mut().map(|listener| accept(listener, &app, &places, &server, core.as_ref()));
+                listeners.iter_mut().map(|listener| accept(listener, &app, &slots, &server, core.as_ref()));
             let accepting = futures_util::future::join_all(accepting);
             let accepting =
                 Box::pin(futures_util::future::join(accepting, app.forwarder.observe(&app.member)));
@@ -121,8 +121,8 @@ pub(crate) fn serve_with_sockets(
         closing.store(true, Ordering::Relaxed);
         calls.cancel();
         state.send_replace(ServerState::Draining);
-        if tokio::time::timeout(grace, places.all_free()).await.is_err() {
-            let connections = places.taken();
+        if tokio::time::timeout(grace, slots.all_free()).await.is_err() {
+            let connections = slots.taken();
             tracing::info!(connections, "aborting client connections whose requests did not end in time");
             state.send_replace(ServerState::Aborting);
         }
@@ -147,7 +147,7 @@ fn connections_max(config: &ServeConfig) -> u32 {
 async fn accept(
     listener: &mut Source,
     app: &Arc<App>,
-    places: &Arc<Places>,
+    slots: &Arc<Slots>,
     server: &watch::Receiver<ServerState>,
     core: Option<&CoreRuntime>,
 ) {
@@ -156,9 +156,9 @@ async fn accept(
     let is_in = |addresses: &[_]| own.is_some_and(|own| addresses.contains(&own));
     let is_monitor = is_in(&app.config.metrics_addresses);
     let is_tls_optional = is_in(&app.config.optional_tls_addresses);
-    let own_places =
-        is_monitor.then(|| Arc::new(Places::new(MONITORS_MAX, MONITORS_MAX, app.config.header_timeout)));
-    let places = own_places.as_ref().unwrap_or(places);
+    let own_slots =
+        is_monitor.then(|| Arc::new(Slots::new(MONITORS_MAX, MONITORS_MAX, app.config.header_timeout)));
+    let slots = own_slots.as_ref().unwrap_or(slots);
     loop {
         let (socket, address) = match entrance.accept().await {
             Ok(accepted) => accepted,
@@ -167,12 +167,12 @@ async fn accept(
                 continue;
             }
         };
-        match places.take(address.ip()) {
-            Ok(place) => {
+        match slots.take(address.ip()) {
+            Ok(slot) => {
                 let (app, server) = (Arc::clone(app), server.clone());
                 let client = (socket, Client { is_monitor, ..Client::plain(address.ip()) }, tls.clone());
                 let connection =
-                    |affinity| connection::serve(client, is_tls_optional, app, place, server, affinity);
+                    |affinity| connection::serve(client, is_tls_optional, app, slot, server, affinity);
                 match core {
                     Some(core) => core.spawn(connection),
                     None => _ = tokio::spawn(connection(Arc::default())),

@@ -1,6 +1,6 @@
 //! Response bodies for hyper and for `http2`.
 
-use super::detached::WatchSlot;
+use super::detached::WatchCell;
 use crate::frontend::http::chunks::{Aborted, Chunks};
 use crate::frontend::http::response::Content;
 use crate::frontend::shared::state::InFlight;
@@ -33,14 +33,14 @@ enum Source {
         /// Whether the task has yielded since the last chunk.
         has_yielded: bool,
     },
-    Watch(WatchSlot),
+    Watch(WatchCell),
     Stream(reqwest::Body),
 }
 
 impl ResponseBody {
-    /// Creates the body of a response. Stores a watch in `slot`, so that the connection can detach
+    /// Creates the body of a response. Stores a watch in `cell`, so that the connection can detach
     /// it, unless the watch ends with a trailer.
-    pub(super) fn new(content: Content, in_flight: InFlight, slot: Option<WatchSlot>) -> Self {
+    pub(super) fn new(content: Content, in_flight: InFlight, cell: Option<WatchCell>) -> Self {
         let (mut data, mut frame_bytes) = (Bytes::new(), FRAME_BYTES);
         let source = match content {
             Content::Full(bytes) => {
@@ -50,12 +50,12 @@ impl ResponseBody {
             Content::Chunks(chunks) => Source::Chunks { chunks, has_yielded: true },
             Content::Watch(watch) => {
                 // The buffer of hyper grows with the frames, and is freed when the watch is detached.
-                if slot.is_some() && watch.needs_whole_chunks() {
+                if cell.is_some() && watch.needs_whole_chunks() {
                     frame_bytes = usize::MAX;
                 }
-                let slot = slot.filter(|_| !watch.has_trailer()).unwrap_or_default();
-                slot.put(watch);
-                Source::Watch(slot)
+                let cell = cell.filter(|_| !watch.has_trailer()).unwrap_or_default();
+                cell.put(watch);
+                Source::Watch(cell)
             }
             Content::Stream(body) => Source::Stream(body),
         };
@@ -74,7 +74,7 @@ impl ResponseBody {
             if is_last { std::mem::take(&mut self.data) } else { self.data.split_to(self.frame_bytes) };
         let held = match &self.source {
             Source::Chunks { chunks, .. } => chunks.held_bytes(),
-            Source::Watch(slot) => slot.held_bytes(),
+            Source::Watch(cell) => cell.held_bytes(),
             Source::Nothing | Source::Stream(_) => 0,
         };
         self.in_flight.0.set_body_bytes(self.data.len() + held);
@@ -112,7 +112,7 @@ impl Body for ResponseBody {
                     *has_yielded = false;
                     chunk.map(|chunk| chunk.map(Frame::data))
                 }
-                Source::Watch(slot) => ready!(slot.poll_frame(context)),
+                Source::Watch(cell) => ready!(cell.poll_frame(context)),
                 Source::Stream(body) => {
                     let frame = ready!(Pin::new(body).poll_frame(context));
                     frame.map(|frame| frame.map_err(|_| Aborted))

@@ -9,12 +9,12 @@
 //! ```
 
 use super::body::ResponseBody;
-use super::detached::{self, WatchSlot};
+use super::detached::{self, WatchCell};
 use super::dispatch;
 use super::handshake;
 use super::http2;
 use super::large_head::HEAD_BYTES_MAX;
-use super::places::Place;
+use super::slots::Slot;
 use super::stream::{Limits, TimedStream};
 use crate::frontend::http::chunks::Events;
 use crate::frontend::http::incoming::Incoming;
@@ -43,12 +43,12 @@ use tokio::sync::watch;
 type Accepted = (Socket, Client, Option<Arc<TlsPort>>);
 
 /// Serves a connection until the client disconnects, the server shuts down, or another client needs the
-/// place.
+/// slot.
 pub(super) async fn serve(
     (mut socket, client, mut tls): Accepted,
     is_tls_optional: bool,
     app: Arc<App>,
-    mut place: Place,
+    mut slot: Slot,
     mut server: watch::Receiver<ServerState>,
     affinity: Arc<Affinity>,
 ) {
@@ -71,7 +71,7 @@ pub(super) async fn serve(
             _ = server.changed() => {}
         }
     };
-    if !place.first_use(used).await || *server.borrow() != ServerState::Running {
+    if !slot.first_use(used).await || *server.borrow() != ServerState::Running {
         return;
     }
     if is_tls_optional && byte != [HANDSHAKE_BYTE] {
@@ -80,7 +80,7 @@ pub(super) async fn serve(
     socket = match (socket, app.config.diversion.clone()) {
         (Socket::Left(socket), Some(diversion)) if !client.is_monitor => {
             match diversion.divert(socket, tls.is_some()) {
-                Ok(work) => return Box::pin(keep_place(work, place, server)).await,
+                Ok(work) => return Box::pin(keep_slot(work, slot, server)).await,
                 Err(socket) => Socket::Left(socket),
             }
         }
@@ -89,20 +89,16 @@ pub(super) async fn serve(
     tokio::select! {
         biased;
         () = serve_requests((socket, client, tls), app, server, affinity) => {}
-        () = place.lost() => tracing::debug!(%address, "closed a connection, because another client needed its place"),
+        () = slot.lost() => tracing::debug!(%address, "closed a connection, because another client needed its slot"),
     }
 }
 
 /// Runs a diverted connection. It does not depend on this server, so it continues after a shutdown.
-async fn keep_place(
-    work: BoxFuture<'static, ()>,
-    mut place: Place,
-    mut server: watch::Receiver<ServerState>,
-) {
+async fn keep_slot(work: BoxFuture<'static, ()>, mut slot: Slot, mut server: watch::Receiver<ServerState>) {
     let mut task = tokio::spawn(work);
     tokio::select! {
         _ = &mut task => {}
-        () = place.lost() => task.abort(),
+        () = slot.lost() => task.abort(),
         _ = server.changed() => {}
     }
 }
@@ -214,12 +210,12 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
     server: &mut watch::Receiver<ServerState>,
 ) -> Detached {
     stream.reset_buffers();
-    let slot = WatchSlot::default();
+    let cell = WatchCell::default();
     let upgrade = Mutex::new(None);
     let upgrade = || upgrade.lock().unwrap_or_else(PoisonError::into_inner);
     let service = service_fn(|request| {
         let in_flight = state.begin_request();
-        let slot = slot.for_request(&request);
+        let cell = cell.for_request(&request);
         let mut request = request.map(Incoming::Http1);
         state.set_is_handling(true);
         // Boxed, because hyper keeps the memory of this future as long as the connection exists.
@@ -232,7 +228,7 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
             if response.status() == StatusCode::SWITCHING_PROTOCOLS {
                 *upgrade() = Some(Box::new(request.into_parts().0));
             }
-            Ok(response.map(|content| ResponseBody::new(content, in_flight, slot)))
+            Ok(response.map(|content| ResponseBody::new(content, in_flight, cell)))
         })
     });
     // Boxed, so that a detached watch does not keep the memory of hyper's connection.
@@ -249,8 +245,8 @@ async fn serve_with_hyper<S: AsyncRead + AsyncWrite + Migrate + Unpin>(
     let detached = loop {
         let step = std::future::poll_fn(|context| match Pin::new(&mut *connection).poll(context) {
             Poll::Ready(result) => Poll::Ready(Err(result)),
-            Poll::Pending if state.is_sent() && !is_draining => match slot.take_if_pending() {
-                Some(watch) => Poll::Ready(Ok(Detached::Watching { watch, closes: slot.closes() })),
+            Poll::Pending if state.is_sent() && !is_draining => match cell.take_if_pending() {
+                Some(watch) => Poll::Ready(Ok(Detached::Watching { watch, closes: cell.closes() })),
                 None if state.take_needs_new_buffers() => Poll::Ready(Ok(Detached::Idle)),
                 None => Poll::Pending,
             },

@@ -7,7 +7,7 @@
 //! next request, hyper gets the socket back, with the bytes that have been read in the meantime.
 //!
 //! This module writes only chunked responses (RFC 9112, section 7.1) without trailers, each frame
-//! as one chunk. Other watches are not detached (see [`WatchSlot::for_request`]).
+//! as one chunk. Other watches are not detached (see [`WatchCell::for_request`]).
 
 use super::stream::TimedStream;
 use crate::frontend::http::chunks::{Aborted, Events};
@@ -28,10 +28,10 @@ const WRITE_BYTES: usize = 64 * 1024;
 
 /// A watch that hyper reads as a response body until the connection detaches it.
 #[derive(Clone, Debug, Default)]
-pub(super) struct WatchSlot(Arc<Mutex<Slot>>);
+pub(super) struct WatchCell(Arc<Mutex<Stored>>);
 
 #[derive(Debug, Default)]
-struct Slot {
+struct Stored {
     watch: Option<Box<dyn Events>>,
     /// Whether the last poll was pending. If so, hyper has received all data of the watch.
     is_pending: bool,
@@ -39,8 +39,8 @@ struct Slot {
     closes: bool,
 }
 
-impl WatchSlot {
-    /// Returns this slot if a watch for the request can be detached. The client must understand
+impl WatchCell {
+    /// Returns this cell if a watch for the request can be detached. The client must understand
     /// chunked responses, and hyper must have read the whole request when the response begins.
     pub(super) fn for_request(&self, request: &Request<Incoming>) -> Option<Self> {
         let values = request.headers().get_all(CONNECTION);
@@ -54,7 +54,7 @@ impl WatchSlot {
                 // The gateway reads the body before it responds.
                 Method::POST => {
                     if options.any(|option| option.trim_ascii().eq_ignore_ascii_case(b"close")) {
-                        self.slot().closes = true;
+                        self.lock().closes = true;
                     }
                     true
                 }
@@ -65,28 +65,28 @@ impl WatchSlot {
 
     /// Whether the connection must be closed after the detached response.
     pub(super) fn closes(&self) -> bool {
-        self.slot().closes
+        self.lock().closes
     }
 
-    fn slot(&self) -> MutexGuard<'_, Slot> {
+    fn lock(&self) -> MutexGuard<'_, Stored> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Stores the watch of a new response.
     pub(super) fn put(&self, watch: Box<dyn Events>) {
-        let mut slot = self.slot();
-        (slot.watch, slot.is_pending) = (Some(watch), false);
+        let mut cell = self.lock();
+        (cell.watch, cell.is_pending) = (Some(watch), false);
     }
 
     /// See [`Events::held_bytes`].
     pub(super) fn held_bytes(&self) -> usize {
-        self.slot().watch.as_ref().map_or(0, |watch| watch.held_bytes())
+        self.lock().watch.as_ref().map_or(0, |watch| watch.held_bytes())
     }
 
     /// Detaches the watch from hyper if it is waiting for events.
     pub(super) fn take_if_pending(&self) -> Option<Box<dyn Events>> {
-        let mut slot = self.slot();
-        if slot.is_pending { slot.watch.take() } else { None }
+        let mut cell = self.lock();
+        if cell.is_pending { cell.watch.take() } else { None }
     }
 
     /// Returns the next frame of the body to hyper.
@@ -94,14 +94,14 @@ impl WatchSlot {
         &self,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Aborted>>> {
-        let mut slot = self.slot();
-        let poll = match &mut slot.watch {
+        let mut cell = self.lock();
+        let poll = match &mut cell.watch {
             Some(watch) => watch.poll_frame(context),
             None => Poll::Ready(Some(Err(Aborted))), // hyper does not poll a detached or complete watch
         };
-        slot.is_pending = poll.is_pending();
+        cell.is_pending = poll.is_pending();
         if matches!(poll, Poll::Ready(None | Some(Err(_)))) {
-            slot.watch = None; // removes the watcher, even if the connection stays open
+            cell.watch = None; // removes the watcher, even if the connection stays open
         }
         poll
     }

@@ -1,6 +1,6 @@
 //! The client port.
 //!
-//! `accept` contains the listener, `places` the limit of connections, `connection` the lifecycle of
+//! `accept` contains the listener, `slots` the limit of connections, `connection` the lifecycle of
 //! a connection, `stream` the timeouts of its socket, and `detached` the watches that are served
 //! without hyper. `probe` finds clients that no longer wait for a response. `http2` serves the
 //! connections with HTTP/2. `dispatch` passes each request to its handler.
@@ -13,9 +13,9 @@ mod dispatch;
 mod handshake;
 mod http2;
 mod large_head;
-mod places;
 mod probe;
 mod rights;
+mod slots;
 pub(super) mod stream;
 
 pub use accept::serve;

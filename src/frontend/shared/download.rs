@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 const CHUNKS_AHEAD: usize = 2;
 
 /// The slowest client that gets a complete backup, in bytes per second: half a megabit. Slower ones would
-/// occupy the places of others.
+/// occupy the slots of others.
 const SPEED_MIN: u64 = 64 * 1024;
 
 /// How much longer a backup may take.

@@ -63,7 +63,7 @@ impl InProcess {
 
     /// Whether [`Self::serve`] keeps nothing that others need while it waits.
     pub(crate) fn is_light(&self, request: &impl KvRequest) -> bool {
-        // Before the announcement, each call takes one of the places for waiting requests.
+        // Before the announcement, each call takes one of the slots for waiting requests.
         self.app.is_announced() && request.is_light(&self.app.config)
     }
 

@@ -78,7 +78,7 @@ async fn unused_connections_make_room_for_others() {
     used.write_all(get_request("/v2/keys/k?wait=true").as_bytes()).await.unwrap();
     wait_until(|| server.member.watchers() == 1).await;
     let (mut oldest, mut second) = (server.connect_from(2).await, server.connect_from(2).await);
-    assert_eq!(status(&server.get("/version").await), "503", "new connections keep their places for a while");
+    assert_eq!(status(&server.get("/version").await), "503", "new connections keep their slots for a while");
     tokio::time::sleep(2 * header_timeout).await;
     assert_eq!(status(&server.get("/version").await), "200");
     assert_eq!(read_to_end(&mut oldest).await, "");

@@ -1,6 +1,6 @@
 //! The service Election: a lock whose owner publishes a value.
 
-use super::queue::{Place, Queue};
+use super::queue::{Queue, QueueKey};
 use super::render;
 use crate::auth::Access;
 use crate::frontend::shared::access::{Permit, WaitingPermit};
@@ -19,17 +19,17 @@ use tonic::Status;
 pub(crate) async fn campaign(call: Call, request: pb::CampaignRequest) -> Result<pb::CampaignResponse> {
     validate::write_size(&request, &call.app.config)?;
     let pb::CampaignRequest { name, lease, value } = request;
-    let (place, revision) = Queue::named(&call, &name).acquire(&call, lease, Some(value)).await?;
-    let leader = pb::LeaderKey { name, key: place.key, rev: place.create_revision, lease: place.lease };
+    let (queued, revision) = Queue::named(&call, &name).acquire(&call, lease, Some(value)).await?;
+    let leader = pb::LeaderKey { name, key: queued.key, rev: queued.create_revision, lease: queued.lease };
     Ok(pb::CampaignResponse { header: call.header(revision), leader: Some(leader) })
 }
 
 pub(crate) async fn proclaim(call: Call, request: pb::ProclaimRequest) -> Result<pb::ProclaimResponse> {
     validate::write_size(&request, &call.app.config)?;
-    let place = place(request.leader)?;
-    let (key, lease) = (place.key.clone(), place.lease);
+    let queued = queue_key(request.leader)?;
+    let (key, lease) = (queued.key.clone(), queued.lease);
     let put = Put { key, value: request.value, lease, ignore_lease: lease == 0, ignore_value: false };
-    let applied = change(&call, &place, Op::Put(put)).await?;
+    let applied = change(&call, &queued, Op::Put(put)).await?;
     if !applied.txn.succeeded {
         return Err(Status::unknown("election: not leader"));
     }
@@ -38,26 +38,26 @@ pub(crate) async fn proclaim(call: Call, request: pb::ProclaimRequest) -> Result
 
 pub(crate) async fn resign(call: Call, request: pb::ResignRequest) -> Result<pb::ResignResponse> {
     validate::write_size(&request, &call.app.config)?;
-    let place = place(request.leader)?;
-    let applied = change(&call, &place, Op::Delete(KeyRange::single(place.key.clone()))).await?;
+    let queued = queue_key(request.leader)?;
+    let applied = change(&call, &queued, Op::Delete(KeyRange::single(queued.key.clone()))).await?;
     Ok(pb::ResignResponse { header: call.header(applied.revision) })
 }
 
-fn place(leader: Option<pb::LeaderKey>) -> Result<Place> {
+fn queue_key(leader: Option<pb::LeaderKey>) -> Result<QueueKey> {
     let leader = leader.ok_or_else(|| Status::unknown("\"leader\" field must be provided"))?;
     if leader.key.is_empty() {
         return Err(error::of_store(Error::EmptyKey));
     }
-    Ok(Place { key: leader.key, create_revision: leader.rev, lease: leader.lease })
+    Ok(QueueKey { key: leader.key, create_revision: leader.rev, lease: leader.lease })
 }
 
-async fn change(call: &Call, place: &Place, op: Op) -> Result<Applied> {
-    call.observed.key(&place.key);
+async fn change(call: &Call, queued: &QueueKey, op: Op) -> Result<Applied> {
+    call.observed.key(&queued.key);
     let is_allowed = |permit: &Permit| {
-        permit.allows_range(Access::Read, &place.key, b"")
-            && permit.allows_range(Access::Write, &place.key, b"")
+        permit.allows_range(Access::Read, &queued.key, b"")
+            && permit.allows_range(Access::Write, &queued.key, b"")
     };
-    call.write(Command::Txn(place.if_present(op)), &is_allowed).await
+    call.write(Command::Txn(queued.if_present(op)), &is_allowed).await
 }
 
 pub(crate) async fn leader(call: Call, request: pb::LeaderRequest) -> Result<pb::LeaderResponse> {

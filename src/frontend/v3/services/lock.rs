@@ -11,8 +11,8 @@ use bytes::Bytes;
 
 pub(crate) async fn lock(call: Call, request: pb::LockRequest) -> Result<pb::LockResponse> {
     validate::write_size(&request, &call.app.config)?;
-    let (place, revision) = Queue::named(&call, &request.name).acquire(&call, request.lease, None).await?;
-    Ok(pb::LockResponse { header: call.header(revision), key: place.key })
+    let (queued, revision) = Queue::named(&call, &request.name).acquire(&call, request.lease, None).await?;
+    Ok(pb::LockResponse { header: call.header(revision), key: queued.key })
 }
 
 pub(crate) async fn unlock(call: Call, request: pb::UnlockRequest) -> Result<pb::UnlockResponse> {

@@ -62,7 +62,7 @@ enum Position {
 
 /// The key of a client in a queue.
 #[derive(Clone)]
-pub(super) struct Place {
+pub(super) struct QueueKey {
     pub(super) key: Bytes,
     pub(super) create_revision: i64,
     pub(super) lease: i64,
@@ -84,8 +84,8 @@ impl Queue {
     }
 
     /// Finds a client in the queue, at the revision of `view` or a later one.
-    async fn position(&self, call: &Call, view: &Arc<View>, place: &Place) -> Result<Position> {
-        let Place { key, create_revision, .. } = place.clone();
+    async fn position(&self, call: &Call, view: &Arc<View>, queued: &QueueKey) -> Result<Position> {
+        let QueueKey { key, create_revision, .. } = queued.clone();
         self.read_order(call, view, move |order| match order.predecessor(create_revision) {
             _ if !order.contains(&key, create_revision) => Position::Gone,
             Some(predecessor) => Position::Behind(predecessor.clone()),
@@ -113,7 +113,7 @@ impl Queue {
         call: &Call,
         mut lease: i64,
         value: Option<Bytes>,
-    ) -> Result<(Place, i64)> {
+    ) -> Result<(QueueKey, i64)> {
         call.observed.key(self.keys.start());
         if lease == 0 {
             lease = lease::grant(call.clone(), LeaseGrantRequest { ttl: DEFAULT_TTL, id: 0 }).await?.id;
@@ -124,17 +124,17 @@ impl Queue {
                 Err(error) if has_lost_key && error.code() == Code::NotFound => return Err(expired()),
                 waiter => waiter?,
             };
-            let revision = match self.wait(call, &waiter.place).await? {
+            let revision = match self.wait(call, &waiter.queued).await? {
                 Some(revision) if waiter.origin == Origin::Found => {
-                    self.confirm(call, &waiter.place, revision).await?
+                    self.confirm(call, &waiter.queued, revision).await?
                 }
                 revision => revision,
             };
             waiter.withdraws = false;
             match revision {
                 Some(revision) => {
-                    call.app.granted.add(waiter.place.create_revision);
-                    return Ok((waiter.place.clone(), revision));
+                    call.app.granted.add(waiter.queued.create_revision);
+                    return Ok((waiter.queued.clone(), revision));
                 }
                 None if waiter.origin == Origin::Created => return Err(expired()),
                 // An earlier call may have withdrawn the key.
@@ -151,7 +151,7 @@ impl Queue {
             let (queue, call, value) = (self.clone(), call.clone(), value.clone());
             let entering: JoinHandle<Result<_>> = tokio::spawn(async move {
                 let entered = queue.enter(&call, lease, value, no_new_leader).await?;
-                Ok(entered.map(|(place, origin)| Waiter { call, queue, place, origin, withdraws: true }))
+                Ok(entered.map(|(queued, origin)| Waiter { call, queue, queued, origin, withdraws: true }))
             });
             if let Some(waiter) = entering.await.map_err(|_| BackendError::Stopped)?? {
                 return Ok(waiter);
@@ -189,7 +189,7 @@ impl Queue {
         lease: i64,
         value: Option<Bytes>,
         condition: Option<Compare>,
-    ) -> Result<Option<(Place, Origin)>> {
+    ) -> Result<Option<(QueueKey, Origin)>> {
         let id = format!("{}{:x}", if lease < 0 { "-" } else { "" }, lease.unsigned_abs());
         let key = Bytes::from([self.keys.start(), id.as_bytes()].concat());
         let keys = KeyRange::single(key.clone());
@@ -217,35 +217,35 @@ impl Queue {
             (true, true) => Origin::Found,
             (false, _) => Origin::Changed,
         };
-        Ok(Some((Place { key, create_revision, lease }, origin)))
+        Ok(Some((QueueKey { key, create_revision, lease }, origin)))
     }
 
     /// Protects a key from the withdrawal of its creator. Returns a revision at which the client was the
     /// owner, or `None` if the key is gone.
-    async fn confirm(&self, call: &Call, place: &Place, revision: i64) -> Result<Option<i64>> {
-        if call.app.granted.contains(place.create_revision) {
+    async fn confirm(&self, call: &Call, queued: &QueueKey, revision: i64) -> Result<Option<i64>> {
+        if call.app.granted.contains(queued.create_revision) {
             return Ok(Some(revision));
         }
-        let put = Put { key: place.key.clone(), ignore_value: true, ignore_lease: true, ..Put::default() };
-        let applied = place.write(call, place.if_present(Op::Put(put))).await?;
+        let put = Put { key: queued.key.clone(), ignore_value: true, ignore_lease: true, ..Put::default() };
+        let applied = queued.write(call, queued.if_present(Op::Put(put))).await?;
         Ok(applied.txn.succeeded.then_some(applied.revision))
     }
 
     /// Returns a revision at which the client was the owner, or `None` if its key is gone.
-    async fn wait(&self, call: &Call, place: &Place) -> Result<Option<i64>> {
+    async fn wait(&self, call: &Call, queued: &QueueKey) -> Result<Option<i64>> {
         // This member has just applied the client's write, so the first read needs no leader.
         let mut consistency = Consistency::Local;
         let mut permit = call.read(consistency, &|permit| self.allows_read(permit)).await?.1.into();
         loop {
             let mut changes = call.app.member.watch_v3();
             let view = self.read_again(call, &mut permit, consistency).await?;
-            let predecessor = match self.position(call, &view, place).await? {
+            let predecessor = match self.position(call, &view, queued).await? {
                 Position::Owner { revision } => return Ok(Some(revision)),
                 Position::Behind(predecessor) => predecessor,
                 Position::Gone => return Ok(None),
             };
             changes.add(&view.store, 0, KeyRange::single(predecessor), 0);
-            changes.add(&view.store, 1, KeyRange::single(place.key.clone()), 0);
+            changes.add(&view.store, 1, KeyRange::single(queued.key.clone()), 0);
             drop(view);
             changes.next().await.ok_or(BackendError::Stopped)?;
             consistency = Consistency::Linearizable;
@@ -270,18 +270,18 @@ impl Queue {
     }
 
     /// Deletes a key, unless another call may have reported it as the owner.
-    fn withdrawal(&self, place: &Place, origin: Origin) -> Txn {
-        let keys = KeyRange::single(place.key.clone());
+    fn withdrawal(&self, queued: &QueueKey, origin: Origin) -> Txn {
+        let keys = KeyRange::single(queued.key.clone());
         let delete = Op::Delete(keys.clone());
-        let target = Target::Create(place.create_revision - 1);
+        let target = Target::Create(queued.create_revision - 1);
         let is_owner = Compare { keys: self.keys.clone(), relation: Relation::Greater, target };
-        let failure = vec![Op::Txn(place.if_present(delete.clone()))];
+        let failure = vec![Op::Txn(queued.if_present(delete.clone()))];
         let unless_owner = Txn { compare: vec![is_owner], success: Vec::new(), failure };
         if origin != Origin::Created {
             return unless_owner;
         }
         let is_unchanged =
-            Compare { keys, relation: Relation::Equal, target: Target::Mod(place.create_revision) };
+            Compare { keys, relation: Relation::Equal, target: Target::Mod(queued.create_revision) };
         Txn { compare: vec![is_unchanged], success: vec![delete], failure: vec![Op::Txn(unless_owner)] }
     }
 }
@@ -290,7 +290,7 @@ fn expired() -> Status {
     Status::unknown("mutex: session is expired")
 }
 
-impl Place {
+impl QueueKey {
     /// Runs an operation unless the key was deleted in the meantime.
     pub(super) fn if_present(&self, op: Op) -> Txn {
         let (keys, target) = (KeyRange::single(self.key.clone()), Target::Create(self.create_revision));
@@ -317,24 +317,24 @@ enum Origin {
 struct Waiter {
     call: Call,
     queue: Queue,
-    place: Place,
+    queued: QueueKey,
     origin: Origin,
     withdraws: bool,
 }
 
 impl Drop for Waiter {
     fn drop(&mut self) {
-        // After a shutdown, the client continues on another member and keeps its place.
+        // After a shutdown, the client continues on another member and keeps its key.
         if !self.withdraws || self.call.app.shutdown.is_cancelled() {
             return;
         }
         let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
-        let txn = self.queue.withdrawal(&self.place, self.origin);
-        let (call, place) = (self.call.clone(), self.place.clone());
+        let txn = self.queue.withdrawal(&self.queued, self.origin);
+        let (call, queued) = (self.call.clone(), self.queued.clone());
         // If all attempts fail, the key ends with its lease.
         runtime.spawn(async move {
             for _ in 0..WITHDRAWAL_ATTEMPTS {
-                let code = place.write(&call, txn.clone()).await.err().map(|error| error.code());
+                let code = queued.write(&call, txn.clone()).await.err().map(|error| error.code());
                 let may_pass = matches!(code, Some(Code::Unavailable | Code::ResourceExhausted));
                 if !may_pass || call.app.shutdown.is_cancelled() {
                     return;

@@ -6,7 +6,7 @@
 
 use super::database::Database;
 use super::history::PastChange;
-use super::place::Place;
+use super::location::Location;
 use super::rights::Api;
 use crate::auth::Auth;
 use crate::proto::etcd::Lease;
@@ -37,7 +37,7 @@ enum Origin {
     Parent,
     V3 {
         lease: i64,
-        place: Place,
+        location: Location,
     },
 }
 
@@ -155,13 +155,13 @@ fn lay_out(database: &mut Database, v2: &Store, prefer: Option<Api>, warnings: &
     let tree = v2.nodes_after(&Key::root()).map(|node| (node.to_key(), Origin::V2(node.clone()))).collect();
     let mut layout = Layout { tree, flat: BTreeMap::new(), conflicts: Vec::new() };
     let mut orphans = Vec::new();
-    while let Some((name, (mut lease, place))) = database.keys.pop_last() {
+    while let Some((name, (mut lease, location))) = database.keys.pop_last() {
         let name = Bytes::from(name);
         if lease != 0 && !database.leases.contains_key(&lease) {
             orphans.push(name.clone());
             lease = 0;
         }
-        layout.add(name, Origin::V3 { lease, place }, prefer);
+        layout.add(name, Origin::V3 { lease, location }, prefer);
     }
     warnings.extend(list("keys whose lease is missing, so that they never expire", orphans));
     layout
@@ -179,8 +179,8 @@ impl Origin {
         };
         Ok(match self {
             Self::Parent => state::Node { directory: true, ..new },
-            Self::V3 { lease, place } => {
-                let found = place.load(file)?;
+            Self::V3 { lease, location } => {
+                let found = location.load(file)?;
                 state::Node {
                     value: found.value,
                     create_revision: found.create_revision.cast_signed(),
@@ -210,7 +210,7 @@ impl Origin {
 }
 
 fn change_record(change: PastChange, file: &Reader) -> io::Result<KeyChange> {
-    let old = change.before.as_ref().map(|place| place.load(file)).transpose()?.unwrap_or_default();
+    let old = change.before.as_ref().map(|location| location.load(file)).transpose()?.unwrap_or_default();
     let before = state::Node {
         key: change.key.into(),
         value: old.value,

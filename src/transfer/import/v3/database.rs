@@ -1,7 +1,7 @@
 //! The newest state in the buckets of an etcd.
 
 use super::history::History;
-use super::place::{Place, decode};
+use super::location::{Location, decode};
 use super::users::Users;
 use crate::proto::etcd::{Alarm, KeyValue, Lease, Role, User};
 use crate::store::NODE_BYTES;
@@ -35,8 +35,8 @@ pub(in crate::transfer::import) struct Database {
     pub(super) history: History,
     /// The log has a request that some versions of etcd deny, and others apply.
     pub is_doubtful: bool,
-    /// The lease and the place of each key.
-    pub(super) keys: BTreeMap<Box<[u8]>, (i64, Place)>,
+    /// The lease and the location of each key.
+    pub(super) keys: BTreeMap<Box<[u8]>, (i64, Location)>,
     pub(super) leases: BTreeMap<i64, Lease>,
     pub(super) users: Users,
     /// Kinds of alarms, and the members that have raised them.
@@ -93,7 +93,7 @@ impl Database {
             let damaged = || invalid(format!("the key at byte {} has an invalid revision", pair.offset));
             let (mut revision, mark) = pair.key.split_at_checked(REVISION_BYTES).ok_or_else(damaged)?;
             let revision = revision.get_u64();
-            let place = Place::File { offset: pair.offset, length: pair.value.len() as u32 };
+            let location = Location::File { offset: pair.offset, length: pair.value.len() as u32 };
             let found: KeyValue = decode(pair.value.clone())?;
             let is_valid = found.mod_revision == revision
                 && (1..=revision).contains(&found.create_revision)
@@ -104,7 +104,7 @@ impl Database {
                 // `etcdutl snapshot restore --bump-revision` writes a revision without a key.
                 _ if pair.value.is_empty() => None,
                 b"t" => self.keys.remove(&*found.key),
-                b"" if is_valid => self.keys.insert(found.key[..].into(), (found.lease, place)),
+                b"" if is_valid => self.keys.insert(found.key[..].into(), (found.lease, location)),
                 _ => return Err(damaged()),
             };
             if revision >= self.compacted && !pair.value.is_empty() {
@@ -119,8 +119,8 @@ impl Database {
     pub(in crate::transfer::import) fn memory_bytes(&self) -> u64 {
         let mut bytes = 0;
         let mut previous: &[u8] = b"/";
-        for (key, (_, place)) in &self.keys {
-            bytes += place.len() as u64 + NODE_BYTES;
+        for (key, (_, location)) in &self.keys {
+            bytes += location.len() as u64 + NODE_BYTES;
             if tree_key(Bytes::copy_from_slice(key)).is_some() {
                 bytes += new_directory_bytes(previous, key);
                 previous = key;
@@ -186,7 +186,7 @@ mod tests {
         ] {
             let mut database = Database::empty().unwrap();
             for key in keys.split(' ') {
-                database.keys.insert(key.as_bytes().into(), (0, Place::File { offset: 0, length: 0 }));
+                database.keys.insert(key.as_bytes().into(), (0, Location::File { offset: 0, length: 0 }));
             }
             let paths: usize = directories.split(' ').map(str::len).sum();
             assert_eq!(database.memory_bytes(), nodes * NODE_BYTES + paths as u64, "{keys}");

@@ -2,7 +2,7 @@
 
 use super::convert::{Converted, convert};
 use super::database::Database;
-use super::place::decode;
+use super::location::decode;
 use super::rights;
 use crate::proto::state::Record;
 use crate::proto::state::record::Body;
@@ -93,15 +93,15 @@ fn own_records(mut database: Database) -> io::Result<Converted> {
         Some(Body::Head(_)) => {}
         _ => return Err(invalid("its first record is not a head")),
     }
-    let places: Vec<_> =
+    let locations: Vec<_> =
         pairs.map(|pair| pair.map(|pair| (pair.offset, pair.value.len()))).collect::<io::Result<_>>()?;
-    let rest = places.into_iter().map(move |(offset, length)| {
+    let rest = locations.into_iter().map(move |(offset, length)| {
         let mut record: Record = decode(database.file.read_at(offset, length)?)?;
         if let Some(Body::Page(page) | Body::Flat(page)) = &mut record.body {
             for node in page.nodes.iter_mut().filter(|node| is_shared(node)) {
                 let missing = || invalid(format!("the value of {} is missing", report::name(&node.key)));
-                let (_, place) = database.keys.remove(&*node.key).ok_or_else(missing)?;
-                node.value = place.load(&database.file)?.value;
+                let (_, location) = database.keys.remove(&*node.key).ok_or_else(missing)?;
+                node.value = location.load(&database.file)?.value;
             }
         }
         Ok(record)

@@ -1,6 +1,6 @@
 //! The newest changes in the database of an etcd, so that its watches can resume.
 
-use super::place::Place;
+use super::location::Location;
 use std::collections::VecDeque;
 
 /// A lower bound of the memory that the store needs for a change, besides the old key and value.
@@ -11,13 +11,13 @@ pub(super) struct PastChange {
     pub revision: u64,
     pub key: Box<[u8]>,
     /// `None` if the key was created, or if a compaction has removed its old version.
-    pub before: Option<Place>,
+    pub before: Option<Location>,
     pub is_deletion: bool,
 }
 
 impl PastChange {
     fn bytes(&self) -> usize {
-        CHANGE_BYTES + self.before.as_ref().map_or(0, Place::len)
+        CHANGE_BYTES + self.before.as_ref().map_or(0, Location::len)
     }
 }
 
@@ -37,13 +37,23 @@ impl History {
         Self { bytes_max, ..Self::default() }
     }
 
-    pub(super) fn add(&mut self, revision: u64, key: &[u8], before: Option<(i64, Place)>, is_deletion: bool) {
+    pub(super) fn add(
+        &mut self,
+        revision: u64,
+        key: &[u8],
+        before: Option<(i64, Location)>,
+        is_deletion: bool,
+    ) {
         if self.bytes_max == 0 {
             return;
         }
         let has_gap = self.changes.back().is_some_and(|last| last.revision + 1 < revision);
-        let change =
-            PastChange { revision, key: key.into(), before: before.map(|(_, place)| place), is_deletion };
+        let change = PastChange {
+            revision,
+            key: key.into(),
+            before: before.map(|(_, location)| location),
+            is_deletion,
+        };
         self.bytes += change.bytes();
         self.changes.push_back(change);
         while (has_gap || self.bytes > self.bytes_max) && self.changes[0].revision < revision {

@@ -8,7 +8,7 @@ mod convert;
 mod database;
 mod file;
 mod history;
-mod place;
+mod location;
 mod replay;
 mod rights;
 mod users;

@@ -4,7 +4,7 @@
 //! because it would need all values in memory, and has other rules for rights and hidden keys.
 
 use super::database::Database;
-use super::place::{Place, decode};
+use super::location::{Location, decode};
 use super::users::end_of;
 use crate::auth::Access::{Read, Write};
 use crate::proto::etcd::operation::Kind;
@@ -165,8 +165,8 @@ impl Database {
         for compare in &txn.compares {
             let mut found = self.range(&compare.key, &compare.range_end).peekable();
             succeeds &= found.peek().is_some() || holds(compare, &KeyValue::default());
-            for (_, place) in found {
-                succeeds &= holds(compare, &place.load(&self.file)?);
+            for (_, location) in found {
+                succeeds &= holds(compare, &location.load(&self.file)?);
             }
         }
         kinds(if succeeds { &txn.success } else { &txn.failure })
@@ -189,7 +189,7 @@ impl Database {
 
     fn put(&mut self, put: &Put, revision: u64) -> io::Result<()> {
         let old = match self.keys.get(&*put.key) {
-            Some((_, place)) => place.load(&self.file)?,
+            Some((_, location)) => location.load(&self.file)?,
             None => KeyValue { create_revision: revision, ..KeyValue::default() },
         };
         let new = KeyValue {
@@ -200,16 +200,16 @@ impl Database {
             value: if put.ignore_value { old.value } else { put.value.clone() },
             lease: if put.ignore_lease { old.lease } else { put.lease },
         };
-        let before = self.keys.insert(put.key[..].into(), (new.lease, Place::Log(Box::new(new))));
+        let before = self.keys.insert(put.key[..].into(), (new.lease, Location::Log(Box::new(new))));
         self.history.add(revision, &put.key, before, false);
         self.revision = revision;
         Ok(())
     }
 
-    fn range(&self, key: &[u8], range_end: &[u8]) -> impl Iterator<Item = (&[u8], &Place)> {
+    fn range(&self, key: &[u8], range_end: &[u8]) -> impl Iterator<Item = (&[u8], &Location)> {
         let end = end_of(key, range_end);
         let found = self.keys.range::<[u8], _>((Included(key), end.as_deref().map_or(Unbounded, Excluded)));
-        found.map(|(key, (_, place))| (&**key, place))
+        found.map(|(key, (_, location))| (&**key, location))
     }
 }
 

@@ -1,12 +1,12 @@
-//! Places for connections, whose number is limited.
+//! Slots for connections, whose number is limited.
 //!
 //! Clients may open connections in advance and use them much later. Such a connection keeps its
-//! place until all places are taken. Then a new client gets the place of the one that has been
+//! slot until all slots are taken. Then a new client gets the slot of the one that has been
 //! unused for the longest time. If all are in use, the server closes the newest connection of the
 //! address with the most connections. It refuses new clients from an address that has the same number.
 //! So a host that has several addresses cannot lock out the others.
 //!
-//! One address, such as that of a proxy, may use all places that nobody else needs. Beyond a configured
+//! One address, such as that of a proxy, may use all slots that nobody else needs. Beyond a configured
 //! limit, a new connection replaces an unused one of the same address.
 
 use crate::limits::network;
@@ -17,10 +17,10 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::Instant;
 
-/// The place of a connection. It is free again when this is dropped.
+/// The slot of a connection. It is free again when this is dropped.
 #[derive(Debug)]
-pub(super) struct Place {
-    places: Arc<Places>,
+pub(super) struct Slot {
+    slots: Arc<Slots>,
     id: ConnectionId,
     lost: oneshot::Receiver<()>,
 }
@@ -29,28 +29,28 @@ pub(super) struct Place {
 /// order of the age.
 type ConnectionId = (IpAddr, bool, u64);
 
-/// Why there is no place for a connection.
+/// Why there is no slot for a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Full {
-    /// All places are taken.
+    /// All slots are taken.
     Server,
-    /// The client's address has taken its part of the places.
+    /// The client's address has taken its part of the slots.
     Address,
 }
 
-/// All places of a server.
+/// All slots of a server.
 #[derive(Debug)]
-pub(super) struct Places {
+pub(super) struct Slots {
     free: Semaphore,
     count: u32,
-    /// How many places an address can take.
+    /// How many slots an address can take.
     max_per_address: u32,
-    /// How long a new connection may be unused before another one can take its place.
+    /// How long a new connection may be unused before another one can take its slot.
     grace: Duration,
     taken: Mutex<Taken>,
 }
 
-/// The connections that have a place.
+/// The connections that have a slot.
 #[derive(Debug, Default)]
 struct Taken {
     /// Dropping a value closes the connection.
@@ -74,15 +74,15 @@ impl Taken {
         (id, lost)
     }
 
-    /// Returns whether the connection had a place.
+    /// Returns whether the connection had a slot.
     fn remove(&mut self, id: ConnectionId) -> bool {
         let (network, _, number) = id;
-        let had_place = self.connections.remove(&id).is_some();
-        if had_place {
+        let had_slot = self.connections.remove(&id).is_some();
+        if had_slot {
             self.unused.remove(&number);
             self.set_count(network, self.count(network) - 1);
         }
-        had_place
+        had_slot
     }
 
     /// Returns the new id of a connection that is used for the first time.
@@ -131,20 +131,20 @@ impl Taken {
     }
 }
 
-impl Places {
+impl Slots {
     pub(super) fn new(count: u32, max_per_address: u32, grace: Duration) -> Self {
         let free = Semaphore::new(count as usize);
         Self { free, count, max_per_address, grace, taken: Mutex::default() }
     }
 
-    /// Returns a place for a new connection from `address`, if necessary that of another one, which is closed.
-    pub(super) fn take(self: &Arc<Self>, address: IpAddr) -> Result<Place, Full> {
+    /// Returns a slot for a new connection from `address`, if necessary that of another one, which is closed.
+    pub(super) fn take(self: &Arc<Self>, address: IpAddr) -> Result<Slot, Full> {
         let network = network(address);
         let mut taken = self.lock();
         let replaced = if taken.count(network) >= self.max_per_address {
             Some(taken.oldest_unused(Some(network), self.grace).ok_or(Full::Address)?)
         } else if let Ok(permit) = self.free.try_acquire() {
-            permit.forget(); // dropping the place returns it
+            permit.forget(); // dropping the slot returns it
             None
         } else {
             let unused = taken.oldest_unused(None, self.grace);
@@ -154,7 +154,7 @@ impl Places {
             taken.remove(replaced);
         }
         let (id, lost) = taken.insert(network);
-        Ok(Place { places: Arc::clone(self), id, lost })
+        Ok(Slot { slots: Arc::clone(self), id, lost })
     }
 
     /// Waits until all connections are closed.
@@ -172,28 +172,28 @@ impl Places {
     }
 }
 
-impl Place {
-    /// Waits for the first use of the connection. Returns `false` if the connection has lost its place.
+impl Slot {
+    /// Waits for the first use of the connection. Returns `false` if the connection has lost its slot.
     pub(super) async fn first_use(&mut self, used: impl Future<Output = ()>) -> bool {
         tokio::select! {
             () = used => {
-                self.id = self.places.lock().set_used(self.id);
+                self.id = self.slots.lock().set_used(self.id);
                 true
             }
             () = self.lost() => false,
         }
     }
 
-    /// Waits until the connection must be closed, because another one has its place.
+    /// Waits until the connection must be closed, because another one has its slot.
     pub(super) async fn lost(&mut self) {
         _ = (&mut self.lost).await;
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
-        if self.places.lock().remove(self.id) {
-            self.places.free.add_permits(1);
+        if self.slots.lock().remove(self.id) {
+            self.slots.free.add_permits(1);
         }
     }
 }
@@ -203,73 +203,73 @@ mod tests {
     use super::*;
     use std::future::{pending, ready};
 
-    fn take(places: &Arc<Places>, address: &str) -> Result<Place, Full> {
-        places.take(address.parse().unwrap())
+    fn take(slots: &Arc<Slots>, address: &str) -> Result<Slot, Full> {
+        slots.take(address.parse().unwrap())
     }
 
-    async fn used(places: &Arc<Places>, address: &str) -> Place {
-        let mut place = take(places, address).unwrap();
-        assert!(place.first_use(ready(())).await);
-        place
+    async fn used(slots: &Arc<Slots>, address: &str) -> Slot {
+        let mut slot = take(slots, address).unwrap();
+        assert!(slot.first_use(ready(())).await);
+        slot
     }
 
-    fn is_lost(place: &mut Place) -> bool {
-        place.lost.try_recv() == Err(oneshot::error::TryRecvError::Closed)
+    fn is_lost(slot: &mut Slot) -> bool {
+        slot.lost.try_recv() == Err(oneshot::error::TryRecvError::Closed)
     }
 
     #[test]
-    fn an_address_gets_a_part_of_the_places() {
-        let places = Arc::new(Places::new(4, 2, Duration::MAX));
-        let mut first = vec![take(&places, "10.0.0.1").unwrap(), take(&places, "::ffff:10.0.0.1").unwrap()];
-        assert_eq!(take(&places, "10.0.0.1").unwrap_err(), Full::Address);
-        let _others = [take(&places, "2001:db8::1").unwrap(), take(&places, "2001:db8::2").unwrap()];
-        assert_eq!(take(&places, "2001:db8::3").unwrap_err(), Full::Address);
+    fn an_address_gets_a_part_of_the_slots() {
+        let slots = Arc::new(Slots::new(4, 2, Duration::MAX));
+        let mut first = vec![take(&slots, "10.0.0.1").unwrap(), take(&slots, "::ffff:10.0.0.1").unwrap()];
+        assert_eq!(take(&slots, "10.0.0.1").unwrap_err(), Full::Address);
+        let _others = [take(&slots, "2001:db8::1").unwrap(), take(&slots, "2001:db8::2").unwrap()];
+        assert_eq!(take(&slots, "2001:db8::3").unwrap_err(), Full::Address);
         first.pop();
-        assert!(take(&places, "10.0.0.1").is_ok());
+        assert!(take(&slots, "10.0.0.1").is_ok());
     }
 
     #[tokio::test]
     async fn a_new_connection_replaces_an_unused_one() {
-        let places = Arc::new(Places::new(4, 2, Duration::ZERO));
-        let mut oldest = take(&places, "10.0.0.1").unwrap();
-        let mut own = take(&places, "10.0.0.2").unwrap();
-        let _used = used(&places, "10.0.0.2").await;
-        let _second = used(&places, "10.0.0.2").await;
+        let slots = Arc::new(Slots::new(4, 2, Duration::ZERO));
+        let mut oldest = take(&slots, "10.0.0.1").unwrap();
+        let mut own = take(&slots, "10.0.0.2").unwrap();
+        let _used = used(&slots, "10.0.0.2").await;
+        let _second = used(&slots, "10.0.0.2").await;
         assert!(is_lost(&mut own), "it is from the same address");
-        assert_eq!(take(&places, "10.0.0.2").unwrap_err(), Full::Address);
+        assert_eq!(take(&slots, "10.0.0.2").unwrap_err(), Full::Address);
 
-        let _third = used(&places, "10.0.0.3").await;
-        assert!(!is_lost(&mut oldest), "there was a free place");
-        let _fourth = used(&places, "10.0.0.3").await;
-        assert!(!oldest.first_use(pending()).await, "all places were taken");
+        let _third = used(&slots, "10.0.0.3").await;
+        assert!(!is_lost(&mut oldest), "there was a free slot");
+        let _fourth = used(&slots, "10.0.0.3").await;
+        assert!(!oldest.first_use(pending()).await, "all slots were taken");
     }
 
     #[tokio::test]
     async fn a_new_connection_may_be_unused_for_a_moment() {
-        let places = Arc::new(Places::new(4, 1, Duration::from_secs(60)));
-        let _unused = take(&places, "10.0.0.1").unwrap();
-        assert_eq!(take(&places, "10.0.0.1").unwrap_err(), Full::Address);
+        let slots = Arc::new(Slots::new(4, 1, Duration::from_secs(60)));
+        let _unused = take(&slots, "10.0.0.1").unwrap();
+        assert_eq!(take(&slots, "10.0.0.1").unwrap_err(), Full::Address);
     }
 
     #[tokio::test]
     async fn a_host_with_several_addresses_cannot_lock_out_others() {
-        let places = Arc::new(Places::new(8, 4, Duration::from_secs(60)));
+        let slots = Arc::new(Slots::new(8, 4, Duration::from_secs(60)));
         let mut flood = Vec::new();
         for at in 0..8 {
-            flood.push(used(&places, ["10.0.0.1", "2001:db8::1"][at % 2]).await);
+            flood.push(used(&slots, ["10.0.0.1", "2001:db8::1"][at % 2]).await);
         }
         let mut others = Vec::new();
         for address in ["10.0.0.2", "10.0.0.2", "10.0.0.3", "10.0.0.3"] {
-            others.push(used(&places, address).await);
+            others.push(used(&slots, address).await);
         }
-        assert_eq!(take(&places, "10.0.0.2").unwrap_err(), Full::Server, "each address has two places");
+        assert_eq!(take(&slots, "10.0.0.2").unwrap_err(), Full::Server, "each address has two slots");
         let lost: Vec<bool> = flood.iter_mut().map(is_lost).collect();
         assert_eq!(lost, [false, false, false, false, true, true, true, true]);
         assert!(!others.iter_mut().any(is_lost));
-        assert_eq!(places.taken(), 8);
+        assert_eq!(slots.taken(), 8);
         drop((flood, others));
-        let taken = places.lock();
+        let taken = slots.lock();
         assert!(taken.connections.is_empty() && taken.by_count.is_empty());
-        assert!(taken.counts.is_empty() && taken.unused.is_empty() && places.taken() == 0);
+        assert!(taken.counts.is_empty() && taken.unused.is_empty() && slots.taken() == 0);
     }
 }

@@ -8,12 +8,12 @@ use std::io;
 
 /// Where a `KeyValue` is.
 #[derive(Debug)]
-pub(super) enum Place {
+pub(super) enum Location {
     File { offset: u64, length: u32 },
     Log(Box<KeyValue>),
 }
 
-impl Place {
+impl Location {
     /// The size of the encoded key and value, in bytes.
     pub(super) fn len(&self) -> usize {
         match self {
