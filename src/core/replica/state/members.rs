@@ -132,7 +132,7 @@ pub enum MemberChange {
         peer_urls: Vec<String>,
     },
     /// Records the new peer URLs of a member that has proved its identity there. Unlike `Update`, it
-    /// succeeds if another member is listed with one of them: two members may have swapped addresses.
+    /// succeeds if another member is listed with one of them: two members may have exchanged addresses.
     Move {
         /// The member.
         id: u64,

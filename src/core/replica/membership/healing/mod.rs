@@ -1,11 +1,11 @@
 //! Self-healing: the leader moves votes to living members, and drops dead standbys.
 //!
 //! `attendance` measures which members answer. `plan` and `places` derive the next step from that and from the
-//! state, and `propose` checks the step with a roll call. A step is one change of raft's configuration, so a swap of
-//! two roles takes two steps. No record of a swap is needed: the next leader sees that there are too few or
+//! state, and `propose` checks the step with a roll call. A step is one change of raft's configuration, so a vote transfer
+//! takes two steps. No record of it is needed: the next leader sees that there are too few or
 //! too many voters, and continues.
 //!
-//! Safety does not depend on the measurements. A wrong one costs an unneeded swap.
+//! Safety does not depend on the measurements. A wrong one costs an unneeded vote transfer.
 //!
 //! A dropped member is not removed. It may return with its id, because it still has its log, its term and
 //! its vote, like any member after a long partition. A machine that has lost them always gets a new id.

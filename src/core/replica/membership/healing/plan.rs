@@ -1,9 +1,9 @@
 //! Chooses the next step of self-healing. `deploy/healing.md` has the rules for operators.
 //!
-//! The order of the two steps of a swap depends on the old voter. One that is silent or stores nothing loses its
+//! The order of the two steps of a vote transfer depends on the old voter. One that is silent or stores nothing loses its
 //! vote first: with four voters, one of them dead, the quorum would depend on the new one. A working one keeps its
 //! vote until its successor has one, so that the cluster can lose a member at any time.
-//! For a few round trips during such a swap, one zone can have two of four votes. If that zone fails just then,
+//! For a few round trips during such a vote transfer, one zone can have two of four votes. If that zone fails just then,
 //! writes stop until it returns.
 //!
 //! Three rules refine the delays:
@@ -201,7 +201,7 @@ impl<'a> Cluster<'a> {
         self.successor().filter(|seat| seat.is_stable)
     }
 
-    /// Ends a swap that began with a promotion, or follows a lower size.
+    /// Ends a vote transfer that began with a promotion, or follows a lower size.
     fn demote_surplus(&self) -> Option<Step> {
         if self.intended_voters() <= self.healing.size || self.voters().count() < 2 {
             return None;
@@ -229,7 +229,7 @@ impl<'a> Cluster<'a> {
         (self.voters().count() > self.healing.size).then(|| Step::demote(worst, reason))
     }
 
-    /// Ends a swap that began with a demotion, or follows a higher size.
+    /// Ends a vote transfer that began with a demotion, or follows a higher size.
     fn fill_vacancy(&self) -> Option<Step> {
         if self.intended_voters() >= self.healing.size {
             return None;
@@ -279,7 +279,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Begins a swap that can wait until all voters are well.
+    /// Begins a vote transfer that can wait until all voters are well.
     fn improve_voters(&self) -> Option<Step> {
         if !self.voters().all(Seat::stays) || self.voters().count() != self.intended_voters() {
             return None;
@@ -292,7 +292,7 @@ impl<'a> Cluster<'a> {
             return Some(Step::promote(successor, HealingReason::Silent));
         }
 
-        // With a difference of one, a swap would only exchange the two numbers.
+        // With a difference of one, a vote transfer would only exchange the two numbers.
         let most = self.voters().map(|voter| self.votes_in_zone(voter)).max()?;
         let spreads = !successor.zone().is_empty() && self.votes_in_zone(successor) + 2 <= most;
         spreads.then(|| Step::promote(successor, HealingReason::Zones))

@@ -84,7 +84,7 @@ impl World {
         }
     }
 
-    /// A machine mostly goes for good only if the voters that stay are a quorum. A swap may be under way.
+    /// A machine mostly goes for good only if the voters that stay are a quorum. A vote transfer may be under way.
     fn may_go(&mut self, id: u64) -> bool {
         let is_reckless = self.rng.random_range(0..150) == 0;
         let goes = |voter: &u64| {

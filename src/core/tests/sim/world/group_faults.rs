@@ -138,11 +138,14 @@ impl World {
             member.disk.sync_takes_ms = 0;
         }
         self.step_for(2 * SLOW_SYNC_MS.end);
-        // Two swaps may still have been due, to spread the votes over the zones. With a short vote delay, the first
+        // Two vote transfers may still have been due, to spread the votes over the zones. With a short vote delay, the first
         // slow write may also cost a vote, because the leader has not measured any other one yet.
-        let swaps =
+        let vote_transfers =
             2 * u32::from(self.has_zones()) + u32::from(self.options.vote_delay_ms < SLOW_SYNC_MS.end);
-        assert!(changes <= 2 * swaps, "the voters have changed {changes} times while all disks were slow");
+        assert!(
+            changes <= 2 * vote_transfers,
+            "the voters have changed {changes} times while all disks were slow"
+        );
     }
 
     /// A machine of a missing zone asks for a place, but a firewall keeps the members from it.

@@ -95,7 +95,7 @@ impl World {
         self.coverage.note("zones that returned");
     }
 
-    /// Whether the other machines are a quorum of the voters that they know. They may not know of the last swap yet.
+    /// Whether the other machines are a quorum of the voters that they know. They may not know of the last vote transfer yet.
     fn has_quorum_without(&self, gone: &[u64]) -> bool {
         let stays = |id: &u64| !gone.contains(id) && !self.operator.lost.contains(id);
         let others = self.members.iter().filter(|member| stays(&member.id));
@@ -112,7 +112,7 @@ impl World {
         }
         self.step_for(ZONE_DOWN_MS);
         self.await_health(machines);
-        self.coverage.note("zones that failed during a swap");
+        self.coverage.note("zones that failed during a vote transfer");
     }
 
     pub(super) fn start_in_zone(&mut self, zone: u64, at_address_of: Option<u64>) -> u64 {
