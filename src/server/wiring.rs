@@ -99,7 +99,7 @@ impl StartedMember {
         let (linger, linger_ended) = oneshot::channel();
         let threads = vec![
             spawn("log", move || log_thread.run())?,
-            spawn("backlog", move || log_reader.run())?,
+            spawn("catch-up", move || log_reader.run())?,
             spawn("space", move || disk_monitor.run())?,
             spawn("clock", move || save_cluster_times(&clock_dir, &ends.saved_times))?,
             spawn("watches", move || watches.run(&ends.watch_batches))?,

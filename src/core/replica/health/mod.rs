@@ -13,11 +13,11 @@
 //! [`RaftStatus::healthy`](crate::replica::RaftStatus) also needs a disk that has not stalled, and reads
 //! that do not starve. A health check also waits for the end of the `probation`.
 
-mod catch_up;
+mod lag;
 pub(crate) mod probation;
 
 use crate::proto::peer::{Outlook, Reserve, Safety};
-use crate::replica::health::catch_up::CatchUp;
+use crate::replica::health::lag::Lag;
 use crate::replica::health::probation::Probation;
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
@@ -33,7 +33,7 @@ const LEADERLESS_TIMEOUTS: u64 = 5;
 /// The contact of this member with its leader, besides raft's state.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
-    catch_up: CatchUp,
+    lag: Lag,
     /// The tick and the time of the last contact with a working leader.
     last_contact: Option<(u64, Duration)>,
     /// See [`RaftStatus::can_stop`](crate::replica::RaftStatus).
@@ -62,8 +62,7 @@ impl Health {
             // Before its first entry is committed, a leader serves no reads.
             return node.state().applied.term == raft.term && peers.replicates_to_quorum(node);
         }
-        self.catch_up.is_current(node.ticks(), node.election_ticks())
-            && !peers.is_stalled(node, raft.leader_id)
+        self.lag.is_current(node.ticks(), node.election_ticks()) && !peers.is_stalled(node, raft.leader_id)
     }
 
     pub(crate) fn reads_starve(&self) -> bool {
@@ -134,15 +133,15 @@ impl Health {
 
     /// The leader has reported its commit index.
     pub(crate) fn on_leader_commit(&mut self, node: &RaftNode, commit: u64) {
-        self.catch_up.on_report(commit, node.ticks());
+        self.lag.on_report(commit, node.ticks());
     }
 
     pub(crate) fn on_applied(&mut self, applied: u64) {
-        self.catch_up.on_applied(applied);
+        self.lag.on_applied(applied);
     }
 
     pub(crate) fn on_leader_changed(&mut self) {
-        self.catch_up.on_leader_changed();
+        self.lag.on_leader_changed();
         self.can_stop = false;
         self.reserve = None;
         self.unheard_ticks = 0;

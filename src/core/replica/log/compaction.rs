@@ -73,7 +73,7 @@ impl Compactions {
 }
 
 /// Drops the oldest applied entries from memory. Followers then get them from the disk, see
-/// `replication::backlog`. The only member of a cluster keeps none.
+/// `replication::catch_up`. The only member of a cluster keeps none.
 pub(crate) fn trim_memory(node: &mut RaftNode) {
     let held_bytes = if node.state().members.len() > 1 { node.config().log_held_bytes } else { 0 };
     let applied = node.applied();

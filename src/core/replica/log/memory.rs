@@ -1,6 +1,6 @@
 //! The raft log in memory, which `raft` reads.
 //!
-//! It keeps only the end of the log on disk. `replication::backlog` serves followers that need older entries.
+//! It keeps only the end of the log on disk. `replication::catch_up` serves followers that need older entries.
 //!
 //! Invariants: entries are contiguous from `base.index + 1`; terms never decrease.
 
@@ -113,7 +113,7 @@ impl MemLog {
         self.disk_base = disk_base;
     }
 
-    /// Whether `raft` may start a snapshot. `replication::backlog` decides that.
+    /// Whether `raft` may start a snapshot. `replication::catch_up` decides that.
     pub(crate) fn offer_snapshot(&mut self, offers: bool) {
         self.offers_snapshot = offers;
     }

@@ -1,9 +1,9 @@
 //! What a leader adds to raft's replication.
 //!
-//! `backlog` serves followers from the disk, `probes` avoids copies of large appends, and
+//! `catch_up` serves followers from the disk, `probes` avoids copies of large appends, and
 //! `commit_broadcast` saves messages that contain only a commit index.
 
-mod backlog;
+mod catch_up;
 mod commit_broadcast;
 mod probes;
 
@@ -13,7 +13,7 @@ use crate::replica::effects::Effects;
 use crate::replica::log::position::LogPosition;
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
-use crate::replica::replication::backlog::Backlog;
+use crate::replica::replication::catch_up::CatchUp;
 use crate::replica::replication::commit_broadcast::CommitBroadcast;
 use crate::replica::replication::probes::Probes;
 use raft::ProgressState;
@@ -25,7 +25,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(crate) struct Replication {
     /// By follower.
-    backlogs: BTreeMap<u64, Backlog>,
+    catch_ups: BTreeMap<u64, CatchUp>,
     probes: Probes,
     commit_broadcast: CommitBroadcast,
 }
@@ -36,7 +36,7 @@ impl Replication {
         // this one.
         let mut commit_broadcast = CommitBroadcast::default();
         commit_broadcast.await_commit(node.last_index());
-        Self { backlogs: BTreeMap::new(), probes: Probes::default(), commit_broadcast }
+        Self { catch_ups: BTreeMap::new(), probes: Probes::default(), commit_broadcast }
     }
 
     pub(crate) fn wake_at(&self) -> Option<Duration> {
@@ -65,10 +65,10 @@ impl Replication {
             **id != node.id() && progress.next_idx <= base && progress.state != ProgressState::Snapshot
         });
         let behind: Vec<u64> = behind.map(|(id, _)| *id).collect();
-        self.backlogs.retain(|id, backlog| backlog.is_reading() || behind.contains(id));
+        self.catch_ups.retain(|id, catch_up| catch_up.is_reading() || behind.contains(id));
         for follower in behind {
             if peers.is_recently_active(node, follower) {
-                self.backlogs.entry(follower).or_insert_with(|| Backlog::new(follower)).serve(node, effects);
+                self.catch_ups.entry(follower).or_insert_with(|| CatchUp::new(follower)).serve(node, effects);
             }
         }
     }
@@ -80,8 +80,8 @@ impl Replication {
         follower: u64,
         read: Option<(LogPosition, Vec<Entry>)>,
     ) {
-        if let Some(backlog) = self.backlogs.get_mut(&follower) {
-            backlog.on_read(node, read);
+        if let Some(catch_up) = self.catch_ups.get_mut(&follower) {
+            catch_up.on_read(node, read);
         }
     }
 
@@ -106,9 +106,9 @@ impl Replication {
             return false;
         }
         if self.probes.forget(answer.from)
-            && let Some(backlog) = self.backlogs.get_mut(&answer.from)
+            && let Some(catch_up) = self.catch_ups.get_mut(&answer.from)
         {
-            backlog.on_probe_answered();
+            catch_up.on_probe_answered();
         }
         restart_after_loss(node, answer);
         true

@@ -34,7 +34,7 @@ pub struct Member {
     pub down_until: u64,
     pub crash_at: Option<u64>,
     /// Requests of clients that arrived while the process was paused.
-    pub backlog: Vec<Input>,
+    pub inputs: Vec<Input>,
     /// Reads of old log entries, and when they end.
     pub log_reads: Vec<(u64, LogRead)>,
     pub snapshots: VecDeque<Arrived>,
@@ -91,7 +91,7 @@ impl Member {
             paused_until: 0,
             down_until: 0,
             crash_at: None,
-            backlog: vec![],
+            inputs: vec![],
             log_reads: vec![],
             snapshots: VecDeque::new(),
             load_at: 0,

@@ -168,10 +168,10 @@ impl World {
         // messages.
         let requests_first = self.rng.random_range(0..2) == 0;
         if requests_first {
-            self.process_backlogs();
+            self.process_inputs();
         }
         self.deliver();
-        self.process_backlogs();
+        self.process_inputs();
         for at in 0..self.members.len() {
             if self.members[at].runs(self.now) {
                 self.sync_disk(at);
@@ -312,17 +312,17 @@ impl World {
         });
         let available: Vec<_> = available.collect();
         for (at, input) in self.clients.due(self.now, &available, &mut self.rng, &mut self.invariants) {
-            self.members[at].backlog.push(input);
+            self.members[at].inputs.push(input);
         }
-        self.process_backlogs();
+        self.process_inputs();
     }
 
-    fn process_backlogs(&mut self) {
+    fn process_inputs(&mut self) {
         for at in 0..self.members.len() {
             if !self.members[at].runs(self.now) {
                 continue;
             }
-            for input in std::mem::take(&mut self.members[at].backlog) {
+            for input in std::mem::take(&mut self.members[at].inputs) {
                 match input {
                     Input::Read { token } | Input::SharedRead { token, .. } if self.may_read_by_bug(at) => {
                         self.answer(at, Reply::Read { token });

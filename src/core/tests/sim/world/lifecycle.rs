@@ -85,7 +85,7 @@ impl World {
             member.upgraded = false;
             self.coverage.note("members downgraded");
         } else if member.upgraded && choice == 1 {
-            member.backlog.push(Input::FinishUpgrade { token: FINISH_UPGRADE });
+            member.inputs.push(Input::FinishUpgrade { token: FINISH_UPGRADE });
         }
     }
 
@@ -128,7 +128,7 @@ impl World {
         member.dirty = false;
         (member.announcing, member.announced) = (false, false);
         member.low_space = false;
-        member.backlog.clear();
+        member.inputs.clear();
         member.log_reads.clear();
         member.authenticated.clear();
         member.survey = None;

@@ -97,7 +97,7 @@ impl World {
         self.operator.requests += 1;
         let token = Token(OPERATOR | self.operator.requests);
         self.operator.pending.insert(token, self.now + PENDING_MS);
-        self.members[at].backlog.push(Input::Change { token, change });
+        self.members[at].inputs.push(Input::Change { token, change });
     }
 
     fn add(&mut self, at: usize, state: &State) {

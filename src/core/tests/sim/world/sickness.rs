@@ -359,7 +359,7 @@ impl World {
     pub(super) fn request(&mut self, at: usize, request: impl FnOnce(Token) -> Input) -> Token {
         self.patients.requests += 1;
         let token = Token(FIRST_TOKEN + self.patients.requests);
-        self.members[at].backlog.push(request(token));
+        self.members[at].inputs.push(request(token));
         token
     }
 

@@ -89,7 +89,7 @@ impl World {
             let bytes = u64::from(token.0.is_multiple_of(3 * QUOTA_INTERVAL));
             let quota = Quota { prefix: "/shared/0/".into(), bytes, keys: 0 };
             let change = LimitChange { limit: Some(limit_change::Limit::Quota(quota)) };
-            self.members[at].backlog.push(Input::ChangeLimit { token: CHANGE_QUOTA, change });
+            self.members[at].inputs.push(Input::ChangeLimit { token: CHANGE_QUOTA, change });
         }
         let client = &mut self.v3.clients[number];
         let mut command = client.next_command(token, &mut self.rng, &mut self.invariants);
@@ -113,7 +113,7 @@ impl World {
         }
         let input = command
             .map_or(Input::Read { token }, |command| Input::WriteV3 { token, write: Write::new(command) });
-        self.members[at].backlog.push(input);
+        self.members[at].inputs.push(input);
     }
 
     /// Checks a reply if a v3 client waits for it.

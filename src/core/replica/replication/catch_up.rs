@@ -21,7 +21,7 @@ const UNANSWERED_MAX: usize = 16;
 
 /// The replication to one follower that is beyond the log in memory.
 #[derive(Debug)]
-pub(crate) struct Backlog {
+pub(crate) struct CatchUp {
     follower: u64,
     is_reading: bool,
     is_unreadable: bool,
@@ -29,7 +29,7 @@ pub(crate) struct Backlog {
     sent: Option<(LogPosition, u64)>,
 }
 
-impl Backlog {
+impl CatchUp {
     pub(crate) fn new(follower: u64) -> Self {
         Self { follower, is_reading: false, is_unreadable: false, sent: None }
     }

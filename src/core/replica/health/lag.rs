@@ -2,7 +2,7 @@
 
 /// Compares the log of this member with the commit index of the leader.
 #[derive(Debug, Default)]
-pub(crate) struct CatchUp {
+pub(crate) struct Lag {
     /// A commit index that the leader reported and this member has not applied yet, and the tick of
     /// the report.
     target: Option<(u64, u64)>,
@@ -10,7 +10,7 @@ pub(crate) struct CatchUp {
     current_at: Option<u64>,
 }
 
-impl CatchUp {
+impl Lag {
     /// The leader reported its commit index.
     pub(crate) fn on_report(&mut self, commit: u64, tick: u64) {
         // An older target stays. Under load, this member would never reach one that always moves.
@@ -39,17 +39,17 @@ mod tests {
 
     #[test]
     fn a_member_is_current_while_it_follows_the_reports_of_the_leader() {
-        let mut catch_up = CatchUp::default();
-        assert!(!catch_up.is_current(0, 10), "there was no report");
-        catch_up.on_report(5, 1);
-        catch_up.on_applied(4);
-        assert!(!catch_up.is_current(1, 10), "one entry is missing");
-        catch_up.on_report(9, 3);
-        catch_up.on_applied(5);
-        assert!(catch_up.is_current(11, 10));
-        assert!(!catch_up.is_current(12, 10), "entry 5 was the newest at tick 1, not at tick 3");
-        catch_up.on_report(9, 12);
-        catch_up.on_applied(20);
-        assert!(catch_up.is_current(22, 10) && !catch_up.is_current(23, 10));
+        let mut lag = Lag::default();
+        assert!(!lag.is_current(0, 10), "there was no report");
+        lag.on_report(5, 1);
+        lag.on_applied(4);
+        assert!(!lag.is_current(1, 10), "one entry is missing");
+        lag.on_report(9, 3);
+        lag.on_applied(5);
+        assert!(lag.is_current(11, 10));
+        assert!(!lag.is_current(12, 10), "entry 5 was the newest at tick 1, not at tick 3");
+        lag.on_report(9, 12);
+        lag.on_applied(20);
+        assert!(lag.is_current(22, 10) && !lag.is_current(23, 10));
     }
 }
