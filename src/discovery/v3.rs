@@ -8,7 +8,7 @@ use super::settings::{V3Settings, directory};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tls::{ClientFiles, ClientTls, log_warning};
 use crate::v3_client::{
-    Call, Client, Credentials, Endpoint, Failure, Kind, Patience, Settings, Timeouts, decode, origin,
+    Call, Client, Credentials, Endpoint, Failure, Kind, RetryPolicy, Settings, Timeouts, decode, origin,
     uses_tls,
 };
 use bytes::Bytes;
@@ -61,7 +61,7 @@ impl V3Service {
                 tls: tls.unwrap_or_default(),
                 credentials: credentials.unwrap_or_default(),
                 timeouts,
-                patience: Patience::OneRound,
+                retry_policy: RetryPolicy::OneRound,
                 may_repeat: |status, _| !is_permanent(status),
                 follows_members: false,
                 trace: |_| {},

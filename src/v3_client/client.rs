@@ -7,7 +7,7 @@ use super::call::{Call, Kind, Responses, decode};
 use super::link::{Failure, Link};
 use super::members::Members;
 use super::session::Session;
-use super::settings::{Endpoint, PAUSE, Patience, Settings};
+use super::settings::{Endpoint, PAUSE, RetryPolicy, Settings};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::v2_client::{Endpoints, FOLLOW_INTERVAL};
 use futures_util::future::BoxFuture;
@@ -46,7 +46,7 @@ impl Client {
         })
     }
 
-    /// Sends a call until a member serves or refuses it, or the patience ends.
+    /// Sends a call until a member serves or refuses it, or the retry policy gives up.
     pub(crate) fn start<'a>(
         self: &'a Arc<Self>,
         call: &'a Call,
@@ -58,7 +58,7 @@ impl Client {
     async fn send(self: &Arc<Self>, call: &Call) -> Result<(Responses, Arc<Link>), Failures> {
         let (started, timeouts) = (Instant::now(), &self.members.settings.timeouts);
         let time_left = || timeouts.call.saturating_sub(started.elapsed());
-        let is_endless = self.members.settings.patience == Patience::Endless;
+        let is_endless = self.members.settings.retry_policy == RetryPolicy::Endless;
         let (mut failures, round) = (Failures::new(), self.members.endpoints.urls().len());
         while failures.len() < round && !time_left().is_zero() {
             let Ok(link) = timeout(time_left(), Box::pin(self.members.link())).await else { break };

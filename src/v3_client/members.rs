@@ -2,7 +2,7 @@
 
 use super::call::Kind;
 use super::link::{Failure, Link, Unreachable, connector, origin, uses_tls};
-use super::settings::{Endpoint, PAUSE, Patience, Settings};
+use super::settings::{Endpoint, PAUSE, RetryPolicy, Settings};
 use crate::v2_client::Endpoints;
 use futures_util::future::select_ok;
 use reqwest::Url;
@@ -36,9 +36,9 @@ pub(crate) struct Members {
 #[derive(Default)]
 struct Current {
     link: Option<Arc<Link>>,
-    /// For [`Patience::OneRound`]: the position of the endpoint for the next link.
+    /// For [`RetryPolicy::OneRound`]: the position of the endpoint for the next link.
     next: usize,
-    /// For [`Patience::Endless`]: the endpoint of the latest link.
+    /// For [`RetryPolicy::Endless`]: the endpoint of the latest link.
     latest: Option<Url>,
 }
 
@@ -141,14 +141,14 @@ impl Members {
         }
 
         let urls = self.endpoints.urls();
-        let link = match self.settings.patience {
-            Patience::OneRound => {
+        let link = match self.settings.retry_policy {
+            RetryPolicy::OneRound => {
                 let at = current.next % urls.len();
                 current.next = at + 1;
                 let next = &urls[at];
                 self.open(next).await.map_err(|failure| (next.clone(), failure))?
             }
-            Patience::Endless => {
+            RetryPolicy::Endless => {
                 let link = self.race(&urls, current.latest.as_ref()).await?;
                 current.latest = Some(link.endpoint.clone());
                 link

@@ -17,4 +17,4 @@ pub(crate) use client::{Client, Failures};
 pub(crate) use lease::{Caller, Lease, Lost, Registration};
 pub(crate) use link::{Failure, origin, uses_tls};
 pub(crate) use session::{Credentials, needs_login};
-pub(crate) use settings::{Endpoint, PAUSE, Patience, Settings, Timeouts};
+pub(crate) use settings::{Endpoint, PAUSE, RetryPolicy, Settings, Timeouts};

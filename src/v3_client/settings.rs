@@ -16,7 +16,7 @@ pub(crate) struct Settings {
     pub(crate) tls: ClientTls,
     pub(crate) credentials: Credentials,
     pub(crate) timeouts: Timeouts,
-    pub(crate) patience: Patience,
+    pub(crate) retry_policy: RetryPolicy,
     /// Whether another member may serve a call after this error, and sending it there is safe.
     pub(crate) may_repeat: fn(&Status, Kind) -> bool,
     /// Whether the client also uses the client URLs that the members announce.
@@ -27,7 +27,7 @@ pub(crate) struct Settings {
 
 /// How long a call looks for a member.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Patience {
+pub(crate) enum RetryPolicy {
     /// It asks one endpoint after the other, and each of them once.
     OneRound,
     /// Like etcd's tool, it connects to all endpoints at once, and keeps trying until it is dropped.

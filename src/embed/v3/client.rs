@@ -7,7 +7,7 @@ use crate::embed::operations::{Depth, Lookup};
 use crate::embed::tasks::{in_task, read_ahead};
 use crate::frontend::{InProcess, KvRequest};
 use crate::v2_client;
-use crate::v3_client::{self, Call, Caller, Credentials, Kind, Patience, Responses, Timeouts, decode};
+use crate::v3_client::{self, Call, Caller, Credentials, Kind, Responses, RetryPolicy, Timeouts, decode};
 use futures_util::future::BoxFuture;
 use prost::Message;
 use std::fmt;
@@ -63,7 +63,7 @@ impl Client {
             tls: v2.tls().clone(),
             credentials: credentials.unwrap_or_default(),
             timeouts: Timeouts { connection: response, response, call, ..Timeouts::default() },
-            patience: Patience::OneRound,
+            retry_policy: RetryPolicy::OneRound,
             may_repeat: |status, kind| call::is_transient(&call::error(status, kind == Kind::Write)),
             follows_members,
             trace: |_| {},

@@ -7,17 +7,17 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 /// How long a member tries to pass its vote on, in election timeouts.
-struct Patience {
+struct DepartureTimeouts {
     in_all: u32,
     without_leader: u32,
 }
 
 /// A member that stops will return with its vote. Two timeouts without a leader are enough for a hand-over.
-const STOPPING: Patience = Patience { in_all: 5, without_leader: 2 };
+const STOPPING: DepartureTimeouts = DepartureTimeouts { in_all: 5, without_leader: 2 };
 
 /// A member that leaves may not return. If several leave together, their votes move one after the other, which takes long
 /// on slow disks. The whole exit still fits into the 30 seconds that Kubernetes allows by default.
-const LEAVING: Patience = Patience { in_all: 20, without_leader: 10 };
+const LEAVING: DepartureTimeouts = DepartureTimeouts { in_all: 20, without_leader: 10 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -30,16 +30,16 @@ pub(crate) async fn depart(
     description: Description,
     election_timeout: Duration,
 ) -> Result<(), &'static str> {
-    let patience = if description.presence() == Presence::Leaving { LEAVING } else { STOPPING };
+    let timeouts = if description.presence() == Presence::Leaving { LEAVING } else { STOPPING };
     let leaderless = async {
-        while has_leader(&handle.status(), election_timeout * patience.without_leader) {
+        while has_leader(&handle.status(), election_timeout * timeouts.without_leader) {
             sleep(POLL_INTERVAL).await;
         }
     };
     tokio::select! {
         biased;
         () = leaderless => Err("the cluster has no leader"),
-        passed = timeout(election_timeout * patience.in_all, pass_vote(handle, description)) => {
+        passed = timeout(election_timeout * timeouts.in_all, pass_vote(handle, description)) => {
             passed.unwrap_or(Err("no standby has taken its vote in time"))
         }
     }

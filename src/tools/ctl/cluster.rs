@@ -8,7 +8,7 @@ use super::methods::{AUTHENTICATE, Method, Reply};
 use super::settings::{COMMAND_TIMEOUT, Settings};
 use crate::tools::cli::failure::print_stderr;
 use crate::v3_client::{
-    self, Call, Caller, Client, Credentials, Endpoint, Failure, Kind, PAUSE, Patience, Responses, Timeouts,
+    self, Call, Caller, Client, Credentials, Endpoint, Failure, Kind, PAUSE, Responses, RetryPolicy, Timeouts,
 };
 use futures_util::future::LocalBoxFuture;
 use prost::Message;
@@ -39,7 +39,7 @@ impl Cluster {
                 tls: settings.tls.clone(),
                 credentials: settings.login.clone(),
                 timeouts: Timeouts::default(),
-                patience: Patience::Endless,
+                retry_policy: RetryPolicy::Endless,
                 may_repeat: |status, kind| status.code() == Code::Unavailable && kind != Kind::Write,
                 follows_members: is_lasting,
                 trace: if settings.is_debug { |line| print_stderr(line) } else { |_| {} },

@@ -93,14 +93,14 @@ impl Clock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::ttl::leader_clock::Patience;
+    use crate::replica::ttl::leader_clock::AwaitedTtls;
 
     const fn ms(ms: u64) -> Duration {
         Duration::from_millis(ms)
     }
 
-    const fn patience(ttl_ms: u64) -> Patience {
-        Patience { with_commits: Some(ms(ttl_ms)), with_stalls: ms(ttl_ms) }
+    const fn awaited(ttl_ms: u64) -> AwaitedTtls {
+        AwaitedTtls { with_commits: Some(ms(ttl_ms)), with_stalls: ms(ttl_ms) }
     }
 
     #[test]
@@ -160,11 +160,11 @@ mod tests {
         let mut clock = Clock::new(0, ClusterTime(0), ms(0)).lead(1, ClusterTime(0), ms(0));
         clock.stamp(ms(100));
         clock.on_proposed(7);
-        (1..=80).for_each(|tick| clock.advance_limit(6, ms(100), patience(1_000), ms(100 * tick)));
+        (1..=80).for_each(|tick| clock.advance_limit(6, ms(100), awaited(1_000), ms(100 * tick)));
         assert_eq!((clock.read(ms(8_000)), clock.when(ClusterTime(601))), (ClusterTime(600), None));
-        clock.advance_limit(7, ms(100), patience(1_000), ms(8_000));
+        clock.advance_limit(7, ms(100), awaited(1_000), ms(8_000));
         assert_eq!(clock.read(ms(8_100)), ClusterTime(700));
-        clock.advance_limit(7, ms(100), patience(60_000), ms(60_000));
+        clock.advance_limit(7, ms(100), awaited(60_000), ms(60_000));
         assert_eq!(clock.read(ms(60_100)), ClusterTime(1_200));
     }
 
@@ -178,7 +178,7 @@ mod tests {
                 clock.advance_limit(
                     tick / 20,
                     ms(100),
-                    Patience { with_commits, ..patience(10_000) },
+                    AwaitedTtls { with_commits, ..awaited(10_000) },
                     ms(100 * tick),
                 );
             }

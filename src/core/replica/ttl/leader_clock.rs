@@ -49,7 +49,7 @@ impl Reading {
 
 /// The shortest TTLs for which the clock waits.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct AwaitedTtls {
     /// Of everything whose client waits for commits. `None` if there is nothing.
     pub(crate) with_commits: Option<Duration>,
     /// Of everything. It counts from the last entry that was applied.
@@ -102,7 +102,13 @@ impl LeaderClock {
     }
 
     /// Sets how far the clock may run, now that the log is applied up to `applied`.
-    pub(crate) fn advance_limit(&mut self, applied: u64, tick: Duration, patience: Patience, now: Duration) {
+    pub(crate) fn advance_limit(
+        &mut self,
+        applied: u64,
+        tick: Duration,
+        awaited: AwaitedTtls,
+        now: Duration,
+    ) {
         let reading = self.read(now);
         if self.limit == Some(reading) {
             // The clock has stopped, and continues from there.
@@ -116,8 +122,8 @@ impl LeaderClock {
         }
         let without_core = reading.plus(stall(tick).as_millis() as u64);
         self.limit = Some(self.unapplied.front().map_or(without_core, |(_, oldest)| {
-            let stalled = self.progress.max(*oldest).plus(counted_ms(tick, patience.with_stalls));
-            let slow = patience.with_commits.map_or(stalled, |ttl| oldest.plus(counted_ms(tick, ttl)));
+            let stalled = self.progress.max(*oldest).plus(counted_ms(tick, awaited.with_stalls));
+            let slow = awaited.with_commits.map_or(stalled, |ttl| oldest.plus(counted_ms(tick, ttl)));
             stalled.min(slow).clamp(reading, without_core)
         }));
     }

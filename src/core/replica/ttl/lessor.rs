@@ -70,8 +70,8 @@ impl Lessor {
 
     /// Lets the clock run on, as far as the applied entries allow.
     pub(crate) fn advance_clock(&mut self, node: &RaftNode, now: Duration) {
-        let patience = self.shortest_ttl.patience(node.state());
-        self.clock.advance_limit(node.applied(), node.config().tick, patience, now);
+        let awaited = self.shortest_ttl.awaited(node.state());
+        self.clock.advance_limit(node.applied(), node.config().tick, awaited, now);
         for (renewed_at, ttl) in self.promises.unanswered() {
             self.clock.wait_for_answer(renewed_at, node.config().tick, ttl, now);
         }

@@ -5,7 +5,7 @@
 use crate::proto::command::request::Body;
 use crate::proto::command::{Entry, write_v3};
 use crate::replica::state::State;
-use crate::replica::ttl::leader_clock::Patience;
+use crate::replica::ttl::leader_clock::AwaitedTtls;
 use crate::replica::ttl::promises;
 use crate::store::{ClusterTime, Store};
 use std::collections::BTreeMap;
@@ -83,18 +83,18 @@ impl ShortestTtl {
     }
 
     /// Lower bounds of the TTLs that have not run out in this state.
-    pub(crate) fn patience(&self, state: &State) -> Patience {
+    pub(crate) fn awaited(&self, state: &State) -> AwaitedTtls {
         let needs_commits = state.store.ttl_count() > 0 || !promises::are_known_to_all(state);
-        self.patience_at(state.applied.index, state.time, needs_commits)
+        self.awaited_at(state.applied.index, state.time, needs_commits)
     }
 
     /// `needs_commits` says whether the renewal of anything inherited may need a commit.
-    fn patience_at(&self, applied: u64, time: ClusterTime, needs_commits: bool) -> Patience {
+    fn awaited_at(&self, applied: u64, time: ClusterTime, needs_commits: bool) -> AwaitedTtls {
         // An inherited key that lives without a renewal has a TTL of at least the age of this term.
         let inherited = self.inherited_at.map(|since| time.0.saturating_sub(since.0));
         let renewed = self.renewals.shortest_after(0);
         let shortest = |ttls: [Option<u64>; 3]| ttls.into_iter().flatten().min().map(Duration::from_millis);
-        Patience {
+        AwaitedTtls {
             with_commits: shortest([
                 inherited.filter(|_| needs_commits),
                 renewed,
@@ -117,9 +117,9 @@ mod tests {
         ttls.renewals.note(2, ClusterTime(900), 3_000);
         for (time, shortest) in [(1_000, 1_000), (3_900, 3_000), (3_901, 3_901), (70_000, 70_000)] {
             ttls.forget_before(ClusterTime(time));
-            let (patience, shortest) =
-                (ttls.patience_at(2, ClusterTime(time), true), Duration::from_millis(shortest));
-            assert_eq!((patience.with_commits, patience.with_stalls), (Some(shortest), shortest));
+            let (awaited, shortest) =
+                (ttls.awaited_at(2, ClusterTime(time), true), Duration::from_millis(shortest));
+            assert_eq!((awaited.with_commits, awaited.with_stalls), (Some(shortest), shortest));
         }
     }
 
@@ -128,8 +128,8 @@ mod tests {
         let (mut ttls, ttl) = (ShortestTtl::default(), Duration::from_secs(10));
         ttls.grants.note(7, ClusterTime(0), 10_000);
         for (applied, with_commits) in [(6, Some(ttl)), (7, None)] {
-            let patience = ttls.patience_at(applied, ClusterTime(0), false);
-            assert_eq!((patience.with_commits, patience.with_stalls), (with_commits, ttl));
+            let awaited = ttls.awaited_at(applied, ClusterTime(0), false);
+            assert_eq!((awaited.with_commits, awaited.with_stalls), (with_commits, ttl));
         }
     }
 }
