@@ -37,8 +37,8 @@ impl DiscoveryService {
         }
     }
 
-    /// The secret part of the token. It is the same in each spelling of a discovery URL.
-    pub(crate) fn secret(&self) -> &str {
+    /// The token without the address of the service. It is the same in each spelling of a discovery URL.
+    pub(crate) fn bare_token(&self) -> &str {
         match self {
             Self::V2 { url, .. } => url.trim_end_matches('/').rsplit('/').next().unwrap_or_default(),
             Self::V3(settings) => settings.token.trim_matches('/'),

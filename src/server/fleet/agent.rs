@@ -1,7 +1,7 @@
 //! Carries out the actions of a [`Machine`]: reads the token, asks members, and waits.
 
 use super::client::JoinClient;
-use super::proof::Secret;
+use super::proof::ProofKey;
 use super::shared_route::SharedRoute;
 use crate::discovery::{self, DiscoveryError, DiscoveryRequest, DiscoveryService, FoundMember};
 use crate::fleet::{Action, Event, JoinRequest, Machine, NoAnswer, OwnState, Refusal, Settings};
@@ -94,7 +94,7 @@ pub(crate) struct Agent {
 impl Agent {
     /// Returns `None` if the machine cannot join by itself.
     pub(crate) fn new(machine: &SharedMachine, config: &Config, tls: &TlsPorts) -> Option<Self> {
-        let client = Arc::new(JoinClient::new(config, Secret::of_machine(config)?, tls));
+        let client = Arc::new(JoinClient::new(config, ProofKey::of_machine(config)?, tls));
         let service = config.discovery_service();
         Some(Self { machine: machine.clone(), config: config.clone(), service, tls: tls.clone(), client })
     }

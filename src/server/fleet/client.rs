@@ -1,6 +1,6 @@
 //! Asks the members of a running cluster on their peer ports, with the proofs of `proof`.
 
-use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, Proved, Secret};
+use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, ProofKey, Proved};
 use crate::fleet::{Event, JoinAnswer, JoinRequest, NoAnswer, Question};
 use crate::server::config::{Config, HttpUrl};
 use crate::server::start::peer_client::{PeerClient, REQUEST_TIMEOUT, read_body};
@@ -31,7 +31,7 @@ pub(super) struct JoinClient {
     /// Whether the members have certificates from an authority of their own.
     pub(super) checks_certificates: bool,
     pub(super) http: PeerClient,
-    secret: Secret,
+    proof_key: ProofKey,
     /// See [`Config::peers`].
     peers: Vec<HttpUrl>,
     timeout: Duration,
@@ -55,7 +55,7 @@ struct Answers {
 }
 
 impl JoinClient {
-    pub(super) fn new(config: &Config, secret: Secret, tls: &TlsPorts) -> Self {
+    pub(super) fn new(config: &Config, proof_key: ProofKey, tls: &TlsPorts) -> Self {
         // `-peers` has no scheme in etcd 0.4.
         let uses_tls = config.initial_advertise_peer_urls.iter().all(HttpUrl::is_https);
         let peers = config.peers.iter().map(|url| if uses_tls { url.to_https() } else { url.clone() });
@@ -66,7 +66,7 @@ impl JoinClient {
                 tls.secret_for_calls.is_some()
             },
             http: PeerClient::new(tls),
-            secret,
+            proof_key,
             peers: peers.collect(),
             // The member needs a read and a write for its answer.
             timeout: 2 * config.request_timeout(),
@@ -158,14 +158,14 @@ impl JoinClient {
     ) -> Result<JoinAnswer, String> {
         let request = JoinRequest { challenge, nonce: rand::random(), ..request.clone() };
         let body = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
-        let request_proof = &self.secret.prove(Proved::Request(&body));
+        let request_proof = &self.proof_key.prove(Proved::Request(&body));
         let post = client.post(url).header(PROOF_HEADER, request_proof).timeout(self.timeout).body(body);
         let response = post.send().await.map_err(|error| self.http.describe(error))?;
 
         let proof = response.headers().get(PROOF_HEADER).and_then(|proof| proof.to_str().ok());
         let proof = proof.unwrap_or_default().to_owned();
         let body = &read_success(response).await?;
-        if !self.secret.accepts(Proved::Answer { request_proof, body }, &proof) {
+        if !self.proof_key.accepts(Proved::Answer { request_proof, body }, &proof) {
             return Err("it does not know the discovery token".to_owned());
         }
         serde_json::from_slice(body).map_err(|error| error.to_string())

@@ -1,7 +1,7 @@
 //! Answers the machines that ask for a place on the peer port. [`Door`] decides.
 
 use super::description::awaits_first_settings;
-use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, Proved, Secret};
+use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, ProofKey, Proved};
 use crate::fleet::{Door, JoinRequest, Judgement, Verdict};
 use crate::frontend::check_peer_urls;
 use crate::member::handle::Handle;
@@ -33,7 +33,7 @@ type Rejection = (StatusCode, &'static str);
 struct Doorway {
     handle: Handle,
     /// `None` if the settings of this member have no token.
-    token: Option<Secret>,
+    token: Option<ProofKey>,
     /// With a list, the token is no secret, so callers need the cluster secret.
     has_list: bool,
     /// The body for [`NO_CLUSTER`], if this member began as an empty founder of its list.
@@ -41,21 +41,21 @@ struct Doorway {
     /// Whether this member gives the first settings of self-healing to its cluster.
     has_first_settings: bool,
     /// Signs the challenges, so that the member need not remember them.
-    own_secret: Secret,
+    challenge_key: ProofKey,
     started: Instant,
 }
 
 pub(crate) fn routes(handle: Handle, config: &Config, is_founder: bool) -> Router {
     let has_first_settings = config.first_healing_settings(is_founder).is_some();
-    let (token, has_list) = (Secret::of_machine(config), config.has_list_for_token());
-    let own_secret = Secret::new(&rand::random::<[u8; 32]>());
+    let (token, has_list) = (ProofKey::of_machine(config), config.has_list_for_token());
+    let challenge_key = ProofKey::new(&rand::random::<[u8; 32]>());
     let door = Doorway {
         handle,
         token,
         has_list,
         founder_urls: (has_list && is_founder).then(|| config.own_peer_urls().join("\n")),
         has_first_settings,
-        own_secret,
+        challenge_key,
         started: Instant::now(),
     };
     Router::new().route(PATH, get(challenge).post(join)).with_state(Arc::new(door))
@@ -70,7 +70,7 @@ async fn challenge(State(door): State<Arc<Doorway>>) -> Result<(StatusCode, Stri
         return Ok((NO_CLUSTER, urls.clone()));
     }
     let time = door.started.elapsed().as_secs().to_string();
-    Ok((StatusCode::OK, format!("{time} {}", door.own_secret.prove(Proved::Challenge(&time)))))
+    Ok((StatusCode::OK, format!("{time} {}", door.challenge_key.prove(Proved::Challenge(&time)))))
 }
 
 async fn join(
@@ -122,7 +122,7 @@ async fn join(
 impl Doorway {
     /// Status 404 tells a machine to add itself through a client port. That stays the only way into a cluster
     /// whose operator has not chosen self-healing, because its token may be easy to guess.
-    fn token(&self) -> Result<&Secret, Rejection> {
+    fn token(&self) -> Result<&ProofKey, Rejection> {
         let summary = self.handle.summary();
         if summary.raft_index == 0 {
             return Err((StatusCode::SERVICE_UNAVAILABLE, "this member has no data yet"));
@@ -138,7 +138,7 @@ impl Doorway {
         let (time, proof) = challenge.split_once(' ').unwrap_or_default();
         let is_recent =
             |seconds| self.started.elapsed().saturating_sub(Duration::from_secs(seconds)) < CHALLENGE_TTL;
-        self.own_secret.accepts(Proved::Challenge(time), proof) && time.parse().is_ok_and(is_recent)
+        self.challenge_key.accepts(Proved::Challenge(time), proof) && time.parse().is_ok_and(is_recent)
     }
 
     /// Shows a function what this member knows now.

@@ -56,9 +56,9 @@ impl Proved<'_> {
 
 /// The key of the proofs.
 #[derive(Clone)]
-pub(crate) struct Secret(hmac::Key);
+pub(crate) struct ProofKey(hmac::Key);
 
-impl Secret {
+impl ProofKey {
     pub(crate) fn new(bytes: &[u8]) -> Self {
         Self(hmac::Key::new(hmac::HMAC_SHA256, bytes))
     }
@@ -71,7 +71,7 @@ impl Secret {
     }
 
     fn of(service: &DiscoveryService) -> Self {
-        Self::new(service.secret().as_bytes())
+        Self::new(service.bare_token().as_bytes())
     }
 
     pub(crate) fn prove(&self, proved: Proved) -> String {
@@ -87,13 +87,13 @@ impl Secret {
 #[cfg(test)]
 #[test]
 fn a_proof_fits_one_token_and_one_message() {
-    let secret = |url: &str| Secret::of(&DiscoveryService::at_url(url, &crate::tls::TlsFiles::default()));
-    let proof = secret("http://a:4001/token").prove(Proved::Request(b"body"));
-    assert!(secret("https://b/v2/keys/_etcd/registry/token/").accepts(Proved::Request(b"body"), &proof));
-    assert!(!secret("http://a:4001/other").accepts(Proved::Request(b"body"), &proof));
+    let key = |url: &str| ProofKey::of(&DiscoveryService::at_url(url, &crate::tls::TlsFiles::default()));
+    let proof = key("http://a:4001/token").prove(Proved::Request(b"body"));
+    assert!(key("https://b/v2/keys/_etcd/registry/token/").accepts(Proved::Request(b"body"), &proof));
+    assert!(!key("http://a:4001/other").accepts(Proved::Request(b"body"), &proof));
 
-    let secret = secret("http://a:4001/token");
-    assert!(!secret.accepts(Proved::Request(b"other"), &proof));
-    assert!(!secret.accepts(Proved::Answer { request_proof: "", body: b"body" }, &proof));
-    assert!(!secret.accepts(Proved::Request(b"body"), ""));
+    let key = key("http://a:4001/token");
+    assert!(!key.accepts(Proved::Request(b"other"), &proof));
+    assert!(!key.accepts(Proved::Answer { request_proof: "", body: b"body" }, &proof));
+    assert!(!key.accepts(Proved::Request(b"body"), ""));
 }
