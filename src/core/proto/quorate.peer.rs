@@ -151,7 +151,7 @@ pub mod signal {
         /// The requests of an inquiry that the leader lacks.
         #[prost(message, tag = "4")]
         Missing(super::RequestNumbers),
-        /// Keep-alives that have waited for long; see `replica::ttl::promises`.
+        /// Keep-alives that have waited for long; see `replica::ttl::early_acks`.
         #[prost(message, tag = "5")]
         SlowRenewals(super::super::command::Batch),
         #[prost(message, tag = "6")]
@@ -178,7 +178,7 @@ pub struct Ping {
     pub leads_term: u64,
     /// This leader may have answered keep-alives that are not committed yet.
     #[prost(bool, tag = "6")]
-    pub open_promises: bool,
+    pub open_early_acks: bool,
     /// The entries or writes of the sender do not reach the receiver; see `replica::peers::stalls`.
     #[prost(bool, tag = "7")]
     pub data_stalls: bool,
@@ -195,7 +195,7 @@ pub struct Pong {
     /// From the ping.
     #[prost(uint64, tag = "1")]
     pub sent_micros: u64,
-    /// `Ping.leads_term`, if that is the sender's term and it has noted `open_promises`; otherwise 0.
+    /// `Ping.leads_term`, if that is the sender's term and it has noted `open_early_acks`; otherwise 0.
     #[prost(uint64, tag = "2")]
     pub witnessed_term: u64,
 }

@@ -16,11 +16,11 @@ const START_MAX: u64 = 2_000_000;
 /// A leader may take a gap of this length for an outage. It is a little less than three election timeouts,
 /// because a write can be answered late.
 const OUTAGE_MIN: u64 = 2_500_000;
-/// A keep-alive that has waited for half an election timeout can get a promise.
-const PROMISE_MIN: u64 = 500_000;
-/// The voters have learned this long afterwards that a promise is settled, even if TCP repeats packets.
+/// A keep-alive that has waited for half an election timeout can get an early acknowledgement.
+const EARLY_ACK_MIN: u64 = 500_000;
+/// The voters have learned this long afterwards that an early acknowledgement is settled, even if TCP repeats packets.
 const WITHDRAWAL_MAX: u64 = 1_000_000;
-/// A silent leader has made no promise for this long before its successor is elected.
+/// A silent leader has made no early acknowledgement for this long before its successor is elected.
 const ELECTION_TIMEOUT: u64 = 1_000_000;
 
 /// All keys with a value, as listed by one member in the end.
@@ -248,8 +248,8 @@ fn time_without_leader(writes: &[u64], from: u64, to: u64) -> u64 {
 }
 
 /// When a leader may last have restarted a TTL: after an outage, because a member that had just started voted
-/// for it, or because the leader before may have left promises open. A leader that fails directly after an
-/// outage leaves the restart to the next one.
+/// for it, or because the leader before may have left early acknowledgements open. A leader that fails
+/// directly after an outage leaves the restart to the next one.
 fn restarted_at(history: &History, writes: &[u64], lease: &Lease) -> Option<u64> {
     let gaps = || writes.windows(2).filter(|pair| pair[1] - pair[0] > WRITE_GAP_MAX);
     let mut restarts = gaps().filter(|gap| {
@@ -260,7 +260,7 @@ fn restarted_at(history: &History, writes: &[u64], lease: &Lease) -> Option<u64>
         let failed = gap[0].max(gap[1].saturating_sub(ELECTION_TIMEOUT));
         history.has_start_between(from, gap[1])
             || gaps().any(is_outage)
-            || history.has_late_keep_alive(PROMISE_MIN, settled, failed)
+            || history.has_late_keep_alive(EARLY_ACK_MIN, settled, failed)
     });
     restarts.rfind(|gap| lease.acknowledged < gap[1] && gap[0] <= lease.seen).map(|gap| gap[1])
 }

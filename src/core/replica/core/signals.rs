@@ -63,7 +63,7 @@ impl Replica {
             sync_micros: self.log.disk().recent_write().as_micros() as u64,
             was_slow: self.placement.was_slow(now),
             leads_term: if self.lessor().is_some() { self.node.status().term } else { 0 },
-            open_promises: self.ttl.witness().has_open_promises(),
+            open_early_acks: self.ttl.witness().has_open_early_acks(),
             ..Ping::default()
         };
         self.peers.ping(&self.node, &mut self.effects, &mut self.rng, &ping);
@@ -85,7 +85,7 @@ impl Replica {
         if pong.witnessed_term == self.node.raft().term
             && let Some(lessor) = self.leader.as_mut().and_then(Leader::lessor_mut)
         {
-            lessor.promises().on_witnessed(from, sent);
+            lessor.early_acks().on_witnessed(from, sent);
         }
     }
 }

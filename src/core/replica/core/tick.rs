@@ -44,7 +44,7 @@ impl Replica {
         }
         self.health.tick(&self.node, &self.peers, now, self.requests.oldest_read(&self.node));
 
-        // The pings come last, because they say whether the leader has open promises.
+        // The pings come last, because they say whether the leader has open early acknowledgements.
         self.tick_ready_leader(now);
         self.send_pings(now);
     }
@@ -112,8 +112,8 @@ impl Replica {
 
     fn tick_ready_leader(&mut self, now: Duration) {
         let Some(lessor) = self.leader.as_mut().and_then(Leader::lessor_mut) else { return };
-        let has_open_promises = lessor.tick(&self.node, &self.peers, now);
-        self.ttl.witness().on_own_promises(self.node.status().term, now, has_open_promises);
+        let has_open_early_acks = lessor.tick(&self.node, &self.peers, now);
+        self.ttl.witness().on_own_early_acks(self.node.status().term, now, has_open_early_acks);
         self.participant.on_log_accepted(&mut self.effects);
 
         // The leader reports to itself too. After it has handed over, it is still up to date.

@@ -75,13 +75,13 @@ impl Proposer<'_, '_> {
         self.next_expiry().into_iter().chain(queued).min()
     }
 
-    /// Renews the leases of a member's late keep-alives with an entry of this leader; see `ttl::promises`.
+    /// Renews the leases of a member's late keep-alives with an entry of this leader; see `ttl::early_acks`.
     pub(super) fn renew_late(&mut self, from: u64, mut late: Batch) {
         let is_disk_full = self.parts.admission.low_space(self.parts.node) == Some(LowSpace::Disk);
         if is_disk_full || self.alarm() == Some(AlarmKind::Corrupt) {
             return;
         }
-        let leases = self.lessor.promises().select(self.parts.node.state(), &mut late);
+        let leases = self.lessor.early_acks().select(self.parts.node.state(), &mut late);
         let ids: Vec<i64> = leases.iter().map(|lease| lease.id).collect();
         if !ids.is_empty() && self.propose_renewals(&ids) {
             self.lessor.on_renewals_proposed(self.parts.node, self.now, from, late, &leases);

@@ -14,7 +14,7 @@ use crate::replica::ttl::renewals::{is_urgent_request, renewed_lease};
 use std::time::Duration;
 
 /// Asks the leader about the writes that are late. Returns the keep-alives among them, which the leader
-/// can answer itself (`ttl::promises`).
+/// can answer itself (`ttl::early_acks`).
 pub(super) fn ask_about_late_writes(
     pending: &mut Pending,
     node: &RaftNode,

@@ -5,7 +5,7 @@
 //! entry that the leader has not applied. A renewal waits for about two entries, so it is in time however
 //! slow they are. The reading also stops [`STALL_MIN`] after the last run of the core.
 //!
-//! A keep-alive does not wait for entries, because it gets a promise. So the TTL of a lease counts in this
+//! A keep-alive does not wait for entries, because it is acknowledged early. So the TTL of a lease counts in this
 //! way only for its grant, and while a late keep-alive has no answer. Otherwise dead leases would expire late
 //! for as long as commits are slow, as on a full link. For leases, the reading only stops when the leader
 //! applies no entries at all.

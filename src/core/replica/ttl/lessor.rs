@@ -3,9 +3,9 @@
 use crate::proto::command::{Batch, Entry};
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
+use crate::replica::ttl::early_acks::EarlyAcks;
 use crate::replica::ttl::leader_clock::LeaderClock;
 use crate::replica::ttl::outage::StallDetector;
-use crate::replica::ttl::promises::Promises;
 use crate::replica::ttl::shortest_ttl::ShortestTtl;
 use crate::store::v3::Lease;
 use crate::store::{ClusterTime, RESTARTED_TTL_MAX};
@@ -28,7 +28,7 @@ pub(crate) enum Restart {
 pub(crate) struct Lessor {
     clock: LeaderClock,
     shortest_ttl: ShortestTtl,
-    promises: Promises,
+    early_acks: EarlyAcks,
     stalls: StallDetector,
     /// There may have been an outage, and this leader has not restarted the TTLs yet.
     must_restart: bool,
@@ -46,7 +46,7 @@ impl Lessor {
         Self {
             shortest_ttl: ShortestTtl::new(&node.state().store, clock.read(now)),
             clock,
-            promises: Promises::default(),
+            early_acks: EarlyAcks::default(),
             stalls: StallDetector::new(node, now),
             must_restart,
             restart_index: 0,
@@ -72,7 +72,7 @@ impl Lessor {
     pub(crate) fn advance_clock(&mut self, node: &RaftNode, now: Duration) {
         let awaited = self.shortest_ttl.awaited(node.state());
         self.clock.advance_limit(node.applied(), node.config().tick, awaited, now);
-        for (renewed_at, ttl) in self.promises.unanswered() {
+        for (renewed_at, ttl) in self.early_acks.unanswered() {
             self.clock.wait_for_answer(renewed_at, node.config().tick, ttl, now);
         }
     }
@@ -82,7 +82,7 @@ impl Lessor {
         assert!(entry.time_ms >= node.state().time.0, "cluster time never decreases along the log");
         self.shortest_ttl.on_proposed(node.last_index(), entry, node.state());
         self.clock.on_proposed(node.last_index());
-        self.promises.on_proposed(node.last_index(), entry);
+        self.early_acks.on_proposed(node.last_index(), entry);
         if entry.batches.is_empty() {
             self.expiry_index = node.last_index();
         }
@@ -97,7 +97,7 @@ impl Lessor {
         late: Batch,
         leases: &[Lease],
     ) {
-        self.promises.on_renewals_proposed(node, self.clock.reading(now), from, late, leases);
+        self.early_acks.on_renewals_proposed(node, self.clock.reading(now), from, late, leases);
     }
 
     /// Whether an entry without requests is not applied yet. The next one waits for it, because the
@@ -115,19 +115,19 @@ impl Lessor {
         Some(self.clock.when(deadline.plus(1))?.max(self.grace_end))
     }
 
-    /// Returns whether the next leader would have to restart the TTLs: because this one has open promises, or
-    /// because its own restart is not applied yet.
+    /// Returns whether the next leader would have to restart the TTLs: because this one has open early
+    /// acknowledgements, or because its own restart is not applied yet.
     pub(crate) fn tick(&mut self, node: &RaftNode, peers: &Peers, now: Duration) -> bool {
         let state = node.state();
         self.shortest_ttl
             .forget_before(state.next_deadline().map_or(state.time, |next| next.min(state.time)));
         let is_restarting = self.must_restart || node.applied() < self.restart_index;
         self.must_restart |= self.stalls.tick(node, is_restarting, now) && state.restarts_ttls();
-        self.promises.tick(node, peers, now) || self.must_restart || is_restarting
+        self.early_acks.tick(node, peers, now) || self.must_restart || is_restarting
     }
 
-    pub(crate) fn promises(&mut self) -> &mut Promises {
-        &mut self.promises
+    pub(crate) fn early_acks(&mut self) -> &mut EarlyAcks {
+        &mut self.early_acks
     }
 
     /// The restart that this leader must propose. Nothing may expire before that.

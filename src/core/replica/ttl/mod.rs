@@ -11,8 +11,8 @@
 //! - A *renewal* is a write that moves a deadline: the *keep-alive* of a lease, or a v2 write with a TTL
 //!   (`renewals`).
 //! - The *lessor* is the part of the leader that advances the clock and expires keys, as in etcd (`lessor`).
-//! - A *promise* is the answer to a keep-alive whose entry is not committed yet (`promises`).
-//! - A *witness* is a voter that remembers that the leader has made promises (`witness`).
+//! - An *early acknowledgement* is the answer to a keep-alive whose entry is not committed yet (`early_acks`).
+//! - A *witness* is a voter that remembers that the leader has made early acknowledgements (`witness`).
 //!
 //! Every member has a [`Ttl`]. A leader also has a `Lessor`, from the moment at which it has applied an
 //! entry of its own term.
@@ -49,24 +49,24 @@
 //!
 //! - The leader's clock stops soon after the oldest entry that it has not applied. So nothing expires while
 //!   its renewal waits for a disk. `shortest_ttl` decides how soon.
-//! - A client gives its lease up if it gets no answer within the TTL, so keep-alives get promises:
+//! - A client gives its lease up if it gets no answer within the TTL, so the leader acknowledges early:
 //!
 //! ```text
 //!  member       reports that a keep-alive is late
-//!  leader       proposes its own renewal of the lease, and says in its pings that it has open promises
+//!  leader       proposes its own renewal of the lease, and its pings announce early acknowledgements
 //!  voters       note that in memory, and confirm it
 //!  leader       answers the keep-alive when a quorum has confirmed
 //!  next leader  finds the note in a vote, and restarts the TTLs, because it may lack the renewal
 //! ```
 //!
 //! The same report helps a member that is far behind, although the disks work. The leader then answers
-//! when it has applied the renewal itself, and needs no promise.
+//! when it has applied the renewal itself, and needs no early acknowledgement.
 
 mod clock;
+mod early_acks;
 mod leader_clock;
 pub(crate) mod lessor;
 mod outage;
-mod promises;
 pub(crate) mod renewal_queue;
 pub(crate) mod renewals;
 mod revocations;
@@ -108,7 +108,7 @@ impl Ttl {
     pub(crate) fn promote(&self, node: &RaftNode, last_contact: Option<Duration>, now: Duration) -> Lessor {
         let (term, state) = (node.status().term, node.state());
         assert_eq!(state.applied.term, term, "a leader starts its clock after its first entry");
-        let must_restart = self.witness.has_open_promises()
+        let must_restart = self.witness.has_open_early_acks()
             || (state.restarts_ttls() && outage::preceded_election(node, last_contact, now));
         Lessor::new(node, self.clock.lead(term, state.time, now), must_restart, now)
     }

@@ -13,8 +13,8 @@
 //! cannot rule it out (`witness`).
 //!
 //! So the TTLs can also begin again after an ordinary election: if a voter has just started, if the new leader was
-//! cut off itself, or if the old one had open promises. If the new leader was frozen during an outage, it may not
-//! notice that outage, and the TTLs only pause.
+//! cut off itself, or if the old one had open early acknowledgements. If the new leader was frozen during an
+//! outage, it may not notice that outage, and the TTLs only pause.
 
 use crate::replica::node::RaftNode;
 use std::time::Duration;

@@ -5,8 +5,8 @@
 use crate::proto::command::request::Body;
 use crate::proto::command::{Entry, write_v3};
 use crate::replica::state::State;
+use crate::replica::ttl::early_acks;
 use crate::replica::ttl::leader_clock::AwaitedTtls;
-use crate::replica::ttl::promises;
 use crate::store::{ClusterTime, Store};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -63,7 +63,7 @@ impl ShortestTtl {
                 }
                 Some(Body::WriteV3(write)) => match &write.command {
                     Some(write_v3::Command::Grant(grant)) => self.grants.note(index, time, ms(grant.ttl)),
-                    Some(write_v3::Command::KeepAlive(id)) if !promises::are_known_to_all(state) => {
+                    Some(write_v3::Command::KeepAlive(id)) if !early_acks::are_known_to_all(state) => {
                         if let Some(lease) = state.store.lease(*id) {
                             self.renewals.note(index, time, ms(lease.ttl));
                         }
@@ -84,7 +84,7 @@ impl ShortestTtl {
 
     /// Lower bounds of the TTLs that have not run out in this state.
     pub(crate) fn awaited(&self, state: &State) -> AwaitedTtls {
-        let needs_commits = state.store.ttl_count() > 0 || !promises::are_known_to_all(state);
+        let needs_commits = state.store.ttl_count() > 0 || !early_acks::are_known_to_all(state);
         self.awaited_at(state.applied.index, state.time, needs_commits)
     }
 

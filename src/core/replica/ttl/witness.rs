@@ -1,26 +1,26 @@
-//! Carries the knowledge that there are open promises from one leader to the next; see `promises`.
+//! Tells the next leader whether early acknowledgements are open; see `early_acks`.
 //!
 //! A leader reports a restart that it has not applied yet in the same way. So the next leader repeats it.
 //!
 //! Each vote contains the last report that the voter has, and the newest report decides. A leader withdraws
-//! its promises only when it has applied their renewals. So the older report of a voter that has missed some
-//! pings, or that was once the leader, restarts no TTL.
+//! its report only when it has applied the acknowledged renewals. So the older report of a voter that has
+//! missed some pings, or that was once the leader, restarts no TTL.
 
 use crate::proto::peer::Ping;
 use raft::eraftpb::Message;
 use std::cmp::Ordering;
 use std::time::Duration;
 
-/// The context of a vote whose sender knows of open promises.
-const OPEN_PROMISES: &[u8] = b"open promises";
+/// The context of a vote whose sender knows of open early acknowledgements. Older programs compare it.
+const OPEN_EARLY_ACKS: &[u8] = b"open promises";
 
 /// Stands for the term and the time of a report if they are unknown, as in the votes of older programs.
 const UNDATED: (u64, u64) = (0, 0);
 
-/// What every member knows about promises. It is kept in memory only.
+/// What every member knows about early acknowledgements. It is kept in memory only.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Witness {
-    has_open_promises: bool,
+    has_open_early_acks: bool,
     /// The term of the leader that has reported this, and the time of its clock in microseconds.
     newest: (u64, u64),
 }
@@ -28,33 +28,33 @@ pub(crate) struct Witness {
 impl Witness {
     /// A member that has run before has forgotten what it witnessed, so it assumes the worst.
     pub(crate) fn new(has_run_before: bool) -> Self {
-        Self { has_open_promises: has_run_before, newest: UNDATED }
+        Self { has_open_early_acks: has_run_before, newest: UNDATED }
     }
 
-    pub(crate) fn has_open_promises(&self) -> bool {
-        self.has_open_promises
+    pub(crate) fn has_open_early_acks(&self) -> bool {
+        self.has_open_early_acks
     }
 
     /// The leader of `term` is its own witness.
-    pub(crate) fn on_own_promises(&mut self, term: u64, now: Duration, are_open: bool) {
-        *self = Self { has_open_promises: are_open, newest: (term, now.as_micros() as u64) };
+    pub(crate) fn on_own_early_acks(&mut self, term: u64, now: Duration, are_open: bool) {
+        *self = Self { has_open_early_acks: are_open, newest: (term, now.as_micros() as u64) };
     }
 
-    /// Returns whether this member, which is in `term`, witnesses the open promises of its leader.
+    /// Returns whether this member, which is in `term`, witnesses the open early acknowledgements of its leader.
     pub(crate) fn on_leader_ping(&mut self, term: u64, ping: &Ping) -> bool {
         if ping.leads_term == 0 || ping.leads_term != term || (term, ping.sent_micros) <= self.newest {
             return false;
         }
         self.newest = (term, ping.sent_micros);
-        self.has_open_promises = ping.open_promises;
-        self.has_open_promises
+        self.has_open_early_acks = ping.open_early_acks;
+        self.has_open_early_acks
     }
 
     /// Adds the last report to a vote, in fields that `raft` does not use there.
     pub(crate) fn add_to_vote(&self, vote: &mut Message) {
         (vote.log_term, vote.index) = self.newest;
-        if self.has_open_promises {
-            vote.context = OPEN_PROMISES.into();
+        if self.has_open_early_acks {
+            vote.context = OPEN_EARLY_ACKS.into();
         }
     }
 
@@ -62,17 +62,17 @@ impl Witness {
     pub(crate) fn on_vote(&mut self, vote: &Message) {
         // A report from the term of this candidate, or later, would hide the pings of that term.
         let newest = if vote.log_term < vote.term { (vote.log_term, vote.index) } else { UNDATED };
-        let voter = Self { has_open_promises: vote.context == OPEN_PROMISES, newest };
+        let voter = Self { has_open_early_acks: vote.context == OPEN_EARLY_ACKS, newest };
         match voter.weight().cmp(&self.weight()) {
             Ordering::Greater => *self = voter,
-            Ordering::Equal => self.has_open_promises |= voter.has_open_promises,
+            Ordering::Equal => self.has_open_early_acks |= voter.has_open_early_acks,
             Ordering::Less => {}
         }
     }
 
-    /// Open promises without a date may be the newest of all.
+    /// Open early acknowledgements without a date may be the newest of all.
     fn weight(&self) -> (bool, (u64, u64)) {
-        (self.has_open_promises && self.newest == UNDATED, self.newest)
+        (self.has_open_early_acks && self.newest == UNDATED, self.newest)
     }
 }
 
@@ -82,23 +82,23 @@ mod tests {
 
     #[test]
     fn the_newest_report_among_the_voters_decides() {
-        let open = |newest| Witness { has_open_promises: true, newest };
-        let settled = |newest| Witness { has_open_promises: false, newest };
+        let open = |newest| Witness { has_open_early_acks: true, newest };
+        let settled = |newest| Witness { has_open_early_acks: false, newest };
         for (one, other, must_restart, why) in [
             (open((5, 100)), settled((5, 200)), false, "one has missed the withdrawal"),
             (open((5, 900)), settled((6, 100)), false, "a later leader has settled them"),
-            (open((5, 200)), settled((5, 100)), true, "one has missed the promises"),
+            (open((5, 200)), settled((5, 100)), true, "one has missed the early acknowledgements"),
             (open((6, 100)), settled((5, 900)), true, "a later leader has made them"),
             (open((5, 100)), settled((5, 100)), true, "the order is unknown"),
             (Witness::new(true), settled((6, 900)), true, "one has forgotten, or runs an older program"),
             (open((5, 100)), Witness::new(false), true, "one has never heard a leader"),
-            (settled((5, 100)), Witness::new(false), false, "nobody knows of promises"),
+            (settled((5, 100)), Witness::new(false), false, "nobody knows of early acknowledgements"),
         ] {
             for (mut candidate, voter) in [(one, other), (other, one)] {
                 let mut vote = Message { term: 7, ..Message::default() };
                 voter.add_to_vote(&mut vote);
                 candidate.on_vote(&vote);
-                assert_eq!(candidate.has_open_promises(), must_restart, "{why}");
+                assert_eq!(candidate.has_open_early_acks(), must_restart, "{why}");
             }
         }
     }

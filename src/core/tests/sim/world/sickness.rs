@@ -107,8 +107,8 @@ impl World {
         self.live_for(2 * TTL_MS);
         self.dead_service_expires_despite_slow_disks();
         self.short_lease_outlasts_hanging_disks();
-        self.promise_needs_no_word_from_a_dead_member();
-        self.promise_outlasts_crashes();
+        self.early_ack_needs_no_word_from_a_dead_member();
+        self.early_ack_outlasts_crashes();
         self.run_outages();
     }
 
@@ -133,7 +133,7 @@ impl World {
         self.live_for(RECOVERY_MS);
     }
 
-    /// Only promises keep this lease. The clock runs past the deadline that the applied state shows.
+    /// Only early acknowledgements keep this lease. The clock runs past the deadline that the applied state shows.
     fn short_lease_outlasts_hanging_disks(&mut self) {
         let (id, at) = (LEASE + 3, self.rng.random_range(0..self.members.len()));
         self.time_of(at, |token| write_v3(token, v3::Command::Grant { id, ttl: 2 }));
@@ -154,7 +154,7 @@ impl World {
     }
 
     /// The others have restarted since that member died, so they have never heard which program it runs.
-    fn promise_needs_no_word_from_a_dead_member(&mut self) {
+    fn early_ack_needs_no_word_from_a_dead_member(&mut self) {
         let id = LEASE + 4;
         self.time_of(1, |token| write_v3(token, v3::Command::Grant { id, ttl: 15 }));
         for at in 0..self.members.len() {
@@ -174,7 +174,7 @@ impl World {
     }
 
     /// A keep-alive is answered while all disks hang. Then the leader and any others lose their memory.
-    fn promise_outlasts_crashes(&mut self) {
+    fn early_ack_outlasts_crashes(&mut self) {
         let (id, at) = (LEASE + 2, self.rng.random_range(0..self.members.len()));
         self.time_of(at, |token| write_v3(token, v3::Command::Grant { id, ttl: 15 }));
         self.live_for(9_000);

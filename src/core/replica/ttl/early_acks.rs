@@ -4,26 +4,26 @@
 //! which no change of the rights can refuse. It answers when that entry is applied, or earlier if the entry
 //! is late too.
 //!
-//! Clients give a lease up if they get no answer within its TTL. An answer before the commit is a
-//! *promise*. This leader keeps it, because the renewal is in its log before any later expiry. But the
-//! next leader may lack that entry, so it must learn that there are open promises:
+//! Clients give a lease up if they get no answer within its TTL. An answer before the commit is an
+//! *early acknowledgement*. This leader honours it, because the renewal is in its log before any later
+//! expiry. But the next leader may lack that entry, so it must learn that early acknowledgements are open:
 //!
 //! ```text
-//!  leader     proposes the renewal -- ping "open promises" -- a quorum has answered: promise
-//!  witness                            notes it in memory ------------ votes, with that note
+//!  leader     proposes the renewal -- ping "some are open" -- a quorum has answered: acknowledges
+//!  voter                              notes it in memory ------------ votes, with that note
 //!  next leader                                                        restarts the short TTLs
 //! ```
 //!
-//! - A witness answers in the term of the leader, so before it votes in a later one. The voters of
-//!   the next leader include a witness.
-//! - A member that starts has forgotten what it witnessed, so it assumes that there are open promises.
+//! - A voter answers in the term of the leader, so before it votes in a later one. At least one voter of
+//!   the next leader has the note.
+//! - A member that starts has forgotten its note, so it assumes that early acknowledgements are open.
 //! - Only a leader withdraws the note, when it has applied all renewals that it owes.
 //!
-//! A promise is safe only if no expiry before the renewal removes the lease. The applied state shows that,
-//! unless commits take longer than the TTL. Then an earlier renewal of this leader, which is in the log
-//! before that expiry, is the proof.
+//! An early acknowledgement is safe only if no expiry before the renewal removes the lease. The applied
+//! state shows that, unless commits take longer than the TTL. Then an earlier renewal of this leader, which
+//! is in the log before that expiry, is the proof.
 //!
-//! No promise is made while a voter may run a program that does not know these rules.
+//! The leader acknowledges nothing early while a voter may run a program that does not know these rules.
 //!
 //! A keep-alive also waits for the disks if the next leader would not restart its lease: the TTL is
 //! above 60 s, or has begun again twice since its last renewal. And it waits if the disk of the leader
@@ -60,7 +60,7 @@ struct LateKeepAlives {
     index: u64,
     /// Pings from this time on cover that entry. `None` until it is late.
     announced: Option<Duration>,
-    has_got_promises: bool,
+    has_got_early_acks: bool,
 }
 
 impl LateKeepAlives {
@@ -85,8 +85,8 @@ impl LateKeepAlives {
 
 /// What a leader owes in its term.
 #[derive(Debug, Default)]
-pub(crate) struct Promises {
-    /// There are open promises until this entry is applied.
+pub(crate) struct EarlyAcks {
+    /// There are open early acknowledgements until this entry is applied.
     open_until: u64,
     waiting: Vec<LateKeepAlives>,
     /// The time of the last ping that each member has witnessed.
@@ -114,7 +114,7 @@ impl Expiry {
     }
 }
 
-impl Promises {
+impl EarlyAcks {
     /// Leaves only those of a member's late keep-alives that need a renewal, and returns their leases.
     pub(crate) fn select(&self, state: &State, late: &mut Batch) -> Vec<Lease> {
         // A member repeats its report, but one entry is enough.
@@ -156,7 +156,7 @@ impl Promises {
             committed: node.committed(),
             index: node.last_index(),
             announced: None,
-            has_got_promises: false,
+            has_got_early_acks: false,
         });
     }
 
@@ -178,8 +178,8 @@ impl Promises {
             .map(|late| (late.renewed_at, Duration::from_secs(late.shortest_ttl.unsigned_abs())))
     }
 
-    /// Opens promises for the renewals that are not applied after half a tick. Returns whether there are
-    /// open promises, which the next pings must say.
+    /// Opens early acknowledgements for the renewals that are not applied after half a tick. Returns whether
+    /// any are open, which the next pings must say.
     pub(crate) fn tick(&mut self, node: &RaftNode, peers: &Peers, now: Duration) -> bool {
         let config = node.config();
         self.waiting.retain(|late| now < late.arrived + config.request_timeout);
@@ -211,14 +211,14 @@ impl Promises {
                 answers.extend(late.answer(node.state(), |_| true));
                 continue;
             }
-            if !late.has_got_promises && late.announced.is_some_and(|time| self.has_witnesses(node, time)) {
+            if !late.has_got_early_acks && late.announced.is_some_and(|time| self.has_witnesses(node, time)) {
                 let revoked = self.revocations.between(node.applied(), late.committed);
                 let is_safe = |lease: &Lease| {
                     can_be_restarted(lease) && self.last_expiry.spares(lease) && !revoked.contains(lease.id)
                 };
                 answers.extend(late.answer(node.state(), is_safe));
                 // The remaining ones wait for the entry.
-                late.has_got_promises = true;
+                late.has_got_early_acks = true;
             }
             if !late.requests.is_empty() {
                 self.waiting.push(late);
@@ -241,7 +241,7 @@ fn can_be_restarted(lease: &Lease) -> bool {
     lease.ttl <= RESTARTED_TTL_MAX.into() && lease.restarts < RESTARTS_MAX - 1
 }
 
-/// Whether every member reports late keep-alives and witnesses promises. The programs that support this
+/// Whether every member reports late keep-alives and witnesses early acknowledgements. The programs that support this
 /// command version do, so it also holds for a member that has not been heard yet.
 pub(super) fn are_known_to_all(state: &State) -> bool {
     state.enabled_version >= ORIGINS_VERSION
