@@ -197,7 +197,7 @@ pub struct Pong {
     pub sent_micros: u64,
     /// `Ping.leads_term`, if that is the sender's term and it has noted `open_early_acks`; otherwise 0.
     #[prost(uint64, tag = "2")]
-    pub witnessed_term: u64,
+    pub noted_term: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RequestNumbers {

@@ -341,18 +341,18 @@ async fn replace_machine(cluster: &mut Cluster) -> Result<Duration, Failure> {
         "A new one starts with the same token and an empty disk. It joins as a standby, and gets the vote of the lost \
          one after 3 s (by default: 30 s).",
     );
-    let (lost, witness) = (cluster.members.len() - 1, 0);
+    let (lost, survivor) = (cluster.members.len() - 1, 0);
     let lost_at = Instant::now();
     cluster.kill_member(lost)?;
-    let peer = cluster.members[witness].ports.peer_url();
+    let peer = cluster.members[survivor].ports.peer_url();
     cluster.members[lost].replace_disk(peer)?;
     state.log(format!("m{} is killed, and its data is deleted", lost + 1));
-    wait_until_it_survives(cluster, witness, 0).await?;
+    wait_until_it_survives(cluster, survivor, 0).await?;
     state.log("the cluster would not survive another failure");
 
     cluster.start_member(lost)?;
     state.log(format!("a new m{} starts; nobody runs a command", lost + 1));
-    wait_until_it_survives(cluster, witness, 1).await?;
+    wait_until_it_survives(cluster, survivor, 1).await?;
     let healed = lost_at.elapsed();
     state.log(format!(
         "it has got the vote {} after the loss: the cluster survives a failure again",

@@ -138,8 +138,8 @@ async fn a_shutdown_sends_progress_only_to_watches_that_expect_it() {
     client.ok("Compact", json!({"revision": compacted})).await;
     let last = client.put("other", "").await;
     // The watches get a revision a moment after the response to its write.
-    let mut witness = watch(&client, &[("other", last)]).await;
-    witness.next().await;
+    let mut bystander = watch(&client, &[("other", last)]).await;
+    bystander.next().await;
     member.process.signal(Signal::TERM);
     assert_eq!(last_words(&mut stream).await, (vec![(0, last)], json!("etcdserver: server stopped")));
     assert_eq!(last_words(&mut plain).await.0, []);

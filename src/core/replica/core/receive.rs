@@ -107,7 +107,7 @@ impl Replica {
                 self.participant.may_vote_for(&self.node, &mut self.effects, message)
             }
             MessageType::MsgRequestVoteResponse if self.node.raft().state == StateRole::Candidate => {
-                self.ttl.witness().on_vote(message);
+                self.ttl.early_ack_note().on_vote(message);
                 true
             }
             MessageType::MsgTimeoutNow => self.admit_transfer(now, message),

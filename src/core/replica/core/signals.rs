@@ -63,7 +63,7 @@ impl Replica {
             sync_micros: self.log.disk().recent_write().as_micros() as u64,
             was_slow: self.placement.was_slow(now),
             leads_term: if self.lessor().is_some() { self.node.status().term } else { 0 },
-            open_early_acks: self.ttl.witness().has_open_early_acks(),
+            open_early_acks: self.ttl.early_ack_note().has_open_early_acks(),
             ..Ping::default()
         };
         self.peers.ping(&self.node, &mut self.effects, &mut self.rng, &ping);
@@ -71,8 +71,8 @@ impl Replica {
 
     fn on_ping(&mut self, from: u64, ping: Ping, is_from_leader: bool) {
         let term = self.node.raft().term;
-        let witnesses = is_from_leader && self.ttl.witness().on_leader_ping(term, &ping);
-        let pong = Pong { sent_micros: ping.sent_micros, witnessed_term: if witnesses { term } else { 0 } };
+        let is_noted = is_from_leader && self.ttl.early_ack_note().on_leader_ping(term, &ping);
+        let pong = Pong { sent_micros: ping.sent_micros, noted_term: if is_noted { term } else { 0 } };
         self.effects.send_signal(from, Kind::Pong(pong));
         self.peers.on_ping(from, ping);
     }
@@ -82,10 +82,10 @@ impl Replica {
         let sent = Duration::from_micros(pong.sent_micros);
         let Some(round_trip) = now.checked_sub(sent) else { return };
         self.peers.on_pong(from, round_trip);
-        if pong.witnessed_term == self.node.raft().term
+        if pong.noted_term == self.node.raft().term
             && let Some(lessor) = self.leader.as_mut().and_then(Leader::lessor_mut)
         {
-            lessor.early_acks().on_witnessed(from, sent);
+            lessor.early_acks().on_noted(from, sent);
         }
     }
 }

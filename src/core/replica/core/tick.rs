@@ -113,7 +113,7 @@ impl Replica {
     fn tick_ready_leader(&mut self, now: Duration) {
         let Some(lessor) = self.leader.as_mut().and_then(Leader::lessor_mut) else { return };
         let has_open_early_acks = lessor.tick(&self.node, &self.peers, now);
-        self.ttl.witness().on_own_early_acks(self.node.status().term, now, has_open_early_acks);
+        self.ttl.early_ack_note().on_own_early_acks(self.node.status().term, now, has_open_early_acks);
         self.participant.on_log_accepted(&mut self.effects);
 
         // The leader reports to itself too. After it has handed over, it is still up to date.

@@ -89,8 +89,8 @@ pub(crate) struct EarlyAcks {
     /// There are open early acknowledgements until this entry is applied.
     open_until: u64,
     waiting: Vec<LateKeepAlives>,
-    /// The time of the last ping that each member has witnessed.
-    witnessed: BTreeMap<u64, Duration>,
+    /// The time of the last ping that each member has noted.
+    noted: BTreeMap<u64, Duration>,
     /// The deadlines that the renewals of this leader give, also before they are applied. The key is the id
     /// and the TTL of a lease, because a client may grant a revoked id again with a shorter TTL.
     renewed_until: BTreeMap<(i64, i64), ClusterTime>,
@@ -198,9 +198,9 @@ impl EarlyAcks {
         node.applied() < self.open_until
     }
 
-    /// A member has witnessed the ping that was sent at this time.
-    pub(crate) fn on_witnessed(&mut self, member: u64, sent: Duration) {
-        self.witnessed.insert(member, sent);
+    /// A member has noted the ping that was sent at this time.
+    pub(crate) fn on_noted(&mut self, member: u64, sent: Duration) {
+        self.noted.insert(member, sent);
     }
 
     /// Returns the answers that are safe now, each with its member.
@@ -211,7 +211,9 @@ impl EarlyAcks {
                 answers.extend(late.answer(node.state(), |_| true));
                 continue;
             }
-            if !late.has_got_early_acks && late.announced.is_some_and(|time| self.has_witnesses(node, time)) {
+            if !late.has_got_early_acks
+                && late.announced.is_some_and(|time| self.is_noted_by_quorum(node, time))
+            {
                 let revoked = self.revocations.between(node.applied(), late.committed);
                 let is_safe = |lease: &Lease| {
                     can_be_restarted(lease) && self.last_expiry.spares(lease) && !revoked.contains(lease.id)
@@ -227,11 +229,11 @@ impl EarlyAcks {
         answers
     }
 
-    /// Whether a quorum has witnessed a ping that was not sent before this time.
-    fn has_witnesses(&self, node: &RaftNode, since: Duration) -> bool {
+    /// Whether a quorum has noted a ping that was not sent before this time.
+    fn is_noted_by_quorum(&self, node: &RaftNode, since: Duration) -> bool {
         // A ping carries its time in whole microseconds.
         let is_recent = |sent: &Duration| sent.as_micros() >= since.as_micros();
-        node.has_quorum_of(|id| id == node.id() || self.witnessed.get(&id).is_some_and(is_recent))
+        node.has_quorum_of(|id| id == node.id() || self.noted.get(&id).is_some_and(is_recent))
     }
 }
 
@@ -241,7 +243,7 @@ fn can_be_restarted(lease: &Lease) -> bool {
     lease.ttl <= RESTARTED_TTL_MAX.into() && lease.restarts < RESTARTS_MAX - 1
 }
 
-/// Whether every member reports late keep-alives and witnesses early acknowledgements. The programs that support this
+/// Whether every member reports late keep-alives and notes early acknowledgements. The programs that support this
 /// command version do, so it also holds for a member that has not been heard yet.
 pub(super) fn are_known_to_all(state: &State) -> bool {
     state.enabled_version >= ORIGINS_VERSION

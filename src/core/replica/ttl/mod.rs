@@ -12,7 +12,7 @@
 //!   (`renewals`).
 //! - The *lessor* is the part of the leader that advances the clock and expires keys, as in etcd (`lessor`).
 //! - An *early acknowledgement* is the answer to a keep-alive whose entry is not committed yet (`early_acks`).
-//! - A *witness* is a voter that remembers that the leader has made early acknowledgements (`witness`).
+//! - Each voter keeps a *note* of whether its leader has made any (`early_ack_note`).
 //!
 //! Every member has a [`Ttl`]. A leader also has a `Lessor`, from the moment at which it has applied an
 //! entry of its own term.
@@ -41,7 +41,7 @@
 //!
 //! Renewals fail while the cluster stores no writes, and their clients may not repeat them. So the leader
 //! *restarts* the short TTLs with one entry, before anything else expires (`outage`, `store::restart`).
-//! Before command version 6, it renews only the leases, and only if a witness asks for that.
+//! Before command version 6, it renews only the leases, and only if the note of a voter asks for that.
 //!
 //! # When the disks hang
 //!
@@ -63,6 +63,7 @@
 //! when it has applied the renewal itself, and needs no early acknowledgement.
 
 mod clock;
+mod early_ack_note;
 mod early_acks;
 mod leader_clock;
 pub(crate) mod lessor;
@@ -71,14 +72,13 @@ pub(crate) mod renewal_queue;
 pub(crate) mod renewals;
 mod revocations;
 mod shortest_ttl;
-mod witness;
 
 use crate::replica::config::Recovered;
 use crate::replica::log::position::LogPosition;
 use crate::replica::node::RaftNode;
 use crate::replica::ttl::clock::Clock;
+use crate::replica::ttl::early_ack_note::EarlyAckNote;
 use crate::replica::ttl::lessor::Lessor;
-use crate::replica::ttl::witness::Witness;
 use crate::store::ClusterTime;
 use std::time::Duration;
 
@@ -86,7 +86,7 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(crate) struct Ttl {
     clock: Clock,
-    witness: Witness,
+    early_ack_note: EarlyAckNote,
 }
 
 impl Ttl {
@@ -99,7 +99,7 @@ impl Ttl {
             _ => (state.applied.term, state.time),
         };
         let has_run_before = recovered.last_index() > LogPosition::FOUNDING.index;
-        Self { clock: Clock::new(term, time, now), witness: Witness::new(has_run_before) }
+        Self { clock: Clock::new(term, time, now), early_ack_note: EarlyAckNote::new(has_run_before) }
     }
 
     /// Creates the lessor of this leader. The leader must have applied an entry of its term, and so all
@@ -108,7 +108,7 @@ impl Ttl {
     pub(crate) fn promote(&self, node: &RaftNode, last_contact: Option<Duration>, now: Duration) -> Lessor {
         let (term, state) = (node.status().term, node.state());
         assert_eq!(state.applied.term, term, "a leader starts its clock after its first entry");
-        let must_restart = self.witness.has_open_early_acks()
+        let must_restart = self.early_ack_note.has_open_early_acks()
             || (state.restarts_ttls() && outage::preceded_election(node, last_contact, now));
         Lessor::new(node, self.clock.lead(term, state.time, now), must_restart, now)
     }
@@ -139,7 +139,7 @@ impl Ttl {
         (reading.term, reading.time)
     }
 
-    pub(crate) fn witness(&mut self) -> &mut Witness {
-        &mut self.witness
+    pub(crate) fn early_ack_note(&mut self) -> &mut EarlyAckNote {
+        &mut self.early_ack_note
     }
 }

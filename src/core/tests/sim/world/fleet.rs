@@ -282,11 +282,11 @@ impl World {
         });
         let has_objection = !member.disk.objectors.is_disjoint(lost);
         // Only the members that it lists can refute a false report about it.
-        let has_no_witness = member.replica.as_ref().is_some_and(|replica| {
+        let is_irrefutable = member.replica.as_ref().is_some_and(|replica| {
             matches!(replica.participation(), Participation::Suspended(_))
                 && replica.state().members.keys().all(|other| *other == id || lost.contains(other))
         });
-        self.heals() && self.options.faulty_follower && (has_conflict || has_objection || has_no_witness)
+        self.heals() && self.options.faulty_follower && (has_conflict || has_objection || is_irrefutable)
     }
 
     /// Describes what self-healing has still to do, after the faults have ended.

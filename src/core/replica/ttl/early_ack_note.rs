@@ -19,14 +19,14 @@ const UNDATED: (u64, u64) = (0, 0);
 
 /// What every member knows about early acknowledgements. It is kept in memory only.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Witness {
+pub(crate) struct EarlyAckNote {
     has_open_early_acks: bool,
     /// The term of the leader that has reported this, and the time of its clock in microseconds.
     newest: (u64, u64),
 }
 
-impl Witness {
-    /// A member that has run before has forgotten what it witnessed, so it assumes the worst.
+impl EarlyAckNote {
+    /// A member that has run before has forgotten its note, so it assumes the worst.
     pub(crate) fn new(has_run_before: bool) -> Self {
         Self { has_open_early_acks: has_run_before, newest: UNDATED }
     }
@@ -35,12 +35,12 @@ impl Witness {
         self.has_open_early_acks
     }
 
-    /// The leader of `term` is its own witness.
+    /// The leader of `term` notes its own report.
     pub(crate) fn on_own_early_acks(&mut self, term: u64, now: Duration, are_open: bool) {
         *self = Self { has_open_early_acks: are_open, newest: (term, now.as_micros() as u64) };
     }
 
-    /// Returns whether this member, which is in `term`, witnesses the open early acknowledgements of its leader.
+    /// Returns whether this member, which is in `term`, has noted the open early acknowledgements of its leader.
     pub(crate) fn on_leader_ping(&mut self, term: u64, ping: &Ping) -> bool {
         if ping.leads_term == 0 || ping.leads_term != term || (term, ping.sent_micros) <= self.newest {
             return false;
@@ -82,17 +82,17 @@ mod tests {
 
     #[test]
     fn the_newest_report_among_the_voters_decides() {
-        let open = |newest| Witness { has_open_early_acks: true, newest };
-        let settled = |newest| Witness { has_open_early_acks: false, newest };
+        let open = |newest| EarlyAckNote { has_open_early_acks: true, newest };
+        let settled = |newest| EarlyAckNote { has_open_early_acks: false, newest };
         for (one, other, must_restart, why) in [
             (open((5, 100)), settled((5, 200)), false, "one has missed the withdrawal"),
             (open((5, 900)), settled((6, 100)), false, "a later leader has settled them"),
             (open((5, 200)), settled((5, 100)), true, "one has missed the early acknowledgements"),
             (open((6, 100)), settled((5, 900)), true, "a later leader has made them"),
             (open((5, 100)), settled((5, 100)), true, "the order is unknown"),
-            (Witness::new(true), settled((6, 900)), true, "one has forgotten, or runs an older program"),
-            (open((5, 100)), Witness::new(false), true, "one has never heard a leader"),
-            (settled((5, 100)), Witness::new(false), false, "nobody knows of early acknowledgements"),
+            (EarlyAckNote::new(true), settled((6, 900)), true, "one has forgotten, or runs an older program"),
+            (open((5, 100)), EarlyAckNote::new(false), true, "one has never heard a leader"),
+            (settled((5, 100)), EarlyAckNote::new(false), false, "nobody knows of early acknowledgements"),
         ] {
             for (mut candidate, voter) in [(one, other), (other, one)] {
                 let mut vote = Message { term: 7, ..Message::default() };
