@@ -153,7 +153,7 @@ pub use embed::{
 };
 pub use member::Member;
 pub use server::config::Config;
-pub use server::{LeaveError, Server, ServerError, StartError, StopCause};
+pub use server::{LeaveError, RecoverError, RecoveryPlan, Server, ServerError, StartError, StopCause};
 pub use store::Action;
 
 #[doc(hidden)]

@@ -1,6 +1,7 @@
 //! Alarms for the operator. `/health` and the metrics show them. The code that raises an alarm also
 //! logs it.
 
+use crate::member::peers::quorum::LostQuorum;
 use crate::member::{Alarm, BackendError, ServerError};
 use crate::replica::{AlarmKind, Failure, LowSpace, RaftStatus, RaisedAlarm};
 use crate::store::{NODE_BYTES, Store};
@@ -39,8 +40,8 @@ pub(crate) struct Alarms {
     pub renewals_wait: watch::Sender<bool>,
     /// Set when this member knows a leader for the first time since its start.
     pub found_leader: SetOnce<()>,
-    /// The voters that were missing for a quorum in the last survey.
-    pub awaited_voters: ArcSwap<Vec<String>>,
+    /// What the last survey has shown about a missing quorum.
+    pub lost_quorum: ArcSwap<LostQuorum>,
 }
 
 impl Alarms {

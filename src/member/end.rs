@@ -24,6 +24,9 @@ pub enum StopCause {
     Internal,
     /// Another process runs this member, with a copy of its directory. Start this one only with an empty directory.
     Copied,
+    /// An operator has [recovered](crate::Server::recover) the cluster from another member. If the cluster heals
+    /// itself, start this member again: it then moves its data aside, and joins.
+    Superseded,
 }
 
 impl ServerError {

@@ -5,7 +5,10 @@
 //! that its state is the correct one (`-accept-state-at`). A member that lacks log entries that it
 //! acknowledged starts, but does not vote. A member to which others have objected starts suspended.
 
+use crate::replica::Recoveries;
 use crate::storage::{DataDir, StorageError};
+use prost::Message as _;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
 /// Name of the note with the log index at which a difference was found.
@@ -20,6 +23,38 @@ const OBJECTIONS: &str = "objections";
 /// Name of the note that exists if the member has founded its cluster with a discovery token, or with a list
 /// and a secret.
 const FOUNDED_BY_TOKEN: &str = "founded-by-token";
+
+/// Name of the note with the encoded [`Recoveries`].
+const RECOVERIES: &str = "recoveries";
+
+/// Name of the note with a [`Superseded`], as JSON.
+pub(crate) const SUPERSEDED: &str = "superseded";
+
+/// Says that the member has given way to a recovered one.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Superseded {
+    pub cluster: u64,
+    /// The name of the recovered member.
+    pub name: String,
+    pub peer_urls: Vec<String>,
+    /// Number of log entries that the recovered cluster lacks.
+    pub lost_entries: u64,
+    /// Whether the cluster heals itself.
+    pub heals: bool,
+}
+
+pub(crate) fn save_superseded(dir: &DataDir, superseded: &Superseded) -> Result<(), StorageError> {
+    dir.save_note(SUPERSEDED, &serde_json::to_vec(superseded).expect("all keys are texts"))
+}
+
+pub(crate) fn recoveries(dir: &DataDir) -> Result<Recoveries, StorageError> {
+    // The checksum of the note has shown that a member has written it.
+    Ok(Recoveries::decode(&dir.note(RECOVERIES)?.unwrap_or_default()[..]).unwrap_or_default())
+}
+
+pub(crate) fn save_recoveries(dir: &DataDir, recoveries: &Recoveries) -> Result<(), StorageError> {
+    dir.save_note(RECOVERIES, &recoveries.encode_to_vec())
+}
 
 pub(crate) fn is_founded_by_token(dir: &DataDir) -> Result<bool, StorageError> {
     Ok(dir.note(FOUNDED_BY_TOKEN)?.is_some())

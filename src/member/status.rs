@@ -38,6 +38,8 @@ pub struct Status {
     pub has_lost_token: bool,
     /// The names and peer URLs of the voters that this member waits for, if it has found no quorum.
     pub awaited_voters: Vec<String>,
+    /// The name of the member with the newest log, if the cluster could only continue with a recovery.
+    pub survivor: Option<String>,
     /// The state of the disk that holds the log.
     pub disk: DiskHealth,
     /// Time since the thread that runs Raft last did anything. It runs at least with each heartbeat.

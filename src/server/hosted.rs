@@ -4,6 +4,7 @@
 use super::config::Config;
 use super::error::StartError;
 use super::fleet::agent::SharedMachine;
+use super::launch::Purpose;
 use super::running::Server;
 use super::start::listen::KeptPorts;
 use futures_util::future::BoxFuture;
@@ -34,10 +35,13 @@ impl Server {
     /// # Panics
     /// Outside of a tokio runtime.
     pub async fn start(config: Config) -> Result<Self, StartError> {
-        Self::start_on_thread(config).await
+        Self::start_on_thread(config, Purpose::Run).await
     }
 
-    fn start_on_thread(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
+    pub(super) fn start_on_thread(
+        config: Config,
+        purpose: Purpose,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
             let data_dir = config.data_dir();
             while let Some(ended) = abandoned_start(&data_dir) {
@@ -48,7 +52,7 @@ impl Server {
                 Start { data_dir, runtime: runtime.clone(), cancel: cancel.clone(), thread: None };
             // With this level, every filter that passes an event also passes the span.
             let span = tracing::error_span!(parent: None, "member", name = config.name);
-            let work = move || span.in_scope(|| runtime.block_on(launch(config, &cancel)));
+            let work = move || span.in_scope(|| runtime.block_on(launch(config, purpose, &cancel)));
             let started = start.thread.insert(tokio::task::spawn_blocking(work)).await;
             start.thread = None;
             started.map_err(|error| StartError::Thread(error.into()))?
@@ -56,13 +60,13 @@ impl Server {
     }
 }
 
-async fn launch(config: Config, cancel: &CancellationToken) -> Result<Server, StartError> {
+async fn launch(config: Config, purpose: Purpose, cancel: &CancellationToken) -> Result<Server, StartError> {
     let (warnings, audience, mut tasks) = (config.warnings(), config.audience, JoinSet::new());
     let (machine, mut kept) = (SharedMachine::new(&config, false), KeptPorts::default());
     let started = tokio::select! {
         biased; // the runtime may have lost its timers
         () = cancel.cancelled() => Err(StartError::Thread(io::ErrorKind::Interrupted.into())),
-        started = Box::pin(Server::launch(config, warnings, &machine, false, watch::Sender::default(), &mut tasks, &mut kept)) => started,
+        started = Box::pin(Server::launch(config, warnings, &machine, purpose, watch::Sender::default(), &mut tasks, &mut kept)) => started,
     };
     tasks.shutdown().await;
     started.map_err(|error| error.reworded(audience))

@@ -8,7 +8,7 @@ use super::fleet::{addresses, description, door, newcomer, registration};
 use super::memory::{self, client_memory_bytes};
 use super::peer_routes;
 use super::running::{DRAIN_TIMEOUT, Releases, Server};
-use super::start::bootstrap;
+use super::start::force_new_cluster::{self, Order};
 use super::start::listen::{KeptPorts, listen, listen_on_sockets};
 use super::start::member::RecoveredMember;
 use super::start::restore::restore_in_place;
@@ -16,11 +16,12 @@ use super::start::restore::restore_in_place;
 use super::start::takeover;
 use super::start::unused_token;
 use super::start::way::Way;
+use super::start::{bootstrap, follow};
 use super::tls::TlsPorts;
 use super::wiring::StartedMember;
 use crate::frontend;
 use crate::member::core::thread::{CoreRuntime, register_listeners};
-use crate::member::handle::Handle;
+use crate::member::handle::{Handle, Leftovers};
 use crate::member::notes;
 use crate::replica::HealingSettings;
 use crate::storage::DataDir;
@@ -50,23 +51,36 @@ const TUNNELS_QUEUED_MAX: usize = 64;
 /// Replaces longer times, which would overflow an `Instant`.
 const FOREVER: Duration = Duration::from_secs(100 * 365 * 86_400);
 
+/// Why a member is started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// It runs as its data and its settings say.
+    Run,
+    /// Its cluster is full, so the daemon first forwards its clients until it has a place.
+    #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "an embedded member cannot forward"))]
+    Forward,
+    /// It continues without the other members. This order is never stored, so it cannot act twice.
+    Recover,
+}
+
 impl Server {
     /// Starts a member, and blocks this thread while it reads the disk.
     ///
     /// `phase` gets a description of what the member does or waits for. It is empty until the member
     /// listens for clients. After a failure, `http` still has tasks, which keep the ports open.
-    ///
-    /// If the cluster `is_full`, the daemon first forwards its clients until it has a place.
     pub(super) async fn launch(
         mut config: Config,
         warnings: Vec<String>,
         machine: &SharedMachine,
-        is_full: bool,
+        purpose: Purpose,
         phase: watch::Sender<String>,
         http: &mut JoinSet<()>,
         kept: &mut KeptPorts,
     ) -> Result<Self, StartError> {
+        follow::prepare(&config, machine)?;
         let tls = check(&mut config, warnings).await?;
+        let is_full = purpose == Purpose::Forward;
+        let has_flag = config.force_new_cluster && force_new_cluster::had_flag(&config.data_dir());
 
         // Listen first: a port in use is the most common mistake, and must be noticed before the
         // member registers at the discovery service.
@@ -109,6 +123,7 @@ impl Server {
         }
         let opening = Opening {
             config: &config,
+            purpose,
             locked,
             peer_listeners: &ports.peers,
             tls: &tls,
@@ -117,6 +132,7 @@ impl Server {
         };
         let (data_dir, member) = open_data(way, opening, &mut tasks).await?;
         drop(answering);
+        handle.set_leftovers(Leftovers { has_flag, lost_writes: follow::finish(&config.data_dir())? });
         let routes = Router::new();
         #[cfg(feature = "server")]
         let routes = routes.merge(takeover::routes(&data_dir, handle.clone())?);
@@ -177,7 +193,7 @@ impl Server {
         let transfer_timeout = config.election_timeout.max(TRANSFER_TIMEOUT_MIN);
         let (peers, driver) = (started.peers.clone(), started.driver.clone());
         tasks.spawn(addresses::find_members(
-            config,
+            config.clone(),
             handle.clone(),
             peers,
             driver,
@@ -186,6 +202,7 @@ impl Server {
         ));
 
         Ok(Self {
+            config: Box::new(config),
             handle,
             client_urls,
             announced,
@@ -277,6 +294,7 @@ fn lock_and_choose(config: &Config) -> Result<(Way, Option<DataDir>), StartError
 /// What a start needs to get the state of its member.
 struct Opening<'a> {
     config: &'a Config,
+    purpose: Purpose,
     /// `None` for the directory of an etcd, which stays unchanged until the takeover.
     locked: Option<DataDir>,
     peer_listeners: &'a [Listener],
@@ -289,13 +307,16 @@ struct Opening<'a> {
 #[cfg_attr(not(feature = "server"), allow(unused_variables, reason = "only the program takes over"))]
 async fn open_data(
     way: Way,
-    Opening { config, locked, peer_listeners, tls, agent, phase }: Opening<'_>,
+    Opening { config, purpose, locked, peer_listeners, tls, agent, phase }: Opening<'_>,
     tasks: &mut Tasks<'_>,
 ) -> Result<(Arc<DataDir>, RecoveredMember), StartError> {
     let is_restart = matches!(way, Way::Resume | Way::ForceNewCluster);
     let (member, data_dir) = match (way, locked) {
-        (Way::Resume, Some(dir)) => (bootstrap::reopen(config, &dir, false)?, dir),
-        (Way::ForceNewCluster, Some(dir)) => (bootstrap::reopen(config, &dir, true)?, dir),
+        (_, Some(dir)) if purpose == Purpose::Recover => {
+            (bootstrap::reopen(config, &dir, Some(Order::Command))?, dir)
+        }
+        (Way::Resume, Some(dir)) => (bootstrap::reopen(config, &dir, None)?, dir),
+        (Way::ForceNewCluster, Some(dir)) => (bootstrap::reopen(config, &dir, Some(Order::Flag))?, dir),
         (Way::Restore(file), Some(dir)) => (restore_in_place(config, &dir, &file)?, dir),
         (Way::Join | Way::Found | Way::Seek, Some(dir)) => {
             (bootstrap::create_member(config, &dir, tls, agent, phase).await?, dir)
@@ -325,7 +346,7 @@ async fn open_data(
 fn note_start(config: &Config, dir: &DataDir) -> Result<(), StartError> {
     let own_urls = texts(&[&config.advertise_client_urls[..], &config.listen_client_urls[..]].concat());
     crate::storage::Owner::save_client_urls(dir, &own_urls);
-    Ok(super::start::force_new_cluster::note_start(dir, config.force_new_cluster)?)
+    Ok(force_new_cluster::note_start(dir, config.force_new_cluster)?)
 }
 
 #[cfg(feature = "server")]

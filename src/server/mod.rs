@@ -11,6 +11,7 @@ mod peer_routes;
 mod preflight;
 #[cfg(feature = "server")]
 mod process;
+mod recover;
 #[cfg(feature = "server")]
 pub(crate) mod relay;
 mod running;
@@ -27,7 +28,10 @@ pub use preflight::dry_run;
 #[cfg(feature = "server")]
 pub(crate) use preflight::use_listed_urls;
 #[cfg(feature = "server")]
+pub(crate) use process::orders;
+#[cfg(feature = "server")]
 pub use process::serve;
+pub use recover::{RecoverError, RecoveryPlan};
 pub(crate) use running::Releases;
 pub use running::Server;
 #[cfg(feature = "server")]

@@ -1,6 +1,6 @@
 //! A running member, and how it stops.
 
-use super::config::HttpUrl;
+use super::config::{Config, HttpUrl};
 use super::error::LeaveError;
 use super::fleet::departure::depart;
 use super::tls::TlsPorts;
@@ -95,6 +95,8 @@ pub(super) const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// # }
 /// ```
 pub struct Server {
+    /// With the ports that the system has chosen.
+    pub(super) config: Box<Config>,
     pub(super) handle: Handle,
     pub(super) client_urls: Vec<HttpUrl>,
     /// Whether the cluster has applied the announcement of this process.
@@ -213,7 +215,7 @@ impl Server {
         self.stop_for_now().await
     }
 
-    fn stop_for_now(self) -> BoxFuture<'static, Result<(), ServerError>> {
+    fn stop_for_now(mut self) -> BoxFuture<'static, Result<(), ServerError>> {
         Box::pin(async move {
             self.release_guards().await;
             if self.heals()
@@ -240,7 +242,7 @@ impl Server {
         self.stop_for_good().await
     }
 
-    fn stop_for_good(self) -> BoxFuture<'static, Result<(), LeaveError>> {
+    fn stop_for_good(mut self) -> BoxFuture<'static, Result<(), LeaveError>> {
         Box::pin(async move {
             self.release_guards().await;
             let id = self.handle.status().id;
@@ -263,9 +265,8 @@ impl Server {
         })
     }
 
-    /// Stops a member that its cluster has dropped. Its requests cannot end, so they fail now.
-    #[cfg(feature = "server")]
-    pub(super) async fn stop_at_once(self) -> Result<(), ServerError> {
+    /// Stops a member that has no cluster. Its requests cannot end, so they fail now.
+    pub(super) async fn stop_at_once(&mut self) -> Result<(), ServerError> {
         let _ = self.driver.send(DriverInput::Stop).await;
         self.stop().await
     }
@@ -291,7 +292,7 @@ impl Server {
         }
     }
 
-    async fn stop(mut self) -> Result<(), ServerError> {
+    async fn stop(&mut self) -> Result<(), ServerError> {
         self.transfer_leadership().await;
         self.stop_http.send_replace(true);
         let drained = async { while self.http.join_next().await.is_some() {} };

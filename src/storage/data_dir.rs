@@ -289,7 +289,7 @@ fn restrict_mode(member: &Path) -> Result<(), StorageError> {
     Ok(())
 }
 
-fn take_lock(path: &Path) -> Result<File, StorageError> {
+pub(super) fn take_lock(path: &Path) -> Result<File, StorageError> {
     let mut options = files::options();
     let mut lock =
         options.read(true).write(true).create(true).truncate(false).open(path).context("opening", path)?;

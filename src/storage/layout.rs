@@ -10,7 +10,7 @@ use super::error::StorageError;
 use super::identity::Identity;
 use super::log_damage::files_with_suffix;
 use super::log_dir::{self, LogDir};
-use super::{access, fence, files};
+use super::{access, before_recovery, fence, files};
 
 /// The name of the backup in the directory that `etcdctl backup` writes. That can become a data directory.
 pub(crate) const BACKUP_NAME: &str = "quorate-backup.gz";
@@ -151,7 +151,8 @@ pub(crate) fn find_etcd(data_dir: &Path, wal_dir: Option<&Path>) -> Option<(Path
 
 /// Where the files of a member are if `-data-dir` names the parent of a data directory, or `member/` itself.
 fn wrong_levels(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
-    let children = files::names(data_dir).unwrap_or_default();
+    let mut children = files::names(data_dir).unwrap_or_default();
+    children.retain(|name| before_recovery::number_of(name).is_none());
     children.into_iter().map(|child| data_dir.join(child).join("member")).chain([data_dir.to_owned()])
 }
 
@@ -169,6 +170,7 @@ fn unrelated_files(dir: &Path, known: &[&str], log: &Path, audience: Audience) -
     let is_own = |name: &str| {
         known.contains(&name)
             || name.strip_prefix(RETIRED_PREFIX).is_some_and(|number| number.parse::<u32>().is_ok())
+            || before_recovery::number_of(name).is_some()
             || name == files::LOST_FOUND
             || name.ends_with(files::TMP_SUFFIX)
             || log.starts_with(absolute.join(name))

@@ -16,6 +16,9 @@ use super::log_damage::log_files;
 
 const PREFIX: &str = "quorate-log-";
 
+/// Marks a log whose other files were moved aside.
+const FORMER_PREFIX: &str = "former-";
+
 /// The directory of a member's log. It may not exist yet.
 pub(super) struct LogDir {
     pub path: PathBuf,
@@ -105,10 +108,24 @@ impl LogDir {
 #[cfg(feature = "server")]
 pub(super) fn retire(log: &Path, member: &Path) -> Result<(), StorageError> {
     let Some(name) = log.file_name().filter(|_| log.is_dir()) else { return Ok(()) };
-    let retired = log.with_file_name(format!("former-{}", name.display()));
+    let retired = log.with_file_name(format!("{FORMER_PREFIX}{}", name.display()));
     fs::rename(log, &retired).context("renaming", log)?;
     files::sync_parent(&retired)?;
     LogDir::new(retired, true)?.record(member).map(drop)
+}
+
+/// Like `retire`, before the directory `member` moves. The reference changes first, so that this can be repeated
+/// after a crash.
+pub(super) fn retire_in_place(member: &Path) -> Result<(), StorageError> {
+    let Some((log, _)) = read_reference(member)? else { return Ok(()) };
+    let name = log.file_name().unwrap_or_default().to_string_lossy();
+    let name = name.trim_start_matches(FORMER_PREFIX);
+    let (active, retired) = (log.with_file_name(name), log.with_file_name(format!("{FORMER_PREFIX}{name}")));
+    LogDir::new(retired.clone(), true)?.record(member)?;
+    if active.is_dir() {
+        fs::rename(&active, &retired).context("renaming", &active)?;
+    }
+    files::sync_parent(&retired)
 }
 
 /// Returns the paths in the file `member/log`: the log, and the directory for which it was written.

@@ -15,6 +15,7 @@
 //!     snap                  a file that keeps an etcd from starting empty
 //!     snap.etcd/, wal.etcd/ the files of an etcd that the member has taken over; not used any more
 //! DATA-DIR/proxy            keeps that etcd from starting
+//! DATA-DIR/before-recovery-N/  the data directory of a member that has given way to a recovered one
 //! ```
 //!
 //! Invariants:
@@ -34,6 +35,7 @@
 //! but no other rules of raft.
 
 mod access;
+mod before_recovery;
 mod check;
 mod checkpoint;
 mod checksum;
@@ -60,8 +62,10 @@ mod salvage;
 mod set_aside;
 #[cfg(test)]
 mod tests;
+mod unlocked_notes;
 mod unread_log;
 
+pub(crate) use before_recovery::{before_recoveries, move_before_recovery};
 pub(crate) use check::read_stopped;
 pub use check::{CheckReport, check};
 pub use checkpoint::{Checkpoints, LoadedCheckpoint};
@@ -83,6 +87,7 @@ pub(crate) use owner::Owner;
 #[cfg(feature = "server")]
 pub(crate) use read_ahead::read_ahead;
 pub use recovery::{Recovered, Storage};
+pub(crate) use unlocked_notes::UnlockedNote;
 #[cfg(feature = "server")]
 pub(crate) use {
     fence::{fence_etcd, is_fenced},

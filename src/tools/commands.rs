@@ -4,7 +4,7 @@ use super::launchers::{self, Program};
 use super::tool::{self, Tool, usage, with_text};
 use super::{
     archive, backup, cert, changes, check, cli, demo, etcdctl, gateway, healing, import, limit, manual,
-    member, restore, status, swap, undo, utl, v2,
+    member, recover, restore, status, swap, undo, utl, v2,
 };
 #[cfg(feature = "v3")]
 use super::{ctl, dns, follow, services};
@@ -64,6 +64,7 @@ const COMMANDS: &[Command] = &[
     tool::<undo::Args>("undo PREFIX --to 10m", "bring keys back after a mistake"),
     tool::<healing::Args>("healing [on|off]", "show or change how dead members are replaced"),
     tool::<limit::Args>("limit", "set quotas for prefixes, and rates for users"),
+    tool::<recover::Args>("recover [DATA-DIR]", "continue after most voters are lost for good"),
     Command {
         usage: "restore FILE [FLAGS]",
         summary: "create a member of a new cluster from a backup",

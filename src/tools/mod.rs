@@ -34,6 +34,7 @@ mod listener;
 mod lookup;
 mod manual;
 mod member;
+mod recover;
 mod remote;
 mod restore;
 #[cfg(feature = "v3")]

@@ -4,7 +4,7 @@ use crate::server::print_problem;
 use crate::text::printable;
 use std::ffi::OsString;
 use std::fmt::Display;
-use std::io::{self, Write as _};
+use std::io::{self, IsTerminal as _, Write as _};
 use std::process::ExitCode;
 use tracing::Level;
 
@@ -66,6 +66,17 @@ pub(super) fn print(text: &str) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
         printed => printed,
     }
+}
+
+/// Asks the user a question, and returns whether the answer is yes. A script must use the `options` instead.
+pub(super) fn confirm(question: &str, options: &str) -> Result<bool, Failure> {
+    if !io::stdin().is_terminal() {
+        return Err(format!("nothing was changed: there is no terminal to ask, so use {options}").into());
+    }
+    writeln!(io::stdout(), "{question} Type yes or no.")?;
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer)?;
+    Ok(answer.trim().eq_ignore_ascii_case("yes"))
 }
 
 /// Ends a command that only prints.

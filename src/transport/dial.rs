@@ -78,6 +78,7 @@ pub(super) async fn connect(
             cluster: shared.identity.cluster_id,
             member: to,
             incarnation: shared.inbox.known_incarnation(to),
+            disputed: shared.inbox.disputed_recoveries(),
         };
         let mut client = PeerClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
         let answer = client.identify(question).await.map_err(|status| no_answer(&status))?.into_inner();

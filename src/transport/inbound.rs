@@ -223,7 +223,8 @@ impl peer_server::Peer for Service {
     ) -> Result<Response<IdentifyResponse>, Status> {
         let connection = request.extensions().get::<ConnectionState>().cloned();
         let connection = connection.ok_or_else(|| Status::internal("the connection has no state"))?;
-        let IdentifyRequest { asker, challenge, report, cluster, member, incarnation } = request.into_inner();
+        let IdentifyRequest { asker, challenge, report, cluster, member, incarnation, disputed } =
+            request.into_inner();
         let Shared { identity, inbox, config, .. } = &*self.0.shared;
         let is_expected =
             [0, identity.key.fingerprint()].contains(&incarnation) && inbox.known_incarnation(asker) != 0;
@@ -232,6 +233,10 @@ impl peer_server::Peer for Service {
             inbox.unverified_claim();
         } else if (cluster, member) == (identity.cluster_id, identity.member_id) && !is_expected {
             inbox.called(asker, incarnation, connection.certificate.is_some());
+        }
+        // Before the report, which must no longer invite the caller to give way.
+        if cluster == identity.cluster_id && !disputed.is_empty() {
+            inbox.disputes(asker, disputed);
         }
         let report = if report { inbox.report().await.ok() } else { None };
         Ok(Response::new(identity.key.sign_identity(&Identity {

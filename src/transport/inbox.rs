@@ -116,6 +116,12 @@ pub trait Inbox: Send + Sync + 'static {
     /// A peer answers with another data directory than the recorded one. `in_cluster` means that it reports
     /// a cluster which has recorded the new one.
     fn replaced(&self, peer: u64, in_cluster: bool);
+    /// Returns the ids of the recoveries that this member disputes. Each call names them.
+    fn disputed_recoveries(&self) -> Vec<u64> {
+        Vec::new()
+    }
+    /// An unverified caller disputes these recoveries.
+    fn disputes(&self, _from: u64, _recoveries: Vec<u64>) {}
     /// Requests this member's view of the cluster. The sender may be dropped without an answer.
     fn report(&self) -> oneshot::Receiver<Report>;
 }

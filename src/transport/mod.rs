@@ -71,7 +71,7 @@
 //!
 //! | another host | can |
 //! | --- | --- |
-//! | reaches the port and knows everything public | call `Identify`, and raise the alarm `SPLIT` with it, which stops nothing |
+//! | reaches the port and knows everything public | call `Identify`, and with it raise the alarm `SPLIT`, which stops nothing, or keep old members from following a recovery |
 //! | also has a certificate from the authority of the members | suspend a single voter, or the members of a cluster in which a voter has never run |
 //! | is at the URL of a hint, or at a former address of a member that is no longer listed | call `Identify`, and gets no messages for that member |
 //! | is at the listed address of a member that has moved | forward the connections to this member, and do everything |

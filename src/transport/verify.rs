@@ -186,17 +186,24 @@ impl Verifier {
         Ok(found)
     }
 
-    /// Asks the peer for its view of the cluster, wherever it answers.
+    /// Asks the peer for its view of the cluster, wherever it answers. A recovery counts only at a listed address,
+    /// because an operator may rehearse one on a copy of the data directory.
     ///
     /// # Errors
     /// The reason why it does not answer.
     pub(super) async fn report(&self) -> Result<MemberConnection, String> {
         let (listed, all) = (self.addresses.borrow().listed.clone(), self.urls());
         let others: Vec<_> = all.into_iter().filter(|url| !listed.contains(url)).collect();
-        match self.ask(&listed, true).await {
-            Err(reason) => self.ask(&others, true).await.map_err(|_| reason),
-            found => found,
+        let reason = match self.ask(&listed, true).await {
+            Ok(found) => return Ok(found),
+            Err(reason) => reason,
+        };
+        let mut found = self.ask(&others, true).await.map_err(|_| reason)?;
+        if let Some(recoveries) = found.identity.report.as_mut().and_then(|report| report.recoveries.as_mut())
+        {
+            recoveries.own.iter_mut().for_each(|recovery| recovery.invites = false);
         }
+        Ok(found)
     }
 
     /// Connects to the peer at a URL.

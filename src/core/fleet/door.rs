@@ -4,15 +4,21 @@
 //! on the new state, and passes the result of a proposed change to [`Door::conclude`].
 
 use super::protocol::{AnsweredMember, JoinAnswer, JoinRequest, Verdict};
-use crate::replica::{ChangeError, Healing, MemberChange, MemberInfo, Newcomer, Outlook, Safety, gives_way};
+use crate::replica::{
+    ChangeError, Healing, Lineage, MemberChange, MemberInfo, Newcomer, Outlook, Safety, gives_way,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a member knows at one moment.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Door<'a> {
     /// The id of the cluster.
     pub cluster: u64,
-    /// Its members.
+    /// The id of the member.
+    pub id: u64,
+    /// The history of its data.
+    pub lineage: Lineage,
+    /// The members of the cluster.
     pub members: &'a BTreeMap<u64, MemberInfo>,
     /// `None` until the cluster has settings for self-healing.
     pub healing: Option<Healing>,
@@ -48,6 +54,9 @@ impl Door<'_> {
     /// read costs a message to every member.
     #[must_use]
     pub fn answer_at_once(&self, request: &JoinRequest) -> Option<Verdict> {
+        if let Some(verdict) = self.judge_history(request) {
+            return Some(verdict);
+        }
         match self.judge(request) {
             Judgement::Answer(full @ Verdict::Full { .. }) if self.is_current => Some(full),
             _ if !request.only_checks => None,
@@ -62,7 +71,7 @@ impl Door<'_> {
     #[must_use]
     pub fn judge(&self, request: &JoinRequest) -> Judgement {
         let JoinRequest { id, incarnation, declines_vote, .. } = *request;
-        if let Some(verdict) = self.judge_identity(request) {
+        if let Some(verdict) = self.judge_history(request).or_else(|| self.judge_identity(request)) {
             return Judgement::Answer(verdict);
         }
         if let Err(error) = self.settings().check_token_suffices(self.has_users, self.is_certified) {
@@ -134,6 +143,30 @@ impl Door<'_> {
         let newcomer = Newcomer { declines_vote: request.declines_vote, ..Newcomer::default() };
         self.settings().has_place(self.members, self.enabled_version, &newcomer, &request.zone)
             || self.outlook.is_some_and(|outlook| gives_way(self.members, outlook, &newcomer).is_some())
+    }
+
+    /// Returns the verdict if the data of the machine has another history. A leader must never replace such data.
+    fn judge_history(&self, request: &JoinRequest) -> Option<Verdict> {
+        let foreign = Some(Verdict::Foreign { member: self.id });
+        if request.cluster.is_some_and(|cluster| cluster != self.cluster) {
+            return foreign;
+        }
+        let of = |lineage: &Lineage, runs| if runs { lineage.clone().running() } else { lineage.clone() };
+        let (ours, theirs) = (of(&self.lineage, self.is_current), of(&request.lineage, request.leads));
+
+        // A member that a recovery has left behind is no second cluster, unless it has a leader.
+        match (ours.missed(&theirs), theirs.missed(&ours)) {
+            (None, None) => None,
+            (Some(missed), None) if missed.is_recovery && !self.is_current => {
+                Some(Verdict::Wait { reason: "it has the data from before a recovery".to_owned() })
+            }
+            (None, Some(missed)) if missed.is_recovery && !request.leads => Some(Verdict::Refused {
+                reason: "it was recovered from older data than this member has: save these keys with `quorate backup \
+                         --data-dir`, and move the data directory away"
+                    .to_owned(),
+            }),
+            _ => foreign,
+        }
     }
 
     /// Returns the verdict if it does not depend on a free place.

@@ -2,11 +2,11 @@
 
 use super::forwarder::Forwarder;
 use super::knowledge::Knowledge;
-use super::member::Member;
-use super::protocol::JoinRequest;
+use super::member::{FOREIGN, Member};
+use super::protocol::{JoinRequest, Verdict};
 use super::readiness::Readiness;
 use super::seeker::Seeker;
-use super::steps::{Action, Event, Route, Settings};
+use super::steps::{Action, Event, NoAnswer, Route, Settings};
 use std::time::Duration;
 
 /// The decisions of one process with a discovery token or a list.
@@ -42,12 +42,21 @@ impl Machine {
         self
     }
 
+    /// Tells a machine that has given way to a recovered member where that member runs. It then founds no cluster.
+    pub fn follow(&mut self, cluster: u64, peer_urls: Vec<String>) {
+        (self.knowledge.request.cluster, self.knowledge.has_met_cluster) = (Some(cluster), true);
+        self.knowledge.learn_members(peer_urls);
+    }
+
     /// Begins to look for the cluster, because the data directory is empty. `request` has a random id, and
     /// `founder_id` is the id that the machine has as a founder.
     pub fn seek(&mut self, now: Duration, mut request: JoinRequest, founder_id: u64) -> Action {
         // A forwarder that has got a place is listed with its earlier id.
         if let Role::Forwarder(_) = self.role {
-            (request.id, request.cluster) = (self.knowledge.request.id, self.knowledge.request.cluster);
+            request.id = self.knowledge.request.id;
+        }
+        if self.knowledge.has_met_cluster {
+            request.cluster = self.knowledge.request.cluster;
         }
         self.knowledge.request = request;
         let mut seeker = Seeker::new(now, founder_id);
@@ -66,6 +75,17 @@ impl Machine {
 
     /// Takes the result of the last action, and returns the next one.
     pub fn step(&mut self, now: Duration, event: Event) -> Action {
+        // Only a member can raise the alarm. The other roles must just learn nothing from another cluster.
+        let event = match event {
+            Event::Answered { url, answer }
+                if matches!(answer.verdict, Verdict::Foreign { .. })
+                    && !matches!(self.role, Role::Member(_)) =>
+            {
+                let reasons = vec![format!("{url}: this machine is refused, because {FOREIGN}")];
+                Event::Unanswered(NoAnswer { reasons, ..NoAnswer::default() })
+            }
+            event => event,
+        };
         let action = match &mut self.role {
             Role::Seeker(seeker) => seeker.step(&mut self.knowledge, now, event),
             Role::Member(member) => member.step(&mut self.knowledge, now, event),

@@ -1,15 +1,24 @@
 //! A member without a leader asks its cluster to list it. The cluster may have dropped it, or may have replaced all
 //! members that it knows. It keeps its id and its data.
+//!
+//! A leader asks too, but only the machines of its list or token that do not follow it. If they have formed a
+//! second cluster, the two would otherwise never meet.
 
 use super::knowledge::Knowledge;
-use super::protocol::{JoinAnswer, Verdict};
-use super::steps::{Action, Event, OwnState};
+use super::protocol::{JoinAnswer, JoinRequest, Verdict};
+use super::steps::{Action, Event, OwnState, Question};
 use super::token::Token;
 use std::time::Duration;
 
 /// A member asks after this many election timeouts without a leader. That is enough for an election.
 /// After its start, it waits only one, because the cluster may have dropped it meanwhile.
 const LOST_TIMEOUTS: u32 = 3;
+
+/// A leader looks for a second cluster once in this many election timeouts. The alarm lasts for twice as long.
+const SEARCH_TIMEOUTS: u32 = 5;
+
+pub(super) const FOREIGN: &str = "its data belongs to another cluster with the same token or list. It keeps its data: \
+    see SPLIT in deploy/repair.md";
 
 #[derive(Debug, Default)]
 pub(super) struct Member {
@@ -22,6 +31,10 @@ pub(super) struct Member {
     has_read_token: bool,
     /// The answer of this round without a decision.
     undecided: Option<Box<JoinAnswer>>,
+    /// When it last looked for a second cluster.
+    searched_at: Duration,
+    /// While it does so: the peer URLs of its followers.
+    followers: Option<Vec<String>>,
     /// Whether its cluster has ever given it a decision, which needs a quorum.
     pub(super) has_seen_quorum: bool,
 }
@@ -32,6 +45,17 @@ impl Member {
     }
 
     pub(super) fn step(&mut self, known: &mut Knowledge, now: Duration, event: Event) -> Action {
+        if let Event::Answered { url, answer } = &event
+            && let Verdict::Foreign { member } = answer.verdict
+        {
+            if self.followers.take().is_none() {
+                known.problem = format!("this member has asked {url}, but {FOREIGN}");
+            }
+            return Action::ReportSplit(member);
+        }
+        if self.followers.is_some() {
+            return self.search(known, event);
+        }
         match event {
             Event::Woke(Some(own)) => return self.on_wake(known, now, own),
             Event::Woke(None) => return Self::pause(known),
@@ -57,10 +81,40 @@ impl Member {
         self.on_answer(known, &answer)
     }
 
+    /// Continues the search for a second cluster, which begins with the token.
+    fn search(&mut self, known: &Knowledge, event: Event) -> Action {
+        let mut urls = known.urls();
+        match event {
+            // The token may belong to a cluster with another id.
+            Event::Token(Ok(Token::Owned(owner))) => urls.extend(owner.peer_urls()),
+            Event::Token(_) => {}
+            _ => urls.clear(),
+        }
+        urls.retain(|url| {
+            !self.followers.iter().flatten().chain(&known.request.peer_urls).any(|own| own == url)
+        });
+        urls.sort_unstable();
+        urls.dedup();
+        if urls.is_empty() {
+            self.followers = None;
+            return Self::pause(known);
+        }
+        let request = JoinRequest { only_checks: true, leads: true, ..known.request.clone() };
+        let limit = Some(known.timeouts(LOST_TIMEOUTS));
+        Action::Ask(Box::new(Question { request, urls, with_peers: false, at_once: true, limit }))
+    }
+
     fn on_wake(&mut self, known: &mut Knowledge, now: Duration, own: OwnState) -> Action {
         if !own.is_on_probation {
             known.probation.end();
         }
+        known.request.lineage = own.lineage;
+        if own.followers.is_some() && now >= self.searched_at + known.timeouts(SEARCH_TIMEOUTS) {
+            (self.searched_at, self.followers) = (now, own.followers);
+            known.learn_members(own.peer_urls);
+            return Action::ReadToken { is_needed: false };
+        }
+
         let (lost_after, began_at) = (known.timeouts(LOST_TIMEOUTS), *self.began_at.get_or_insert(now));
         if own.leader_contact.map_or(now < began_at + known.timeouts(1), |age| age < lost_after) {
             known.problem.clear();
@@ -84,7 +138,10 @@ impl Member {
                 "the cluster has users: it needs a certificate for members, or `quorate healing --newcomers open`"
             }
             Verdict::Refused { reason } => reason,
-            Verdict::Admitted { .. } | Verdict::Wait { .. } | Verdict::Replaced { .. } => "",
+            Verdict::Admitted { .. }
+            | Verdict::Wait { .. }
+            | Verdict::Replaced { .. }
+            | Verdict::Foreign { .. } => "",
         };
         if !reason.is_empty() {
             known.problem = format!(

@@ -14,6 +14,7 @@
 //! | has data | a leader | a member |
 //! | has data | no leader, but a member that lists it again | a member that returns |
 //! | has data | no leader, but a full cluster | a forwarder, after its probation |
+//! | has data | a member of another founding | a member with the alarm `SPLIT` |
 //! | forwards | a free place, or a standby that gives way | a newcomer, or a member that returns; it forwards until it serves |
 //!
 //! Invariants:

@@ -3,7 +3,7 @@
 //! A repeated question changes nothing, because the machine chooses its id. The fields with a default are
 //! missing in programs before 0.5.0.
 
-use crate::replica::{MemberInfo, Safety};
+use crate::replica::{Lineage, MemberInfo, Safety};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -39,6 +39,12 @@ pub struct JoinRequest {
     /// The machine only checks that the member is there. That answers at once, and admits nobody.
     #[serde(default)]
     pub only_checks: bool,
+    /// The history of its data. Empty without data, and before 0.7.0.
+    #[serde(default)]
+    pub lineage: Lineage,
+    /// The machine leads a cluster, and looks for a second one.
+    #[serde(default)]
+    pub leads: bool,
 }
 
 /// The answer of a member.
@@ -112,6 +118,11 @@ pub enum Verdict {
     Replaced {
         /// The id of that member.
         id: u64,
+    },
+    /// The member belongs to another cluster than the data of the machine. Both raise the alarm.
+    Foreign {
+        /// The id of the member.
+        member: u64,
     },
     /// An operator must change something first.
     Refused {

@@ -218,6 +218,7 @@ impl Seeker {
             Verdict::Full { .. } => return Action::Quit(Refusal::Full(answer.members.len())),
             Verdict::Replaced { id } => return Action::Quit(Refusal::Replaced(*id)),
             Verdict::Refused { reason } => return Action::Quit(Refusal::Refused(reason.clone())),
+            Verdict::Foreign { .. } => unreachable!("the machine takes it for no answer"),
             Verdict::NotCertified => {
                 self.awaited = Awaited::CertifiedClientPort;
                 let (cluster, urls) = (answer.cluster, known.urls());

@@ -2,7 +2,7 @@
 
 use super::protocol::{JoinAnswer, JoinRequest};
 use super::token::Token;
-use crate::replica::MemberInfo;
+use crate::replica::{Lineage, MemberInfo};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -54,6 +54,8 @@ pub enum Action {
     },
     /// Let the running member accept the messages of these members, and report [`Event::Woke`].
     Introduce(BTreeMap<u64, MemberInfo>),
+    /// Tell the running member that this one belongs to another founding, and report [`Event::Woke`].
+    ReportSplit(u64),
     /// Stop the member if it runs, and forward the clients. Then report [`Event::Woke`].
     Forward {
         /// The number of members of the full cluster.
@@ -120,6 +122,10 @@ pub struct OwnState {
     pub peer_urls: Vec<String>,
     /// Where the token alone admits nobody, it must not lead this member and its clients elsewhere either.
     pub trusts_token: bool,
+    /// The history of its data.
+    pub lineage: Lineage,
+    /// If it leads a cluster that heals itself: the peer URLs of the members that answer it.
+    pub followers: Option<Vec<String>>,
 }
 
 /// Why a machine without data cannot start.

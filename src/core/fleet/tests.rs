@@ -60,6 +60,8 @@ fn event(word: &str) -> Event {
             is_on_probation: true,
             peer_urls: vec!["old".into()],
             trusts_token: true,
+            lineage: crate::replica::Lineage::default(),
+            followers: None,
         };
         Event::Woke(Some(own))
     };

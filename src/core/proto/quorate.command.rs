@@ -36,6 +36,9 @@ pub struct Entry {
     /// Lets the short TTLs begin again, before anything expires. Needs version 6.
     #[prost(bool, tag = "9")]
     pub restart_ttls: bool,
+    /// If not 0, the random value of this cluster, unless it has one; see `state.Founding`. Needs version 8.
+    #[prost(fixed64, tag = "10")]
+    pub founding: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Acknowledged {

@@ -18,6 +18,9 @@ pub struct IdentifyRequest {
     pub member: u64,
     #[prost(fixed64, tag = "6")]
     pub incarnation: u64,
+    /// The caller's `Recoveries.disputed`.
+    #[prost(fixed64, repeated, tag = "7")]
+    pub disputed: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct IdentifyResponse {
@@ -91,6 +94,43 @@ pub struct Report {
     /// The member drops its state if a snapshot needs that memory. Otherwise it needs a lower quota.
     #[prost(bool, tag = "9")]
     pub drops_old_state: bool,
+    /// The member has had no leader since its start, or since it found that none can be elected. Programs before
+    /// 0.7.0 never say so.
+    #[prost(bool, tag = "10")]
+    pub is_stranded: bool,
+    /// The member neither votes nor campaigns.
+    #[prost(bool, tag = "11")]
+    pub abstains: bool,
+    #[prost(message, optional, tag = "12")]
+    pub recoveries: ::core::option::Option<Recoveries>,
+}
+/// What a member remembers about recoveries; see `replica::participation::recovery`. The format is durable, because
+/// the member also saves it as a note.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Recoveries {
+    /// The recoveries in which this member has continued alone, oldest first.
+    #[prost(message, repeated, tag = "1")]
+    pub own: ::prost::alloc::vec::Vec<Recovery>,
+    /// The ids of recoveries whose old cluster has turned out to run.
+    #[prost(fixed64, repeated, tag = "2")]
+    pub disputed: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Recovery {
+    /// Random.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// The end of the log before the recovery.
+    #[prost(uint64, tag = "2")]
+    pub last_index: u64,
+    #[prost(uint64, tag = "3")]
+    pub last_term: u64,
+    /// The members that the recovery has removed.
+    #[prost(fixed64, repeated, tag = "4")]
+    pub abandoned: ::prost::alloc::vec::Vec<u64>,
+    /// Whether the other members should give way. False after `-force-new-cluster`.
+    #[prost(bool, tag = "5")]
+    pub invites: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Position {

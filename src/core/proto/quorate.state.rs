@@ -159,6 +159,24 @@ pub struct Membership {
     /// Ids of removed members. They are never reused.
     #[prost(uint64, repeated, tag = "7")]
     pub removed: ::prost::alloc::vec::Vec<u64>,
+    /// Oldest first. Only with command version 8.
+    #[prost(message, repeated, tag = "8")]
+    pub foundings: ::prost::alloc::vec::Vec<Founding>,
+}
+/// A point at which a history began: the founding of the cluster, or a recovery. See `replica::state::lineage`.
+#[derive(serde::Serialize, serde::Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Founding {
+    /// Random.
+    #[prost(fixed64, tag = "1")]
+    pub value: u64,
+    /// The last log position before this point.
+    #[prost(uint64, tag = "2")]
+    pub after_index: u64,
+    #[prost(uint64, tag = "3")]
+    pub after_term: u64,
+    #[prost(bool, tag = "4")]
+    pub is_recovery: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Member {

@@ -158,6 +158,18 @@ pub enum Input {
         /// The peer.
         peer: u64,
     },
+    /// A member with the token or the list of this one belongs to another founding.
+    OtherFounding {
+        /// That member.
+        peer: u64,
+    },
+    /// A caller says that the cluster from before these recoveries still runs.
+    Disputed {
+        /// The id that it claims to have.
+        from: u64,
+        /// The ids of the recoveries.
+        recoveries: Vec<u64>,
+    },
     /// A peer sent messages.
     Frame {
         /// The peer.
@@ -443,6 +455,7 @@ pub struct Effects {
     pub(super) publish: bool,
     pub(super) participation: Option<ParticipationChange>,
     pub(super) lost_entries: Option<bool>,
+    pub(super) recoveries: bool,
     pub(super) split: bool,
     pub(super) unreadable: Option<Unreadable>,
     pub(super) ask_members: bool,
@@ -482,6 +495,8 @@ pub enum Effect {
     Participation(ParticipationChange),
     /// Whether this member lacks entries that it acknowledged has changed. Save it for a restart.
     LostEntries(bool),
+    /// [`Replica::recoveries`](super::Replica::recoveries) has changed. Save it for a restart.
+    Recoveries,
     /// [`Replica::split`](super::Replica::split) has changed.
     Split,
     /// This member rejected an entry of the leader because it cannot apply it.
@@ -543,8 +558,17 @@ impl Effects {
 
     /// Drops the messages, log writes and timers, for a member that does not take part in its cluster.
     pub(super) fn without_raft(self) -> Self {
-        let Self { publish, participation, lost_entries, split, ask_members, replies, .. } = self;
-        Self { publish, participation, lost_entries, split, ask_members, replies, ..Self::default() }
+        let Self { publish, participation, lost_entries, recoveries, split, ask_members, replies, .. } = self;
+        Self {
+            publish,
+            participation,
+            lost_entries,
+            recoveries,
+            split,
+            ask_members,
+            replies,
+            ..Self::default()
+        }
     }
 
     /// Calls `execute` for each effect, in the order that every caller needs.
@@ -560,6 +584,9 @@ impl Effects {
         self.writes.into_iter().map(Effect::Write).for_each(&mut execute);
         if self.publish {
             execute(Effect::Publish);
+        }
+        if self.recoveries {
+            execute(Effect::Recoveries);
         }
         if self.split {
             execute(Effect::Split);

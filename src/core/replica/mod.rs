@@ -53,6 +53,7 @@ mod peers;
 mod replication;
 mod requests;
 mod state;
+mod survivors;
 mod ttl;
 
 pub use crate::proto::command::migration_step::Step as MigrationStep;
@@ -60,8 +61,8 @@ pub use crate::proto::command::{
     Description, HealingSettings, Import, ImportedEvent, ImportedNode, MigrationCutOver, MigrationFailure,
     MigrationFinish, MigrationSource, Newcomer, Newcomers, Presence,
 };
-pub use crate::proto::peer::{Outlook, Reserve, Safety};
-pub use crate::proto::state::{Migration, MigrationPhase, StandbyKind};
+pub use crate::proto::peer::{Outlook, Recoveries, Recovery, Reserve, Safety};
+pub use crate::proto::state::{Founding, Migration, MigrationPhase, StandbyKind};
 pub use admission::capacity::LowSpace;
 pub use config::{Recovered, ReplicaConfig};
 pub use core::Replica;
@@ -78,6 +79,7 @@ pub use log::latency::DiskHealth;
 pub use log::position::LogPosition;
 pub use log::replay::Replay;
 pub(crate) use membership::healing::places::gives_way;
+pub use participation::recovery::Successor;
 pub use participation::verdict::{Participation, ParticipationChange, Problem, Split, SplitSign};
 pub use state::State;
 pub use state::alarms::{AlarmKind, RaisedAlarm};
@@ -86,6 +88,7 @@ pub use state::auth::encode as auth_record;
 pub use state::healed::Healed;
 pub use state::healing::{HEALING_VERSION, Healing};
 pub use state::limits::{LIMITS_MAX, LIMITS_VERSION, TenantLimits, UserLimit};
+pub use state::lineage::{FOUNDINGS_VERSION, Lineage};
 pub use state::members::MEMBERS_MAX;
 pub use state::members::{ChangeError, MemberChange, MemberInfo, Refused, Roster};
 pub use state::records::{membership as membership_record, node_pages};
@@ -94,5 +97,6 @@ pub use state::v3::V3_VERSION;
 pub use state::version::{
     AUTH_CHANGES_VERSION, COMMAND_VERSION, CommandVersions, ORIGINS_VERSION, Unreadable,
 };
+pub use survivors::{Obstacle, Survivor, Survivors};
 pub use ttl::renewal_queue::RenewalQueue;
 pub use ttl::renewals::is_renewal;

@@ -22,6 +22,12 @@ pub(crate) const TOKEN_IGNORED: Advice = Advice {
              join the others, stop it and move its data directory away (healing.md).",
 };
 
+/// An operator has forgotten the last step of a runbook for etcd.
+pub(crate) const FLAG_LEFT_OVER: Advice = Advice {
+    meaning: "a member still has -force-new-cluster, which it ignores because its last start had it too",
+    remedy: "Remove the flag or ETCD_FORCE_NEW_CLUSTER from its settings, and restart it.",
+};
+
 /// Returns the advice for an alarm by its name. `heals` says whether the cluster heals itself.
 pub(crate) fn of_alarm(name: &str, heals: bool) -> Advice {
     const FREE_SPACE: &str = "Free some space on the disk of its data directory.";
@@ -56,7 +62,7 @@ pub(crate) fn of_alarm(name: &str, heals: bool) -> Advice {
         "SUSPENDED" => ("it checks whether it still is a member", READ_LOG),
         "OUTDATED" => ("its program is too old", "Install the version of the other members."),
         "SPLIT" => (
-            "there is a second cluster with this ID",
+            "there is a second cluster with this ID or token",
             "Stop one of the two; the log names the other (repair.md).",
         ),
         _ => ("unknown", READ_LOG),

@@ -52,6 +52,8 @@ struct MemberStatus<'a> {
     alarm_advice: BTreeMap<&'static str, Advice>,
     /// Mistakes in the set-up of the cluster. They fail no health check.
     mistakes: Vec<Advice>,
+    /// What an operator should know, although nothing is wrong.
+    notices: Vec<String>,
     /// Why this member serves no keys.
     refusal: Option<String>,
     /// How many more voters can fail at the same time; `null` if no leader has said so.
@@ -63,6 +65,8 @@ struct MemberStatus<'a> {
     repairing: bool,
     /// The voters without which this member has found no quorum.
     awaited_voters: &'a [String],
+    /// Without a quorum, the name of the member with the newest log, on which `quorate recover` would work.
+    survivor: Option<&'a str>,
     /// Whether this member leads, and its discovery token belongs to another cluster.
     token_lost: bool,
     /// `X-Etcd-Index`.
@@ -172,7 +176,9 @@ pub(crate) fn document(app: &App) -> Bytes {
     let alarms: Vec<_> = status.alarms.iter().map(|alarm| alarm.name()).collect();
     let ready_standbys = status.reserve.filter(|_| heals).map(|reserve| reserve.standbys);
     let wastes_a_standby = healing.size == 2 && ready_standbys.is_some_and(|count| count > 0);
+    let leftovers = app.member.leftovers();
     let mistakes = [
+        leftovers.has_flag.then_some(advice::FLAG_LEFT_OVER),
         wastes_a_standby.then_some(advice::TWO_VOTERS),
         app.member.ignores_token().then_some(advice::TOKEN_IGNORED),
     ];
@@ -195,6 +201,7 @@ pub(crate) fn document(app: &App) -> Bytes {
         alarm_advice: alarms.iter().map(|name| (*name, advice::of_alarm(name, heals))).collect(),
         alarms,
         mistakes: mistakes.into_iter().flatten().collect(),
+        notices: leftovers.lost_writes,
         refusal: app.member.refusal().map(|refusal| refusal.to_string()),
         failures_survived: status.reserve.map(|reserve| reserve.failures),
         self_healing: heals,
@@ -205,6 +212,7 @@ pub(crate) fn document(app: &App) -> Bytes {
             .and_then(|outlook| outlook.safety)
             .is_some_and(|safety| safety.is_repairing),
         awaited_voters: &status.awaited_voters,
+        survivor: status.survivor.as_deref(),
         token_lost: status.has_lost_token,
         index: state.index,
         keys: state.nodes,

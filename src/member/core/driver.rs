@@ -22,8 +22,8 @@ use crate::member::disk::checkpoint;
 use crate::member::disk::checkpoint_plan::CheckpointPlan;
 use crate::member::disk::log_thread::DiskJob;
 use crate::member::memory::{MemoryBudget, OldState, Usage};
-use crate::member::peers::participation;
 use crate::member::peers::quorum::LeaderlessSurveys;
+use crate::member::peers::{participation, recovery};
 use crate::member::watch::AppliedBatch;
 use crate::member::{ServerError, StopCause};
 use crate::proto::command::ChangeKind;
@@ -120,7 +120,7 @@ impl Driver {
 
     async fn run_batches(&mut self) -> Result<(), ServerError> {
         let mut next_tick = self.context.clock.now() + self.tick;
-        participation::restore_objections(&mut self.replica, &self.context)?;
+        participation::restore_notes(&mut self.replica, &self.context)?;
         self.set_wall_clock();
         let mut wake_at = self.flush()?;
         loop {
@@ -290,6 +290,10 @@ impl Driver {
             }
             DriverInput::RequestsWaiting => {} // `take_batch` takes them afterwards
             DriverInput::Report { reply } => drop(reply.send(self.replica.report())),
+            DriverInput::Surveyed { reply } => drop(reply.send(self.replica.surveyed())),
+            DriverInput::Assess { reports, reply } => {
+                drop(reply.send(self.replica.assess_recovery(&reports)))
+            }
             DriverInput::CloneState { reply } => {
                 drop(reply.send(self.replica.has_keys().then(|| self.replica.state().clone())));
             }
@@ -315,12 +319,9 @@ impl Driver {
         // Some inputs also concern the driver.
         match &input {
             Input::Reports { reports, complete: true } => {
-                let awaited = self.leaderless_surveys.note(
-                    reports,
-                    self.context.status.load().status.id,
-                    &self.replica,
-                );
-                self.context.alarms.awaited_voters.store(Arc::new(awaited));
+                let id = self.context.status.load().status.id;
+                let lost = self.leaderless_surveys.note(reports, id, &self.replica);
+                self.context.alarms.lost_quorum.store(Arc::new(lost));
             }
             Input::Connected { .. } => self.forget_abandoned(now),
             Input::DiskSpace { low } => self.checkpoint_plan.set_low_space(*low),
@@ -456,8 +457,9 @@ impl Driver {
             Effect::Write(write) => self.write_to_log(write)?,
             Effect::Publish => self.publisher.publish(&self.replica, &self.context),
             Effect::Participation(change) => {
-                participation::on_change(&change, self.replica.state().applied, &self.context)?;
+                participation::on_change(&change, &self.replica, &self.context)?;
             }
+            Effect::Recoveries => recovery::save(&self.replica, &self.context),
             Effect::Split => participation::on_split(self.replica.split(), &self.context),
             Effect::LostEntries(lost) => participation::on_missing_entries(lost, &self.context),
             Effect::Unreadable(entry) => participation::on_unreadable_entry(&entry, &self.context),

@@ -4,8 +4,9 @@
 use super::change::{Change, ChangeReply};
 use super::waiters::ReadReply;
 use crate::proto::peer::Report;
-use crate::replica::{DroppedKeys, Input, LogPosition, State};
+use crate::replica::{DroppedKeys, Input, LogPosition, Obstacle, State, Survivors};
 use raft::eraftpb::Message;
+use std::collections::BTreeSet;
 use tokio::sync::oneshot;
 
 /// Capacity of the driver's queues. When they are full, clients get an error and messages of peers
@@ -20,6 +21,10 @@ pub(crate) enum DriverInput {
     RequestsWaiting,
     /// Another member requests a report of this member's view of the cluster.
     Report { reply: oneshot::Sender<Report> },
+    /// An operator needs a survey. The reply has the members to ask.
+    Surveyed { reply: oneshot::Sender<BTreeSet<u64>> },
+    /// Whether this member may continue alone, according to the answers to that survey.
+    Assess { reports: Vec<(u64, Report)>, reply: oneshot::Sender<Result<Survivors, Obstacle>> },
     /// A reader needs the applied state while none is published.
     ReadView { reply: ReadReply },
     /// An archive needs the whole state. There is none while the member loads a snapshot.

@@ -99,6 +99,7 @@ impl Publisher {
             Arc::ptr_eq(&known.members, &roster.members)
                 && Arc::ptr_eq(&known.introduced, &roster.introduced)
                 && known.command_version == roster.command_version
+                && known.disputed == roster.disputed
         });
         if !same_roster {
             let own_id = context.status.load().status.id;

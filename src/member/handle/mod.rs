@@ -7,10 +7,12 @@
 mod archive;
 mod changes;
 mod keys;
+mod recovery;
 mod reports;
 mod trial;
 
 pub(crate) use archive::{LogError, SharedLog};
+pub(crate) use recovery::Leftovers;
 
 use super::alarms::Alarms;
 use super::core::clock::ClusterClock;
@@ -47,6 +49,7 @@ struct Shared {
     has_lost_token: AtomicBool,
     /// Whether this member has a discovery token, but has not founded its cluster from it.
     has_unused_token: AtomicBool,
+    leftovers: SetOnce<Leftovers>,
     long_work: LongWork,
 }
 
@@ -76,6 +79,7 @@ impl Handle {
             is_founding,
             has_lost_token: AtomicBool::new(false),
             has_unused_token: AtomicBool::new(false),
+            leftovers: SetOnce::new(),
             long_work: LongWork::new(),
         }))
     }

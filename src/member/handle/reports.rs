@@ -62,7 +62,9 @@ impl Handle {
             ..known.status.clone()
         };
         if status.reserve.is_none() && !status.healthy {
-            status.awaited_voters.clone_from(&running.alarms.awaited_voters.load());
+            let lost = running.alarms.lost_quorum.load();
+            status.awaited_voters.clone_from(&lost.awaited_voters);
+            status.survivor.clone_from(&lost.survivor);
         }
         status.alarms.extend(running.alarms.all().filter_map(|(alarm, active)| active.then_some(alarm)));
         status.alarms.extend((!status.raised.is_empty()).then_some(Alarm::Raised));

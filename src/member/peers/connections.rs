@@ -6,6 +6,7 @@ use super::traffic::AppendCounter;
 use crate::member::core::input::DriverInput;
 use crate::member::progress::Progress;
 use crate::member::{DurationCounts, Latency, PeerTraffic, Traffic};
+use crate::proto::peer::Report;
 use crate::replica::{Input, Outgoing, State};
 use crate::transport::{self, PeerStats, RoundTrips, StatusAnswer, Transport};
 use arc_swap::ArcSwapOption;
@@ -137,6 +138,17 @@ impl Peers {
                 drop(driver.try_send(DriverInput::Replica(Input::Reports { reports, complete })));
             });
         }
+    }
+
+    /// Returns the reports of these peers when all have answered or failed. `None` if the transport has ended.
+    pub(crate) async fn reports(&self, asked: BTreeSet<u64>) -> Option<Vec<(u64, Report)>> {
+        let (sender, mut receiver) = mpsc::channel(1);
+        self.transport.load_full()?.request_reports(asked, move |reports, complete| {
+            if complete {
+                _ = sender.try_send(reports);
+            }
+        });
+        receiver.recv().await
     }
 
     /// Number of peers that this member has a connection to.

@@ -149,6 +149,14 @@ impl Inbox for MemberInbox {
         self.push(if in_cluster { Input::SecondCluster { peer } } else { Input::UnverifiedClaim });
     }
 
+    fn disputed_recoveries(&self) -> Vec<u64> {
+        self.roster.load().disputed.clone()
+    }
+
+    fn disputes(&self, from: u64, recoveries: Vec<u64>) {
+        self.push(Input::Disputed { from, recoveries });
+    }
+
     fn report(&self) -> oneshot::Receiver<peer::Report> {
         let (reply, answer) = oneshot::channel();
         let _ = self.driver.try_send(DriverInput::Report { reply });

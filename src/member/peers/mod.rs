@@ -6,5 +6,6 @@ pub(crate) mod connections;
 pub(crate) mod inbox;
 pub(crate) mod participation;
 pub(crate) mod quorum;
+pub(crate) mod recovery;
 pub(crate) mod snapshots;
 pub(crate) mod traffic;

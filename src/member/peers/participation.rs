@@ -12,12 +12,13 @@ use crate::member::{ServerError, StopCause};
 use crate::replica::{
     LogPosition, Participation, ParticipationChange, Problem, Replica, Split, SplitSign, Unreadable,
 };
-use crate::setting::{Audience, Setting};
+use crate::setting::Audience;
+use crate::storage::StorageError;
 use std::sync::atomic::Ordering;
 
 /// Advice for a member that may have the only copy of the data.
-pub(super) const RECOVERY: &str = "If a majority of the members have lost their data, keep this data directory: \
-    stop all members, start this one once with -force-new-cluster, and add the others again (deploy/repair.md)";
+pub(super) const RECOVERY: &str = "If a majority of the members have lost their data, keep this data directory, \
+    and run `quorate recover` where `quorate status` says (deploy/repair.md)";
 
 fn describe(problem: Problem) -> &'static str {
     match problem {
@@ -25,6 +26,7 @@ fn describe(problem: Problem) -> &'static str {
         Problem::Replaced => "its data directory is not the one that they know",
         Problem::Diverged => "its state differs from theirs",
         Problem::Conflict => "it has committed other log entries than they have",
+        Problem::Superseded => "its cluster was recovered from another member",
     }
 }
 
@@ -36,18 +38,19 @@ fn describe_answers(change: &ParticipationChange) -> String {
     change.answers.iter().map(answer).collect::<Vec<_>>().join("; ")
 }
 
-/// Reacts to a change of this member's participation. `applied` is the last applied log entry.
+/// Reacts to a change of this member's participation.
 ///
 /// # Errors
 /// Fails if the member must stop.
 pub(crate) fn on_change(
     change: &ParticipationChange,
-    applied: LogPosition,
+    replica: &Replica,
     context: &DriverContext,
 ) -> Result<(), ServerError> {
+    let applied = replica.state().applied;
     let suspended = matches!(change.now, Participation::Suspended(_));
     context.alarms.suspended.store(suspended, Ordering::SeqCst);
-    // A restart must not end a suspension; see `restore_objections`.
+    // A restart must not end a suspension; see `restore_notes`.
     if let Some(dir) = context.data_dir.upgrade() {
         notes::save_objectors(&dir, applied.index, &change.objectors);
     }
@@ -63,6 +66,7 @@ pub(crate) fn on_change(
             let id = context.status.load().status.id;
             return Err(ServerError::new(StopCause::LostData, replaced_message(id, context.audience)));
         }
+        Participation::Ended(Problem::Superseded) => return Err(super::recovery::give_way(replica, context)),
         Participation::Ended(Problem::Diverged | Problem::Conflict) => {
             stop_serving_diverged_state(&answers, applied, context);
         }
@@ -94,7 +98,7 @@ fn log_suspension(problem: Problem, change: &ParticipationChange, answers: &str,
             answers,
             "this member is suspended, because too many voters have another history. It may have the only \
              copy of acknowledged writes: stop it, and save them with `quorate backup --data-dir`. Then replace \
-             this member, or stop all others and start it with -force-new-cluster (deploy/repair.md)"
+             this member, or stop all others, start it again, and run `quorate recover` (deploy/repair.md)"
         ),
         _ => tracing::error!(
             answers,
@@ -120,15 +124,15 @@ fn leave(answers: &str, context: &DriverContext) {
     context.alarms.left.cancel();
 }
 
-/// Suspends a starting member if others objected to it before it stopped.
+/// Tells a starting member about its recoveries, and suspends it if others objected to it before it stopped.
 ///
 /// # Errors
-/// The note with the objections cannot be read.
-pub(crate) fn restore_objections(replica: &mut Replica, context: &DriverContext) -> Result<(), ServerError> {
+/// A note cannot be read.
+pub(crate) fn restore_notes(replica: &mut Replica, context: &DriverContext) -> Result<(), ServerError> {
     if let Some(dir) = context.data_dir.upgrade() {
-        let objectors =
-            notes::objectors(&dir).map_err(|error| ServerError::new(StopCause::Disk, error.to_string()))?;
-        replica.suspend_for(context.clock.now(), objectors);
+        let failed = |error: StorageError| ServerError::new(StopCause::Disk, error.to_string());
+        replica.restore_recoveries(notes::recoveries(&dir).map_err(failed)?);
+        replica.suspend_for(context.clock.now(), notes::objectors(&dir).map_err(failed)?);
     }
     Ok(())
 }
@@ -147,6 +151,8 @@ pub(crate) fn on_split(split: Option<Split>, context: &DriverContext) {
             "A caller reports an older cluster of this member, whose data directory may have been emptied or \
              restored from a copy"
         }
+        SplitSign::Founding => "A member with the same token or list belongs to another founding or recovery",
+        SplitSign::Recovery => "This member was recovered, but its old cluster still has a quorum",
     };
     tracing::warn!(
         member = format_args!("{member:x}"),
@@ -201,12 +207,12 @@ pub(crate) fn on_unreadable_entry(entry: &Unreadable, context: &DriverContext) {
 pub(crate) fn replaced_message(id: u64, audience: Audience) -> String {
     let remove =
         audience.choose(format!("`quorate ctl member remove {id:x}`"), "`Client::remove_member`".to_owned());
-    let (add, join, force) =
-        (audience.add_member(), audience.join(), audience.name(Setting::ForceNewCluster));
+    let (add, join) = (audience.add_member(), audience.join());
+    let recover = audience.choose("`quorate recover`", "`Server::recover`");
     format!(
         "the other members know member {id:x} with another data directory. Log entries that the member acknowledged are \
          missing in this one, so it must not vote. Put the old data directory back; or remove the member with \
          {remove}, add it again with {add}, and start it with an empty data directory and {join}. If the others have no \
-         leader, first start one that has its data with {force}"
+         leader, first use {recover} on one that has its data"
     )
 }

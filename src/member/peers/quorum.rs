@@ -3,22 +3,30 @@
 use super::participation::RECOVERY;
 use crate::proto::peer::Report;
 use crate::proto::state::Member;
-use crate::replica::Replica;
+use crate::replica::{Obstacle, Replica};
 
 /// A round takes about two seconds with the default heartbeat interval.
 const ROUNDS_PER_WARNING: u32 = 5;
+
+/// Why there is no quorum, and the way out. Empty while there is a leader.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LostQuorum {
+    /// The names and peer URLs of the voters without which there is none.
+    pub awaited_voters: Vec<String>,
+    /// The name of the member that an operator could recover.
+    pub survivor: Option<String>,
+}
 
 /// Number of consecutive surveys of the other members without a leader.
 #[derive(Default)]
 pub(crate) struct LeaderlessSurveys(u32);
 
 impl LeaderlessSurveys {
-    /// Takes the answers to a complete survey, and returns the voters without which there is no quorum. Logs
-    /// advice for the operator after every [`ROUNDS_PER_WARNING`] rounds.
-    pub(crate) fn note(&mut self, reports: &[(u64, Report)], id: u64, replica: &Replica) -> Vec<String> {
+    /// Takes the answers to a complete survey. Logs advice for the operator after every [`ROUNDS_PER_WARNING`] rounds.
+    pub(crate) fn note(&mut self, reports: &[(u64, Report)], id: u64, replica: &Replica) -> LostQuorum {
         if !replica.has_lost_leader() {
             self.0 = 0;
-            return Vec::new();
+            return LostQuorum::default();
         }
         self.0 += 1;
         let own = (id, replica.report());
@@ -32,7 +40,12 @@ impl LeaderlessSurveys {
                 warn_of_silence(replica);
             }
         }
-        awaited
+        let survivor = match replica.assess_recovery(reports) {
+            Ok(_) => replica.state().members.get(&id).map(|info| info.name.clone()),
+            Err(Obstacle::NewerLog(name)) => Some(name),
+            Err(_) => None,
+        };
+        LostQuorum { awaited_voters: awaited, survivor }
     }
 }
 

@@ -199,6 +199,12 @@ impl Agent {
                     return Ok(Outcome::Joined(Joined { cluster_id: cluster, member_id: id, members }));
                 }
                 Action::Introduce(members) => self.introduce(host, members),
+                Action::ReportSplit(member) => {
+                    if let Host::Member { handle, .. } = host {
+                        handle.report_split(member);
+                    }
+                    self.woke(host)
+                }
                 Action::Forward { members } => return Ok(Outcome::Forward(members)),
                 Action::Restart => return Ok(Outcome::Restart),
                 Action::Quit(refusal) => return Err(error_for(refusal)),
@@ -240,7 +246,14 @@ impl Agent {
         let checked = summary
             .healing_settings()
             .check_token_suffices(summary.auth.enabled, self.client.checks_certificates);
+        let answers = |id| status.outlook.as_ref().is_none_or(|outlook| outlook.silence_of(id).is_zero());
+        let followers = (status.leader == status.id && summary.healing_settings().is_on).then(|| {
+            let followers = summary.members.values().filter(|member| answers(member.id));
+            followers.flat_map(|member| member.peer_urls.clone()).collect()
+        });
         Event::Woke(Some(OwnState {
+            lineage: summary.lineage(),
+            followers,
             leader_contact: status.leader_contact,
             is_on_probation: status.is_on_probation,
             peer_urls: summary.members.values().flat_map(|member| member.peer_urls.clone()).collect(),

@@ -103,7 +103,8 @@ async fn join(
         return Err((StatusCode::FORBIDDEN, "the challenge has expired"));
     }
     let cluster = door.handle.status().cluster_id;
-    if request.cluster.is_some_and(|wanted| wanted != cluster) {
+    // Two clusters at one discovery token must report each other. The token of a list is no such sign.
+    if request.cluster.is_some_and(|wanted| wanted != cluster) && (door.has_list || !request.leads) {
         return Err((StatusCode::FORBIDDEN, "this member belongs to another cluster"));
     }
 
@@ -114,6 +115,9 @@ async fn join(
         }
         Err(reason) => Verdict::Refused { reason },
     };
+    if matches!(verdict, Verdict::Foreign { .. }) {
+        door.handle.report_split(request.id);
+    }
     let answer = door.with_door(is_certified, |door| door.answer(&request, verdict));
     let body = serde_json::to_vec(&answer).map_err(|_| INVALID)?;
     Ok(([(PROOF_HEADER, token.prove(Proved::Answer { request_proof, body: &body }))], body))
@@ -146,6 +150,8 @@ impl Doorway {
         let (status, summary) = (self.handle.status(), self.handle.summary());
         decide(&Door {
             cluster: status.cluster_id,
+            id: status.id,
+            lineage: summary.lineage(),
             members: &summary.member_infos,
             healing: summary.healing,
             enabled_version: summary.enabled_version,

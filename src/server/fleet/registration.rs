@@ -4,8 +4,10 @@
 //! alarm `SPLIT`, they no longer write to the token.
 
 use crate::discovery::{self, DiscoveryService, RunningCluster};
+use crate::fleet::Claim;
 use crate::member::handle::Handle;
 use crate::member::{Alarm, ids};
+use crate::setting::Audience;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -30,8 +32,7 @@ pub(crate) async fn keep_registered(service: DiscoveryService, handle: Handle) {
         sleep(INTERVAL).await;
         let (status, summary) = (handle.status(), handle.summary());
         let healing = summary.healing_settings();
-        // The outdated one of two clusters must not attract new machines.
-        if status.leader != status.id || !healing.is_on || status.alarms.contains(&Alarm::Split) {
+        if status.leader != status.id || !healing.is_on {
             checked = None;
             handle.set_token_lost(false);
             continue;
@@ -41,6 +42,15 @@ pub(crate) async fn keep_registered(service: DiscoveryService, handle: Handle) {
         peer_urls.sort_unstable();
         peer_urls.dedup();
         if checked.as_ref().is_some_and(|(known, at)| *known == peer_urls && at.elapsed() < CHECK_INTERVAL) {
+            continue;
+        }
+
+        // The outdated one of two clusters must not attract new machines.
+        if status.alarms.contains(&Alarm::Split) {
+            if let Ok(token) = discovery::read_token(&service, ids::cluster_id, Audience::Operator).await {
+                handle.set_token_lost(token.claim(status.cluster_id, &peer_urls) == Claim::Lost);
+            }
+            checked = Some((peer_urls, Instant::now()));
             continue;
         }
 

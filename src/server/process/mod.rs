@@ -1,9 +1,11 @@
 //! Runs the server as a process: signals, and messages to systemd.
 
+pub(crate) mod orders;
 mod systemd;
 
 use super::config::{Config, HttpUrl};
 use super::fleet::agent::SharedMachine;
+use super::launch::Purpose;
 use super::running::Server;
 use super::start::listen::KeptPorts;
 use super::start::way::Way;
@@ -11,6 +13,8 @@ use super::{ServerError, StartError};
 use crate::fleet::Readiness;
 use crate::logging;
 use crate::member::StopCause;
+use orders::{Answer, Mailbox, Order};
+use std::ops::ControlFlow::{Break, Continue};
 use std::process::ExitCode;
 use std::time::Duration;
 use systemd::Systemd;
@@ -104,57 +108,84 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
         Err(error) => return fail(&format!("cannot listen for SIGHUP: {error}")),
     };
     let machine = SharedMachine::new(&config, true);
-    let (mut warnings, mut is_full, mut kept) = (warnings, false, KeptPorts::default());
+    let (mut warnings, mut purpose, mut kept) = (warnings, Purpose::Run, KeptPorts::default());
+    let (mailbox, mut order) = (Mailbox::new(&config.data_dir()), None::<Order>);
     loop {
         let phase = watch::Sender::default();
         let reporter = tokio::spawn(report_start(systemd, phase.subscribe(), machine.clone()));
         let mut tasks = JoinSet::new();
+        let small_revisions = config.small_revisions || order.is_some_and(|order| order.small_revisions);
+        let config = Config { small_revisions, ..config.clone() };
         let launch = launch_when_admitted(
             &machine,
             &config,
             std::mem::take(&mut warnings),
-            is_full,
+            purpose,
             phase,
             &mut tasks,
             &mut kept,
         );
-        let server = tokio::select! {
-            server = launch => match server {
-                Ok(server) => server,
-                Err(error) => return fail(&error.for_operator()),
-            },
+        let launched = tokio::select! {
+            server = launch => server.map_err(|error| error.for_operator()),
             _ = terminate.recv() => return ExitCode::SUCCESS,
             _ = interrupt.recv() => return ExitCode::SUCCESS,
+        };
+        if let (Err(error), Some(order)) = (&launched, order) {
+            mailbox.reply(order, Answer::Failed(error.clone())).await;
+        }
+        let mut server = match launched {
+            Ok(server) => server,
+            Err(error) => return fail(&error),
         };
         systemd = match reporter.await {
             Ok(systemd) => systemd,
             Err(error) => return fail(&format!("cannot report the start to systemd: {error}")),
         };
 
-        let ended = tokio::select! {
-            ended = follow(&server, &machine, &mut systemd, hangup.as_mut()) => Some(ended.map(|()| "request")),
-            _ = terminate.recv() => Some(Ok("SIGTERM")),
-            _ = interrupt.recv() => Some(Ok("SIGINT")),
-            () = server.crowded_out.cancelled() => None,
+        let next = tokio::select! {
+            ended = follow(&server, &machine, &mut systemd, hangup.as_mut()) => match ended {
+                Err(end) if end.cause() == StopCause::Superseded && server.rejoins_by_itself() => {
+                    tracing::warn!("{end}");
+                    Continue((Purpose::Run, None))
+                }
+                ended => Break(ended.map(|()| "request")),
+            },
+            _ = terminate.recv() => Break(Ok("SIGTERM")),
+            _ = interrupt.recv() => Break(Ok("SIGINT")),
+            // The clients of this machine are better off with the members than with its old data.
+            () = server.crowded_out.cancelled() => Continue((Purpose::Forward, None)),
+            order = await_recovery(&mailbox, &server, order) => Continue((Purpose::Recover, Some(order))),
         };
-        if let Some(ended) = ended {
-            drop(kept);
-            return stop(server, systemd, ended).await;
-        }
-        // The clients of this machine are better off with the members than with its old data.
-        is_full = true;
-        if let Err(error) = server.stop_at_once().await {
-            return fail(&error.to_string());
+        (purpose, order) = match next {
+            Continue(next) => next,
+            Break(ended) => {
+                drop(kept);
+                return stop(server, systemd, ended).await;
+            }
+        };
+        match server.stop_at_once().await {
+            Err(error) if error.cause() != StopCause::Superseded => return fail(&error.to_string()),
+            _ => {}
         }
     }
 }
 
-/// Starts the member. While its cluster `is_full`, forwards its clients instead.
+/// Reports the end of the `last` recovery, and waits until an operator orders one.
+async fn await_recovery(mailbox: &Mailbox, server: &Server, last: Option<Order>) -> Order {
+    if let Some(order) = last {
+        let answer =
+            server.ready().await.map_or_else(|error| Answer::Failed(error.to_string()), |()| Answer::Done);
+        mailbox.reply(order, answer).await;
+    }
+    mailbox.await_confirmation(server).await
+}
+
+/// Starts the member. While its cluster is full, forwards its clients instead.
 async fn launch_when_admitted(
     machine: &SharedMachine,
     config: &Config,
     mut warnings: Vec<String>,
-    mut is_full: bool,
+    mut purpose: Purpose,
     phase: watch::Sender<String>,
     tasks: &mut JoinSet<()>,
     kept: &mut KeptPorts,
@@ -164,13 +195,13 @@ async fn launch_when_admitted(
             config.clone(),
             std::mem::take(&mut warnings),
             machine,
-            is_full,
+            purpose,
             phase.clone(),
             tasks,
             kept,
         );
         match Box::pin(launch).await {
-            Err(StartError::Full { .. }) if config.standby => is_full = true,
+            Err(StartError::Full { .. }) if config.standby => purpose = Purpose::Forward,
             launched => return launched,
         }
         // The tasks of the last attempt would still accept connections.
@@ -193,7 +224,8 @@ async fn stop(server: Server, mut systemd: Systemd, ended: Result<&str, ServerEr
             tracing::error!("this member must stop: {error}");
             let _ = server.shutdown().await;
             // A clone that starts again and again would displace its original when that one reboots.
-            return if error.cause() == StopCause::Copied {
+            // A member that has given way needs an operator.
+            return if matches!(error.cause(), StopCause::Copied | StopCause::Superseded) {
                 DO_NOT_RESTART.into()
             } else {
                 ExitCode::FAILURE

@@ -5,7 +5,7 @@
 //! id, because that is derived from its URLs and the token, and finds its registration at the
 //! discovery service.
 
-use super::force_new_cluster::{force_damaged, force_new_cluster, is_repeated};
+use super::force_new_cluster::{Order, force_damaged, force_new_cluster, had_flag, is_repeated};
 use super::member::RecoveredMember;
 use super::resume::{check_not_diverged, resume};
 use super::{dns, join, saved_data};
@@ -25,35 +25,38 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use tokio::sync::watch;
 
-/// Recovers the member from its data directory. If it `is_forced`, it continues without the other members.
+/// Recovers the member from its data directory. With an `order`, it continues without the other members.
 ///
 /// # Errors
 /// The directory is damaged.
-pub(crate) fn reopen(config: &Config, dir: &DataDir, is_forced: bool) -> Result<RecoveredMember, StartError> {
+pub(crate) fn reopen(
+    config: &Config,
+    dir: &DataDir,
+    order: Option<Order>,
+) -> Result<RecoveredMember, StartError> {
     let limits = history_limits(config);
     let identity =
         dir.identity()?.ok_or_else(|| StartError::Damaged("the file `identity` has disappeared".into()))?;
-    check_not_diverged(config, dir)?;
+    let is_new_order = order.is_some_and(|order| order == Order::Command || !had_flag(&config.data_dir()));
+    check_not_diverged(config, dir, is_new_order)?;
     // The member announces its present name, as in etcd.
     let identity = Identity { name: config.name.clone(), ..identity };
     let member = match resume(dir, identity.clone(), limits) {
         Err(StartError::Storage(StorageError::Corrupt { .. }))
-            if is_forced && identity.format == Identity::FORMAT && !is_repeated(dir)? =>
+            if order == Some(Order::Flag) && identity.format == Identity::FORMAT && !is_repeated(dir)? =>
         {
             return force_damaged(config, dir, identity, limits);
         }
         member => member?,
     };
-    if !is_forced {
-        return Ok(member);
-    }
+    let Some(order) = order else { return Ok(member) };
     if member.recovered.state.applied.index == 0 {
         saved_data::check_no_etcd_is_hidden(config)?;
     }
-    if let Some(backup) = saved_data::backup_in_data_dir(config) {
+    if let Some(backup) = saved_data::backup_in_data_dir(config).filter(|_| order == Order::Flag) {
         check_backup_is_not_needed(config, &member, &backup)?;
     }
-    force_new_cluster(config, dir, member)
+    force_new_cluster(config, dir, member, order)
 }
 
 /// With `-force-new-cluster`, a member keeps its own data, unless there is none.

@@ -1,5 +1,5 @@
-//! Recovery after a permanent loss of quorum (`-force-new-cluster`): a surviving member becomes the
-//! only member of its cluster.
+//! Recovery after a permanent loss of quorum (`quorate recover` or `-force-new-cluster`): a surviving member
+//! becomes the only member of its cluster.
 //!
 //! The member keeps its whole log, including entries that were never committed. Committed writes
 //! that only other members stored are lost. All other members are marked as removed, and can only
@@ -11,20 +11,42 @@
 
 use super::member::RecoveredMember;
 use super::numbers::renumber_alone;
-use crate::replica::{LogPosition, MemberInfo, Recovered, StandbyKind, State};
+use crate::member::notes;
+use crate::replica::{LogPosition, Recovered, State, Survivor};
 use crate::server::StartError;
 use crate::server::config::Config;
-use crate::storage::{DataDir, Identity, StorageError};
+use crate::storage::{DataDir, Identity, StorageError, UnlockedNote};
 use crate::store::HistoryLimits;
 use crate::transfer::backup::{Salvaged, salvage};
-use raft::eraftpb::{ConfState, HardState};
-use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
-use std::sync::Arc;
+use std::path::Path;
 
 /// Name of the note which says that the last start had the flag. Without it, a flag that was left in a
-/// unit would end all watches at each restart, and accept the loss of writes after later damage.
+/// unit would split the cluster at the next restart, and accept the loss of writes after later damage.
 const NOTE: &str = "forced";
+
+/// How the operator has ordered a recovery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Order {
+    /// The member has asked nobody, so the others do not follow.
+    Flag,
+    /// The member has just found that no other one has a leader or a newer log.
+    Command,
+}
+
+impl Order {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Flag => "-force-new-cluster",
+            Self::Command => "recovery",
+        }
+    }
+}
+
+/// Whether the last start with this data had the flag, also in the directory of which this one is a copy.
+pub(crate) fn had_flag(data_dir: &Path) -> bool {
+    UnlockedNote::new(data_dir, NOTE).exists()
+}
 
 /// The content of the note. It differs in a copy of the directory, which may lack writes again. But it
 /// is the same if the files were overwritten with a copy, or if their volume was rolled back.
@@ -34,7 +56,7 @@ fn mark_of(dir: &DataDir) -> Option<Vec<u8>> {
     Some(format!("{} {}", file.ino(), created.unwrap_or_default().as_nanos()).into_bytes())
 }
 
-/// Whether the flag was probably left in a unit.
+/// Whether the last start had the flag, and used this very directory.
 pub(super) fn is_repeated(dir: &DataDir) -> Result<bool, StorageError> {
     Ok(dir.note(NOTE)? == mark_of(dir))
 }
@@ -48,16 +70,25 @@ pub(crate) fn note_start(dir: &DataDir, is_forced: bool) -> Result<(), StorageEr
     }
 }
 
-/// Removes all other members from the cluster.
+/// Removes all other members from the cluster, unless the flag was left over.
 pub(crate) fn force_new_cluster(
     config: &Config,
     dir: &DataDir,
     member: RecoveredMember,
+    order: Order,
 ) -> Result<RecoveredMember, StartError> {
     let own = member.identity.member_id;
     let mut state = member.recovered.state.clone();
     state.replay(&member.recovered.entries).map_err(StartError::Damaged)?;
-    if state.members.keys().eq([&own]) && state.membership.voters == [own] {
+    let is_alone = state.members.keys().eq([&own]) && state.membership.voters == [own];
+    if order == Order::Flag && !is_alone && had_flag(&config.data_dir()) {
+        tracing::warn!(
+            "-force-new-cluster: the last start had this flag too, so it removes no member. Remove the flag. If the \
+             quorum is lost again, run `quorate recover`"
+        );
+        return Ok(member);
+    }
+    if order == Order::Flag && is_alone {
         tracing::warn!(
             "-force-new-cluster: this member is already the only member of its cluster; remove the flag"
         );
@@ -72,7 +103,7 @@ pub(crate) fn force_new_cluster(
         }
     }
     let highest = LogPosition { term: member.recovered.hard_state.term, ..state.applied };
-    let alone = continue_alone(config, state, &member.identity, highest);
+    let alone = continue_alone(config, dir, order, state, &member.identity, highest)?;
     member.storage.checkpoints.save(alone.base, alone.state.clone().into_records())?;
     crash_point!("force.checkpointed");
     member.storage.log.reset(alone.base, &alone.hard_state)?;
@@ -97,35 +128,46 @@ pub(super) fn force_damaged(
          {}/*.damaged",
         dir.log_path().display()
     );
-    let recovered = continue_alone(config, state, &identity, highest);
+    let recovered = continue_alone(config, dir, Order::Flag, state, &identity, highest)?;
     let storage =
         dir.replace_storage(recovered.base, recovered.state.clone().into_records(), &recovered.hard_state)?;
     Ok(RecoveredMember { identity, storage, recovered, new_log_bytes: 0 })
 }
 
-fn continue_alone(config: &Config, mut state: State, identity: &Identity, highest: LogPosition) -> Recovered {
-    let own = identity.member_id;
-    let removed: Vec<u64> = state.members.keys().copied().filter(|id| *id != own).collect();
-    // The last log entries may have removed this member. It stays a member anyway.
-    let unlisted = || MemberInfo { peer_urls: identity.peer_urls.clone(), ..MemberInfo::default() };
-    let info = state.members.get(&own).cloned().unwrap_or_else(unlisted);
-    let info = MemberInfo { standby: false, standby_kind: StandbyKind::Unknown, ..info };
-    state.members = Arc::new(BTreeMap::from([(own, info)]));
-    Arc::make_mut(&mut state.removed).extend(&removed);
-    Arc::make_mut(&mut state.removed).remove(&own);
-    state.membership = ConfState::from((vec![own], vec![]));
-    renumber_alone(&mut state, config);
-    let base = LogPosition {
-        index: highest.index.max(state.applied.index).saturating_add(1),
-        term: highest.term.max(state.applied.term).saturating_add(1),
+/// Returns the state of the member without the others, and saves the note of this recovery.
+fn continue_alone(
+    config: &Config,
+    dir: &DataDir,
+    order: Order,
+    mut state: State,
+    identity: &Identity,
+    highest: LogPosition,
+) -> Result<Recovered, StorageError> {
+    renumber_alone(&mut state, config, order.name());
+    let survivor = Survivor {
+        id: identity.member_id,
+        peer_urls: identity.peer_urls.clone(),
+        highest,
+        recovery: rand::random_range(1..=u64::MAX),
+        invites: order == Order::Command,
     };
-    state.applied = base;
+    let (alone, recovery) = survivor.continue_alone(state);
     tracing::warn!(
-        index = base.index,
-        removed = removed.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(","),
-        "-force-new-cluster: this member is now the only one of its cluster. Remove the flag. Before you start \
-         another member, empty its data directory and add it with `quorate ctl member add`"
+        index = alone.base.index,
+        removed = recovery.abandoned.iter().map(|id| format!("{id:x}")).collect::<Vec<_>>().join(","),
+        "{}: this member is now the only one of its cluster. {}",
+        order.name(),
+        match order {
+            Order::Flag =>
+                "Remove the flag. Before you start another member, empty its data directory and add it \
+                with `quorate ctl member add`",
+            Order::Command => "The other members give way when they reach it",
+        }
     );
-    let hard_state = HardState { term: base.term, commit: base.index, ..HardState::default() };
-    Recovered { base, state, entries: Vec::new(), hard_state, clock: None, lost_entries: false }
+    if !recovery.abandoned.is_empty() {
+        let mut recoveries = notes::recoveries(dir)?;
+        recoveries.own.push(recovery);
+        notes::save_recoveries(dir, &recoveries)?;
+    }
+    Ok(alone)
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod bootstrap;
 mod dns;
+pub(super) mod follow;
 pub(super) mod force_new_cluster;
 pub(crate) mod join;
 pub(super) mod keyless;

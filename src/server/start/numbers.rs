@@ -20,8 +20,8 @@ pub(crate) fn renumbering_warning(config: &Config) -> &'static str {
     if config.small_revisions { SMALL_STEP } else { JUMP }
 }
 
-/// Raises the numbers of a member that continues alone.
-pub(super) fn renumber_alone(state: &mut State, config: &Config) {
+/// Raises the numbers of a member that continues alone. `cause` begins the line in the log.
+pub(super) fn renumber_alone(state: &mut State, config: &Config, cause: &str) {
     if config.small_revisions {
         state.renumber_by_small_step(Renumbering::IndexAndRevision);
     } else {
@@ -30,6 +30,6 @@ pub(super) fn renumber_alone(state: &mut State, config: &Config) {
     // During a migration, the etcd assigns the numbers.
     if !state.is_migrating() {
         let (revision, v2_index) = (state.store.revision(), state.store.index());
-        tracing::warn!(revision, v2_index, "-force-new-cluster: {}", renumbering_warning(config));
+        tracing::warn!(revision, v2_index, "{cause}: {}", renumbering_warning(config));
     }
 }

@@ -87,10 +87,14 @@ fn build_state(records: Records, limits: HistoryLimits) -> Result<State, StartEr
 }
 
 /// Fails if the state differs from the other members, unless the operator has accepted it.
-/// Forgets the objections to a state that the operator has accepted.
-pub(super) fn check_not_diverged(config: &Config, dir: &DataDir) -> Result<(), StartError> {
+/// Forgets the objections to a state that the operator has accepted, or that `is_recovered`.
+pub(super) fn check_not_diverged(
+    config: &Config,
+    dir: &DataDir,
+    is_recovered: bool,
+) -> Result<(), StartError> {
     if let Some(index) = notes::objected_at(dir)?
-        && (config.force_new_cluster || config.accept_state_at == Some(index))
+        && (is_recovered || config.accept_state_at == Some(index))
     {
         tracing::warn!(index, "starting with a data directory to which other members have objected");
         notes::forget_objections(dir)?;

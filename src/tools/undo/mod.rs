@@ -8,7 +8,7 @@ use crate::proto::undo::{Outcome, Page, Results, Step, Steps};
 use crate::store::v3::KeyRange;
 use crate::tools::connection::ConnectionArgs;
 use crate::tools::remote::Remote;
-use crate::tools::tool::{Failure, Tool};
+use crate::tools::tool::{Failure, Tool, confirm};
 use crate::transfer::backup::BackupError;
 use crate::transfer::point::{Point, now_ms, parse_point, show_time};
 use crate::transfer::progress::Progress;
@@ -20,7 +20,6 @@ use prost::Message as _;
 use report::{Report, say, writes};
 use reqwest::Method;
 use std::collections::BTreeMap;
-use std::io::{self, IsTerminal as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -136,7 +135,7 @@ async fn undo(args: &Args) -> Result<(), Failure> {
         plan::save(path, &batches)?;
         return Ok(say(&format!("Nothing was changed. To make these changes: {}", applying(args, path)))?);
     }
-    if !args.yes && !confirm()? {
+    if !args.yes && !confirm("Make these changes?", "--yes or --plan")? {
         return Err("nothing was changed".into());
     }
     plan::save(path, &batches)?;
@@ -151,16 +150,6 @@ async fn undo(args: &Args) -> Result<(), Failure> {
 /// The command line that applies a plan.
 fn applying(args: &Args, plan: &Path) -> String {
     format!("quorate undo --apply {}{}", crate::text::quoted(plan), args.connection.shown())
-}
-
-fn confirm() -> Result<bool, Failure> {
-    if !io::stdin().is_terminal() {
-        return Err("nothing was changed: there is no terminal to ask, so use --yes or --plan".into());
-    }
-    say("Make these changes? Type yes or no.")?;
-    let mut answer = String::new();
-    io::stdin().read_line(&mut answer)?;
-    Ok(answer.trim().eq_ignore_ascii_case("yes"))
 }
 
 /// Returns all steps in one page.

@@ -204,6 +204,7 @@ impl Replica {
             let on_disk = self.log.persisted(&self.node);
             self.participant.check_matched(&mut self.node, &mut self.effects, status, on_disk);
             self.health.on_leader_contact(&self.node, now, status.can_stop);
+            self.participant.recovery_mut().on_leader_known();
             self.health.set_reserve(status.reserve);
             self.health.on_leader_commit(&self.node, status.commit);
             self.on_outlook(status.outlook.clone());

@@ -67,6 +67,9 @@ impl Replica {
         self.requests.resend_all();
         self.admission.on_leader_changed();
         self.health.on_leader_changed();
+        if self.node.status().leader != 0 {
+            self.participant.recovery_mut().on_leader_known();
+        }
         if let Some(lessor) = self.leader.take().and_then(Leader::step_down) {
             self.ttl.demote(lessor, now);
         }

@@ -46,6 +46,7 @@ impl Replica {
                 }
                 (MessageType::MsgAppend, Some(leader)) => {
                     leader.replication().shorten_repeated_probe(&self.node, &mut message);
+                    Participant::add_founding(&self.node, &mut message);
                 }
                 _ => {}
             }

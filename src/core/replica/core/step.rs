@@ -86,8 +86,10 @@ impl Replica {
             }
             Input::Reports { reports, complete } => self.on_reports(now, &reports, complete),
             Input::Called { from, incarnation, verified } => self.on_called(now, from, incarnation, verified),
-            Input::SecondCluster { peer } => {
-                self.participant.suspect_split(now, peer, SplitSign::DataDirectory);
+            Input::SecondCluster { peer } => self.suspect_split(now, peer, SplitSign::DataDirectory),
+            Input::OtherFounding { peer } => self.suspect_split(now, peer, SplitSign::Founding),
+            Input::Disputed { from, recoveries } => {
+                self.participant.on_disputed(&self.node, &mut self.effects, now, from, &recoveries);
             }
 
             // The disk.
@@ -129,8 +131,10 @@ impl Replica {
                 self.participant.introduce(&self.node, &mut self.effects, members);
             }
             Input::Called { from, incarnation, verified } => self.on_called(now, from, incarnation, verified),
-            Input::SecondCluster { peer } => {
-                self.participant.suspect_split(now, peer, SplitSign::DataDirectory);
+            Input::SecondCluster { peer } => self.suspect_split(now, peer, SplitSign::DataDirectory),
+            Input::OtherFounding { peer } => self.suspect_split(now, peer, SplitSign::Founding),
+            Input::Disputed { from, recoveries } => {
+                self.participant.on_disputed(&self.node, &mut self.effects, now, from, &recoveries);
             }
             Input::Reports { reports, complete } => {
                 if matches!(self.participation(), Participation::Suspended(_)) {

@@ -1,9 +1,11 @@
 //! Applies the verdict of `participation`, which can suspend or stop this member.
 
-use crate::proto::peer::Report;
+use crate::proto::peer::{Recoveries, Report};
 use crate::replica::core::Replica;
-use crate::replica::participation::verdict::{Participation, ParticipationChange, Problem, Split};
+use crate::replica::participation::recovery::{Successor, Survey};
+use crate::replica::participation::verdict::{Participation, ParticipationChange, Problem, Split, SplitSign};
 use crate::replica::state::members::Roster;
+use crate::replica::survivors::{self, Obstacle, Survivors};
 use raft::StateRole;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -55,8 +57,42 @@ impl Replica {
         }
     }
 
+    /// What [`Effect::Recoveries`](crate::replica::Effect::Recoveries) must save.
+    pub fn recoveries(&self) -> &Recoveries {
+        self.participant.recovery().saved()
+    }
+
+    /// At a start, the caller passes what it has saved, before the first flush.
+    pub fn restore_recoveries(&mut self, saved: Recoveries) {
+        self.participant.recovery_mut().restore(&self.node, &mut self.effects, saved);
+    }
+
+    /// The member to which this one has given way, after [`Problem::Superseded`].
+    pub fn successor(&self) -> Option<Successor> {
+        self.participant.recovery().successor()
+    }
+
+    /// Decides from a complete survey whether this member may continue alone.
+    ///
+    /// # Errors
+    /// Why it must not.
+    pub fn assess_recovery(&self, reports: &[(u64, Report)]) -> Result<Survivors, Obstacle> {
+        if matches!(self.participation(), Participation::Ended(_)) {
+            return Err(Obstacle::NoData);
+        }
+        let (own, mut reports) = (self.report(), self.by_member(reports));
+        reports.insert(self.node.id(), &own);
+        survivors::assess(&self.node, &reports)
+    }
+
     pub(super) fn tick_survey(&mut self) {
-        self.participant.tick(&self.node, &mut self.effects, self.membership.is_own_removal_committed());
+        let (is_removed, has_lost_leader) =
+            (self.membership.is_own_removal_committed(), self.has_lost_leader());
+        self.participant.tick(&self.node, &mut self.effects, is_removed, has_lost_leader);
+    }
+
+    pub(super) fn suspect_split(&mut self, now: Duration, member: u64, sign: SplitSign) {
+        self.participant.suspect_split(&self.node, now, member, sign);
     }
 
     pub(super) fn on_called(&mut self, now: Duration, from: u64, incarnation: u64, verified: bool) {
@@ -66,13 +102,31 @@ impl Replica {
     }
 
     pub(super) fn on_reports(&mut self, now: Duration, reports: &[(u64, Report)], complete: bool) {
-        // One answer per member.
-        let others = reports.iter().filter(|(from, _)| *from != self.node.id());
-        let reports: BTreeMap<u64, &Report> = others.map(|(from, report)| (*from, report)).collect();
         self.participant.on_answered(&self.node, complete);
+        let has_lost_leader = self.has_lost_leader() || !self.participant.takes_part();
+        let (own, reports, survey) =
+            (self.report(), self.by_member(reports), Survey { is_complete: complete, has_lost_leader });
+        let reports =
+            self.participant.watch_for_recovery(&mut self.node, &mut self.effects, &own, reports, survey);
+        if let Some(successor) = self.successor() {
+            // The slowest member may be the only one that has a leader.
+            if complete {
+                let answers = vec![(successor.member, Some(Problem::Superseded))];
+                let ended = Participation::Ended(Problem::Superseded);
+                self.obey(now, ParticipationChange { now: ended, answers, objectors: BTreeSet::new() });
+            }
+            return;
+        }
+
         let is_removed = self.membership.is_own_removal_committed();
         let verdict = self.participant.judge(&mut self.node, &mut self.effects, now, &reports, is_removed);
         self.obey(now, verdict);
+    }
+
+    /// Keeps one answer of each other member.
+    fn by_member<'a>(&self, reports: &'a [(u64, Report)]) -> BTreeMap<u64, &'a Report> {
+        let others = reports.iter().filter(|(from, _)| *from != self.node.id());
+        others.map(|(from, report)| (*from, report)).collect()
     }
 
     fn obey(&mut self, now: Duration, verdict: ParticipationChange) {

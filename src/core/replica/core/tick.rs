@@ -119,6 +119,7 @@ impl Replica {
         // The leader reports to itself too. After it has handed over, it is still up to date.
         self.health.on_leader_commit(&self.node, self.node.committed());
         if self.is_working() {
+            self.participant.recovery_mut().on_leader_known();
             let can_stop = self.peers.has_quorum_without(&self.node, self.node.id());
             self.health.on_leader_contact(&self.node, now, can_stop);
             self.health.set_reserve(Some(healing::reserve(&self.node, &self.peers, &self.admission)));

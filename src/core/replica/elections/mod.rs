@@ -39,10 +39,10 @@ pub(crate) struct Elections {
 }
 
 impl Elections {
-    /// The only voter campaigns at once, because it does not have to wait for other members.
+    /// The only member campaigns at once. A voter with standbys first asks them, because one may have been recovered.
     pub(crate) fn start(node: &mut RaftNode, rng: &mut ChaCha8Rng) -> Result<Self, raft::Error> {
         let mut early = Some(rng.random_range(1..=EARLY_CAMPAIGN_TICKS));
-        if node.is_single_voter() {
+        if node.is_single_voter() && node.state().members.len() < 2 {
             early = None;
             node.raw_mut().campaign()?;
         }

@@ -16,6 +16,7 @@ use crate::replica::requests::FORWARDED_BYTES;
 use crate::replica::state::alarms::AlarmKind;
 use crate::replica::state::codec_v3;
 use crate::replica::state::limits::LIMITS_VERSION;
+use crate::replica::state::lineage::FOUNDINGS_VERSION;
 use crate::replica::state::v3::V3_VERSION;
 use crate::replica::state::version::RESTARTS_VERSION;
 use crate::replica::ttl::lessor::{Lessor, Restart};
@@ -23,6 +24,7 @@ use crate::replica::ttl::renewals::{is_urgent, moves_deadline};
 use crate::store::v3::{Command, Write};
 use prost::Message as _;
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Maximum number of keys that one entry expires, so that many expiries at once do not delay other
 /// writes.
@@ -56,9 +58,10 @@ impl Proposer<'_, '_> {
             return;
         }
 
-        // Like an expiry, the start of v3 needs an entry even if there are no requests.
+        // Like an expiry, the start of v3 and the founding need an entry even if there are no requests.
         let expires = self.next_expiry().is_some_and(|due| due <= self.now);
-        let is_urgent = expires || (self.must_start_v3() && !self.lessor.is_expiring(self.parts.node));
+        let needs_entry = self.must_start_v3() || self.parts.node.state().awaits_founding();
+        let is_urgent = expires || (needs_entry && !self.lessor.is_expiring(self.parts.node));
         if !is_urgent && !self.is_queue_due() {
             return;
         }
@@ -120,7 +123,11 @@ impl Proposer<'_, '_> {
             Some(Restart::Leases(leases)) => self.propose_renewals(&leases),
             Some(Restart::All) => {
                 let entry = self.new_entry(Vec::new(), 0);
-                self.append(&Entry { restart_ttls: true, version: RESTARTS_VERSION, ..entry })
+                self.append(&Entry {
+                    restart_ttls: true,
+                    version: entry.version.max(RESTARTS_VERSION),
+                    ..entry
+                })
             }
         };
         if is_proposed {
@@ -231,6 +238,8 @@ impl Proposer<'_, '_> {
     fn new_entry(&mut self, batches: Vec<Batch>, expire_limit: u32) -> Entry {
         let (node, start_v3) = (&*self.parts.node, self.must_start_v3());
         let versions = batches.iter().map(|batch| batch.version).chain(start_v3.then_some(V3_VERSION));
+        let founds = node.state().awaits_founding();
+        let versions = versions.chain(founds.then_some(FOUNDINGS_VERSION));
         let wall_time =
             if node.state().enabled_version >= LIMITS_VERSION { node.wall_time(self.now) } else { None };
         Entry {
@@ -239,6 +248,8 @@ impl Proposer<'_, '_> {
             version: versions.max().unwrap_or_default(),
             start_v3,
             restart_ttls: false,
+            // The session is random, and differs for each process.
+            founding: if founds { xxh3_64(&node.config().session.to_le_bytes()).max(1) } else { 0 },
             wall_ms: wall_time.map_or(0, |time| time.as_millis() as u64),
             batches,
             applied: node.applied(),

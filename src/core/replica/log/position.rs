@@ -3,7 +3,9 @@
 use raft::eraftpb::Entry;
 
 /// The index of an entry and its term.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize,
+)]
 pub struct LogPosition {
     /// The index; 0 is before the first entry.
     pub index: u64,

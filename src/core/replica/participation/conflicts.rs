@@ -4,9 +4,6 @@ use crate::replica::participation::verdict::{Split, SplitSign};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How long the alarm lasts after the last sign without a proof. Members call each other every second.
-const SUSPICION: Duration = Duration::from_secs(10);
-
 /// What shows a conflict. It determines when the conflict ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Evidence {
@@ -63,10 +60,10 @@ impl Conflicts {
         }
     }
 
-    /// Raises the alarm for some time. The first sign stays, so that callers cannot flood the log.
-    pub(crate) fn suspect(&mut self, now: Duration, split: Split) {
+    /// Raises the alarm until this time. The first sign stays, so that callers cannot flood the log.
+    pub(crate) fn suspect(&mut self, until: Duration, split: Split) {
         let first = self.suspicion.map_or(split, |(first, _)| first);
-        self.suspicion = Some((first, now + SUSPICION));
+        self.suspicion = Some((first, until));
     }
 
     /// Forgets former peers and old suspicions. Returns whether the alarm has changed.

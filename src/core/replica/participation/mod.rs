@@ -13,6 +13,7 @@
 //! | some confirm a problem, and none contradicts | is suspended: it keeps its data, does not vote or serve, and asks again |
 //! | one objects, and no member that shares a history with both refutes it (`objections`) | is suspended, or stops if its log is empty |
 //! | half of the voters have another history (`split`) | is suspended |
+//! | one was recovered, and no other one expects a leader (`recovery`) | stops permanently |
 //! | anything else | takes part |
 //!
 //! For the other members, a suspended member behaves as if it was partitioned: its core neither
@@ -43,6 +44,7 @@ mod conflicts;
 mod history;
 mod introductions;
 mod objections;
+pub(crate) mod recovery;
 mod rollback;
 mod schedule;
 mod split;
@@ -58,6 +60,7 @@ use crate::replica::node::RaftNode;
 use crate::replica::participation::conflicts::Conflicts;
 use crate::replica::participation::history::History;
 use crate::replica::participation::introductions::Introductions;
+use crate::replica::participation::recovery::RecoveryWatch;
 use crate::replica::participation::schedule::Schedule;
 use crate::replica::participation::verdict::{Participation, ParticipationChange, Problem};
 use crate::replica::state::State;
@@ -90,6 +93,7 @@ pub(crate) struct Participant {
     digests: VecDeque<StateDigest>,
     history: History,
     conflicts: Conflicts,
+    recovery: RecoveryWatch,
     /// This member lacks entries that it acknowledged, see `rollback`.
     has_lost_entries: bool,
     /// The end of the longest log, if all other members answered the last survey.
@@ -117,6 +121,14 @@ impl Participant {
         self.participation == Participation::Full
     }
 
+    pub(crate) fn recovery(&self) -> &RecoveryWatch {
+        &self.recovery
+    }
+
+    pub(crate) fn recovery_mut(&mut self) -> &mut RecoveryWatch {
+        &mut self.recovery
+    }
+
     /// Records a verdict. Returns whether it differs from the last one.
     pub(crate) fn accept(&mut self, effects: &mut Effects, verdict: ParticipationChange) -> bool {
         if verdict.now == self.participation && verdict.objectors == self.objectors {
@@ -132,6 +144,7 @@ impl Participant {
     pub(crate) fn failure(&self) -> Failure {
         match self.participation {
             Participation::Ended(Problem::Removed) => Failure::Removed,
+            Participation::Ended(Problem::Superseded) => Failure::Suspended,
             Participation::Ended(_) => Failure::Diverged,
             _ => Failure::Suspended,
         }
@@ -139,7 +152,8 @@ impl Participant {
 
     /// The members that may send messages to this one.
     pub(crate) fn roster(&self, node: &RaftNode) -> Roster {
-        Roster { introduced: Arc::clone(self.introductions.members()), ..node.state().roster() }
+        let (introduced, disputed) = (self.introductions.members(), &self.recovery.saved().disputed);
+        Roster { introduced: Arc::clone(introduced), disputed: disputed.clone(), ..node.state().roster() }
     }
 
     /// Processes [`Input::Introduced`](crate::replica::Input::Introduced).
@@ -161,16 +175,26 @@ impl Participant {
     pub(crate) fn on_connected(&mut self, peer: u64) {
         self.conflicts.on_connected(peer);
         self.schedule.hurry();
+        // An election may follow at once, and needs the survey.
+        if self.recovery.is_stranded() {
+            self.schedule.start_now();
+        }
     }
 
     /// Whether this member may vote. After a start, it must first receive answers of other members,
-    /// or wait for an election timeout.
+    /// or wait for an election timeout. It does not vote while it is about to give way to a recovered member.
     pub(crate) fn may_vote(&self, node: &RaftNode) -> bool {
-        self.has_surveyed || node.state().members.len() < 2
+        (self.has_surveyed && self.recovery.successor().is_none()) || node.state().members.len() < 2
     }
 
     /// Starts a survey if one is due.
-    pub(crate) fn tick(&mut self, node: &RaftNode, effects: &mut Effects, is_own_removal_committed: bool) {
+    pub(crate) fn tick(
+        &mut self,
+        node: &RaftNode,
+        effects: &mut Effects,
+        is_own_removal_committed: bool,
+        has_lost_leader: bool,
+    ) {
         self.ticks += 1;
         self.has_surveyed |= self.ticks > node.election_ticks();
 
@@ -180,6 +204,8 @@ impl Participant {
         if is_suspended
             || is_own_removal_committed
             || node.status().leader == 0
+            // A standby does not forget its leader.
+            || has_lost_leader
             || self.conflicts.alarm().is_some()
         {
             self.schedule.hurry();

@@ -71,7 +71,7 @@ impl Participant {
         }
         self.on_unverified_claim();
         if !node.has_empty_log() {
-            self.suspect_split(now, from, SplitSign::Call);
+            self.suspect_split(node, now, from, SplitSign::Call);
         }
 
         // A certificate alone must not stop a cluster whose voters all know each other.

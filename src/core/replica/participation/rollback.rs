@@ -93,6 +93,9 @@ impl Participant {
             return false;
         }
         self.check_acknowledged(node, effects, request.reject_hint);
+        if !self.has_looked_for_recovery(node, request.from) {
+            return false;
+        }
 
         // A member without a state waits for the data of a cluster that exists already. A candidate that
         // has only the founding state has lost that data.

@@ -27,6 +27,11 @@ impl Schedule {
         self.is_urgent = true;
     }
 
+    /// Lets the next survey start with the next tick.
+    pub(crate) fn start_now(&mut self) {
+        (self.is_urgent, self.ticks_to_next) = (true, 0);
+    }
+
     /// Returns whether a survey must start now.
     pub(crate) fn tick(&mut self) -> bool {
         self.ticks_to_next = self.ticks_to_next.saturating_sub(1);

@@ -11,8 +11,8 @@
 //! `raft` would let L follow this leader, and apply later entries to a state that contains w.
 //!
 //! Two members are in *conflict* if one of them has a proof of another history: committed positions
-//! that exclude each other (`history`), different entries at one position, or different data
-//! directories for one member. They raise an alarm and exchange no more messages, so both keep their
+//! that exclude each other (`history`), different entries at one position, different foundings
+//! (`state::lineage`), or different data directories for one member. They raise an alarm and exchange no more messages, so both keep their
 //! data. A member is suspended if the voters without a conflict are no majority. So a faulty member
 //! can only exclude itself.
 //!
@@ -35,8 +35,8 @@
 //!   others answer, so two of three members elect none.
 //! - A member dies while another one is being removed. The leader checks who runs only when it gets
 //!   the request, so this can cost the quorum.
-//! - After `-force-new-cluster`, a majority of the old members starts again, and is a second
-//!   cluster. If the flag runs on a second old member, that may repeat the indexes of the first.
+//! - After a recovery, a majority of the old members starts again, and is a second cluster. That happens
+//!   after `-force-new-cluster`, or if they do not reach the recovered member.
 
 use crate::proto::peer::{LeaderStatus, Position, Report};
 use crate::replica::effects::Effects;
@@ -46,15 +46,27 @@ use crate::replica::participation::Participant;
 use crate::replica::participation::history::POSITIONS_MAX;
 use crate::replica::participation::verdict::{Split, SplitSign, digests_differ, incarnation_in};
 use crate::replica::state::State;
+use crate::replica::state::lineage::Lineage;
 use raft::StateRole;
 use raft::eraftpb::{Entry, Message};
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
+/// How long the alarm lasts after the last sign without a proof, at least. Members call each other every second.
+const SUSPICION_MIN: Duration = Duration::from_secs(10);
+
+/// The same in election timeouts, by which a leader looks for other clusters.
+const SUSPICION_TIMEOUTS: u32 = 10;
+
 impl Participant {
     /// Whether a peer has another history. No messages are exchanged with it.
     pub(crate) fn has_conflict(&self, peer: u64) -> bool {
         self.conflicts.contains(peer)
+    }
+
+    /// Adds the founding of this leader to an append, in the field `reject_hint`, which `raft` does not use there.
+    pub(crate) fn add_founding(node: &RaftNode, append: &mut Message) {
+        append.reject_hint = node.state().newest_founding();
     }
 
     /// Checks a valid append. Returns whether `raft` may process it.
@@ -65,7 +77,16 @@ impl Participant {
         let before = LogPosition { index: append.index, term: append.log_term };
         let mut positions = std::iter::once(before).chain(append.entries.iter().map(LogPosition::of));
         let excluded = positions.find(|position| self.history.excludes(*position));
-        if excluded.is_some_and(|at| at.index <= append.commit) || append.entries.iter().any(differs) {
+        // After a recovery, the leader must be able to find out that this member needs a snapshot.
+        let (ours, theirs) = (node.state().newest_founding(), append.reject_hint);
+        let is_foreign = ours != 0
+            && ![0, ours].contains(&theirs)
+            && (before.index <= node.committed()
+                || node.raft().raft_log.match_term(before.index, before.term));
+        if is_foreign
+            || excluded.is_some_and(|at| at.index <= append.commit)
+            || append.entries.iter().any(differs)
+        {
             self.on_conflict(node, append.from);
             return false;
         }
@@ -73,7 +94,7 @@ impl Participant {
         // Uncommitted entries prove nothing: their sender may have been deposed. `raft` tells it so
         // if its term is lower.
         if excluded.is_some() && append.term >= node.raft().term {
-            self.suspect_split(now, append.from, SplitSign::Entries);
+            self.suspect_split(node, now, append.from, SplitSign::Entries);
             self.on_unverified_claim();
             return false;
         }
@@ -109,6 +130,7 @@ impl Participant {
     /// Returns whether a snapshot comes from the same history as the state that it would replace.
     pub(crate) fn check_snapshot(&mut self, node: &mut RaftNode, message: &Message, state: &State) -> bool {
         let is_foreign = message.entries.iter().any(|entry| self.history.excludes(LogPosition::of(entry)))
+            || own_lineage(node).excludes(&state.lineage())
             || state.members.iter().any(|(id, info)| knows_other_data(node, *id, info.incarnation));
         if is_foreign {
             self.on_conflict(node, message.from);
@@ -136,6 +158,7 @@ impl Participant {
         let own_hash = committed.clone().next_back().and_then(|position| entry_hash(node, position));
         let differs = own_hash.is_some_and(|hash| ![0, hash].contains(&report.entry_hash))
             || committed.any(|position| self.history.excludes(position))
+            || own_lineage(node).excludes(&Lineage::of_report(report))
             || members.any(|member| knows_other_data(node, member.id, member.incarnation))
             || (!have_met && digests_differ(report, node.state(), &self.digests));
         self.conflicts.on_report(from, differs, report.conflicts.contains(&node.id()));
@@ -149,7 +172,7 @@ impl Participant {
         self.on_unverified_claim();
     }
 
-    fn forget_foreign_leader(&self, node: &mut RaftNode) {
+    pub(super) fn forget_foreign_leader(&self, node: &mut RaftNode) {
         if self.conflicts.contains(node.raft().leader_id) {
             node.become_leaderless();
         }
@@ -161,8 +184,9 @@ impl Participant {
     }
 
     /// Raises the alarm for some time.
-    pub(crate) fn suspect_split(&mut self, now: Duration, member: u64, sign: SplitSign) {
-        self.conflicts.suspect(now, Split { member, sign });
+    pub(crate) fn suspect_split(&mut self, node: &RaftNode, now: Duration, member: u64, sign: SplitSign) {
+        let duration = SUSPICION_MIN.max(node.config().election_timeout().saturating_mul(SUSPICION_TIMEOUTS));
+        self.conflicts.suspect(now.saturating_add(duration), Split { member, sign });
     }
 
     /// Raises or ends the alarm.
@@ -175,6 +199,10 @@ impl Participant {
     pub(crate) fn split(&self) -> Option<Split> {
         self.conflicts.alarm()
     }
+}
+
+fn own_lineage(node: &RaftNode) -> Lineage {
+    node.state().lineage().ending_at(node.log().last_position())
 }
 
 /// The hash of the entry at a position, if the log contains it.

@@ -1,6 +1,6 @@
 //! Creates the report of this member, and draws a verdict from the reports of the others.
 
-use crate::proto::peer::{Position, Report, StateDigest};
+use crate::proto::peer::{Position, Recoveries, Report, StateDigest};
 use crate::replica::effects::Effects;
 use crate::replica::node::RaftNode;
 use crate::replica::participation::Participant;
@@ -32,6 +32,9 @@ impl Participant {
             conflicts: self.conflicts.found(),
             entry_hash: entry_hash(node, state.applied).unwrap_or(0),
             drops_old_state: true,
+            is_stranded: self.recovery.is_stranded(),
+            abstains: !self.takes_part() || self.has_lost_entries,
+            recoveries: Some(self.recovery.saved().clone()).filter(|saved| *saved != Recoveries::default()),
         }
     }
 
@@ -51,8 +54,9 @@ impl Participant {
 
     /// Some members have answered a survey, or all that will if it is `complete`.
     pub(crate) fn on_answered(&mut self, node: &RaftNode, complete: bool) {
-        // The slowest member may be the only one that knows that this one has lost its data.
-        self.has_surveyed |= complete || !node.has_empty_log();
+        // The slowest member may be the only one that knows that this one has lost its data. Or it was
+        // recovered, and the only voter would elect itself without asking again.
+        self.has_surveyed |= complete || !(node.has_empty_log() || node.is_single_voter());
     }
 
     /// Returns the verdict after these reports of other members. The caller must [`Self::accept`] it.
@@ -86,7 +90,7 @@ impl Participant {
             self.schedule.hurry();
             let leader = node.status().leader;
             if answers.contains(&(leader, Some(Problem::Diverged))) {
-                self.suspect_split(now, leader, SplitSign::State);
+                self.suspect_split(node, now, leader, SplitSign::State);
             }
         }
         ParticipationChange { now: verdict, answers, objectors }

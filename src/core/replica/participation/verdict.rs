@@ -17,6 +17,8 @@ pub enum Problem {
     Diverged,
     /// It has committed other entries than they have.
     Conflict,
+    /// An operator has recovered its cluster from another member.
+    Superseded,
 }
 
 /// Why there seem to be two clusters with one id.
@@ -39,6 +41,10 @@ pub enum SplitSign {
     DataDirectory,
     /// The other member calls, and knows of data that this one lacks.
     Call,
+    /// The other member has the same token or list, but belongs to another founding.
+    Founding,
+    /// The other member belongs to the cluster from before a recovery, which still runs.
+    Recovery,
 }
 
 /// Whether a member takes part in its cluster.

@@ -78,6 +78,8 @@ pub struct Roster {
     pub introduced: Arc<BTreeMap<u64, MemberInfo>>,
     /// The command version that a member must support to take part.
     pub command_version: u32,
+    /// The recoveries that this member disputes. It names them in each call.
+    pub disputed: Vec<u64>,
 }
 
 impl Roster {

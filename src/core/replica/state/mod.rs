@@ -13,6 +13,7 @@ pub(crate) mod conf_change;
 pub(crate) mod healed;
 pub(crate) mod healing;
 pub(crate) mod limits;
+pub(crate) mod lineage;
 pub(crate) mod members;
 pub(crate) mod migration;
 mod node_record;
@@ -28,7 +29,7 @@ pub(crate) mod version;
 use crate::auth::{Auth, Tokens};
 use crate::proto::command::request::Body;
 use crate::proto::command::{Acknowledged, Announce, EnableVersion, Entry, Request, Write};
-use crate::proto::state::{Migration, Renumbering};
+use crate::proto::state::{Founding, Migration, Renumbering};
 use crate::replica::fatal::FatalError;
 use crate::replica::log::position::LogPosition;
 use crate::replica::state::healing::Healing;
@@ -62,6 +63,8 @@ pub struct State {
     pub members: Arc<BTreeMap<u64, MemberInfo>>,
     /// Ids of removed members. They are never used again.
     pub removed: Arc<BTreeSet<u64>>,
+    /// The founding of this cluster, and its recoveries; see `lineage`.
+    pub foundings: Arc<Vec<Founding>>,
     /// The settings of self-healing; `None` if nobody has set them.
     pub healing: Option<Healing>,
     /// Raft's configuration: voters and learners.
@@ -130,6 +133,7 @@ impl State {
             store: Store::new(limits),
             members: Arc::new(members),
             removed: Arc::default(),
+            foundings: Arc::default(),
             healing: None,
             membership,
             command_version: 1,
@@ -203,6 +207,9 @@ impl State {
         }
         if entry.start_v3 && self.awaits_v3() {
             self.store.start_v3();
+        }
+        if entry.founding != 0 && self.awaits_founding() {
+            self.add_founding(entry.founding, false);
         }
         if entry.restart_ttls {
             self.store.restart_ttls(self.time);
@@ -315,6 +322,7 @@ impl State {
             removed: Arc::clone(&self.removed),
             command_version: self.command_version,
             introduced: Arc::default(),
+            disputed: Vec::new(),
         }
     }
 

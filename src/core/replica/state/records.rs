@@ -113,6 +113,7 @@ impl State {
             store,
             members: Arc::new(members_from(&membership)),
             removed: Arc::new(membership.removed.iter().copied().collect()),
+            foundings: Arc::new(membership.foundings.clone()),
             healing: head.healing.as_ref().map(Healing::from_record),
             membership: conf_state_from(&membership),
             command_version: head.command_version,
@@ -237,6 +238,7 @@ pub fn membership(state: &State) -> Membership {
         auto_leave: state.membership.auto_leave,
         members: state.members.iter().map(member).collect(),
         removed: state.removed.iter().copied().collect(),
+        foundings: state.foundings.to_vec(),
     }
 }
 

@@ -25,7 +25,7 @@ use raft::eraftpb;
 use raft::eraftpb::EntryType;
 
 /// The newest command version that this program supports.
-pub const COMMAND_VERSION: u32 = 7;
+pub const COMMAND_VERSION: u32 = 8;
 
 /// The command version that records the user and the time of each change. It also brings limits for the
 /// leases and bytes of a user, and the renumbering of restored clusters.

@@ -221,7 +221,7 @@ fn drop_other_members(config: &Config, Data { etcd, state, .. }: &mut Data) {
         tracing::warn!(
             "-force-new-cluster: dropping the other members of etcd. Writes that only they have are lost"
         );
-        renumber_alone(state, config);
+        renumber_alone(state, config, "-force-new-cluster");
     }
     etcd.membership.changing = None;
     etcd.membership.removed.extend(others.into_keys());

@@ -272,6 +272,7 @@ impl Net {
             | Effect::Publish
             | Effect::Participation(_)
             | Effect::LostEntries(_)
+            | Effect::Recoveries
             | Effect::Split
             | Effect::Notify { .. } => {}
         }

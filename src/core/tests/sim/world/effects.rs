@@ -170,6 +170,7 @@ impl World {
                 self.members[at].disk.objectors = change.objectors;
                 self.note_participation(at, change.now);
             }
+            Effect::Recoveries => unreachable!("no operator recovers a cluster"),
             Effect::Split => self.note_split(at),
             Effect::LostEntries(lost) => {
                 let member = &mut self.members[at];

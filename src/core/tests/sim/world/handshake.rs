@@ -129,6 +129,7 @@ impl World {
                 SplitSign::Entries => "alarms: conflicting entries",
                 SplitSign::State => "alarms: a leader with another state",
                 SplitSign::DataDirectory => "alarms: a peer with a new history",
+                SplitSign::Founding | SplitSign::Recovery => "alarms: another founding",
                 SplitSign::Call => "alarms: a caller of an older cluster",
             });
         }
@@ -171,7 +172,7 @@ impl World {
                 self.members[at].stopped = self.healing || self.rng.random_range(0..2) == 0;
                 self.stop(at, self.now + 1_000, false);
             }
-            Participation::Ended(Problem::Diverged | Problem::Conflict) => {
+            Participation::Ended(Problem::Diverged | Problem::Conflict | Problem::Superseded) => {
                 assert!(self.may_have_forked, "member {} diverged", at + 1);
                 self.coverage.note("alarms: corrupt");
             }

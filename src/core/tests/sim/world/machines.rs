@@ -275,6 +275,8 @@ impl World {
             is_on_probation: replica.is_on_probation(),
             peer_urls: replica.state().members.values().flat_map(|info| info.peer_urls.clone()).collect(),
             trusts_token: true,
+            lineage: replica.state().lineage(),
+            followers: None,
         });
         Some(event.unwrap_or(Event::Woke(own)))
     }
@@ -323,6 +325,10 @@ impl World {
             Action::Introduce(members) => {
                 self.coverage.note("members that ask to return");
                 self.input(at, Input::Introduced { members });
+                Task::Until(now + 1, None)
+            }
+            Action::ReportSplit(peer) => {
+                self.input(at, Input::OtherFounding { peer });
                 Task::Until(now + 1, None)
             }
             Action::Forward { .. } => {
@@ -454,6 +460,8 @@ impl World {
         let state = replica.state();
         (state.enabled_version >= HEALING_VERSION).then(|| Door {
             cluster: state.cluster_id,
+            id: self.members[at].id,
+            lineage: state.lineage(),
             members: &state.members,
             healing: state.healing,
             enabled_version: state.enabled_version,

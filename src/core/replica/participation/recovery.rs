@@ -1,0 +1,229 @@
+//! What the other members do after an operator has let one member continue alone.
+//!
+//! The recovered member S names the recovery in its report, which it signs with the key of its data directory. An
+//! old member believes that only if it lists S with this key, and has asked at the listed address. So a rehearsal
+//! on a copy convinces nobody. The rest of the survey shows whether the operator was right:
+//!
+//! | the old members that answer, including this one | this member |
+//! | --- | --- |
+//! | are all stranded | gives way: it stops, and its data is set aside |
+//! | can elect a leader, and one of them is not stranded | disputes the recovery |
+//! | anything else | asks again |
+//!
+//! A member is *stranded* from its start until it knows a leader. It is stranded again when it has lost its leader,
+//! and a survey shows that none can be elected. So no election strands a member, however long it takes. A stranded
+//! member votes only after a survey that the candidate has answered. Lost voters that boot again therefore hear of
+//! the recovery before they elect each other.
+//!
+//! A dispute lasts, also through restarts. The member names it in each call, and S then names it in its report.
+//! Nobody gives way to a disputed recovery, and both sides raise the alarm while they meet. Two members that were
+//! both recovered are disputed too.
+//!
+//! A call is not verified, so any host that reaches the peer port can dispute a recovery. That only leaves
+//! the old members to the operator.
+
+use crate::proto::peer::{Recoveries, Recovery, Report};
+use crate::replica::effects::Effects;
+use crate::replica::node::RaftNode;
+use crate::replica::participation::Participant;
+use crate::replica::participation::verdict::SplitSign;
+use crate::replica::survivors::can_elect;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// Number of recoveries, and of disputes, that a member remembers. A call has space for that many.
+const REMEMBERED_MAX: usize = 16;
+
+/// A stranded member waits this many election timeouts for a survey that the candidate answers. The candidate may
+/// be reachable in only one direction.
+const SURVEY_TIMEOUTS: u64 = 2;
+
+/// The recovered member to which this one gives way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Successor {
+    /// Its id.
+    pub member: u64,
+    /// Number of entries in this member's log that the recovered cluster lacks. They may have been acknowledged.
+    pub lost_entries: u64,
+}
+
+/// What this member knows about recoveries, and whether it could need one.
+#[derive(Debug, Default)]
+pub(crate) struct RecoveryWatch {
+    saved: Recoveries,
+    /// The opposite of stranded.
+    expects_leader: bool,
+    /// The candidates for which a stranded member may vote.
+    answered: BTreeSet<u64>,
+    /// Another candidate, and the tick at which it first asked.
+    awaited: Option<(u64, u64)>,
+    /// This member gives way unless the rest of the survey contradicts.
+    successor: Option<Successor>,
+}
+
+impl RecoveryWatch {
+    pub(crate) fn saved(&self) -> &Recoveries {
+        &self.saved
+    }
+
+    pub(crate) fn is_stranded(&self) -> bool {
+        !self.expects_leader
+    }
+
+    pub(crate) fn successor(&self) -> Option<Successor> {
+        self.successor
+    }
+
+    pub(crate) fn on_leader_known(&mut self) {
+        (self.expects_leader, self.awaited, self.successor) = (true, None, None);
+        self.answered.clear();
+    }
+
+    /// Takes what was saved before the start. A recovery is saved before it is carried out, so it may have been
+    /// interrupted.
+    pub(crate) fn restore(&mut self, node: &RaftNode, effects: &mut Effects, mut saved: Recoveries) {
+        let count = saved.own.len();
+        saved.own.retain(|recovery| !precedes(recovery, |id| node.state().removed.contains(id)));
+        saved.own.drain(..saved.own.len().saturating_sub(REMEMBERED_MAX));
+        effects.recoveries |= saved.own.len() != count;
+        self.saved = saved;
+    }
+
+    fn dispute(&mut self, effects: &mut Effects, id: u64) {
+        let disputed = &mut self.saved.disputed;
+        if !disputed.contains(&id) {
+            disputed.push(id);
+            disputed.drain(..disputed.len().saturating_sub(REMEMBERED_MAX));
+            (effects.recoveries, effects.publish, effects.ask_members) = (true, true, true);
+        }
+    }
+
+    fn note_answers(&mut self, reports: &BTreeMap<u64, &Report>, complete: bool) {
+        if complete {
+            self.answered.clear();
+        }
+        // Beside a member that expects a leader, this one would not give way, so it need not wait for the others.
+        self.answered.extend(reports.iter().filter(|(_, it)| complete || !it.is_stranded).map(|(id, _)| *id));
+        self.awaited.take_if(|(candidate, _)| self.answered.contains(candidate));
+    }
+}
+
+impl Participant {
+    /// Whether this member has looked for a recovery since the candidate has become reachable.
+    pub(super) fn has_looked_for_recovery(&mut self, node: &RaftNode, candidate: u64) -> bool {
+        let watch = &mut self.recovery;
+        if watch.expects_leader || node.has_empty_log() || watch.answered.contains(&candidate) {
+            return true;
+        }
+        if watch.awaited.is_none() {
+            self.schedule.start_now();
+        }
+        let (_, since) = *watch.awaited.get_or_insert((candidate, self.ticks));
+        self.ticks >= since + SURVEY_TIMEOUTS * node.election_ticks()
+    }
+
+    /// Processes [`Input::Disputed`](crate::replica::Input::Disputed).
+    pub(crate) fn on_disputed(
+        &mut self,
+        node: &RaftNode,
+        effects: &mut Effects,
+        now: Duration,
+        from: u64,
+        ids: &[u64],
+    ) {
+        let own = self.recovery.saved.own.iter().map(|recovery| recovery.id);
+        let disputed: Vec<u64> = own.filter(|id| ids.contains(id) && !node.is_member(from)).collect();
+        for id in disputed {
+            self.recovery.dispute(effects, id);
+            self.suspect_split(node, now, from, SplitSign::Recovery);
+        }
+    }
+
+    /// Applies the table in the documentation of this module. Returns the reports that the other rules may use:
+    /// a recovered member calls all old ones removed, which must not stop them.
+    pub(crate) fn watch_for_recovery<'a>(
+        &mut self,
+        node: &mut RaftNode,
+        effects: &mut Effects,
+        own: &Report,
+        mut reports: BTreeMap<u64, &'a Report>,
+        Survey { is_complete, has_lost_leader }: Survey,
+    ) -> BTreeMap<u64, &'a Report> {
+        let found =
+            reports.iter().filter_map(|(from, report)| Some((*from, later_recovery(node, *from, report)?)));
+        let found: Vec<(u64, &Recovery)> = found.collect();
+
+        // Only the old cluster counts. This member may also know members of the recovered one.
+        let mut old = reports.clone();
+        old.retain(|from, report| {
+            let is_removed = |id: &u64| report.membership.as_ref().is_some_and(|it| it.removed.contains(id));
+            !self.conflicts.contains(*from)
+                && found.iter().all(|(_, recovery)| precedes(recovery, is_removed))
+        });
+        self.recovery.note_answers(&old, is_complete);
+        let others_expect_leader = old.values().any(|report| report.participates && !report.is_stranded);
+        old.insert(node.id(), own);
+        let can_elect = can_elect(&old);
+        if is_complete && has_lost_leader && !can_elect {
+            self.recovery.expects_leader = false;
+        }
+        let expects_leader = others_expect_leader || self.recovery.expects_leader;
+
+        self.recovery.successor = None;
+        for (from, recovery) in &found {
+            let mut known = reports.values().copied().chain([own]).filter_map(|it| it.recoveries.as_ref());
+            if known.any(|it| it.disputed.contains(&recovery.id))
+                || found.len() > 1
+                || (expects_leader && can_elect)
+            {
+                self.recovery.dispute(effects, recovery.id);
+                self.conflicts.on_report(*from, true, false);
+                self.forget_foreign_leader(node);
+            } else if recovery.invites && !expects_leader {
+                self.recovery.successor =
+                    Some(Successor { member: *from, lost_entries: lost_entries(node, recovery) });
+            }
+            self.schedule.hurry();
+        }
+        let disputed = &self.recovery.saved.disputed;
+        reports.retain(|id, _| {
+            !found
+                .iter()
+                .any(|(from, recovery)| from == id && (recovery.invites || disputed.contains(&recovery.id)))
+        });
+        reports
+    }
+}
+
+/// The circumstances of some answers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Survey {
+    /// Whether no more members will answer.
+    pub(crate) is_complete: bool,
+    /// Whether this member has been without a leader for longer than an election usually takes.
+    pub(crate) has_lost_leader: bool,
+}
+
+/// Whether a state is from before a recovery. Each later one has removed all members that the recovery abandoned.
+fn precedes(recovery: &Recovery, is_removed: impl Fn(&u64) -> bool) -> bool {
+    !recovery.abandoned.iter().all(is_removed)
+}
+
+/// Returns the first recovery of a listed member that has left this one behind.
+pub(crate) fn later_recovery<'a>(node: &RaftNode, from: u64, report: &'a Report) -> Option<&'a Recovery> {
+    // A member that was dropped before the recovery may return with its data, if that has nothing newer.
+    let has_returned = report.membership.as_ref()?.members.iter().any(|member| member.id == node.id());
+    if has_returned || node.state().incarnation_of(from) == 0 {
+        return None;
+    }
+    let mut own = report.recoveries.as_ref()?.own.iter();
+    own.find(|recovery| precedes(recovery, |id| node.state().removed.contains(id)))
+}
+
+fn lost_entries(node: &RaftNode, recovery: &Recovery) -> u64 {
+    let last = node.log().last_position();
+    if (last.term, last.index) <= (recovery.last_term, recovery.last_index) {
+        return 0;
+    }
+    last.index.saturating_sub(recovery.last_index).max(1)
+}

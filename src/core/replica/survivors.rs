@@ -1,0 +1,175 @@
+//! Lets one member continue alone after the quorum is lost for good, and decides which one may.
+//!
+//! `participation::recovery` describes what the other members do afterwards.
+
+use crate::proto::peer::{Recovery, Report};
+use crate::proto::state::{Member, StandbyKind};
+use crate::replica::config::Recovered;
+use crate::replica::log::position::LogPosition;
+use crate::replica::node::RaftNode;
+use crate::replica::participation::recovery::later_recovery;
+use crate::replica::participation::verdict::claim;
+use crate::replica::state::State;
+use crate::replica::state::lineage::FOUNDINGS_VERSION;
+use crate::replica::state::members::MemberInfo;
+use raft::eraftpb::{ConfState, HardState};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What a survey has shown to a member that may continue alone.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Survivors {
+    /// The end of its log.
+    pub last: LogPosition,
+    /// The names and peer URLs of the members that have not answered.
+    pub missing: Vec<String>,
+    /// The names of the other members that have answered.
+    pub answering: Vec<String>,
+}
+
+/// Why a member must not continue alone. Each text is the name of another member.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    /// This member has received no log, or knows that its state is wrong.
+    #[error("this member has no data that a cluster could continue with: choose another one")]
+    NoData,
+    /// This member is not stranded.
+    #[error("this member has a leader, or has just had one, so there is nothing to recover")]
+    HasLeader,
+    /// Another member is not stranded.
+    #[error(
+        "{0} has a leader, has just had one, or runs a release before 0.7.0. If its data is not wanted, stop it"
+    )]
+    OtherHasLeader(String),
+    /// The members that answer need no recovery.
+    #[error("the members that answer are a quorum. If they elect no leader, stop the one that is broken")]
+    CanElect,
+    /// Another member has continued alone.
+    #[error("{0} has been recovered already")]
+    Recovered(String),
+    /// Another member says that this one was removed, or has lost its data.
+    #[error("{0} reports that this member was removed, or has lost its data")]
+    Disowned(String),
+    /// Another member has a newer log, or the same one and a lower id.
+    #[error("{0} has the newest log: recover that member instead, or stop it if it is broken")]
+    NewerLog(String),
+}
+
+/// Decides whether this member may continue alone. `reports` includes its own.
+pub(crate) fn assess(node: &RaftNode, reports: &BTreeMap<u64, &Report>) -> Result<Survivors, Obstacle> {
+    let others = || reports.iter().filter(|(id, _)| **id != node.id()).map(|(id, report)| (*id, *report));
+    let name = |id: u64| {
+        let named = reports
+            .values()
+            .flat_map(|report| members_in(report))
+            .find(|it| it.id == id && !it.name.is_empty());
+        named.map_or_else(|| format!("{id:x}"), |member| member.name.clone())
+    };
+    if !reports[&node.id()].is_stranded {
+        return Err(Obstacle::HasLeader);
+    }
+    if let Some((id, _)) = others().find(|(id, report)| later_recovery(node, *id, report).is_some()) {
+        return Err(Obstacle::Recovered(name(id)));
+    }
+    if let Some((id, _)) = others().find(|(_, report)| report.participates && !report.is_stranded) {
+        return Err(Obstacle::OtherHasLeader(name(id)));
+    }
+    if can_elect(reports) {
+        return Err(Obstacle::CanElect);
+    }
+    let disowns = |report: &Report| {
+        report.membership.as_ref().is_some_and(|it| claim(it, node.id(), node.config().incarnation).is_some())
+    };
+    if let Some((id, _)) = others().find(|(_, report)| disowns(report)) {
+        return Err(Obstacle::Disowned(name(id)));
+    }
+
+    // All survivors choose the same member, so two operators cannot recover two of them.
+    let is_removed =
+        |id| reports.values().filter_map(|it| it.membership.as_ref()).any(|it| it.removed.contains(id));
+    let usable = reports.iter().filter(|(id, it)| **id == node.id() || (it.participates && !is_removed(id)));
+    let newest = usable.max_by_key(|(id, report)| (log_end(report), Reverse(**id)));
+    if let Some((id, _)) = newest.filter(|(id, _)| **id != node.id()) {
+        return Err(Obstacle::NewerLog(name(*id)));
+    }
+    if node.has_empty_log() || !node.has_keys() {
+        return Err(Obstacle::NoData);
+    }
+
+    let missing = node.state().members.iter().filter(|(id, _)| !reports.contains_key(id));
+    Ok(Survivors {
+        last: node.log().last_position(),
+        missing: missing.map(|(id, info)| format!("{} ({})", name(*id), info.peer_urls.join(","))).collect(),
+        answering: others().map(|(id, _)| name(id)).collect(),
+    })
+}
+
+/// Whether one of these members would win an election among them.
+pub(crate) fn can_elect(reports: &BTreeMap<u64, &Report>) -> bool {
+    reports.iter().any(|(id, candidate)| {
+        let voters = candidate.membership.as_ref().map_or(&[][..], |membership| &membership.voters);
+        let grants = |voter: &&u64| {
+            reports.get(voter).is_some_and(|it| !it.abstains && log_end(it) <= log_end(candidate))
+        };
+        !candidate.abstains && voters.contains(id) && voters.iter().filter(grants).count() > voters.len() / 2
+    })
+}
+
+fn log_end(report: &Report) -> (u64, u64) {
+    (report.last_term, report.last_index)
+}
+
+fn members_in(report: &Report) -> &[Member] {
+    report.membership.as_ref().map_or(&[], |membership| &membership.members)
+}
+
+/// The order to continue alone.
+#[derive(Clone, Debug)]
+pub struct Survivor {
+    /// The id of the member.
+    pub id: u64,
+    /// Its peer URLs, in case the last entries have removed it.
+    pub peer_urls: Vec<String>,
+    /// The highest index and the highest term that it has seen.
+    pub highest: LogPosition,
+    /// Identifies this recovery. Must be random, and not 0.
+    pub recovery: u64,
+    /// Whether the other members should give way.
+    pub invites: bool,
+}
+
+impl Survivor {
+    /// Removes all other members from a state that has applied the whole log.
+    ///
+    /// The caller must add the second result to its [`Recoveries`](crate::proto::peer::Recoveries). After that is on
+    /// disk, it saves the new state as a checkpoint, and empties the log.
+    #[must_use]
+    pub fn continue_alone(self, mut state: State) -> (Recovered, Recovery) {
+        let Self { id: own, peer_urls, highest, recovery: id, invites } = self;
+        let abandoned: Vec<u64> = state.members.keys().copied().filter(|id| *id != own).collect();
+        let info =
+            state.members.get(&own).cloned().unwrap_or(MemberInfo { peer_urls, ..MemberInfo::default() });
+        let info = MemberInfo { standby: false, standby_kind: StandbyKind::Unknown, ..info };
+        state.members = Arc::new(BTreeMap::from([(own, info)]));
+        Arc::make_mut(&mut state.removed).extend(&abandoned);
+        Arc::make_mut(&mut state.removed).remove(&own);
+        state.membership = ConfState::from((vec![own], vec![]));
+
+        let last = state.applied;
+        if state.enabled_version >= FOUNDINGS_VERSION {
+            state.add_founding(id, true);
+        }
+        let base = LogPosition {
+            index: highest.index.max(last.index).saturating_add(1),
+            term: highest.term.max(last.term).saturating_add(1),
+        };
+        state.applied = base;
+        let hard_state = HardState { term: base.term, commit: base.index, ..HardState::default() };
+        (
+            Recovered { base, state, entries: Vec::new(), hard_state, clock: None, lost_entries: false },
+            Recovery { id, last_index: last.index, last_term: last.term, abandoned, invites },
+        )
+    }
+}

@@ -1,0 +1,44 @@
+//! What a member tells an operator who recovers its cluster, before and afterwards.
+
+use super::Handle;
+use crate::member::core::input::DriverInput;
+use crate::member::error::BackendError;
+use crate::replica::{Input, Obstacle, Survivors};
+use tokio::sync::oneshot;
+
+/// What the start has found of earlier recoveries.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Leftovers {
+    /// This start and the one before it had `-force-new-cluster`.
+    pub has_flag: bool,
+    /// One sentence for each directory that was moved aside, and has entries that the cluster lacks.
+    pub lost_writes: Vec<String>,
+}
+
+impl Handle {
+    /// Asks all other members, and decides whether this one may continue alone.
+    pub(crate) async fn assess_recovery(&self) -> Result<Result<Survivors, Obstacle>, BackendError> {
+        let (reply, asked) = oneshot::channel();
+        self.send(DriverInput::Surveyed { reply })?;
+        let asked = asked.await.map_err(|_| BackendError::Stopped)?;
+        let reports = self.running()?.peers.reports(asked).await.ok_or(BackendError::Stopped)?;
+
+        let (reply, assessment) = oneshot::channel();
+        self.send(DriverInput::Assess { reports, reply })?;
+        assessment.await.map_err(|_| BackendError::Stopped)
+    }
+
+    /// Raises the alarm `SPLIT` for some time, because this member belongs to another founding.
+    pub(crate) fn report_split(&self, peer: u64) {
+        // If the queue is full, the next meeting raises it.
+        _ = self.send(DriverInput::Replica(Input::OtherFounding { peer }));
+    }
+
+    pub(crate) fn set_leftovers(&self, leftovers: Leftovers) {
+        _ = self.0.leftovers.set(leftovers);
+    }
+
+    pub(crate) fn leftovers(&self) -> Leftovers {
+        self.0.leftovers.get().cloned().unwrap_or_default()
+    }
+}

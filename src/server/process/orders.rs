@@ -1,0 +1,114 @@
+//! How `quorate recover` talks to a running daemon: through two notes in its data directory.
+//!
+//! Only somebody who may write that directory can give an order, whatever the ports, the certificates and the users
+//! of the cluster are. The daemon deletes each order that it reads. A confirmation needs the ticket that this very
+//! process has given with its plan, so an order that was left behind does nothing.
+
+use crate::server::recover::RecoveryPlan;
+use crate::server::running::Server;
+use crate::storage::{StorageError, UnlockedNote};
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+/// How often the daemon looks for an order.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// What the command wants.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct Order {
+    /// Random. The answer repeats it.
+    pub number: u64,
+    /// `None` asks for a plan.
+    pub ticket: Option<u64>,
+    pub small_revisions: bool,
+}
+
+/// What the daemon has done with an order.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) enum Answer {
+    /// It has read the order, and works on it.
+    Taken,
+    Plan {
+        text: String,
+        ticket: u64,
+    },
+    Failed(String),
+    /// The recovered member accepts writes.
+    Done,
+}
+
+/// The two notes.
+#[derive(Clone, Debug)]
+pub(crate) struct Mailbox {
+    pub order: UnlockedNote,
+    /// Has the number of the order, and the [`Answer`].
+    pub answer: UnlockedNote,
+}
+
+impl Mailbox {
+    pub(crate) fn new(data_dir: &Path) -> Self {
+        let note = |name| UnlockedNote::new(data_dir, name);
+        Self { order: note("recover-order"), answer: note("recover-answer") }
+    }
+
+    /// Answers orders until one confirms a plan that still holds, and returns that one.
+    pub(super) async fn await_confirmation(&self, server: &Server) -> Order {
+        let mut offer: Option<(u64, RecoveryPlan)> = None;
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let Some(order) = self.on_thread(Self::take_order).await.flatten() else { continue };
+            self.reply(order, Answer::Taken).await;
+            let answer = match (order.ticket, offer.take()) {
+                (None, _) => server.plan_recovery().await.map(|plan| {
+                    let (ticket, plan) = offer.insert((rand::random(), plan));
+                    Answer::Plan { text: plan.to_string(), ticket: *ticket }
+                }),
+                (Some(ticket), Some((offered, plan))) if ticket == offered => {
+                    match server.check_plan(&plan).await {
+                        Ok(()) => return order,
+                        Err(error) => Err(error),
+                    }
+                }
+                _ => Ok(Answer::Failed(
+                    "the member has restarted, or has got another order: begin again".to_owned(),
+                )),
+            };
+            self.reply(order, answer.unwrap_or_else(|error| Answer::Failed(error.to_string()))).await;
+        }
+    }
+
+    pub(super) async fn reply(&self, order: Order, answer: Answer) {
+        if let Some(Err(error)) =
+            self.on_thread(move |mailbox| mailbox.answer.write(&(order.number, answer))).await
+        {
+            tracing::error!(%error, "cannot answer `quorate recover`");
+        }
+    }
+
+    /// An order of root is not readable for a moment, so errors only delay it.
+    fn take_order(&self) -> Option<Order> {
+        let order = self.order.read().ok()??;
+        self.order.remove().ok().map(|()| order)
+    }
+
+    /// Returns the answer to an order, if the daemon has written one.
+    pub(crate) fn answer_to(&self, order: Order) -> Result<Option<Answer>, StorageError> {
+        Ok(self
+            .answer
+            .read::<(u64, Answer)>()?
+            .filter(|(number, _)| *number == order.number)
+            .map(|(_, it)| it))
+    }
+
+    /// A disk that hangs must not block the runtime.
+    async fn on_thread<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Option<T> {
+        let mailbox = self.clone();
+        spawn_blocking(move || work(&mailbox)).await.ok()
+    }
+}

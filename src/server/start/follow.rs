@@ -1,0 +1,72 @@
+//! Lets a machine whose member has given way join the recovered cluster.
+//!
+//! The note `superseded` moves aside with the data. Until the machine has joined, it keeps the machine from
+//! founding a cluster, and tells it where the recovered member runs. Afterwards it is called `followed`.
+
+use super::force_new_cluster::had_flag;
+use crate::member::notes::{SUPERSEDED, Superseded};
+use crate::server::config::Config;
+use crate::server::fleet::agent::SharedMachine;
+use crate::storage::{self, StorageError, UnlockedNote};
+use crate::text::quoted;
+use std::path::Path;
+
+const FOLLOWED: &str = "followed";
+
+/// Moves the data aside if the member has given way. Must run before anything else looks at the directory.
+///
+/// # Errors
+/// The machine cannot join by itself.
+pub(crate) fn prepare(config: &Config, machine: &SharedMachine) -> Result<(), StorageError> {
+    let data_dir = config.data_dir();
+    let note = UnlockedNote::new(&data_dir, SUPERSEDED);
+    if let Some(superseded) = note.read::<Superseded>()? {
+        // The operator prefers this data after all.
+        if config.force_new_cluster && !had_flag(&data_dir) {
+            return note.remove();
+        }
+        if !(superseded.heals && config.can_join_by_itself()) {
+            let reason = Superseded { heals: false, ..superseded }.describe(config.audience);
+            return Err(StorageError::unusable(&data_dir, reason));
+        }
+        let aside = storage::move_before_recovery(&data_dir)?;
+        tracing::warn!(path = %aside.display(), "moved the data from before the recovery aside");
+    }
+
+    if let Some(aside) =
+        storage::before_recoveries(&data_dir).first().filter(|_| !storage::has_member(&data_dir))
+        && let Some(superseded) = UnlockedNote::new(aside, SUPERSEDED).read::<Superseded>()?
+    {
+        tracing::info!(
+            "joining the cluster that was recovered from {}. While {} exists, this machine joins no other one",
+            superseded.name,
+            aside.display()
+        );
+        machine.lock().follow(superseded.cluster, superseded.peer_urls);
+    }
+    Ok(())
+}
+
+/// Records that the machine has a member again. Logs and returns a sentence for each old directory with writes
+/// that the cluster may lack.
+pub(crate) fn finish(data_dir: &Path) -> Result<Vec<String>, StorageError> {
+    let mut sentences = Vec::new();
+    for aside in storage::before_recoveries(data_dir) {
+        let pending = UnlockedNote::new(&aside, SUPERSEDED);
+        if pending.exists() {
+            pending.rename(FOLLOWED)?;
+        }
+        // A damaged note of old data must not prevent a start.
+        let followed = UnlockedNote::new(&aside, FOLLOWED).read::<Superseded>().ok().flatten();
+        if let Some(loss) = followed.and_then(|followed| followed.loss()) {
+            let aside = quoted(&aside);
+            let sentence = format!(
+                "{aside} {loss}. `quorate backup --data-dir {aside} --out FILE` saves its keys. Delete the \
+                 directory when you no longer need it"
+            );
+            tracing::warn!("{sentence}");
+            sentences.push(sentence);
+        }
+    }
+    Ok(sentences)
+}

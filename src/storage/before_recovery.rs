@@ -1,0 +1,42 @@
+//! Keeps the files of a member whose cluster was recovered from another one.
+//!
+//! They move to `DATA-DIR/before-recovery-N/member`, so that this directory is a data directory itself. Nothing
+//! ever deletes it.
+
+use super::data_dir::take_lock;
+use super::error::{IoContext as _, StorageError};
+use super::{files, log_dir};
+use std::path::{Path, PathBuf};
+
+const PREFIX: &str = "before-recovery-";
+
+/// Returns the number of a directory that this module has created.
+pub(super) fn number_of(name: &str) -> Option<u32> {
+    name.strip_prefix(PREFIX)?.parse().ok()
+}
+
+/// The data directories that were moved aside, newest first.
+pub(crate) fn before_recoveries(data_dir: &Path) -> Vec<PathBuf> {
+    numbers(data_dir).into_iter().rev().map(|number| data_dir.join(format!("{PREFIX}{number}"))).collect()
+}
+
+fn numbers(data_dir: &Path) -> Vec<u32> {
+    let names = files::names(data_dir).unwrap_or_default();
+    let mut numbers: Vec<u32> = names.iter().filter_map(|name| number_of(name)).collect();
+    numbers.sort_unstable();
+    numbers
+}
+
+/// Moves the files of the member aside, and returns their new data directory. After a crash, it can be repeated.
+pub(crate) fn move_before_recovery(data_dir: &Path) -> Result<PathBuf, StorageError> {
+    let member = data_dir.join("member");
+    let _lock = take_lock(&member.join("lock"))?;
+    log_dir::retire_in_place(&member)?;
+    let number = numbers(data_dir).last().map_or(1, |last| last.saturating_add(1));
+    let aside = data_dir.join(format!("{PREFIX}{number}"));
+    files::create_dir(&aside)?;
+    std::fs::rename(&member, aside.join("member")).context("renaming", &member)?;
+    files::sync_dir(&aside)?;
+    files::sync_dir(data_dir)?;
+    Ok(aside)
+}
