@@ -41,6 +41,8 @@ pub(super) struct Answer {
     repairing: bool,
     token_lost: bool,
     awaited_voters: Vec<String>,
+    survivor: Option<String>,
+    notices: Vec<String>,
     pub(super) members: Vec<Listed>,
 }
 
@@ -93,6 +95,12 @@ pub(super) struct Report {
     ready_standbys: Option<u32>,
     members: Vec<Row>,
     problems: Vec<Problem>,
+    /// What an operator should know, although nothing is wrong.
+    notices: Vec<String>,
+    /// Without a quorum, the name of the member with the newest log.
+    survivor: Option<String>,
+    #[serde(skip)]
+    lacks_quorum: bool,
 }
 
 #[derive(Serialize)]
@@ -155,6 +163,13 @@ impl Answer {
         self.problems.iter().any(|(check, _)| check == "started")
     }
 
+    /// The leader, if this member is that one or has just heard from it. A standby remembers a dead leader.
+    fn working_leader(&self) -> Option<&String> {
+        self.leader
+            .as_ref()
+            .filter(|leader| **leader == self.id || self.healthy || self.failures_survived.is_some())
+    }
+
     fn link_to(&self, id: &str) -> Option<&Listed> {
         self.members.iter().find(|member| member.id == id)
     }
@@ -162,8 +177,8 @@ impl Answer {
 
 impl Report {
     pub(super) fn new(listed: &[Listed], answers: &[Answer], silences: &[Silence]) -> Self {
-        let newest = answers.iter().max_by_key(|answer| (answer.leader.is_some(), answer.term));
-        let leader = newest.and_then(|answer| answer.leader.clone());
+        let newest = answers.iter().max_by_key(|answer| (answer.working_leader().is_some(), answer.term));
+        let leader = newest.and_then(Answer::working_leader).cloned();
         // The other members repeat what the leader has told them.
         let informed = answers
             .iter()
@@ -187,19 +202,7 @@ impl Report {
                 "Correct --endpoints, or -advertise-client-urls.",
             );
         } else if report.leader.is_none() && !answers.iter().all(Answer::is_starting) {
-            report.add(
-                "there is no leader, so all writes fail".to_owned(),
-                "Start or reconnect a majority of the members. If they are lost, see repair.md.",
-            );
-        }
-        let waiting = answers.iter().filter(|answer| !answer.awaited_voters.is_empty());
-        if let Some(answer) =
-            waiting.max_by_key(|answer| (answer.term, answer.applied)).filter(|_| failures_survived.is_none())
-        {
-            report.add(
-                format!("there is no quorum without these voters: {}", answer.awaited_voters.join(", ")),
-                "Start them with their data directories.",
-            );
+            report.add_missing_leader(answers);
         }
         for member in listed {
             report.add_member(member, answers, silences);
@@ -219,6 +222,33 @@ impl Report {
         }
     }
 
+    /// Without a quorum, this is the only advice about missing members, because no other one would work.
+    fn add_missing_leader(&mut self, answers: &[Answer]) {
+        const NO_LEADER: &str = "there is no leader, so all writes fail";
+        let waiting =
+            answers.iter().filter(|answer| !answer.awaited_voters.is_empty() || answer.survivor.is_some());
+        let informed = waiting.max_by_key(|answer| (answer.survivor.is_some(), answer.term, answer.applied));
+        let Some(Answer { awaited_voters, survivor, .. }) = informed else {
+            return self.add(
+                NO_LEADER.to_owned(),
+                "Start or reconnect a majority of the members. If they are lost, repeat this command in a few seconds.",
+            );
+        };
+        let text = match &awaited_voters[..] {
+            [] => NO_LEADER.to_owned(),
+            voters => format!("{NO_LEADER}: there is no quorum without these voters: {}", voters.join(", ")),
+        };
+        let if_lost = survivor.as_ref().map_or_else(
+            || "repeat this command in a few seconds".to_owned(),
+            |name| format!("run `quorate recover` on {name}, which has the newest log"),
+        );
+        let remedy = format!(
+            "Start the voters with their data directories. If they are lost for good, {if_lost} (repair.md)."
+        );
+        self.add(text, &remedy);
+        (self.lacks_quorum, self.survivor) = (true, survivor.clone());
+    }
+
     fn add_member(&mut self, member: &Listed, answers: &[Answer], silences: &[Silence]) {
         let Listed { id, name, client_urls, .. } = member;
         let answer = answers.iter().find(|answer| answer.id == *id);
@@ -231,7 +261,7 @@ impl Report {
             || answers.iter().any(|answer| answer.repairing);
         match (answer, is_connected) {
             // Machines come and go, and the cluster drops it by itself.
-            (None, false) if member.is_spare => {}
+            (None, false) if member.is_spare || self.lacks_quorum => {}
             (None, false) if name.is_empty() => self.add(
                 format!("the member {id} has never joined"),
                 "Start it, or swap it if it still runs etcd. If it is lost, replace it (members.md).",
@@ -293,10 +323,12 @@ impl Report {
         for mistake in &answer.mistakes {
             self.add(mistake.meaning.clone(), &mistake.remedy);
         }
+        self.notices.extend(answer.notices.iter().map(|notice| format!("on {name}, {notice}")));
         for (check, problem) in &answer.problems {
             let remedy = match check.as_str() {
                 "writes" | "membership" if !answer.alarms.is_empty() => continue,
                 "leader" if self.leader.is_none() => continue,
+                "caught-up" | "probation" if self.lacks_quorum => continue,
                 "leader" | "caught-up" => "Wait if its lag falls. Otherwise check its network (network.md).",
                 "probation" => "Wait, and stop no other machine meanwhile (healing.md).",
                 "disk" => "Check that disk, and what else writes to it (failures.md).",
@@ -359,6 +391,9 @@ impl Report {
         for problem in &self.problems {
             _ = writeln!(text, "Problem: {}\n  {}", printable(&problem.text), printable(&problem.remedy));
         }
+        for notice in &self.notices {
+            _ = writeln!(text, "Note: {}.", printable(notice));
+        }
         if self.healthy { text + "The cluster is healthy.\n" } else { text }
     }
 }
@@ -384,7 +419,14 @@ fn each_problem_is_named_once() {
     fn corrupt_b(all: &mut [Answer], self_healing: bool) {
         (all[1].alarms, all[1].self_healing) = (vec!["CORRUPT".to_owned()], self_healing);
     }
-    let cases: [(Fault, &str); 20] = [
+    fn lose_quorum(all: &mut Vec<Answer>, survivor: Option<&str>) {
+        lose_b(all, None);
+        // It is a standby that remembers its leader.
+        (all[0].leader, all[0].healthy) = (Some("b".to_owned()), false);
+        all[0].problems = [("leader".to_owned(), String::new())].into();
+        (all[0].awaited_voters, all[0].survivor) = (vec!["b".to_owned()], survivor.map(str::to_owned));
+    }
+    let cases: [(Fault, &str); 21] = [
         (|_| (), ""),
         (|all| all.truncate(1), "open the peer port"), // it has no client port
         (|all| hide_b(all, "127.0.0.1", "10.0.0.2"), "open the peer port"),
@@ -402,7 +444,8 @@ fn each_problem_is_named_once() {
         (|all| all[1].healthy = false, "b is not healthy"),
         (|all| all[1].cluster_id = "2".to_owned(), "several clusters"),
         (|all| all.iter_mut().for_each(|answer| answer.leader = None), "no leader"),
-        (|all| all[1].awaited_voters = vec!["c".to_owned()], "no quorum without these voters: c"),
+        (|all| lose_quorum(all, None), "no quorum without these voters: b"),
+        (|all| lose_quorum(all, Some("a")), "run `quorate recover` on a"),
         (wait_for_founders, "a: it waits"),
         (Vec::clear, "no member answers"),
     ];
