@@ -6,6 +6,7 @@ mod calls;
 mod healing;
 mod lifecycle;
 mod outages;
+mod recovery;
 mod views;
 
 use quorate::{Config, Server, View};
