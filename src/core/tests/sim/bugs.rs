@@ -81,6 +81,10 @@ pub enum Bug {
     ReadyWithoutToken,
     /// A probation ends after three election timeouts in which all voters answer (Quorate 0.5.0).
     ProbationTimesOut,
+    /// A full cluster drops a living standby for a machine of a missing zone (Quorate 0.5.0).
+    StandbyEvicted,
+    /// A voter takes the silence of another one for an objection, and suspends itself.
+    SilentVoterObjects,
 }
 
 /// All known bugs.
@@ -121,6 +125,8 @@ pub const KNOWN_BUGS: &[Bug] = &[
     Bug::PlacesIgnoreZones,
     Bug::ReadyWithoutToken,
     Bug::ProbationTimesOut,
+    Bug::StandbyEvicted,
+    Bug::SilentVoterObjects,
 ];
 
 /// Each bug must be found within this many seeds.
@@ -139,7 +145,10 @@ impl Options {
             | Bug::ForwarderTrustsAddress
             | Bug::PlacesIgnoreZones
             | Bug::ReadyWithoutToken
-            | Bug::ProbationTimesOut => self.with_scaling_group(seed),
+            | Bug::ProbationTimesOut
+            | Bug::StandbyEvicted => self.with_scaling_group(seed),
+            // A liar must not excuse the suspensions that it has not caused.
+            Bug::SilentVoterObjects => Self { faulty_follower: true, ..self.with_fleet(seed) },
             _ => self,
         };
         // Accidents would switch off the invariants that must find the bug.

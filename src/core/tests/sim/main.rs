@@ -3,7 +3,7 @@
 //! `world` runs the members; `disk`, `network` and `clock` simulate their environment. `clients`
 //! sends requests and checks the answers. Each file of `invariants` checks one invariant. `options`
 //! derives the options of a run from its seed. `bugs` lists known bugs that the simulation must
-//! find. See `README.md`.
+//! find, and `excuses` the cases in which a check is relaxed. See `README.md`.
 //!
 //! The test prints failing seeds. To replay one:
 //!
@@ -28,6 +28,7 @@ mod contract;
 mod coverage;
 mod disk;
 mod disk_tests;
+mod excuses;
 mod invariants;
 mod member;
 mod network;
@@ -37,7 +38,8 @@ mod world;
 
 use bugs::{KNOWN_BUGS, WITHIN};
 use coverage::{Coverage, REQUIRED, REQUIRED_IN_A_FLEET, REQUIRED_IN_A_GROUP, REQUIRED_WITH_SHORT_MEMORY};
-use options::Options;
+use excuses::{Excuses, Tally};
+use options::{Options, Scenario};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -61,7 +63,7 @@ fn options_of(seed: u64) -> Options {
     if number("SIM_ACCIDENTS").is_some() { options.with_accidents() } else { options }
 }
 
-fn run(seed: u64, options: Options) -> (u64, Coverage) {
+fn run(seed: u64, options: Options) -> (u64, Coverage, Excuses) {
     let (sicknesses, network, group) = (options.sicknesses, options.network, options.group);
     let mut world = World::new(seed, options);
     if let Some(scenario) = network {
@@ -75,7 +77,8 @@ fn run(seed: u64, options: Options) -> (u64, Coverage) {
         world.heal_majority();
     }
     world.heal_and_converge();
-    (world.trace_hash(), world.coverage())
+    let excuses = world.excuses();
+    (world.trace_hash(), world.coverage(), excuses)
 }
 
 /// Calls `work` for each number, on all processors.
@@ -100,39 +103,46 @@ fn for_each(numbers: std::ops::Range<u64>, work: impl Fn(u64) + Sync) {
     });
 }
 
-/// Runs `SIM_SEEDS` seeds, and fails if one of them fails. The default is `count` with
-/// `SIM_ALL_SEEDS`, and otherwise a quarter of it.
+/// Runs `SIM_SEEDS` seeds, and fails if one of them fails, or if too many need an excuse. The
+/// default is `count` with `SIM_ALL_SEEDS`, and otherwise a quarter of it.
 #[allow(clippy::unwrap_used)] // helper of tests
-fn run_seeds(count: u64, replay: &str, options: impl Fn(u64) -> Options + Sync) -> (u64, Coverage) {
+fn run_seeds(count: u64, scenario: Scenario, options: impl Fn(u64) -> Options + Sync) -> (u64, Coverage) {
     let failed = Mutex::new(Vec::new());
     let coverage = Mutex::new(Coverage::default());
+    let (tally, replay) = (Mutex::new(Tally::new(scenario)), scenario.variable());
     let from = number("SIM_FROM").unwrap_or(0);
     let count = if number("SIM_ALL_SEEDS").is_some() { count } else { count / 4 };
     let seeds = number("SIM_SEEDS").unwrap_or(count);
     let began = std::time::Instant::now();
     for_each(from..from + seeds, |seed| {
-        if let Ok((trace, covered)) = catch_unwind(AssertUnwindSafe(|| run(seed, options(seed)))) {
+        if let Ok((trace, covered, excuses)) = catch_unwind(AssertUnwindSafe(|| run(seed, options(seed)))) {
             if number("SIM_HASHES").is_some() {
                 println!("hash {trace:016x} of {replay}SIM_SEED={seed}");
             }
             coverage.lock().unwrap().add(&covered);
+            tally.lock().unwrap().add(seed, excuses);
         } else {
             println!("seed {seed} failed");
             failed.lock().unwrap().push(seed);
         }
     });
     let (failed, coverage) = (failed.into_inner().unwrap(), coverage.into_inner().unwrap());
-    println!("{seeds} seeds in {:?}:\n{coverage}", began.elapsed());
+    let tally = tally.into_inner().unwrap();
+    println!("{seeds} seeds in {:?}:\n{coverage}{tally}", began.elapsed());
     assert!(
         failed.is_empty(),
         "failing seeds: {failed:?}; replay one with {replay}SIM_SEED=n cargo test --test sim one_seed -- --nocapture"
     );
+    // The limits assume the usual share of accidents.
+    if number("SIM_ACCIDENTS").is_none() {
+        assert_eq!(tally.overused(), [], "too many seeds needed these excuses:\n{tally}");
+    }
     (seeds, coverage)
 }
 
 #[test]
 fn faults_lose_nothing_and_a_healed_cluster_converges() {
-    let (seeds, coverage) = run_seeds(SEEDS, "", options_of);
+    let (seeds, coverage) = run_seeds(SEEDS, Scenario::Faults, options_of);
     // With accidents in every seed, the events that need an intact cluster are too rare.
     if seeds >= 1_000 && number("SIM_ACCIDENTS").is_none() {
         assert_eq!(coverage.missing(REQUIRED), Vec::<&str>::new(), "these events never occurred");
@@ -141,7 +151,7 @@ fn faults_lose_nothing_and_a_healed_cluster_converges() {
 
 #[test]
 fn restored_machines_lose_nothing_and_the_cluster_converges() {
-    run_seeds(SEEDS - 2 * MEMORY_SEEDS, "SIM_RESTORE=1 ", |seed| {
+    run_seeds(SEEDS - 2 * MEMORY_SEEDS, Scenario::Restored, |seed| {
         Options::from_seed(seed).with_restored_machines(seed)
     });
 }
@@ -149,7 +159,7 @@ fn restored_machines_lose_nothing_and_the_cluster_converges() {
 #[test]
 fn members_with_short_memory_lose_nothing_and_the_cluster_converges() {
     let options = |seed| options_of(seed).with_short_memory(seed);
-    let (seeds, coverage) = run_seeds(MEMORY_SEEDS, "SIM_MEMORY=1 ", options);
+    let (seeds, coverage) = run_seeds(MEMORY_SEEDS, Scenario::ShortMemory, options);
     if seeds >= 100 {
         assert_eq!(
             coverage.missing(REQUIRED_WITH_SHORT_MEMORY),
@@ -162,7 +172,7 @@ fn members_with_short_memory_lose_nothing_and_the_cluster_converges() {
 #[test]
 fn a_fleet_loses_nothing_and_heals_while_its_machines_are_replaced() {
     let (seeds, coverage) =
-        run_seeds(SEEDS / 10, "SIM_FLEET=1 ", |seed| Options::from_seed(seed).with_fleet(seed));
+        run_seeds(SEEDS / 10, Scenario::Fleet, |seed| Options::from_seed(seed).with_fleet(seed));
     if seeds >= 100 {
         assert_eq!(coverage.missing(REQUIRED_IN_A_FLEET), Vec::<&str>::new(), "these events never occurred");
     }
@@ -171,7 +181,7 @@ fn a_fleet_loses_nothing_and_heals_while_its_machines_are_replaced() {
 #[test]
 fn a_scaling_group_that_waits_for_health_never_loses_the_quorum() {
     let (seeds, coverage) =
-        run_seeds(SEEDS / 25, "SIM_GROUP=1 ", |seed| Options::from_seed(seed).with_scaling_group(seed));
+        run_seeds(SEEDS / 25, Scenario::Group, |seed| Options::from_seed(seed).with_scaling_group(seed));
     if seeds >= 40 {
         assert_eq!(coverage.missing(REQUIRED_IN_A_GROUP), Vec::<&str>::new(), "these events never occurred");
     }
@@ -185,12 +195,12 @@ fn a_leader_that_has_announced_absent_founders_still_renews_leases() {
 
 #[test]
 fn a_sick_member_harms_no_client() {
-    run_seeds(SEEDS / 25, "SIM_SICK=1 ", |seed| Options::from_seed(seed).with_sicknesses());
+    run_seeds(SEEDS / 25, Scenario::Sick, |seed| Options::from_seed(seed).with_sicknesses());
 }
 
 #[test]
 fn a_slow_or_partly_broken_network_stops_no_client() {
-    run_seeds((SEEDS / 10).max(20), "SIM_NETWORK=1 ", |seed| {
+    run_seeds((SEEDS / 10).max(20), Scenario::Network, |seed| {
         Options::from_seed(seed).with_slow_network(seed)
     });
 }
@@ -274,6 +284,6 @@ fn one_seed() {
         None => options,
     };
     println!("{options:?}");
-    let (trace, coverage) = run(seed, options);
-    println!("{coverage}trace {trace:016x}");
+    let (trace, coverage, excuses) = run(seed, options);
+    println!("{coverage}excuses {excuses:?}\ntrace {trace:016x}");
 }

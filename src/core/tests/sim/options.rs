@@ -100,6 +100,33 @@ pub struct Options {
     pub black_box: bool,
 }
 
+/// The tests that run many seeds.
+#[derive(Clone, Copy, Debug)]
+pub enum Scenario {
+    Faults,
+    Restored,
+    ShortMemory,
+    Fleet,
+    Group,
+    Sick,
+    Network,
+}
+
+impl Scenario {
+    /// The start of the command that replays one of its seeds.
+    pub fn variable(self) -> &'static str {
+        match self {
+            Self::Faults => "",
+            Self::Restored => "SIM_RESTORE=1 ",
+            Self::ShortMemory => "SIM_MEMORY=1 ",
+            Self::Fleet => "SIM_FLEET=1 ",
+            Self::Group => "SIM_GROUP=1 ",
+            Self::Sick => "SIM_SICK=1 ",
+            Self::Network => "SIM_NETWORK=1 ",
+        }
+    }
+}
+
 /// How a scaling group replaces its machines.
 #[derive(Clone, Copy, Debug)]
 pub struct Group {

@@ -2,13 +2,16 @@
 
 mod accidents;
 mod byzantine;
+mod convergence;
 mod disks;
 mod effects;
 mod faults;
 mod fleet;
 mod group_faults;
 mod handshake;
+mod lies;
 mod lifecycle;
+mod lost_quorum;
 mod machines;
 mod many_leases;
 mod memory;
@@ -20,11 +23,13 @@ mod sickness;
 mod slow_network;
 mod stalls;
 mod v3;
+mod votes;
 
 use crate::bugs::Bug;
 use crate::clients::Clients;
 use crate::coverage::Coverage;
 use crate::disk::Disk;
+use crate::excuses::{Excuse, Excuses};
 use crate::invariants::Invariants;
 use crate::invariants::ttl::TimesToLive;
 use crate::invariants::watches::Watcher;
@@ -62,10 +67,16 @@ pub struct World {
     watchers: Vec<Watcher>,
     invariants: Invariants,
     coverage: Coverage,
+    /// The excuses that this run has needed so far.
+    excuses: Excuses,
+    /// An expiry that is later than this needs an excuse.
+    usual_late_ms: u64,
     trace: Trace,
     faults: Faults,
     operator: Operator,
+    lies: lies::Lies,
     fleet: fleet::Fleet,
+    votes: votes::Votes,
     machines: machines::Machines,
     group_faults: group_faults::GroupFaults,
     /// The initial state of all founding members.
@@ -74,6 +85,7 @@ pub struct World {
     reachable: Vec<bool>,
     /// The fault phase has ended.
     healing: bool,
+    had_accident: bool,
     /// An accident allows a second history, see `accidents`.
     may_have_forked: bool,
 }
@@ -114,14 +126,19 @@ impl World {
             watchers: (0..WATCHERS).map(|_| Watcher::new()).collect(),
             invariants: Invariants::new(TimesToLive::new(drift, late_ms_max(&options))),
             coverage: Coverage::default(),
+            excuses: Excuses::default(),
+            usual_late_ms: usual_late_ms(&options),
             trace: Trace::new(),
             faults: Faults::default(),
             operator: Operator::default(),
+            lies: lies::Lies::default(),
             fleet: fleet::Fleet::default(),
+            votes: votes::Votes::default(),
             machines: machines::Machines::default(),
             group_faults: group_faults::GroupFaults::default(),
             founding: state,
             healing: false,
+            had_accident: false,
             may_have_forked: false,
             options,
         }
@@ -139,6 +156,15 @@ impl World {
         self.coverage
     }
 
+    pub fn excuses(&self) -> Excuses {
+        self.excuses
+    }
+
+    /// Records that a check passes only with this excuse.
+    fn excuse(&mut self, excuse: Excuse) {
+        self.excuses = self.excuses.with(excuse);
+    }
+
     fn has_bug(&self, bug: Bug) -> bool {
         self.options.bug == Some(bug)
     }
@@ -149,6 +175,7 @@ impl World {
 
     /// Advances time to the next event, at most to `until`, and processes everything that is due.
     fn step(&mut self, until: u64) {
+        self.votes.note_deaths(self.now, &self.operator.lost);
         let members = self.members.iter().map(Member::next_at);
         let watchers = self.watchers.iter().filter(|w| w.at.is_none()).map(|w| w.back_at);
         let others = [self.network.next_at(), self.clients.next_at(), Some(until)];
@@ -338,18 +365,21 @@ fn history_limits(options: &Options) -> HistoryLimits {
     HistoryLimits { events: options.history, bytes: 1 << 20, v3_bytes: 1 << 20 }
 }
 
-/// Maximum time after its deadline at which a key may expire. A leader that is paused or cannot
-/// commit still advances cluster time until it is replaced.
-fn late_ms_max(options: &Options) -> u64 {
+/// Maximum time after its deadline at which a key may expire, with the usual delays and elections.
+fn usual_late_ms(options: &Options) -> u64 {
     let election = 2 * options.election_ticks * TICK_MS;
+    1_000 + 3 * election + 4 * (options.sync_ms + options.install_ms + options.delay_ms)
+}
+
+/// The same with all faults. A leader that is paused or cannot commit still advances cluster time
+/// until it is replaced.
+fn late_ms_max(options: &Options) -> u64 {
     let pause = if options.pause_every_ms > 0 { faults::PAUSE_MS.end } else { 0 };
     let jump = if options.clock_jump_every_ms > 0 { faults::JUMP_MS.end } else { 0 };
-    let mut disk = options.sync_ms + options.install_ms;
-    if options.disk_fault_every_ms > 0 {
-        disk = 20 * disk + faults::SPACE_MS.end;
-    }
+    let slower = 19 * (options.sync_ms + options.install_ms);
+    let disk = if options.disk_fault_every_ms > 0 { slower + faults::SPACE_MS.end } else { 0 };
     let hold = if options.hold_every_ms > 0 || options.sicknesses { 1_000 } else { 0 };
-    1_000 + hold + 3 * election + 2 * pause + 2 * jump + 4 * (disk + options.delay_ms)
+    usual_late_ms(options) + hold + 2 * pause + 2 * jump + 4 * disk
 }
 
 /// Names of raft's message types, by number. A trace also contains the sender, term, index, log

@@ -9,7 +9,7 @@
 
 use super::operator::RESTORE_MS;
 use super::{TICK_MS, World};
-use crate::invariants::durability::quorum;
+use crate::excuses::Excuse;
 use crate::member::Member;
 use crate::network::{Packet, Wire};
 use quorate_core::replica::{MemberChange, Participation, Replica};
@@ -39,6 +39,7 @@ impl World {
         if intact.len() < 2 {
             return;
         }
+        self.had_accident = true;
         intact.shuffle(&mut self.rng);
         let count = if self.rng.random_range(0..2) == 0 { 1 } else { intact.len() / 2 + 1 };
         let (victims, others) = intact.split_at(count.min(intact.len() - 1));
@@ -83,6 +84,7 @@ impl World {
     pub(super) fn disturb_restore(&mut self) {
         let Some(leader) = self.members.iter().position(Member::leads) else { return };
         self.coverage.note("disturbed restores");
+        self.had_accident = true;
         if self.rng.random_range(0..2) == 0 {
             self.lose(leader);
         } else {
@@ -106,37 +108,9 @@ impl World {
 
     fn allow_fork(&mut self) {
         if !std::mem::replace(&mut self.may_have_forked, true) {
-            self.coverage.note("runs that may have two histories");
+            self.excuse(Excuse::SecondHistory);
             self.trace.note(self.now, 0, "a second history may begin", &[]);
         }
-    }
-
-    /// Whether accidents, lost machines or false reports have left so few members that Raft promises no progress.
-    pub(super) fn has_lost_quorum(&self) -> bool {
-        let expected = self.expected_members();
-        let can_vote = |id: &u64| {
-            let member = &self.members[(*id - 1) as usize];
-            // A restored member waits for a leader, or for the answers of all others.
-            let waits = member.disk.lost_entries && !self.operator.lost.is_empty();
-            expected.contains(&((*id - 1) as usize))
-                && !waits
-                && !self.is_suspended_by_lost_liar(*id)
-                && member.replica.as_ref().is_some_and(|replica| replica.report().participates)
-        };
-        if self.heals() {
-            // Members that were away list voters that are long gone.
-            let Some(newest) = self.newest_state() else { return true };
-            // If only standbys know that a vote has moved, the voters still wait for the quorum before that.
-            let voters = newest.membership.voters.iter().filter(|id| can_vote(id));
-            let states =
-                voters.filter_map(|id| self.members[(*id - 1) as usize].replica.as_ref()).map(Replica::state);
-            let known = states.max_by_key(|state| state.applied);
-            return known.into_iter().chain([newest]).any(|state| !quorum(&state.membership, can_vote));
-        }
-        let states = expected.iter().filter_map(|at| self.members[*at].replica.as_ref()).map(Replica::state);
-        let mut states = states.filter(|state| state.applied.index > 0).peekable();
-        (self.has_accidents() || self.options.faulty_follower)
-            && (states.peek().is_none() || states.any(|state| !quorum(&state.membership, can_vote)))
     }
 
     /// Connects all members of a healed cluster, and checks that they report each second history.

@@ -7,6 +7,7 @@
 //!   as a leader, because Raft does not tolerate other faults.
 
 use super::World;
+use super::lies::{LIAR, Lie};
 use quorate_core::proto::command::{Batch, Entry as CommandEntry, Operation, Request, Write, request::Body};
 use quorate_core::proto::peer::{LeaderStatus, Position, Report};
 use quorate_core::replica::{Input, LogPosition};
@@ -87,32 +88,51 @@ impl World {
 
     /// Whether this member is the faulty follower, and does not lead now.
     pub(super) fn is_faulty(&self, at: usize) -> bool {
-        self.options.faulty_follower && !self.healing && at == 0 && !self.members[at].leads()
+        self.options.faulty_follower
+            && !self.healing
+            && self.members[at].id == LIAR
+            && !self.members[at].leads()
     }
 
-    /// Changes a report of the faulty follower for the member `at`.
-    pub(super) fn falsify(&mut self, report: &mut Report, at: usize) {
+    /// Mostly changes a report of the faulty follower for the member `at`. Returns whether it is false now.
+    pub(super) fn falsify(&mut self, report: &mut Report, at: usize) -> bool {
         let member = &mut self.members[at];
-        let Some(replica) = &member.replica else { return };
+        let (Some(replica), Some(membership)) = (&member.replica, &mut report.membership) else {
+            return false;
+        };
         let (asker, state) = (member.id, replica.state());
+        let lie = match self.rng.random_range(0..6) {
+            0 => {
+                membership.removed.push(asker);
+                Lie::Removed
+            }
+            1 => {
+                for member in membership.members.iter_mut().filter(|member| member.id == asker) {
+                    member.incarnation ^= 1 << 40;
+                }
+                Lie::Replaced
+            }
+            2 => {
+                report.digests.iter_mut().for_each(|digest| digest.digest ^= 1);
+                Lie::Diverged
+            }
+            3 => {
+                report.conflicts.push(asker);
+                Lie::Conflict
+            }
+            4 => {
+                report.committed.push(Position { index: 1, term: u64::MAX });
+                Lie::Conflict
+            }
+            _ => return false,
+        };
         // One report is enough to stop a member that has no data, or nobody else to ask.
         member.deceived = state.members.len() < 3
             || state.membership.voters.len() < 2
             || replica.report().last_index <= LogPosition::FOUNDING.index;
         self.coverage.note("false reports of a follower");
-        let Some(membership) = &mut report.membership else { return };
-        match self.rng.random_range(0..6) {
-            0 => membership.removed.push(asker),
-            1 => {
-                for member in membership.members.iter_mut().filter(|member| member.id == asker) {
-                    member.incarnation ^= 1 << 40;
-                }
-            }
-            2 => report.digests.iter_mut().for_each(|digest| digest.digest ^= 1),
-            3 => report.conflicts.push(asker),
-            4 => report.committed.push(Position { index: 1, term: u64::MAX }),
-            _ => {}
-        }
+        self.lies.tell(asker, lie);
+        true
     }
 
     /// Returns a false status of the faulty follower. Returns `None` if there is no leader, because

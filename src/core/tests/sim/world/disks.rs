@@ -17,6 +17,7 @@ const READ_ENTRIES_MAX: u64 = 40;
 
 impl World {
     pub(super) fn queue_write(&mut self, at: usize, write: LogWrite) {
+        self.votes.note_write(self.now, &write);
         let latency = if write.install.is_some() { self.options.install_ms } else { self.options.sync_ms };
         let slow = self.members[at].disk.slow_until > self.now;
         let latency = if slow { latency.max(10) * SLOWER } else { latency };

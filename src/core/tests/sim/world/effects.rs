@@ -5,6 +5,7 @@ use super::World;
 use crate::bugs::Bug;
 use crate::clients::Outcome;
 use crate::disk::Job;
+use crate::excuses::Excuse;
 use crate::invariants::durability::quorum;
 use crate::invariants::leaders::Leaders;
 use crate::invariants::membership::Membership;
@@ -47,6 +48,9 @@ impl World {
             }
             for healed in &effects.healed {
                 self.check_healed(at, healed);
+            }
+            if self.heals() {
+                self.follow_votes(at, &effects.healed);
             }
             self.observe(at, effects.events());
             self.observe_v3(at, &effects.revisions);
@@ -122,6 +126,9 @@ impl World {
             let refreshed = event.refresh && event.node.expires();
             self.coverage.note_many("refreshes", u64::from(refreshed));
             self.invariants.ttl.applied(event, |index| history.event(index).map(|event| &**event));
+            if self.invariants.ttl.latest_ms > self.usual_late_ms {
+                self.excuse(Excuse::LateExpiry);
+            }
         }
     }
 

@@ -4,12 +4,12 @@
 
 use super::scaling_group::ZONES;
 use super::{TICK_MS, World};
+use crate::excuses::{Excuse, Excuses};
 use crate::invariants::durability::quorum;
 use crate::member::Member;
 use quorate_core::proto::command::ChangeKind;
 use quorate_core::replica::{
-    Description, HEALING_VERSION, Healed, HealingSettings, Input, MemberChange, Participation, Presence,
-    Problem, Replica, Token,
+    Description, HEALING_VERSION, Healed, HealingSettings, Input, MemberChange, Presence, Replica, Token,
 };
 use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
@@ -36,6 +36,9 @@ pub(super) struct Fleet {
     manual: BTreeSet<u64>,
     /// A machine has left, so there may be fewer voters.
     has_shrunk: bool,
+    /// An operator has asked for a change of the members, or of the settings.
+    has_changed_members: bool,
+    has_changed_settings: bool,
 }
 
 /// A machine that stops in order.
@@ -54,7 +57,7 @@ impl World {
         self.options.replace_every_ms > 0 || self.options.group.is_some()
     }
 
-    fn living(&self) -> impl Iterator<Item = &Member> {
+    pub(super) fn living(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().filter(|member| !member.removed && !self.operator.lost.contains(&member.id))
     }
 
@@ -92,8 +95,7 @@ impl World {
                 || self.operator.lost.contains(voter)
                 || self.fleet.departures.get(voter).is_some_and(|it| it.is_final)
         };
-        is_reckless
-            || self.newest_state().is_some_and(|state| quorum(&state.membership, |voter| !goes(voter)))
+        is_reckless || quorum(self.votes.membership(), |voter| !goes(voter))
     }
 
     fn add_newcomer(&mut self, at_address_of: Option<u64>) {
@@ -132,6 +134,9 @@ impl World {
                 MemberChange::Add { id, peer_urls: vec![format!("http://m{id}")], standby }
             }
         };
+        let changes_settings = matches!(change, MemberChange::Configure { .. });
+        self.fleet.has_changed_settings |= changes_settings;
+        self.fleet.has_changed_members |= !changes_settings;
         self.change(at, change);
     }
 
@@ -268,29 +273,19 @@ impl World {
 
         let Some(state) = self.members[at].replica.as_ref().map(Replica::state) else { return };
         let (voters, size) = (state.membership.voters.len() as u64, self.options.members);
-        let is_near = voters <= size + 1 && (voters + 1 >= size || self.fleet.has_shrunk);
-        assert!(is_near || self.options.has_operator, "there are {voters} voters instead of {size}");
-    }
-
-    /// Whether a lie has suspended a member, and the liar is lost. The cluster drops the liar, and then no
-    /// member can refute it. Only an operator can help.
-    pub(super) fn is_suspended_by_lost_liar(&self, id: u64) -> bool {
-        let (member, lost) = (&self.members[(id - 1) as usize], &self.operator.lost);
-        let has_conflict = member.replica.as_ref().is_some_and(|replica| {
-            replica.participation() == Participation::Suspended(Problem::Conflict)
-                && replica.state().membership.voters.iter().any(|voter| lost.contains(voter))
-        });
-        let has_objection = !member.disk.objectors.is_disjoint(lost);
-        // Only the members that it lists can refute a false report about it.
-        let is_irrefutable = member.replica.as_ref().is_some_and(|replica| {
-            matches!(replica.participation(), Participation::Suspended(_))
-                && replica.state().members.keys().all(|other| *other == id || lost.contains(other))
-        });
-        self.heals() && self.options.faulty_follower && (has_conflict || has_objection || is_irrefutable)
+        if voters.abs_diff(size) <= 1 {
+            return;
+        }
+        if voters < size && self.fleet.has_shrunk {
+            return self.excuse(Excuse::VoterLeft);
+        }
+        let has_cause = self.fleet.has_changed_members || self.fleet.has_changed_settings;
+        assert!(has_cause, "there are {voters} voters instead of {size}");
+        self.excuse(Excuse::OperatorChangedVoters);
     }
 
     /// Describes what self-healing has still to do, after the faults have ended.
-    pub(super) fn unhealed(&self) -> Option<String> {
+    pub(super) fn unhealed(&self, allowed: Excuses) -> Option<String> {
         // Also without self-healing: members that have just restarted agree on an older state until they have a leader.
         if self.living().any(|member| self.fleet.departures.contains_key(&member.id)) {
             return Some("a member is stopping".to_owned());
@@ -298,15 +293,16 @@ impl World {
 
         let state = self.newest_state()?;
         let Some(healing) = state.healing else {
-            // A cluster whose founders have not all started in time needs `upgrade finish`.
-            return (state.enabled_version >= HEALING_VERSION).then(|| "self-healing is off".to_owned());
+            let is_excused =
+                state.enabled_version < HEALING_VERSION && allowed.has(Excuse::HealingNeedsUpgrade);
+            return (!is_excused).then(|| "self-healing has not begun".to_owned());
         };
         if !healing.is_on {
-            // The settings of an operator who was faster than the founders stay, and do not turn it on.
-            return (!self.options.has_operator).then(|| "self-healing is off".to_owned());
+            let is_excused = self.fleet.has_changed_settings && allowed.has(Excuse::HealingLeftOff);
+            return (!is_excused).then(|| "self-healing is off".to_owned());
         }
         let is_lost = |id: &u64| self.operator.lost.contains(id);
-        let works = |id: &u64| !is_lost(id) && !self.is_suspended_by_lost_liar(*id);
+        let works = |id: &u64| !is_lost(id) && !self.is_left_behind(*id, allowed);
         let has_successor = state.members.iter().any(|(id, info)| info.may_get_vote() && works(id));
         let voters = &state.membership.voters;
         let intended = state.members.values().filter(|info| !info.standby).count();
@@ -324,43 +320,13 @@ impl World {
             return Some(format!("member {id} has not described itself"));
         }
 
+        let is_full = state.members.len() >= healing.members_max && allowed.has(Excuse::NoPlace);
         let is_waiting = |member: &&Member| {
             (!member.stopped || self.is_outside(member.id))
                 && !state.removed.contains(&member.id)
-                && self.would_admit(member.id)
+                && !state.members.contains_key(&member.id)
+                && (!is_full || self.would_admit(member.id))
         };
         self.living().find(is_waiting).map(|member| format!("machine {} has not joined", member.id))
-    }
-
-    /// Checks that the votes of a cluster without faults come to rest.
-    pub(super) fn check_no_flapping(&mut self) {
-        let voters = |world: &Self| world.newest_state().map(|state| state.membership.voters.clone());
-        if self.newest_state().is_none_or(|state| state.healing.is_none()) {
-            // Self-healing has not begun. It may still do so, and then move votes for the first time.
-            return;
-        }
-        // A machine that has flapped may get its vote back when that is forgotten.
-        let is_remembered = |world: &Self| {
-            let mut outlooks = world.members.iter().filter_map(|member| member.replica.as_ref()?.outlook());
-            outlooks.any(|outlook| {
-                world.living().any(|member| outlook.flaps(member.id) && member.replica.is_some())
-            })
-        };
-        let forgotten = self.now
-            + 10 * self.options.vote_delay_ms.max(2 * self.options.election_ticks * TICK_MS) * 12 / 10;
-        while is_remembered(self) && self.now < forgotten {
-            self.step_for(1_000);
-        }
-        // A move of a vote can free a place or an address for a machine that asks only after its sync interval. So each
-        // move may cause another one, as often as there are zones.
-        self.step_for(self.options.vote_delay_ms + 6_000);
-        for _ in 0..ZONES {
-            let before = voters(self);
-            self.step_for(self.options.vote_delay_ms + 6_000);
-            if voters(self) == before {
-                return;
-            }
-        }
-        panic!("the votes move although all members are well");
     }
 }

@@ -1,12 +1,14 @@
 //! The faults beside the update of a scaling group, and the check that no machine loses its place without need.
 
 use super::{TICK_MS, World};
+use crate::member::Member;
 use crate::options::Signal;
 use quorate_core::fleet::{StartSignal, Token};
-use quorate_core::replica::{Presence, Replica};
+use quorate_core::proto::command::{Batch, Change, ChangeKind, HealingReason, Request, request::Body};
+use quorate_core::replica::{HEALING_VERSION, Input, Presence, Replica};
 use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 /// The longest of the short times for which the discovery service is down.
@@ -125,26 +127,48 @@ impl World {
     /// No disk is better than another one, so a move of a vote would gain nothing.
     pub(super) fn slow_down_all_disks(&mut self) {
         self.coverage.note("periods with slow disks");
-        let mut voters = self.voters();
-        let mut changes = 0;
-        for _ in 0..10 {
+        self.votes.take_moves();
+        // The first slow write may wait for a request, and takes up to a round.
+        let (mut slowest, measured_at) = (BTreeSet::new(), self.now + 2 * SLOW_SYNC_MS.end);
+        for round in 0..10 {
             for member in &mut self.members {
                 member.disk.sync_takes_ms = self.rng.random_range(SLOW_SYNC_MS);
             }
+            if round == 0 {
+                // Clocks drift by up to a tenth, and the leader measures in ticks.
+                let delay = self.options.vote_delay_ms * 9 / 10 - TICK_MS;
+                slowest.extend(self.members.iter().filter(|m| m.disk.sync_takes_ms >= delay).map(|m| m.id));
+            }
             self.step_for(SLOW_SYNC_MS.end);
-            changes += u32::from(std::mem::replace(&mut voters, self.voters()) != voters);
         }
+        self.check_moves_with_slow_disks(&slowest, measured_at);
         for member in &mut self.members {
             member.disk.sync_takes_ms = 0;
         }
         self.step_for(2 * SLOW_SYNC_MS.end);
-        // Two vote transfers may still have been due, to spread the votes over the zones. With a short vote delay, the first
-        // slow write may also cost a vote, because the leader has not measured any other one yet.
-        let vote_transfers =
-            2 * u32::from(self.has_zones()) + u32::from(self.options.vote_delay_ms < SLOW_SYNC_MS.end);
-        assert!(
-            changes <= 2 * vote_transfers,
-            "the voters have changed {changes} times while all disks were slow"
+    }
+
+    /// Implements `Bug::StandbyEvicted`. The leader gets the drop like a forwarded request, just before the join.
+    pub(super) fn evict_for(&mut self, zone: &str) {
+        let Some(at) = self.members.iter().position(Member::leads) else { return };
+        let Some(state) = self.members[at].replica.as_ref().map(Replica::state) else { return };
+        let count_in =
+            |zone: &str| state.members.values().filter(|info| info.description.zone == zone).count();
+        let needs_place = state.members.len() as u64 >= self.options.members_max && count_in(zone) == 0;
+        let surplus =
+            state.members.iter().find(|(_, info)| info.is_spare() && count_in(&info.description.zone) > 1);
+        let Some((&member, _)) = surplus.filter(|_| needs_place) else { return };
+
+        let (kind, reason) = (ChangeKind::Drop.into(), HealingReason::Zones.into());
+        let body = Some(Body::Change(Change { kind, member, reason, ..Change::default() }));
+        let batch = Batch {
+            requests: vec![Request { number: 0, body }],
+            version: HEALING_VERSION,
+            ..Batch::default()
+        };
+        self.input(
+            at,
+            Input::Frame { from: member, messages: vec![], forwarded: vec![batch], leader_status: None },
         );
     }
 

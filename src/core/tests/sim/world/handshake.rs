@@ -3,7 +3,9 @@
 //! identity.
 
 use super::World;
+use super::lies::LIAR;
 use crate::bugs::Bug;
+use crate::excuses::Excuse;
 use crate::network::{Packet, Wire};
 use quorate_core::proto::peer::Report;
 use quorate_core::replica::{Input, Participation, Problem, Refused, Replica, Reply, SplitSign, Token};
@@ -108,14 +110,30 @@ impl World {
     /// Passes the received reports to the core when the survey ends.
     pub(super) fn finish_survey(&mut self, at: usize) {
         let now = self.now;
-        if let Some((_, mut reports)) = self.members[at].survey.take_if(|(until, _)| *until <= now) {
-            self.members[at].deceived = false;
-            for (from, report) in &mut reports {
-                if self.is_faulty((*from - 1) as usize) {
-                    self.falsify(report, at);
-                }
-            }
-            self.input(at, Input::Reports { reports, complete: true });
+        let Some((_, mut reports)) = self.members[at].survey.take_if(|(until, _)| *until <= now) else {
+            return;
+        };
+        self.members[at].deceived = false;
+        let mut has_heard_truth = false;
+        for (_, report) in reports.iter_mut().filter(|(from, _)| *from == LIAR) {
+            has_heard_truth = !(self.is_faulty((LIAR - 1) as usize) && self.falsify(report, at));
+        }
+        let answered: Vec<u64> = reports.iter().map(|(from, _)| *from).collect();
+        self.input(at, Input::Reports { reports, complete: true });
+
+        let member = &mut self.members[at];
+        let Some(replica) = &mut member.replica else { return };
+        // An objection on the disk would return with a crash.
+        if has_heard_truth
+            && replica.participation() == Participation::Full
+            && member.disk.objectors.is_empty()
+        {
+            self.lies.take_back(member.id);
+        }
+        let voters = &replica.state().membership.voters;
+        if self.options.bug == Some(Bug::SilentVoterObjects) && voters.contains(&member.id) {
+            let silent = voters.iter().copied().filter(|id| *id != member.id && !answered.contains(id));
+            replica.suspend_for(member.clock.read(now), silent.collect());
         }
     }
 
@@ -133,8 +151,9 @@ impl World {
                 SplitSign::Call => "alarms: a caller of an older cluster",
             });
         }
-        let was_lied_to = self.options.faulty_follower && (at == 0 || split.member == 1);
-        assert!(was_lied_to || self.options.black_box, "member {} has a false alarm: {split:?}", at + 1);
+        let has_cause = self.lies.explain_alarm(self.members[at].id, split.member);
+        assert!(has_cause || self.options.black_box, "member {} has a false alarm: {split:?}", at + 1);
+        self.excuse(Excuse::AlarmByLie);
     }
 
     /// Checks and records that the participation of a member has changed.
@@ -142,21 +161,21 @@ impl World {
         self.trace.note_debug(self.now, at, &now);
         match now {
             Participation::Full => self.coverage.note("suspended members resumed"),
-            Participation::Suspended(_) => {
+            Participation::Suspended(problem) => {
+                self.check_suspension(at, problem);
                 self.coverage.note("members suspended");
                 self.end_watches(at);
             }
             Participation::Ended(_) if self.members[at].deceived => {
+                if self.is_checked(at) && !self.members[at].is_wiped() && !self.is_removed(at as u64 + 1) {
+                    self.excuse(Excuse::StoppedByLie);
+                }
                 // The operator starts it again.
                 self.coverage.note("members stopped by a false report");
                 self.stop(at, self.now + 1_000, false);
             }
             Participation::Ended(Problem::Removed) => {
-                let removed = self.invariants.membership.is_removed(at as u64 + 1);
-                let known = removed
-                    || self.has_committed_change(at)
-                    || self.options.black_box
-                    || !self.is_checked(at);
+                let known = self.is_removed(at as u64 + 1) || self.options.black_box || !self.is_checked(at);
                 assert!(known, "member {} stopped as if it was removed", at + 1);
                 self.note_removed(at);
             }
@@ -177,6 +196,10 @@ impl World {
                 self.coverage.note("alarms: corrupt");
             }
         }
+    }
+
+    pub(super) fn is_removed(&self, id: u64) -> bool {
+        self.invariants.membership.is_removed(id) || self.has_committed_change((id - 1) as usize)
     }
 
     /// Whether this member's log contains a committed membership change that is not applied. The

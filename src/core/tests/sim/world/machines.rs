@@ -431,6 +431,9 @@ impl World {
                 _ if !door.is_current => Verdict::Wait { reason: String::new() },
                 (None, Judgement::Answer(verdict)) => verdict,
                 (None, Judgement::Propose(change)) => {
+                    if self.has_bug(Bug::StandbyEvicted) {
+                        self.evict_for(&request.zone);
+                    }
                     let token = self.request_change(at, change);
                     let until = deadline.unwrap_or(self.now + QUESTION_MS);
                     let further = Some((self.now + NEXT_AFTER_MS, addresses[number + 1..].to_vec()));

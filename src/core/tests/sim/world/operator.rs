@@ -4,6 +4,7 @@
 
 use super::{World, history_limits};
 use crate::disk::{Copy, Disk};
+use crate::excuses::Excuse;
 use crate::invariants::durability::quorum;
 use crate::member::Member;
 use quorate_core::replica::{ChangeError, Input, MemberChange, MemberInfo, Replica, State, Token};
@@ -205,6 +206,9 @@ impl World {
         let down_until = self.now + self.rng.random_range(1..RESTORE_MS);
         self.stop(at, down_until, true);
         self.trace.note(self.now, at, "wiped", &[]);
+        if self.has_accidents() {
+            self.excuse(Excuse::WipedMember);
+        }
         let member = &mut self.members[at];
         member.incarnation += 1 << 32;
         (member.disk, member.copy, member.restored) = (disk, None, false);

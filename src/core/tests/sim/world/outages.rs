@@ -2,6 +2,7 @@
 
 use super::World;
 use super::sickness::write_v3;
+use crate::excuses::Excuse;
 use bytes::Bytes;
 use quorate_core::replica::Input;
 use quorate_core::store::{Command, Key, v3};
@@ -56,7 +57,10 @@ impl World {
         self.wait_for_writes();
         let was_ordinary = self.now - killed < 2_500;
         self.live_for(TTL_MS / 3 + LATE_MS);
-        assert!(!was_ordinary || self.has(&service) == [false; 2], "an election has prolonged a TTL");
+        if self.has(&service) != [false; 2] {
+            assert!(!was_ordinary, "an election has prolonged a TTL");
+            self.excuse(Excuse::LongElection);
+        }
     }
 
     fn register(&mut self, number: i64) -> Service {

@@ -2,8 +2,9 @@
 //! make progress. Finally, all members of the healed cluster must reach the same state.
 
 use super::{TICK_MS, World};
+use crate::excuses::Excuse;
 use crate::invariants::same_state::SameState;
-use quorate_core::replica::{Participation, Replica};
+use quorate_core::replica::Replica;
 use raft::eraftpb::EntryType;
 use rand::RngExt as _;
 use std::collections::BTreeSet;
@@ -26,8 +27,7 @@ impl World {
     /// partitioned. A write must succeed within a time limit.
     pub fn heal_majority(&mut self) {
         let Some(mut ids) = self.agreed_voters() else {
-            self.coverage.note("no majority healed: membership change in progress");
-            return;
+            return self.excuse(Excuse::UnclearMajority);
         };
         let mut core = BTreeSet::new();
         let count = ids.len() / 2 + 1;
@@ -77,8 +77,10 @@ impl World {
         match self.converge() {
             _ if self.may_have_forked => {}
             Ok(()) => self.check_end(),
-            Err(_) if self.has_lost_quorum() => self.coverage.note("runs without a quorum"),
-            Err(problem) => panic!("a healed cluster {problem}"),
+            Err(problem) => {
+                assert!(self.excuse_lost_quorum(), "a healed cluster {problem}");
+                self.coverage.note("runs without a quorum");
+            }
         }
     }
 
@@ -86,26 +88,12 @@ impl World {
         let took = self.wait_until_converged()?;
         self.coverage.note_max("max ms until a healed cluster converged", took);
         if self.heals() {
-            self.check_no_flapping();
+            self.check_votes_rest();
         }
         self.wait_for_write()?;
         self.step_for(1_000);
         // Late requests may have changed the state since then.
         self.wait_until_converged().map(drop)
-    }
-
-    fn wait_until_converged(&mut self) -> Result<u64, String> {
-        let (healed, ms) = (self.now, self.converge_ms_max());
-        loop {
-            self.step(self.now + TICK_MS);
-            let unfinished = self.unfinished();
-            if self.now >= healed + ms || self.may_have_forked {
-                return Err(format!("did not converge in {ms} ms: {unfinished}"));
-            }
-            if unfinished.is_empty() {
-                return Ok(self.now - healed);
-            }
-        }
     }
 
     /// Returns the voters if all of them have applied the same membership and no machine is lost.
@@ -140,102 +128,6 @@ impl World {
         is_stable.then_some(voters)
     }
 
-    /// Returns the members that must reach the same state: those of the newest membership, without
-    /// lost machines.
-    pub(super) fn expected_members(&self) -> Vec<usize> {
-        let newest = self.newest_state().map(|state| state.members.keys().copied().collect::<Vec<u64>>());
-        let newest = newest.unwrap_or_default();
-        // A member that knows none of the current members cannot return without an operator. Nor can
-        // a suspended one, if no listed member is left to end the suspension. With self-healing, the token
-        // leads it to the others.
-        let knows_some = |id: u64| {
-            let (member, lost) = (&self.members[(id - 1) as usize], &self.operator.lost);
-            let Some(replica) = &member.replica else { return true };
-            let (roster, takes_part) = (replica.roster(), replica.participation() == Participation::Full);
-            let knows = |other: &u64| {
-                roster.members.contains_key(other) || (takes_part && roster.get(*other).is_some())
-            };
-            let mut others = newest.iter().filter(|other| **other != id && !lost.contains(other));
-            let is_alone = takes_part && replica.state().membership.voters == [id];
-            member.disk.objectors.is_disjoint(lost) && (newest.len() == 1 || is_alone || others.any(knows))
-        };
-        let expected = newest
-            .iter()
-            .copied()
-            .filter(|id| !self.operator.lost.contains(id) && !self.is_suspended_by_lost_liar(*id))
-            .filter(|id| self.heals() || knows_some(*id));
-        expected.map(|id| (id - 1) as usize).collect()
-    }
-
-    /// Describes why a healed cluster has not converged yet; empty if it has.
-    fn unfinished(&self) -> String {
-        if let Some(problem) = self.heals().then(|| self.unhealed()).flatten() {
-            return problem;
-        }
-        let expected = self.expected_members();
-        let states = || expected.iter().map(|at| self.members[*at].replica.as_ref().map(Replica::state));
-        let applied: BTreeSet<_> = states().map(|s| s.map(|s| s.applied)).collect();
-        if applied.len() != 1 || applied.contains(&None) {
-            return format!("applied {applied:?}");
-        }
-        if expected.iter().any(|at| self.members[*at].view.is_none()) {
-            return "a member has no keys".into();
-        }
-        if !self.clients.idle() {
-            return "some requests are unanswered".into();
-        }
-        for state in states().flatten() {
-            if state.store.ttl_count() > 0 {
-                return format!("{} keys should have expired", state.store.ttl_count());
-            }
-            if state.store.lease_count() > 0 {
-                return format!("{} leases should have expired", state.store.lease_count());
-            }
-            let awaits_vote = |id: &u64| state.members.get(id).is_none_or(|info| !info.standby);
-            if state.membership.learners.iter().any(awaits_vote) && self.operator.lost.is_empty() {
-                return format!("learners have no vote: {:?}", state.membership);
-            }
-        }
-        let last = self.invariants.history.last_index();
-        // A removed member that does not know of its removal receives no new events.
-        let receives_events = |at: usize| expected.contains(&at);
-        if self.watchers.iter().any(|w| w.at.is_none_or(receives_events) && w.next() != last + 1) {
-            return "watchers have not received all events".into();
-        }
-        let newest = self.newest_state();
-        let listed =
-            |m: &&crate::member::Member| newest.is_some_and(|state| state.members.contains_key(&m.id));
-        if let Some(member) = self.members.iter().filter(listed).find(|m| m.removed) {
-            return format!("member {} stopped as if it was removed", member.id);
-        }
-        let is_unaware = |m: &&crate::member::Member| {
-            let Some(replica) = &m.replica else { return false };
-            if replica.participation() != Participation::Full {
-                return false;
-            }
-            let is_removed = newest.is_some_and(|state| {
-                state.removed.contains(&m.id) || !(self.heals() || state.members.contains_key(&m.id))
-            });
-            let knows_some = |at: &usize| replica.state().members.contains_key(&(*at as u64 + 1));
-            // Two removed members that do not know of their removal may confirm each other's
-            // membership.
-            let confirms = |other: &crate::member::Member| {
-                let full = |r: &Replica| r.participation() == Participation::Full;
-                other.id != m.id
-                    && !expected.contains(&((other.id - 1) as usize))
-                    && replica.state().members.contains_key(&other.id)
-                    && other.replica.as_ref().is_some_and(full)
-            };
-            (is_removed || self.operator.lost.contains(&m.id))
-                && expected.iter().any(knows_some)
-                && !self.members.iter().any(confirms)
-        };
-        self.members
-            .iter()
-            .find(is_unaware)
-            .map_or_else(String::new, |m| format!("member {} does not know that it was removed", m.id))
-    }
-
     fn end_faults(&mut self) {
         self.healing = true;
         (self.options.install_ms, self.options.crash_at_write) = (0, 0);
@@ -260,7 +152,7 @@ impl World {
     }
 
     /// Also allows for the longest TTL that clients use, on the slowest clock.
-    fn converge_ms_max(&self) -> u64 {
+    pub(super) fn converge_ms_max(&self) -> u64 {
         self.majority_ms_max() + 10_000
     }
 
@@ -291,7 +183,10 @@ impl World {
     }
 
     fn check_end(&mut self) {
-        let expected = self.expected_members().into_iter().filter_map(|at| self.members[at].replica.as_ref());
+        let expected = self
+            .expected_members(self.excuses)
+            .into_iter()
+            .filter_map(|at| self.members[at].replica.as_ref());
         let states: Vec<_> = expected.map(Replica::state).collect();
         for state in &states {
             self.invariants.history.check_final(&state.store);

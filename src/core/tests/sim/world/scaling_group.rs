@@ -2,6 +2,7 @@
 //! cost the quorum, also beside the `group_faults`. Afterwards, a zone fails and returns.
 
 use super::{TICK_MS, World};
+use crate::excuses::Excuse;
 use crate::invariants::durability::quorum;
 use crate::options::{Group, Signal};
 use quorate_core::replica::Presence;
@@ -112,7 +113,7 @@ impl World {
         }
         self.step_for(ZONE_DOWN_MS);
         self.await_health(machines);
-        self.coverage.note("zones that failed during a vote transfer");
+        self.excuse(Excuse::ZoneFailedDuringTransfer);
     }
 
     pub(super) fn start_in_zone(&mut self, zone: u64, at_address_of: Option<u64>) -> u64 {

@@ -5,6 +5,7 @@
 //! waits for each answer, as simple clients do. Neither may ever expire.
 
 use super::{TICK_MS, World};
+use crate::excuses::Excuse;
 use crate::member::Member;
 use bytes::Bytes;
 use quorate_core::replica::{DiskHealth, Input, RaftStatus, Replica, Reply, Token};
@@ -284,10 +285,7 @@ impl World {
         let (term, killed) = (self.status_of(leader).term, self.now);
         self.stop(leader, killed + 2_000, false);
         self.expect_write(follower, 2_500);
-        // Four voters can split two against two. The next election then follows after the normal timeout.
-        let was_split = self.members.len() > 3 && self.status_of(follower).term > term + 1;
-        self.coverage.note_many("split votes after a kill", u64::from(was_split));
-        assert!(was_split || self.now - killed <= 250, "a write took {} ms", self.now - killed);
+        self.check_failover(follower, term, self.now - killed, 250);
     }
 
     /// The limits allow for the last heartbeat, and for clocks that are 10 % off.
@@ -297,9 +295,16 @@ impl World {
         self.live_for(750);
         assert_eq!(self.status_of(follower).leader, self.members[leader].id, "a campaign before the timeout");
         self.expect_write(follower, 2_500);
-        let was_split = self.members.len() > 3 && self.status_of(follower).term > term + 1;
-        self.coverage.note_many("split votes after a silence", u64::from(was_split));
-        assert!(was_split || self.now - killed <= 1_300, "a write took {} ms", self.now - killed);
+        self.check_failover(follower, term, self.now - killed, 1_300);
+    }
+
+    /// Four voters can split two against two. The next election then follows after the normal timeout.
+    fn check_failover(&mut self, follower: usize, old_term: u64, took: u64, within_ms: u64) {
+        if took > within_ms {
+            let was_split = self.members.len() > 3 && self.status_of(follower).term > old_term + 1;
+            assert!(was_split, "a write took {took} ms");
+            self.excuse(Excuse::SplitVote);
+        }
     }
 
     fn one_link_is_refused(&mut self, leader: usize, follower: usize) {

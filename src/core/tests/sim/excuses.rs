@@ -1,0 +1,215 @@
+//! All cases in which the simulation skips or relaxes a check, and how often each may occur.
+//!
+//! A check calls `World::excuse` only if it would otherwise fail. The first three excuses skip a
+//! check, so they count whenever they apply.
+
+use crate::options::Scenario::{self, Faults, Fleet, Group, Restored, ShortMemory, Sick};
+use std::collections::BTreeMap;
+use std::fmt;
+
+/// Declares each excuse with its reason, and its limit in percent of the seeds of a scenario. The
+/// limit of the other scenarios is 0.
+macro_rules! excuses {
+    ($($name:ident: $reason:literal, [$($scenario:ident $percent:literal),*];)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum Excuse {
+            $($name),*
+        }
+
+        impl Excuse {
+            const ALL: &[Self] = &[$(Self::$name),*];
+
+            fn reason(self) -> &'static str {
+                match self {
+                    $(Self::$name => $reason),*
+                }
+            }
+
+            fn percent_max(self, scenario: Scenario) -> u32 {
+                match (self, scenario) {
+                    $($((Self::$name, $scenario) => $percent,)*)*
+                    _ => 0,
+                }
+            }
+        }
+    };
+}
+
+excuses! {
+    // Checks that are skipped.
+    SecondHistory: "An accident may have begun a second history. Only the alarms are checked from then on.",
+        [Faults 25, Restored 25, ShortMemory 30];
+    WipedMember: "An accident has wiped a member, which may serve an empty cluster. Its answers are not checked.",
+        [Faults 25, Restored 25, ShortMemory 30];
+    UnclearMajority: "The voters may change, or one is lost or must wait. The phase with a healed majority is skipped.",
+        [Faults 65, Restored 65, ShortMemory 85, Fleet 100];
+
+    // The effects of a lie, see `world::lies`.
+    SuspendedByLie: "A member is suspended because of a false report that no other member has refuted.",
+        [Faults 32, Restored 32, ShortMemory 32, Fleet 32];
+    StoppedByLie: "A false report stops a member that has no data, or nobody else to ask. It is started again.",
+        [Faults 22, Restored 22, ShortMemory 22, Fleet 20];
+    AlarmByLie: "A false report raises the alarm between the liar and the member that it has lied to.",
+        [Faults 32, Restored 32, ShortMemory 32, Fleet 32];
+    LostLiar: "A member stays suspended, because the liar was lost before it took its report back.",
+        [Faults 1, Restored 1, ShortMemory 1, Fleet 5];
+
+    // Why no quorum is left, see `world::lost_quorum`.
+    QuorumLostInAccident: "An accident has left no quorum.",
+        [Faults 9, Restored 13, ShortMemory 9];
+    RestoredVoterWaits: "A restored voter waits for the answer of a member that is lost.",
+        [Faults 1, Restored 2, ShortMemory 1];
+    VotersDied: "A voter of a fleet has died although the others were no quorum without it.",
+        [Fleet 15];
+    VoterDiedDuringChange: "A voter has died after it answered the roll call for a change that relies on it.",
+        [Fleet 2];
+    ChangeUnknownToVoters: "The living voters have not learned of the last change, and wait for the quorum before it.",
+        [Fleet 1];
+
+    // What a healed cluster need not reach, see `world::convergence`.
+    KnowsNoMember: "A member knows none of the present members. It cannot return, or learn of its removal.",
+        [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
+    RemovedConfirmEachOther: "Two removed members confirm each other, and do not learn of their removal.",
+        [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
+    HealingNeedsUpgrade: "A founder was lost before it announced its version, so self-healing needs `upgrade finish`.",
+        [Fleet 19];
+    HealingLeftOff: "An operator has changed the settings before the founders did, so self-healing stays off.",
+        [Fleet 1];
+    NoPlace: "A machine stays outside, because the cluster is full.",
+        [Fleet 47, Group 65];
+
+    // The votes of a fleet, see `world::votes`.
+    OperatorChangedVoters: "The number of voters strays from that of the founders, because an operator has changed it.",
+        [Fleet 7];
+    VoterLeft: "There are too few voters, because a machine has left without a successor.",
+        [Fleet 2];
+    LateNewcomer: "A vote moves after the cluster has converged, to a machine that has only then got a place.",
+        [Fleet 1, Group 1];
+    FirstSlowWrite: "All disks become slow, and one costs a vote before the leader has measured any of them.",
+        [Group 1];
+    ZoneFailedDuringTransfer: "A zone fails while it has two of four votes. It gets its power back.",
+        [Group 2];
+
+    // Time limits.
+    SplitVote: "Four voters split two against two, so the next leader needs a second election.",
+        [Sick 15];
+    LongElection: "An election takes so long that it counts as an outage, which prolongs the TTLs.",
+        [Sick 5];
+    LateExpiry: "A key expires late, in a run with pauses, jumping clocks, failing disks or held entries.",
+        [Faults 1, Restored 1, ShortMemory 1, Fleet 1, Sick 1];
+}
+
+/// A set of excuses.
+#[derive(Clone, Copy, Default)]
+pub struct Excuses(u64);
+
+impl Excuses {
+    pub const ALL: Self = Self((1 << Excuse::ALL.len()) - 1);
+
+    pub fn has(self, excuse: Excuse) -> bool {
+        self.0 & 1 << excuse as u32 != 0
+    }
+
+    pub fn with(self, excuse: Excuse) -> Self {
+        Self(self.0 | 1 << excuse as u32)
+    }
+
+    pub fn iter(self) -> impl Iterator<Item = Excuse> {
+        Excuse::ALL.iter().copied().filter(move |excuse| self.has(*excuse))
+    }
+
+    /// Drops each excuse without which a check still passes.
+    pub fn needed_by(self, passes: impl Fn(Self) -> bool) -> Self {
+        self.iter().fold(self, |kept, excuse| {
+            let fewer = Self(kept.0 & !(1 << excuse as u32));
+            if passes(fewer) { fewer } else { kept }
+        })
+    }
+}
+
+impl fmt::Debug for Excuses {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.iter()).finish()
+    }
+}
+
+/// The seeds of one scenario that needed each excuse.
+pub struct Tally {
+    scenario: Scenario,
+    seeds: u32,
+    /// The number of seeds, and the lowest one.
+    needed: BTreeMap<Excuse, (u32, u64)>,
+}
+
+impl Tally {
+    pub fn new(scenario: Scenario) -> Self {
+        Self { scenario, seeds: 0, needed: BTreeMap::new() }
+    }
+
+    pub fn add(&mut self, seed: u64, excuses: Excuses) {
+        self.seeds += 1;
+        for excuse in excuses.iter() {
+            let (count, lowest) = self.needed.entry(excuse).or_insert((0, seed));
+            (*count, *lowest) = (*count + 1, seed.min(*lowest));
+        }
+    }
+
+    /// The excuses that too many seeds needed.
+    pub fn overused(&self) -> Vec<Excuse> {
+        let is_overused = |excuse: &Excuse| {
+            f64::from(self.needed[excuse].0) > seeds_max(self.seeds, excuse.percent_max(self.scenario))
+        };
+        self.needed.keys().copied().filter(is_overused).collect()
+    }
+}
+
+impl fmt::Display for Tally {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "Excuses in {} seeds of the scenario {:?}:", self.seeds, self.scenario)?;
+        writeln!(f, "| excuse | seeds | share | limit | first seed | reason |")?;
+        self.needed.iter().try_for_each(|(excuse, (count, lowest))| {
+            let share = 100.0 * f64::from(*count) / f64::from(self.seeds);
+            let (limit, reason) = (excuse.percent_max(self.scenario), excuse.reason());
+            writeln!(f, "| {excuse:?} | {count} | {share:.1} % | {limit} % | {lowest} | {reason} |")
+        })
+    }
+}
+
+/// How many seeds of a run may need an excuse with this limit.
+///
+/// Each change of the traces draws a new sample, and a small one can exceed the limit by chance. So
+/// this allows three standard deviations and two seeds more.
+fn seeds_max(seeds: u32, percent: u32) -> f64 {
+    let (seeds, share) = (f64::from(seeds), f64::from(percent) / 100.0);
+    if percent == 0 { 0.0 } else { seeds * share + 3.0 * (seeds * share * (1.0 - share)).sqrt() + 2.0 }
+}
+
+#[test]
+fn chance_fails_less_than_one_run_in_a_thousand() {
+    for (seeds, percent) in [10, 25, 100, 250].into_iter().flat_map(|n| (1..90).map(move |p| (n, p))) {
+        let share = f64::from(percent) / 100.0;
+        let (mut exactly, mut passes) = ((1.0 - share).powf(f64::from(seeds)), 0.0);
+        for count in (0..=seeds).map(f64::from).take_while(|count| *count <= seeds_max(seeds, percent)) {
+            passes += exactly;
+            exactly *= (f64::from(seeds) - count) / (count + 1.0) * share / (1.0 - share);
+        }
+        assert!(passes > 0.999, "{percent} % of {seeds} seeds: {passes}");
+    }
+}
+
+#[test]
+fn a_run_fails_if_too_many_seeds_need_an_excuse() {
+    let overused = |scenario, percent| {
+        let mut tally = Tally::new(scenario);
+        for seed in 0..1_000 {
+            let none = Excuses::default();
+            tally
+                .add(seed, if seed < 10 * u64::from(percent) { none.with(Excuse::VotersDied) } else { none });
+        }
+        tally.overused()
+    };
+    let limit = Excuse::VotersDied.percent_max(Fleet);
+    assert_eq!(overused(Fleet, limit), []);
+    assert_eq!(overused(Fleet, limit + 5), [Excuse::VotersDied]);
+    assert_eq!(overused(Group, 1), [Excuse::VotersDied]);
+}
