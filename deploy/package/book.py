@@ -19,7 +19,8 @@ DEPLOY, ROOT = HERE.parent, HERE.parents[1]
 CONTENTS = DEPLOY / "README.md"
 # The pages of the manual outside of `deploy`, with their names in the package. The measurements get a prefix.
 OTHER_PAGES = {
-    ROOT / "SECURITY.md": "SECURITY.md",
+    # Some file systems cannot tell `SECURITY.md` from `security.md`.
+    ROOT / "SECURITY.md": "threat-model.md",
     ROOT / "src/frontend/v2/README.md": "api-v2.md",
     ROOT / "src/frontend/v3/README.md": "api-v3.md",
     ROOT / "src/frontend/admin/README.md": "api-admin.md",

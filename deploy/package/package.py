@@ -105,8 +105,9 @@ def build_tree(tree, arguments):
         install(tree, f"{documents}/{name}", example)
     # The manual as text for a terminal, and as a book for a browser.
     pages = book.page_names()
+    pictures = {path: f"html/{name}" for path, name in book.linked_files(pages).items() if path.suffix == ".svg"}
     for page, name in pages.items():
-        install(tree, f"{documents}/{name}.gz", compressed(book.with_packaged_links(page, pages | EXAMPLES).encode()))
+        install(tree, f"{documents}/{name}.gz", compressed(book.with_packaged_links(page, pages | EXAMPLES | pictures).encode()))
     book.build(tree / documents / "html")
 
 

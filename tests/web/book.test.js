@@ -38,6 +38,11 @@ test("each link of the book leads to one of its files and headings, and no page 
   assert.ok(count > 500, `the book has only ${count} links`);
 });
 
+test("no two files of the book differ only in case", () => {
+  const names = readdirSync(book, { recursive: true }).map((name) => name.toLowerCase());
+  assert.deepEqual(names.filter((name, at) => names.indexOf(name) !== at), []);
+});
+
 test("the search finds a section without a network", async (t) => {
   const browser = await startBrowser();
   t.after(() => browser.close());
