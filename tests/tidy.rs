@@ -91,7 +91,7 @@ const FRONTEND: [(&str, u8); 6] =
 const LINES_MAX: usize = 600;
 
 /// Upper bound of the words of all pages together, as `wc -w` counts them.
-const WORDS_MAX: usize = 72_000;
+const WORDS_MAX: usize = 76_000;
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

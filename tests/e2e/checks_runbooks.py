@@ -200,7 +200,7 @@ def type_on(machine, block):
 
 @check("documented-fleet", timeout=300, needs=[MOUNTS])
 def fleet(ctx):
-    """Forms a fleet as install.md recommends, and replaces all its founders."""
+    """Forms a fleet as install.md recommends, replaces all its founders, shrinks it, and switches it off."""
     site = Site(ctx)
     [service] = blocks("Start the discovery service")
     [settings, start] = blocks("Run a daemon on each machine")
@@ -234,6 +234,20 @@ def fleet(ctx):
         type_on(old, stop)
         old.power_off()
     type_on(new, read)
+
+    [lower, take_away] = blocks("Shrink the fleet")
+    type_on(new, lower)
+    for number in (4, 5):
+        eventually(lambda: re.search(r"take a vote: [1-9].*\nThe cluster is healthy", new.try_run(status).stdout), 60, "a standby is ready")
+        type_on(site.machines[number], take_away)
+        site.machines[number].power_off()
+    expect_equal(new.run(put), ok, f"the output of {put} on the last machine")
+    type_on(new, read)
+
+    [save, delete] = blocks("Switch the fleet off for good")
+    type_on(new, save + delete)
+    expect(new.try_run("systemctl is-active quorate").returncode != 0, "the daemon still runs")
+    new.run("quorate check last.gz")
 
 
 @check("documented-ports-of-etcd-3", needs=[MOUNTS])
