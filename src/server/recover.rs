@@ -28,7 +28,7 @@ pub enum RecoverError {
 }
 
 impl RecoveryPlan {
-    /// The names and peer URLs of the members that have not answered.
+    /// The names, roles and peer URLs of the members that have not answered.
     #[must_use]
     pub fn missing(&self) -> &[String] {
         &self.survivors.missing

@@ -161,9 +161,9 @@ impl Door<'_> {
                 Some(Verdict::Wait { reason: "it has the data from before a recovery".to_owned() })
             }
             (None, Some(missed)) if missed.is_recovery && !request.leads => Some(Verdict::Refused {
-                reason: "it was recovered from older data than this member has: save these keys with `quorate backup \
-                         --data-dir`, and move the data directory away"
-                    .to_owned(),
+                reason:
+                    "it was recovered from older data than this member has (see SPLIT in deploy/repair.md)"
+                        .to_owned(),
             }),
             _ => foreign,
         }

@@ -33,7 +33,9 @@ pub(super) struct Member {
     undecided: Option<Box<JoinAnswer>>,
     /// When it last looked for a second cluster.
     searched_at: Duration,
-    /// While it does so: the peer URLs of its followers.
+    /// When its last action began.
+    acted_at: Duration,
+    /// While it searches: the peer URLs of its followers.
     followers: Option<Vec<String>>,
     /// Whether its cluster has ever given it a decision, which needs a quorum.
     pub(super) has_seen_quorum: bool,
@@ -45,6 +47,11 @@ impl Member {
     }
 
     pub(super) fn step(&mut self, known: &mut Knowledge, now: Duration, event: Event) -> Action {
+        // A leader whose process was frozen must first find out whether it still leads.
+        let action_began = std::mem::replace(&mut self.acted_at, now);
+        if matches!(event, Event::Woke(_)) && now > action_began + known.timeouts(LOST_TIMEOUTS) {
+            self.searched_at = now;
+        }
         if let Event::Answered { url, answer } = &event
             && let Verdict::Foreign { member } = answer.verdict
         {

@@ -23,7 +23,7 @@ use std::sync::Arc;
 pub struct Survivors {
     /// The end of its log.
     pub last: LogPosition,
-    /// The names and peer URLs of the members that have not answered.
+    /// The names, roles and peer URLs of the members that have not answered.
     pub missing: Vec<String>,
     /// The names of the other members that have answered.
     pub answering: Vec<String>,
@@ -98,12 +98,16 @@ pub(crate) fn assess(node: &RaftNode, reports: &BTreeMap<u64, &Report>) -> Resul
         return Err(Obstacle::NoData);
     }
 
+    let describe = |(id, info): (&u64, &MemberInfo)| {
+        let role = if node.is_voter(*id) { "voter" } else { "standby" };
+        format!("{} ({role}, {})", name(*id), info.peer_urls.join(","))
+    };
     let missing = node.state().members.iter().filter(|(id, _)| !reports.contains_key(id));
-    Ok(Survivors {
-        last: node.log().last_position(),
-        missing: missing.map(|(id, info)| format!("{} ({})", name(*id), info.peer_urls.join(","))).collect(),
-        answering: others().map(|(id, _)| name(id)).collect(),
-    })
+    let mut missing: Vec<String> = missing.map(describe).collect();
+    let mut answering: Vec<String> = others().map(|(id, _)| name(id)).collect();
+    missing.sort_unstable();
+    answering.sort_unstable();
+    Ok(Survivors { last: node.log().last_position(), missing, answering })
 }
 
 /// Whether one of these members would win an election among them.

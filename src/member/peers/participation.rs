@@ -152,7 +152,7 @@ pub(crate) fn on_split(split: Option<Split>, context: &DriverContext) {
              restored from a copy"
         }
         SplitSign::Founding => "A member with the same token or list belongs to another founding or recovery",
-        SplitSign::Recovery => "This member was recovered, but its old cluster still has a quorum",
+        SplitSign::Recovery => "A member was recovered, but its old cluster still has a quorum",
     };
     tracing::warn!(
         member = format_args!("{member:x}"),

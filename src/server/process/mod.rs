@@ -7,6 +7,7 @@ use super::config::{Config, HttpUrl};
 use super::fleet::agent::SharedMachine;
 use super::launch::Purpose;
 use super::running::Server;
+use super::start::follow::needs_operator;
 use super::start::listen::KeptPorts;
 use super::start::way::Way;
 use super::{ServerError, StartError};
@@ -135,6 +136,10 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
         }
         let mut server = match launched {
             Ok(server) => server,
+            Err(error) if needs_operator(&config) => {
+                logging::print_failure(&error);
+                return DO_NOT_RESTART.into();
+            }
             Err(error) => return fail(&error),
         };
         systemd = match reporter.await {
@@ -145,7 +150,6 @@ async fn run(config: Config, warnings: Vec<String>) -> ExitCode {
         let next = tokio::select! {
             ended = follow(&server, &machine, &mut systemd, hangup.as_mut()) => match ended {
                 Err(end) if end.cause() == StopCause::Superseded && server.rejoins_by_itself() => {
-                    tracing::warn!("{end}");
                     Continue((Purpose::Run, None))
                 }
                 ended => Break(ended.map(|()| "request")),

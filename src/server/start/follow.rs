@@ -25,12 +25,17 @@ pub(crate) fn prepare(config: &Config, machine: &SharedMachine) -> Result<(), St
         if config.force_new_cluster && !had_flag(&data_dir) {
             return note.remove();
         }
-        if !(superseded.heals && config.can_join_by_itself()) {
+        if !can_follow(config, &superseded) {
             let reason = Superseded { heals: false, ..superseded }.describe(config.audience);
             return Err(StorageError::unusable(&data_dir, reason));
         }
         let aside = storage::move_before_recovery(&data_dir)?;
-        tracing::warn!(path = %aside.display(), "moved the data from before the recovery aside");
+        tracing::warn!(
+            path = %aside.display(),
+            lost_entries = superseded.lost_entries,
+            "an operator has recovered the cluster from {}: moved the data of this member aside",
+            superseded.name
+        );
     }
 
     if let Some(aside) =
@@ -45,6 +50,17 @@ pub(crate) fn prepare(config: &Config, machine: &SharedMachine) -> Result<(), St
         machine.lock().follow(superseded.cluster, superseded.peer_urls);
     }
     Ok(())
+}
+
+fn can_follow(config: &Config, superseded: &Superseded) -> bool {
+    superseded.heals && config.can_join_by_itself()
+}
+
+/// Whether the member has given way, and no start can succeed until an operator acts.
+#[cfg(feature = "server")]
+pub(crate) fn needs_operator(config: &Config) -> bool {
+    let note = UnlockedNote::new(&config.data_dir(), SUPERSEDED).read();
+    note.ok().flatten().is_some_and(|superseded| !can_follow(config, &superseded))
 }
 
 /// Records that the machine has a member again. Logs and returns a sentence for each old directory with writes

@@ -105,9 +105,9 @@ impl Replica {
         self.participant.on_answered(&self.node, complete);
         let has_lost_leader = self.has_lost_leader() || !self.participant.takes_part();
         let (own, reports, survey) =
-            (self.report(), self.by_member(reports), Survey { is_complete: complete, has_lost_leader });
+            (self.report(), self.by_member(reports), Survey { now, is_complete: complete, has_lost_leader });
         let reports =
-            self.participant.watch_for_recovery(&mut self.node, &mut self.effects, &own, reports, survey);
+            self.participant.watch_for_recovery(&self.node, &mut self.effects, &own, reports, survey);
         if let Some(successor) = self.successor() {
             // The slowest member may be the only one that has a leader.
             if complete {

@@ -143,11 +143,11 @@ impl Participant {
     /// a recovered member calls all old ones removed, which must not stop them.
     pub(crate) fn watch_for_recovery<'a>(
         &mut self,
-        node: &mut RaftNode,
+        node: &RaftNode,
         effects: &mut Effects,
         own: &Report,
         mut reports: BTreeMap<u64, &'a Report>,
-        Survey { is_complete, has_lost_leader }: Survey,
+        Survey { now, is_complete, has_lost_leader }: Survey,
     ) -> BTreeMap<u64, &'a Report> {
         let found =
             reports.iter().filter_map(|(from, report)| Some((*from, later_recovery(node, *from, report)?)));
@@ -177,8 +177,9 @@ impl Participant {
                 || (expects_leader && can_elect)
             {
                 self.recovery.dispute(effects, recovery.id);
-                self.conflicts.on_report(*from, true, false);
-                self.forget_foreign_leader(node);
+                // The recovered member refuses all messages anyway. The alarm must end when it is stopped.
+                self.conflicts.on_report(*from, false, false);
+                self.suspect_split(node, now, *from, SplitSign::Recovery);
             } else if recovery.invites && !expects_leader {
                 self.recovery.successor =
                     Some(Successor { member: *from, lost_entries: lost_entries(node, recovery) });
@@ -198,6 +199,7 @@ impl Participant {
 /// The circumstances of some answers.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Survey {
+    pub(crate) now: Duration,
     /// Whether no more members will answer.
     pub(crate) is_complete: bool,
     /// Whether this member has been without a leader for longer than an election usually takes.

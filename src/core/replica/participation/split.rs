@@ -172,7 +172,7 @@ impl Participant {
         self.on_unverified_claim();
     }
 
-    pub(super) fn forget_foreign_leader(&self, node: &mut RaftNode) {
+    fn forget_foreign_leader(&self, node: &mut RaftNode) {
         if self.conflicts.contains(node.raft().leader_id) {
             node.become_leaderless();
         }

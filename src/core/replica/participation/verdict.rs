@@ -43,7 +43,7 @@ pub enum SplitSign {
     Call,
     /// The other member has the same token or list, but belongs to another founding.
     Founding,
-    /// The other member belongs to the cluster from before a recovery, which still runs.
+    /// One of the two was recovered, but the cluster from before still runs.
     Recovery,
 }
 
