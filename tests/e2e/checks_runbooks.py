@@ -7,7 +7,7 @@ import re
 from checking import MOUNTS, CheckFailed, check, eventually, expect, expect_equal
 from checks_sessions import is_shown, steps
 from machines import Machine, Network
-from manual import MANUAL, blocks
+from manual import MANUAL, blocks, confirmed
 
 DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
 # What a recovery adds to indexes and revisions, at least.
@@ -134,26 +134,25 @@ def replace_dead_machine(site, data):
 
 def lose_quorum(site, data):
     """n1 continues alone, and the machines n2 and n4 join it as new members."""
-    [inspect, force, look, unforce, move] = blocks("Recover after a lost quorum")
+    [status, recover], [move] = blocks("Recover after a lost quorum"), blocks("The other machines")
     site.machines[2].run("systemctl stop quorate")
     site.ask(1, "quorate ctl --command-timeout 20s put /late 1; quorate ctl del /late")
     site.machines[4].run("systemctl stop quorate")
     expect_error(site.try_ask(1, "quorate ctl --command-timeout 1s get /v3"), "context deadline exceeded")
     expect_equal(site.ask(1, "quorate ctl get --consistency=s /v3"), "/v3\nc\n", "a serializable read without a quorum")
 
-    def last_entry(number):
-        index, term = re.search(r"last (\d+) \(term (\d+)\)", site.machines[number].run(inspect)).groups()
-        return int(term), int(index)
-
-    expect(last_entry(1) > last_entry(2), "`quorate check` does not show that n2 is behind")
-    site.machines[1].run(force)
-    site.network.run(look)
-    site.machines[1].run(unforce)
+    [(command, advice)] = steps(status)
+    eventually(lambda: is_shown(site.try_ask(1, command).stdout, advice), 60, f"{command} names the survivor")
+    [(command, shown)] = steps(recover)
+    printed = site.machines[1].run(confirmed(command))
+    expect(is_shown(printed, shown), f"{command} prints:\n{printed}")
     data.expect_on(1)
     for number in (2, 4):
-        site.machines[number].run(move)
+        machine = site.machines[number]
+        machine.run("systemctl start --no-block quorate")
+        eventually(lambda m=machine: m.try_run("systemctl is-failed quorate").returncode == 0, 60, f"n{number} stops for good", 0.5)
+        machine.run(move)
         site.join(number, through_v3=number == 4)
-    # If the setting was still there, this would remove the new members.
     site.machines[1].run("systemctl restart quorate")
     site.wait_healthy(1, 2, 4)
     data.expect_on(1, 2, 4)

@@ -2,6 +2,7 @@
 
 import pathlib
 import re
+import shlex
 import textwrap
 
 from checking import expect
@@ -16,6 +17,11 @@ def blocks(heading):
     found = re.findall(r"(?:^ {4,}.+\n)+", section[1], re.MULTILINE)
     expect(found, f"the section {heading!r} has no commands")
     return [textwrap.dedent(block) for block in found]
+
+
+def confirmed(command):
+    """Returns a command for bash that runs this one on a terminal, and types yes."""
+    return f"script --quiet --return --echo never --command {shlex.quote(command)} /dev/null <<< yes"
 
 
 def expect_printed(heading, printed):

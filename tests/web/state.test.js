@@ -33,9 +33,9 @@ test("two leaders or the alarm SPLIT mean two clusters, but an election does not
   }
 });
 
-test("without a quorum, the page names the local backup and the recovery", () => {
+test("without a quorum, the page names the recovery", () => {
   const [{ remedy }] = problems(cluster({ healthy: false, leader: null }, null, null), 2);
-  assert.match(remedy, /backup --local.*Recover after a lost quorum/);
+  assert.match(remedy, /quorate recover.*quorate status.*Recover after a lost quorum/);
 });
 
 test("a dead standby of a cluster that heals itself is no problem", () => {

@@ -8,8 +8,8 @@ const LAG_MAX = 1000;
 /** Members may disagree about the leader for this many seconds after an election. */
 const ELECTION = 3;
 
-const RECOVERY = "If a majority is lost for good, save the keys of a running member with “quorate backup --local”, " +
-  "and follow “Recover after a lost quorum” in deploy/repair.md (-force-new-cluster).";
+const RECOVERY = "If a majority is lost for good, run “quorate recover” on the machine that “quorate status” names. " +
+  "See “Recover after a lost quorum” in deploy/repair.md.";
 
 function statusesOf(members) {
   return members.filter((member) => member.responds).map((member) => member.status);
