@@ -60,6 +60,13 @@ def recover_from(ctx, survivor):
     expect_equal(ctx.get(survivor, "/kept").node["value"], "yes", "/kept after the recovery")
 
 
+def recover_as_advised(ctx, survivor):
+    """Follows the log of a member that runs."""
+    command = [ctx.programs["quorate"], "recover", survivor.data, "--yes"]
+    eventually(lambda: ctx.run(*command, timeout=WAIT).returncode == 0, WAIT, f"{survivor.name} is recovered", 0.5)
+    expect_equal(ctx.get(survivor, "/kept").node["value"], "yes", "/kept after the recovery")
+
+
 def grow(ctx, running, name, ports=None):
     """Adds a member, also with TLS."""
     ports = ports or (free_port(), free_port())
@@ -78,7 +85,7 @@ def two_wiped(ctx):
     wipe(*wiped)
     for member in [member.start() for member in wiped]:
         ctx.expect_refusal(member, "another data directory", one_line=False)
-    eventually(lambda: "-force-new-cluster" in survivor.output(), WAIT, "the survivor names the recovery")
+    eventually(lambda: "`quorate recover`" in survivor.output(), WAIT, "the survivor names the recovery")
     survivor.kill()
     for member in wiped:
         wait_for_alarm("SUSPENDED", member.start())
@@ -99,8 +106,8 @@ def survivor_returns(ctx):
     expect_suspended(ctx, *wiped)
     wait_for_alarm("SPLIT", survivor)
     expect_equal(alarms(survivor), ["SPLIT"], "the alarms of the survivor")
-    expect("-force-new-cluster" in survivor.output(), "the survivor does not name the recovery")
-    recover_from(ctx, survivor)
+    expect("`quorate recover`" in survivor.output(), "the survivor does not name the recovery")
+    recover_as_advised(ctx, survivor)
     expect_suspended(ctx, *wiped)
 
 
@@ -186,7 +193,8 @@ def unnoticed_restore(ctx):
     eventually(lambda: can_write(lagging, "/after"), WAIT, "the majority accepts a write")
     restored.kill()
     lagging.kill()
-    recover_from(ctx, keeper)
+    keeper.kill()
+    recover_as_advised(ctx, keeper.start())
 
 
 @check("accident-lagging-survivor")

@@ -265,7 +265,7 @@ def clones(ctx):
 
 @check("rollout-outdated-majority", timeout=300)
 def outdated_majority(ctx):
-    """Two voters return after the third was recovered alone. A new machine joins the recovered cluster."""
+    """Two voters return after the third was recovered alone. A new machine joins neither cluster, until the operator stops one."""
     fleet = Fleet(ctx, vote_delay=NEVER)
     survivor, *outdated = fleet.start(3)
     for machine in (*outdated, survivor):
@@ -276,4 +276,9 @@ def outdated_majority(ctx):
     for machine in outdated:
         machine.start()
     wait_for(lambda: all("SPLIT" in probe(machine, "/health")[1] or not machine.alive for machine in outdated), "they have an alarm")
-    fleet.expect_keys(["/newer"], [fleet.join()])
+    wait_for(lambda: "SPLIT" in probe(survivor, "/health")[1], "the recovered member has the alarm")
+    newcomer = fleet.create().start()
+    wait_for_log([newcomer], "it has the alarm SPLIT")
+    for machine in outdated:
+        machine.kill()
+    fleet.expect_keys(["/newer"], [newcomer])
