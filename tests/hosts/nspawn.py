@@ -234,9 +234,12 @@ class Site(Shell):
         host = self.host(9).boot()
         [commands] = blocks("Start the discovery service")
         self.url = host.run(typed(commands))
+        self.create_secret()
+        return host
+
+    def create_secret(self):
         self.run(blocks("Create the secret")[0])
         self.secret = self.run("cat secret")
-        return host
 
     def cloud_host(self, number, more_commands=""):
         """A new host with the user data that the package has as an example, switched off."""
@@ -250,24 +253,32 @@ class Site(Shell):
 
     def configure(self, host, has_secret=True):
         """Writes the settings of a running machine of the fleet. Returns the command that starts its daemon. Without the secret, the
-        machine serves clients on other hosts too."""
+        machine serves clients on other hosts too. Without a discovery service, it gets a list."""
         [settings, start] = blocks("Run a daemon on each machine")
         if has_secret:
             host.write("/root/secret", self.secret)
             host.run(f"cd /root; {blocks('Create the secret')[1]}")
         else:
             settings = re.sub("ETCD_CLUSTER_SECRET_FILE=.*", "ETCD_ADDR=10.0.0.1:4001", settings)
-        host.write("/etc/default/quorate", host.own(settings).replace("http://10.0.0.9:4001/TOKEN", self.url))
+        if self.url:
+            settings = host.own(settings).replace("http://10.0.0.9:4001/TOKEN", self.url)
+        else:
+            settings = blocks("Use a list instead of a token")[0].replace("ADDR=10.0.0.1:", f"ADDR={host.address}:")
+        host.write("/etc/default/quorate", settings)
         return typed(start)
 
     def fleet(self, has_secret=True):
         """Starts the discovery service and three machines."""
         self.start_discovery()
-        hosts = [self.host(number).power_on() for number in (1, 2, 3)]
+        return self.add_machines((1, 2, 3), has_secret)
+
+    def add_machines(self, numbers, has_secret=True, running=()):
+        """Returns new machines, when they are one healthy cluster with those that are `running`."""
+        hosts = [self.host(number).power_on() for number in numbers]
         for host in hosts:
             # Without this option, the first two would each wait for 30 seconds.
             host.wait_for_boot().run(f"{self.configure(host, has_secret)} --no-block")
-        self.wait_healthy(hosts)
+        self.wait_healthy([*running, *hosts])
         return hosts
 
     def wait_healthy(self, hosts):
