@@ -2,16 +2,19 @@
 
 import json
 import os
+import re
 import secrets
 import shutil
+import signal
 from pathlib import Path
 
 from checking import expect, expect_equal
 from images import PACKAGE, REPOSITORY, etcd_tag
-from node import TIMEOUT, attempt, ctr, get, run, say, start, wait
-from sandbox import ADDRESS
+from node import TIMEOUT, attempt, ctr, get, processes, run, say, start, wait
+from sandbox import ADDRESS, NAME
 
 PODS = [f"quorate-{number}" for number in range(3)]
+FIVE_PODS = [f"quorate-{number}" for number in range(5)]
 DNS = f""".:53 {{
     bind {ADDRESS}
     kubernetes cluster.local {{
@@ -58,20 +61,65 @@ def volume_of(pod):
     return get("persistentvolumeclaim", f"data-{pod}")["spec"]["volumeName"]
 
 
-def expect_keys(written, event):
+def expect_keys(written, event, pods=PODS):
     """Waits for the health of the cluster, and writes one more key. Returns the IDs of the Pods."""
-    wait(lambda: attempt("kubectl", "exec", PODS[0], "--", "quorate", "status").returncode == 0, f"a healthy cluster: {event}")
-    run("kubectl", "exec", PODS[0], "--", "quorate", "ctl", "put", f"/{len(written)}", event)
+    wait(lambda: attempt("kubectl", "exec", pods[0], "--", "quorate", "status").returncode == 0, f"a healthy cluster: {event}")
+    run("kubectl", "exec", pods[0], "--", "quorate", "ctl", "put", f"/{len(written)}", event)
     written.append(event)
-    for pod in PODS:
+    for pod in pods:
         found = run("kubectl", "exec", pod, "--", "quorate", "ctl", "get", "--prefix", "/", "--print-value-only")
         expect_equal(found.splitlines(), written, f"the keys of {pod}")
     say(event)
-    return {get("pod", pod)["metadata"]["uid"] for pod in PODS}
+    return {get("pod", pod)["metadata"]["uid"] for pod in pods}
+
+
+def wait_for_members(pods):
+    """Waits until exactly these Pods are the members of a healthy cluster with three voters. Returns the voters."""
+
+    def voters():
+        done = attempt("kubectl", "exec", pods[0], "--", "quorate", "status", "--json")
+        members = json.loads(done.stdout)["members"] if done.returncode == 0 else []
+        voting = [member["name"] for member in members if member["hasVote"]]
+        return [member["name"] for member in members if member["version"]] == pods and len(voting) == 3 and voting
+
+    return wait(voters, f"the members are {pods}")
+
+
+def lose_pods(pods):
+    """Ends the Pods as a power cut does, so that they pass no vote on. They stay away until the node is uncordoned."""
+    run("kubectl", "cordon", NAME)
+    names = {f"ETCD_NAME={pod}" for pod in pods}
+    daemons = [pid for pid in processes("quorate") if names & set(Path(f"/proc/{pid}/environ").read_text().split("\0"))]
+    expect_equal(len(daemons), len(pods), "the number of daemons")
+    for pid in daemons:
+        os.kill(pid, signal.SIGSTOP)
+    run("kubectl", "delete", "pod", "--grace-period=1", *pods)
+
+
+def lose_quorum(written):
+    """Five replicas lose two of their three voters, which return with their volumes after the recovery."""
+    run("kubectl", "scale", "statefulset/quorate", f"--replicas={len(FIVE_PODS)}")
+    lost = wait_for_members(FIVE_PODS)[1:]
+    expect_keys(written, "two more Pods have joined", FIVE_PODS)
+    lose_pods(lost)
+    left = [pod for pod in FIVE_PODS if pod not in lost]
+
+    def advice():
+        return re.search(r"run `quorate recover` on ([\w-]+)", attempt("kubectl", "exec", left[-1], "--", "quorate", "status").stdout)
+
+    survivor = wait(advice, "the status names a Pod")[1]
+    run("kubectl", "exec", survivor, "--", "quorate", "recover", "--yes")
+    wait_for_members(left)
+    expect_keys(written, f"the cluster was recovered from {survivor}", left)
+    run("kubectl", "uncordon", NAME)
+    wait_for_members(FIVE_PODS)
+    expect_keys(written, "the lost voters have returned", FIVE_PODS)
+    followers = [pod for pod in FIVE_PODS if Path(f"/var/lib/volumes/{volume_of(pod)}/data/before-recovery-1").exists()]
+    expect_equal(followers, [pod for pod in FIVE_PODS if pod != survivor], "the Pods with old data")
 
 
 def statefulset(node):
-    install(node, PACKAGE.parent / "containers/statefulset.yaml", secret="quorate", volumes=len(PODS))
+    install(node, PACKAGE.parent / "containers/statefulset.yaml", secret="quorate", volumes=len(FIVE_PODS))
     written = []
     expect_keys(written, "the cluster has formed")
     run("kubectl", "delete", "pod", PODS[1])
@@ -81,3 +129,4 @@ def statefulset(node):
     before = expect_keys(written, "a Pod has returned without its data")
     restart_in_turn("quorate")
     expect(before.isdisjoint(expect_keys(written, "all Pods were restarted in turn")), "a Pod was not restarted")
+    lose_quorum(written)
