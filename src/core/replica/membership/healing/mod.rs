@@ -23,7 +23,7 @@ use crate::proto::command::{Change, ChangeKind, Presence};
 use crate::proto::peer::{Outlook, Reserve};
 use crate::replica::admission::Admission;
 use crate::replica::membership::healing::attendance::{FORGET_AFTER_DELAYS, Record, STABLE_AFTER};
-use crate::replica::membership::healing::plan::{Cluster, Seat};
+use crate::replica::membership::healing::plan::{Cluster, Contact, Disk, Fitness, Seat};
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
 use crate::replica::state::healing::Healing;
@@ -144,25 +144,40 @@ impl Healer {
         let lag_max = healing.vote_delay.max(commit_time.saturating_mul(FAILURE_COMMITS));
         let seats = node.state().members.iter().map(|(id, info)| {
             let record = self.records.get(id).copied().unwrap_or_default();
-            let is_quiet = record.is_quiet(timeout);
-            let has_failed = peers.lag(node, *id) >= lag_max;
+            let contact = if record.is_quiet(timeout) {
+                Contact::Quiet(record.silence(timeout))
+            } else if record.steady() < STABLE_AFTER.min(healing.vote_delay / 3) {
+                Contact::Recent
+            } else {
+                Contact::Stable
+            };
+            let disk = if peers.lag(node, *id) >= lag_max {
+                Disk::Failed
+            } else if peers.is_stuck(node, *id) {
+                Disk::Stuck
+            } else {
+                Disk::Stores
+            };
+
             // A standby that copies the keys stores no entries either, but it reports no slow disk.
-            let has_bad_disk =
-                admission.is_peer_low(*id) || (has_failed && peers.disk_reports().is_slow(*id));
+            let is_broken = disk == Disk::Failed && peers.disk_reports().is_slow(*id);
+            let fitness = if is_broken || admission.is_peer_low(*id) || peers.is_stalled(node, *id) {
+                Fitness::Unfit
+            } else if !record.is_quiet(timeout) && is_ready(node, peers, admission, *id) {
+                Fitness::Ready
+            } else {
+                Fitness::Fit
+            };
             Seat {
                 id: *id,
                 info,
                 is_voter: node.is_voter(*id),
                 matched: node.matched(*id),
                 knows_members: node.knows_present_members(*id),
-                silence: record.silence(timeout),
-                is_quiet,
-                is_stuck: peers.is_stuck(node, *id),
-                has_failed,
-                is_fit: !peers.is_stalled(node, *id) && !has_bad_disk,
-                is_ready: !is_quiet && is_ready(node, peers, admission, *id),
-                is_stable: record.steady() >= STABLE_AFTER.min(healing.vote_delay / 3),
+                contact,
                 flaps: record.flaps(),
+                disk,
+                fitness,
             }
         });
         Cluster { healing, leader: node.id(), seats: seats.collect() }

@@ -1,10 +1,10 @@
 //! Chooses the next step of self-healing. `deploy/healing.md` has the rules for operators.
 //!
-//! The order of the two steps of a vote transfer depends on the old voter. One that is silent or stores nothing loses its
-//! vote first: with four voters, one of them dead, the quorum would depend on the new one. A working one keeps its
-//! vote until its successor has one, so that the cluster can lose a member at any time.
-//! For a few round trips during such a vote transfer, one zone can have two of four votes. If that zone fails just then,
-//! writes stop until it returns.
+//! The order of the two steps of a vote transfer depends on the old voter. One that is silent or stores nothing
+//! loses its vote first: with four voters, one of them dead, the quorum would depend on the new one. A working
+//! one keeps its vote until its successor has one, so that the cluster can lose a member at any time.
+//! For a few round trips during such a transfer, one zone can have two of four votes. If that zone fails just
+//! then, writes stop until it returns.
 //!
 //! Three rules refine the delays:
 //!
@@ -30,25 +30,59 @@ pub(super) struct Seat<'a> {
     pub(super) matched: u64,
     /// It knows that the last change of the members is committed.
     pub(super) knows_members: bool,
-    /// The time since its last answer.
-    pub(super) silence: Duration,
-    /// It has not answered for an election timeout.
-    pub(super) is_quiet: bool,
-    /// It answers, but has stored nothing for an election timeout.
-    pub(super) is_stuck: bool,
-    /// It has been stuck for the vote delay, and for much longer than the others need for an entry.
-    pub(super) has_failed: bool,
-    /// Its disk has space and works, and entries get through to it.
-    pub(super) is_fit: bool,
-    /// It is a standby that could do the work of a voter at once.
-    pub(super) is_ready: bool,
-    /// It has answered without a gap for some time.
-    pub(super) is_stable: bool,
+    pub(super) contact: Contact,
     /// It has been absent several times recently.
     pub(super) flaps: bool,
+    pub(super) disk: Disk,
+    pub(super) fitness: Fitness,
+}
+
+/// How a member answers the leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Contact {
+    /// It has not answered for this time, which is more than an election timeout.
+    Quiet(Duration),
+    /// It answers, but only since a short time.
+    Recent,
+    /// It has answered without a gap for some time.
+    Stable,
+}
+
+/// Whether a member stores the entries that it gets. This says nothing about a quiet member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Disk {
+    Stores,
+    /// It has stored nothing for an election timeout.
+    Stuck,
+    /// It has been stuck for the vote delay, and for much longer than the others need for an entry.
+    Failed,
+}
+
+/// Whether a member without a vote could do the work of a voter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fitness {
+    /// Its disk is full or broken, or entries do not get through to it.
+    Unfit,
+    /// Its disk and its link are no obstacle.
+    Fit,
+    /// It is also a standby that could take a vote at once.
+    Ready,
 }
 
 impl Seat<'_> {
+    fn is_quiet(&self) -> bool {
+        self.silence().is_some()
+    }
+
+    /// The time since the last answer of a quiet member.
+    fn silence(&self) -> Option<Duration> {
+        if let Contact::Quiet(silence) = self.contact { Some(silence) } else { None }
+    }
+
+    fn is_ready(&self) -> bool {
+        self.fitness == Fitness::Ready
+    }
+
     /// Why the member has said that it goes away, if it has.
     fn departure(&self) -> Option<HealingReason> {
         self.info.departure()
@@ -69,7 +103,7 @@ impl Seat<'_> {
 
     /// Whether the member answers, and stores entries.
     fn works(&self) -> bool {
-        !self.is_quiet && !self.is_stuck
+        !self.is_quiet() && self.disk == Disk::Stores
     }
 
     /// Whether the member works, and has not said that it goes away.
@@ -134,9 +168,14 @@ impl<'a> Cluster<'a> {
             awaited_voter: awaited.map_or(0, |voter| voter.id),
             term,
         };
-        let is_helpless = !has_help && self.voters().filter(|voter| voter.works()).count() <= self.quorum();
-        let helpless = self.seats.iter().filter(|_| is_helpless).map(|seat| seat.id).collect();
+        let has_spare_voter = self.voters().filter(|voter| voter.works()).count() > self.quorum();
+        // The report names the members that cannot help, because it says nothing about one that joins later.
+        let helpless = if has_help || has_spare_voter { Vec::new() } else { self.members() };
         Outlook { safety: Some(safety), helpless, ..Outlook::default() }
+    }
+
+    fn members(&self) -> Vec<u64> {
+        self.seats.iter().map(|seat| seat.id).collect()
     }
 
     /// Whether self-healing could make up for a missing voter.
@@ -146,9 +185,10 @@ impl<'a> Cluster<'a> {
         let may_help = |seat: &Seat| match seat {
             Seat { is_voter: true, .. } => false,
             // A machine that forwards may get the place of this standby.
-            Seat { is_quiet: true, .. } => has_vacancy && is_full && seat.info.is_spare(),
+            Seat { contact: Contact::Quiet(_), .. } => has_vacancy && is_full && seat.info.is_spare(),
+            Seat { fitness: Fitness::Unfit, .. } => false,
             // A member that has restarted may still be listed as stopping, so that does not count.
-            _ => seat.is_fit && (!seat.info.standby || (has_vacancy && seat.info.may_get_vote())),
+            _ => !seat.info.standby || (has_vacancy && seat.info.may_get_vote()),
         };
         self.voters().count() > self.healing.size || self.seats.iter().any(may_help)
     }
@@ -168,15 +208,16 @@ impl<'a> Cluster<'a> {
 
     /// Why a voter counts as gone, if it does.
     fn absence(&self, voter: &Seat) -> Option<HealingReason> {
-        if !voter.is_quiet {
-            voter.has_failed.then_some(HealingReason::Silent)
-        } else if let Some(reason) = voter.departure() {
+        let Some(silence) = voter.silence() else {
+            return (voter.disk == Disk::Failed).then_some(HealingReason::Silent);
+        };
+        if let Some(reason) = voter.departure() {
             Some(reason)
-        } else if voter.flaps || voter.silence >= self.healing.vote_delay {
+        } else if voter.flaps || silence >= self.healing.vote_delay {
             Some(HealingReason::Silent)
         } else {
             // Two processes cannot answer at one address, so the machine has got a new disk.
-            let is_replaced = self.seats.iter().any(|other| other.is_ready && other.has_address_of(voter));
+            let is_replaced = self.seats.iter().any(|other| other.is_ready() && other.has_address_of(voter));
             is_replaced.then_some(HealingReason::Superseded)
         }
     }
@@ -191,14 +232,14 @@ impl<'a> Cluster<'a> {
 
     /// The standby that should get the next vote.
     fn successor(&self) -> Option<&Seat<'a>> {
-        let ready = self.seats.iter().filter(|seat| seat.is_ready);
+        let ready = self.seats.iter().filter(|seat| seat.is_ready());
         ready.min_by_key(|seat| {
-            (!seat.is_stable, seat.flaps, self.votes_in_zone(seat), seat.zone().is_empty())
+            (seat.contact != Contact::Stable, seat.flaps, self.votes_in_zone(seat), seat.zone().is_empty())
         })
     }
 
     fn stable_successor(&self) -> Option<&Seat<'a>> {
-        self.successor().filter(|seat| seat.is_stable)
+        self.successor().filter(|seat| seat.contact == Contact::Stable)
     }
 
     /// Ends a vote transfer that began with a promotion, or follows a lower size.
@@ -247,7 +288,7 @@ impl<'a> Cluster<'a> {
 
     /// A voter that stops cannot wait until a standby has proved stable.
     fn replace_departing(&self) -> Option<Step> {
-        let reason = self.voters().filter(|voter| !voter.is_quiet).find_map(Seat::departure);
+        let reason = self.voters().filter(|voter| !voter.is_quiet()).find_map(Seat::departure);
         if let Some((reason, successor)) = reason.zip(self.successor()) {
             return Some(Step::promote(successor, reason));
         }
@@ -259,20 +300,21 @@ impl<'a> Cluster<'a> {
     }
 
     fn drop_standby(&self) -> Option<Step> {
-        let dead = self.seats.iter().filter(|seat| seat.info.is_spare() && seat.is_quiet);
-        let droppable = dead.filter_map(|seat| Some((seat, self.reason_to_drop(seat)?)));
-        let (seat, reason) = droppable.min_by_key(|(seat, _)| Reverse(seat.silence))?;
+        let spares = self.seats.iter().filter(|seat| seat.info.is_spare());
+        let droppable = spares.filter_map(|seat| Some((seat, self.reason_to_drop(seat)?)));
+        let (seat, reason) = droppable.min_by_key(|(seat, _)| Reverse(seat.silence()))?;
         Some(Step { kind: ChangeKind::Drop, member: seat.id, reason, successor: None })
     }
 
     fn reason_to_drop(&self, standby: &Seat) -> Option<HealingReason> {
+        let silence = standby.silence()?;
         if standby.departure() == Some(HealingReason::Leaves) {
             Some(HealingReason::Leaves)
-        } else if standby.silence >= self.healing.remove_delay {
+        } else if silence >= self.healing.remove_delay {
             Some(HealingReason::Expired)
-        } else if standby.silence < self.healing.vote_delay {
+        } else if silence < self.healing.vote_delay {
             None
-        } else if self.seats.iter().any(|other| !other.is_quiet && other.resembles(standby)) {
+        } else if self.seats.iter().any(|other| !other.is_quiet() && other.resembles(standby)) {
             Some(HealingReason::Superseded)
         } else {
             (self.seats.len() >= self.healing.members_max).then_some(HealingReason::Full)

@@ -55,14 +55,22 @@ fn with_cluster<T>(size: usize, members: &str, judge: impl Fn(&Cluster) -> T) ->
             is_voter: word.starts_with('v'),
             matched: number(word, "log=").unwrap_or(9),
             knows_members: !has(word, "unaware"),
-            silence,
-            is_quiet: !silence.is_zero(),
-            is_stuck: has(word, "stuck") || has(word, "failed"),
-            has_failed: has(word, "failed"),
-            is_fit: !has(word, "full"),
-            is_ready: runs && info.may_get_vote() && !has(word, "full") && !has(word, "failed"),
-            is_stable: !has(word, "new"),
+            contact: match () {
+                () if !silence.is_zero() => Contact::Quiet(silence),
+                () if has(word, "new") => Contact::Recent,
+                () => Contact::Stable,
+            },
             flaps: has(word, "flaps"),
+            disk: match () {
+                () if has(word, "failed") => Disk::Failed,
+                () if has(word, "stuck") => Disk::Stuck,
+                () => Disk::Stores,
+            },
+            fitness: match () {
+                () if has(word, "full") => Fitness::Unfit,
+                () if runs && info.may_get_vote() && !has(word, "failed") => Fitness::Ready,
+                () => Fitness::Fit,
+            },
         }
     });
     judge(&Cluster { healing: healing(size), leader: 1, seats: seats.collect() })
