@@ -3,8 +3,10 @@
 
 use super::knowledge::Knowledge;
 use super::protocol::{JoinAnswer, JoinRequest, Verdict};
-use super::steps::{Action, Event, Question, Route};
+use super::route::{ClientPath, Route};
+use super::steps::{Action, Event, Question};
 use super::token::Token;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A member that does not answer within this many election timeouts is silent.
@@ -22,12 +24,11 @@ const NO_CLIENT_URL: &str = "the member that answers has no client URL to which 
 pub(super) struct Forwarder {
     /// The machine has got its place, and only keeps the route for its clients.
     pub(super) has_place: bool,
-    route: Route,
-    /// The peer URL of the member of the route.
-    member: Option<String>,
-    /// The client URLs to which the connections of the route lead. The route itself has none while they are unusable.
-    used_urls: Vec<String>,
-    /// The peer URLs of the members that have client URLs.
+    /// See [`Route::number`].
+    route_number: u64,
+    /// `None` while no member answers.
+    target: Option<Target>,
+    /// The peer URLs of the members to which this machine has a usable path.
     candidates: Vec<String>,
     /// Since when the member has been unwell, or since the last search for a better one.
     unwell_since: Option<Duration>,
@@ -35,6 +36,37 @@ pub(super) struct Forwarder {
     next_request: Duration,
     asked_at: Duration,
     purpose: Purpose,
+}
+
+/// The member of the route.
+#[derive(Clone, Debug)]
+struct Target {
+    peer_url: String,
+    state: State,
+    /// Where the open connections lead. It stays while the route is closed.
+    path: ClientPath,
+    /// See [`Route::proved_at`].
+    proved_at: Duration,
+}
+
+/// The state of a route whose member answers, from the worst to the best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum State {
+    /// The member takes no new connections. The open ones may still work.
+    Closed,
+    /// It takes connections, but would not pass a health check.
+    Unwell,
+    Well,
+}
+
+impl State {
+    fn of(answer: &JoinAnswer, path: &ClientPath) -> Self {
+        match path {
+            ClientPath::Unusable => Self::Closed,
+            _ if answer.is_unwell => Self::Unwell,
+            _ => Self::Well,
+        }
+    }
 }
 
 /// The purpose of the present question.
@@ -54,19 +86,27 @@ enum Purpose {
 }
 
 impl Forwarder {
-    pub(super) fn route(&self) -> &Route {
-        &self.route
+    pub(super) fn route(&self) -> Route {
+        let Some(target) = &self.target else {
+            return Route { number: self.route_number, ..Route::default() };
+        };
+        Route {
+            number: self.route_number,
+            path: if target.state == State::Closed { ClientPath::Unusable } else { target.path.clone() },
+            proved_at: target.proved_at,
+            is_well: target.state == State::Well,
+        }
     }
 
     pub(super) fn step(&mut self, known: &mut Knowledge, now: Duration, event: Event) -> Action {
         match (event, self.purpose) {
-            (Event::Woke(_), _) if self.member.is_some() => self.ask(known, now, Purpose::Check),
+            (Event::Woke(_), _) if self.target.is_some() => self.ask(known, now, Purpose::Check),
             (Event::Woke(_), _) | (Event::Unanswered(_), Purpose::Replace) => {
                 self.ask(known, now, Purpose::Search)
             }
-            (Event::Answered { url, answer }, _) => {
+            (Event::Answered { url, answer, paths }, _) => {
                 // The route comes first: if the last member died while it gave the place, the clients have none.
-                let action = self.on_answer(known, now, url, &answer);
+                let action = self.on_answer(known, now, url, &answer, &paths);
                 let is_admitted = matches!(answer.verdict, Verdict::Admitted { .. });
                 if is_admitted && !self.has_place { Action::Restart } else { action }
             }
@@ -75,8 +115,10 @@ impl Forwarder {
             (Event::Unanswered(_), Purpose::Place) => self.ask(known, now, Purpose::Check),
             (Event::Unanswered(_), Purpose::Improve) => Action::Pause(known.timeouts(1)),
             (Event::Unanswered(_), Purpose::Check) => {
-                self.candidates.retain(|url| self.member.as_ref() != Some(url));
-                self.set_route(None, Vec::new());
+                if let Some(silent) = self.target.take() {
+                    self.candidates.retain(|url| *url != silent.peer_url);
+                    self.route_number += 1;
+                }
                 self.ask(known, now, Purpose::Replace)
             }
             (Event::Unanswered(_), Purpose::Search) => {
@@ -97,16 +139,14 @@ impl Forwarder {
         let all = known.question();
         let request = JoinRequest { only_checks: purpose != Purpose::Place, ..all.request.clone() };
         let limit = Some(known.timeouts(SILENT_TIMEOUTS));
+        let member = self.target.as_ref().map(|target| &target.peer_url);
+        let others = |urls: &[String]| Vec::from_iter(urls.iter().filter(|url| member != Some(url)).cloned());
         let urls = match purpose {
             Purpose::Search => return Action::Ask(Box::new(Question { request, ..all })),
-            Purpose::Check | Purpose::Place => Vec::from_iter(self.member.clone()),
-            Purpose::Improve if self.candidates.iter().all(|url| self.member.as_ref() == Some(url)) => {
-                // The member may be cut off, and may list only members that are gone.
-                all.urls.into_iter().filter(|url| self.member.as_ref() != Some(url)).collect()
-            }
-            Purpose::Improve | Purpose::Replace => {
-                self.candidates.iter().filter(|url| self.member.as_ref() != Some(url)).cloned().collect()
-            }
+            Purpose::Check | Purpose::Place => Vec::from_iter(member.cloned()),
+            // The member may be cut off, and may list only members that are gone.
+            Purpose::Improve if others(&self.candidates).is_empty() => others(&all.urls),
+            Purpose::Improve | Purpose::Replace => others(&self.candidates),
         };
         Action::Ask(Box::new(Question { request, urls, with_peers: false, at_once: false, limit }))
     }
@@ -117,58 +157,80 @@ impl Forwarder {
         now: Duration,
         url: String,
         answer: &JoinAnswer,
+        paths: &BTreeMap<u64, ClientPath>,
     ) -> Action {
         known.learn_answer(answer);
-        let serving = || answer.members.iter().filter(|member| !member.client_urls.is_empty());
-        let own = serving().find(|member| member.peer_urls.contains(&url));
-        let client_urls = own.map(|member| member.client_urls.clone()).unwrap_or_default();
-        let is_well = !answer.is_unwell && !client_urls.is_empty();
-        if self.purpose == Purpose::Improve && !is_well && !self.route.client_urls.is_empty() {
-            return self.ask(known, now, Purpose::Check);
-        }
-        if self.purpose == Purpose::Improve && client_urls.is_empty() {
-            return Action::Pause(known.timeouts(1));
+        let usable = answer.members.iter().filter_map(|member| {
+            paths.get(&member.id).filter(|path| path.is_usable()).map(|path| (&member.peer_urls, path))
+        });
+        let own = usable.clone().find(|(peer_urls, _)| peer_urls.contains(&url));
+        let path = own.map_or(ClientPath::Unusable, |(_, path)| path.clone());
+        let state = State::of(answer, &path);
+
+        // A move closes the open connections, so it needs a better member.
+        if let Some(target) = self.target.as_ref().filter(|_| self.purpose == Purpose::Improve)
+            && state <= target.state
+        {
+            return match target.state {
+                State::Closed => Action::Pause(known.timeouts(1)),
+                State::Unwell | State::Well => self.ask(known, now, Purpose::Check),
+            };
         }
 
         if !answer.is_unwell || self.candidates.is_empty() {
-            self.candidates = serving().flat_map(|member| member.peer_urls.clone()).collect();
+            self.candidates = usable.flat_map(|(peer_urls, _)| peer_urls.clone()).collect();
         }
         known.problem = if self.candidates.is_empty() { NO_CLIENT_URL.to_owned() } else { String::new() };
-        let is_new = self.member.as_ref() != Some(&url);
-        self.set_route(Some(url), client_urls);
-        self.route.is_well = is_well;
-        if !self.route.client_urls.is_empty() {
-            self.route.proved_at = self.asked_at;
-        }
+        let is_new = self.target.as_ref().is_none_or(|target| target.peer_url != url);
+        self.follow(url, state, path);
 
-        if let Verdict::Full { sync_interval_ms } = answer.verdict
-            && answer.offers_place
-            && !self.has_place
-            && now >= self.next_request
-        {
-            self.next_request = now.saturating_add(Duration::from_millis(sync_interval_ms));
-            return self.ask(known, now, Purpose::Place);
+        if self.take_offer(now, answer) {
+            self.ask(known, now, Purpose::Place)
+        } else if self.begins_improvement(known, now, state, is_new) {
+            self.ask(known, now, Purpose::Improve)
+        } else {
+            Action::Pause(known.timeouts(1))
         }
-
-        // New connections cannot depend on a member that is new or has no client URL, so the forwarder leaves it at once.
-        self.unwell_since = (!is_well).then(|| self.unwell_since.unwrap_or(now));
-        let is_overdue =
-            self.unwell_since.is_some_and(|since| now >= since + known.timeouts(UNWELL_TIMEOUTS));
-        let is_unused =
-            !is_well && (is_new || self.route.client_urls.is_empty()) && !self.candidates.is_empty();
-        if (is_overdue || is_unused) && self.purpose != Purpose::Improve {
-            self.unwell_since = Some(now);
-            return self.ask(known, now, Purpose::Improve);
-        }
-        Action::Pause(known.timeouts(1))
     }
 
-    /// The number of the route stays if its member only stops taking new connections, because the open ones may still work.
-    fn set_route(&mut self, member: Option<String>, client_urls: Vec<String>) {
-        if member != self.member || !(client_urls.is_empty() || client_urls == self.used_urls) {
-            (self.member, self.used_urls) = (member, client_urls.clone());
-            self.route = Route { number: self.route.number + 1, ..Route::default() };
+    /// Routes the clients to the member that has answered the present question.
+    fn follow(&mut self, peer_url: String, state: State, path: ClientPath) {
+        let is_open = state != State::Closed;
+        let proved_at = if is_open { self.asked_at } else { Duration::ZERO };
+        match self.target.as_mut().filter(|target| target.peer_url == peer_url) {
+            // The number of the route stays, because the open connections may still work.
+            Some(target) if !is_open => target.state = state,
+            Some(target) if target.path == path => (target.state, target.proved_at) = (state, proved_at),
+            _ => {
+                self.target = Some(Target { peer_url, state, path, proved_at });
+                self.route_number += 1;
+            }
         }
-        self.route.client_urls = client_urls;
+    }
+
+    /// Whether the machine asks for a place now.
+    fn take_offer(&mut self, now: Duration, answer: &JoinAnswer) -> bool {
+        let Verdict::Full { sync_interval_ms } = answer.verdict else { return false };
+        let is_due = answer.offers_place && !self.has_place && now >= self.next_request;
+        if is_due {
+            self.next_request = now.saturating_add(Duration::from_millis(sync_interval_ms));
+        }
+        is_due
+    }
+
+    /// Whether the machine looks for a better member now. `is_new` says that it has just chosen its present one.
+    fn begins_improvement(&mut self, known: &Knowledge, now: Duration, state: State, is_new: bool) -> bool {
+        if state == State::Well {
+            self.unwell_since = None;
+            return false;
+        }
+        let is_overdue = now >= *self.unwell_since.get_or_insert(now) + known.timeouts(UNWELL_TIMEOUTS);
+        // New connections cannot depend on a new member or on a closed route, so the forwarder leaves it at once.
+        let is_unused = (is_new || state == State::Closed) && !self.candidates.is_empty();
+        let is_due = (is_overdue || is_unused) && self.purpose != Purpose::Improve;
+        if is_due {
+            self.unwell_since = Some(now);
+        }
+        is_due
     }
 }

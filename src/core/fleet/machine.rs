@@ -5,8 +5,9 @@ use super::knowledge::Knowledge;
 use super::member::{FOREIGN, Member};
 use super::protocol::{JoinRequest, Verdict};
 use super::readiness::Readiness;
+use super::route::Route;
 use super::seeker::Seeker;
-use super::steps::{Action, Event, NoAnswer, Route, Settings};
+use super::steps::{Action, Event, NoAnswer, Settings};
 use std::time::Duration;
 
 /// The decisions of one process with a discovery token or a list.
@@ -77,7 +78,7 @@ impl Machine {
     pub fn step(&mut self, now: Duration, event: Event) -> Action {
         // Only a member can raise the alarm. The other roles must just learn nothing from another cluster.
         let event = match event {
-            Event::Answered { url, answer }
+            Event::Answered { url, answer, .. }
                 if matches!(answer.verdict, Verdict::Foreign { .. })
                     && !matches!(self.role, Role::Member(_)) =>
             {
@@ -135,7 +136,7 @@ impl Machine {
     pub fn readiness(&self) -> Readiness {
         match &self.role {
             Role::Seeker(seeker) if seeker.is_registered => Readiness::Alone,
-            Role::Forwarder(forwarder) if !forwarder.route().client_urls.is_empty() => Readiness::Ready,
+            Role::Forwarder(forwarder) if forwarder.route().path.is_usable() => Readiness::Ready,
             _ => Readiness::Needed,
         }
     }
@@ -155,7 +156,7 @@ impl Machine {
 
     /// Where the clients go, if the machine forwards them.
     #[must_use]
-    pub fn route(&self) -> Option<&Route> {
+    pub fn route(&self) -> Option<Route> {
         if let Role::Forwarder(forwarder) = &self.role { Some(forwarder.route()) } else { None }
     }
 }

@@ -52,7 +52,7 @@ impl Member {
         if matches!(event, Event::Woke(_)) && now > action_began + known.timeouts(LOST_TIMEOUTS) {
             self.searched_at = now;
         }
-        if let Event::Answered { url, answer } = &event
+        if let Event::Answered { url, answer, .. } = &event
             && let Verdict::Foreign { member } = answer.verdict
         {
             if self.followers.take().is_none() {

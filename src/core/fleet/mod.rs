@@ -31,6 +31,7 @@ mod machine;
 mod member;
 mod protocol;
 mod readiness;
+mod route;
 mod seeker;
 mod steps;
 #[cfg(test)]
@@ -41,5 +42,6 @@ pub use door::{Door, Judgement};
 pub use machine::Machine;
 pub use protocol::{AnsweredMember, JoinAnswer, JoinRequest, Verdict};
 pub use readiness::{MemberStart, Readiness, StartSignal};
-pub use steps::{Action, Event, NoAnswer, OwnState, Question, Refusal, Route, Settings};
+pub use route::{ClientPath, Route};
+pub use steps::{Action, Event, NoAnswer, OwnState, Question, Refusal, Settings};
 pub use token::{Claim, Token, TokenOwner};

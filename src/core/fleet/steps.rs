@@ -1,6 +1,7 @@
 //! What a [`Machine`](super::Machine) asks its caller to do, and what the caller reports back. Plain data.
 
 use super::protocol::{JoinAnswer, JoinRequest};
+use super::route::ClientPath;
 use super::token::Token;
 use crate::replica::{Lineage, MemberInfo};
 use std::collections::BTreeMap;
@@ -93,8 +94,10 @@ pub enum Event {
     Answered {
         /// The peer URL at which it was asked.
         url: String,
-        /// Its answer, without the client URLs that this machine cannot use.
+        /// Its answer.
         answer: Box<JoinAnswer>,
+        /// Only for a forwarder: the path to each member of the answer, by its id.
+        paths: BTreeMap<u64, ClientPath>,
     },
     /// No member has answered.
     Unanswered(NoAnswer),
@@ -139,28 +142,4 @@ pub enum Refusal {
     Replaced(u64),
     /// An operator must change this first.
     Refused(String),
-}
-
-/// The member to which a forwarder passes its clients.
-///
-/// An address proves nothing, because another program may get it at any time. But if the member answers after a
-/// connection to its client port was opened, that connection cannot lead to a successor at the address.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Route {
-    /// Changes with the member. The connections of earlier routes must be closed.
-    pub number: u64,
-    /// Empty while there is no member.
-    pub client_urls: Vec<String>,
-    /// When the machine sent the last question that the member has answered.
-    pub proved_at: Duration,
-    /// Whether the member was healthy then.
-    pub is_well: bool,
-}
-
-impl Route {
-    /// Whether a connection may carry data. It was opened at `opened_at`, on the route with this `number`.
-    #[must_use]
-    pub fn covers(&self, number: u64, opened_at: Duration) -> bool {
-        self.number == number && self.proved_at >= opened_at
-    }
 }

@@ -21,7 +21,7 @@ fn answered(url: &str, kind: &str) -> Event {
         id,
         name: name.to_owned(),
         peer_urls: vec![name.to_owned()],
-        client_urls: if kind == "blocked" && name == url { Vec::new() } else { vec![name.to_uppercase()] },
+        client_urls: vec![name.to_uppercase()],
         has_run: !matches!(kind, "forming" | "outdated"),
     };
     let own = match kind {
@@ -45,7 +45,12 @@ fn answered(url: &str, kind: &str) -> Event {
             ..Safety::default()
         }),
     };
-    Event::Answered { url: url.to_owned(), answer: Box::new(answer) }
+    let path = |member: &AnsweredMember| match kind {
+        "blocked" if member.name == url => (member.id, ClientPath::Unusable),
+        _ => (member.id, ClientPath::Direct(member.client_urls.clone())),
+    };
+    let paths = answer.members.iter().map(path).collect();
+    Event::Answered { url: url.to_owned(), answer: Box::new(answer), paths }
 }
 
 fn event(word: &str) -> Event {
@@ -267,7 +272,7 @@ fn a_connection_needs_a_later_proof_of_the_same_member() {
         let (machine, _) = play(&format!("{start} {rest}"));
         let route = machine.route().unwrap();
         assert_eq!(
-            (route.covers(1, opened_at), &*route.client_urls.concat()),
+            (route.covers(1, opened_at), &*route.path.urls().concat()),
             (is_covered, client_urls),
             "{rest}"
         );

@@ -172,8 +172,10 @@ impl Agent {
                 }),
                 Action::Ask(question) => {
                     let mut event = self.client.ask(*question).await;
-                    if let (Host::Forwarder(shared), Event::Answered { url, answer }) = (host, &mut event) {
-                        shared.ports.keep_usable(url, &mut answer.members).await;
+                    if let (Host::Forwarder(shared), Event::Answered { url, answer, paths }) =
+                        (host, &mut event)
+                    {
+                        *paths = shared.ports.paths(url, &answer.members).await;
                     }
                     event
                 }
@@ -218,7 +220,7 @@ impl Agent {
     fn publish(&self, host: Host<'_>, logged: &mut String) {
         let machine = self.machine.lock();
         if let (Host::Forwarder(shared), Some(route)) = (host, machine.route()) {
-            shared.set(route);
+            shared.set(&route);
         }
         if machine.problem() != logged.as_str() {
             machine.problem().clone_into(logged);

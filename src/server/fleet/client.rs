@@ -12,6 +12,7 @@ use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use rand::seq::SliceRandom as _;
 use reqwest::StatusCode;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -80,7 +81,7 @@ impl JoinClient {
         let limit = question.limit.unwrap_or(Duration::MAX);
         _ = timeout(limit, Box::pin(self.ask_in_turn(&question, &mut answers))).await;
         let Some((url, answer)) = answers.best else { return Event::Unanswered(answers.failures) };
-        Event::Answered { url, answer: Box::new(answer) }
+        Event::Answered { url, answer: Box::new(answer), paths: BTreeMap::new() }
     }
 
     async fn ask_in_turn(&self, question: &Question, answers: &mut Answers) {

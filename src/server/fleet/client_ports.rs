@@ -1,15 +1,14 @@
 //! Connects a forwarder to the client ports of the members, and finds out which of them its clients can use.
 //!
-//! With a cluster secret, clients without TLS go through a tunnel to the peer port instead. The peer URLs of a member
-//! then take the place of its client URLs with `http`.
+//! With a cluster secret, clients without TLS go through a tunnel to the peer port instead.
 
-use crate::fleet::AnsweredMember;
+use crate::fleet::{AnsweredMember, ClientPath};
 use crate::server::config::{Config, HttpUrl};
 use crate::server::tls::TlsPorts;
 use crate::tcp::tune;
 use crate::tls::{Socket, TlsPort};
 use futures_util::future::{select_all, select_ok, try_join_all};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -23,10 +22,49 @@ const CONNECT_TIMEOUTS: u32 = 2;
 /// packets must not cost the clients their connections.
 const ATTEMPTS: u32 = 8;
 
+/// Whether a client uses TLS. That passes through, so the client needs a URL with its own scheme.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Scheme {
+    Plain,
+    Tls,
+}
+
+impl Scheme {
+    pub(super) fn of(uses_tls: bool) -> Self {
+        if uses_tls { Self::Tls } else { Self::Plain }
+    }
+
+    /// Those of the URLs that have this scheme.
+    fn select(self, urls: &[String]) -> Vec<HttpUrl> {
+        let urls = urls.iter().filter_map(|url| url.parse::<HttpUrl>().ok());
+        urls.filter(|url| Self::of(url.is_https()) == self).collect()
+    }
+}
+
+/// Where a path leads the clients with one scheme.
+enum Entrance {
+    ClientPort(Vec<HttpUrl>),
+    Tunnel(Vec<HttpUrl>),
+}
+
+impl Entrance {
+    /// `None` if the path has no URL for such clients.
+    fn of(path: &ClientPath, scheme: Scheme) -> Option<Self> {
+        let select = |urls| Some(scheme.select(urls)).filter(|urls| !urls.is_empty());
+        match (path, scheme) {
+            (ClientPath::Direct(urls), _) | (ClientPath::Tunnel { tls_urls: urls, .. }, Scheme::Tls) => {
+                select(urls).map(Self::ClientPort)
+            }
+            (ClientPath::Tunnel { peer_urls, .. }, Scheme::Plain) => select(peer_urls).map(Self::Tunnel),
+            (ClientPath::Unusable, _) => None,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct ClientPorts {
-    /// For each scheme with which this machine listens: whether it is `https`.
-    schemes: BTreeSet<bool>,
+    /// The schemes with which this machine listens.
+    schemes: BTreeSet<Scheme>,
     /// The client URLs on which this machine listens, and those that it announces.
     own_urls: Vec<HttpUrl>,
     tunnels: Option<Arc<TlsPort>>,
@@ -36,7 +74,7 @@ pub(super) struct ClientPorts {
 
 #[derive(Debug)]
 struct Probe {
-    urls: Vec<String>,
+    path: ClientPath,
     /// `None` if it has failed.
     passed_at: Option<Instant>,
 }
@@ -44,10 +82,10 @@ struct Probe {
 impl ClientPorts {
     pub(super) fn new(config: &Config, tls: &TlsPorts) -> Self {
         let of_sockets = config.listen_client_sockets.iter().map(|url| url.starts_with("unixs:"));
-        let schemes = config.listen_client_urls.iter().map(HttpUrl::is_https).chain(of_sockets).collect();
+        let uses_tls = config.listen_client_urls.iter().map(HttpUrl::is_https).chain(of_sockets);
         let own_urls = [&config.listen_client_urls[..], &config.advertise_client_urls[..]].concat();
         Self {
-            schemes,
+            schemes: uses_tls.map(Scheme::of).collect(),
             own_urls,
             tunnels: tls.secret_for_calls.clone(),
             election_timeout: config.election_timeout,
@@ -55,47 +93,43 @@ impl ClientPorts {
         }
     }
 
-    /// Removes the client URLs that are of no use here. The member at `peer_url` has just answered, and keeps its
-    /// URLs only if they accept connections. Its answer does not show that, because it came from another port.
-    pub(super) async fn keep_usable(&self, peer_url: &str, members: &mut [AnsweredMember]) {
-        for member in members.iter_mut().filter(|member| !member.client_urls.is_empty()) {
-            member.client_urls = self.ways_to(member).iter().map(ToString::to_string).collect();
-        }
-        keep_best_schemes(members, &self.schemes);
-        if let Some(member) =
-            members.iter_mut().find(|member| member.peer_urls.iter().any(|url| url == peer_url))
-            && !self.probe(&member.client_urls).await
+    /// Returns the path to each member, by its id.
+    ///
+    /// The member at `peer_url` has just answered, and has a usable path only if that accepts connections. Its
+    /// answer does not show this, because it came from another port.
+    pub(super) async fn paths(
+        &self,
+        peer_url: &str,
+        members: &[AnsweredMember],
+    ) -> BTreeMap<u64, ClientPath> {
+        let has_tunnels = self.tunnels.is_some();
+        let paths = members.iter().map(|member| (member.id, path_to(member, &self.own_urls, has_tunnels)));
+        let mut paths = keep_best_schemes(paths.collect(), &self.schemes);
+
+        let answering = members.iter().find(|member| member.peer_urls.iter().any(|url| url == peer_url));
+        if let Some(path) = answering.and_then(|member| paths.get_mut(&member.id))
+            && !self.probe(path).await
         {
-            member.client_urls.clear();
+            *path = ClientPath::Unusable;
         }
+        paths
     }
 
-    fn ways_to(&self, member: &AnsweredMember) -> Vec<HttpUrl> {
-        let mut urls: Vec<HttpUrl> = member.client_urls.iter().filter_map(|url| url.parse().ok()).collect();
-        // A member that serves only TLS closes each tunnel.
-        let serves_plain = !urls.iter().all(HttpUrl::is_https);
-        urls.retain(|url| !is_own(url, &self.own_urls));
-        if self.tunnels.is_some() && serves_plain {
-            urls.retain(HttpUrl::is_https);
-            urls.extend(with_scheme(&member.peer_urls, false));
-        }
-        urls
-    }
-
-    /// Whether these URLs of one member accept connections. Its answer has shown that for a tunnel.
-    async fn probe(&self, urls: &[String]) -> bool {
-        let last = self.last_probe().as_ref().filter(|probe| probe.urls == urls).map(|probe| probe.passed_at);
+    /// Whether the client ports of a path accept connections. The answer of the member has shown that for a tunnel.
+    async fn probe(&self, path: &ClientPath) -> bool {
+        let last =
+            self.last_probe().as_ref().filter(|probe| probe.path == *path).map(|probe| probe.passed_at);
         if last.flatten().is_some_and(|passed_at| passed_at.elapsed() < self.election_timeout / 2) {
             return true;
         }
-        let offered = self.schemes.iter().filter(|uses_tls| !with_scheme(urls, **uses_tls).is_empty());
-        let direct = offered.filter(|uses_tls| **uses_tls || self.tunnels.is_none());
-        let result = try_join_all(direct.map(|uses_tls| self.connect(urls, *uses_tls))).await;
+        let is_direct =
+            |scheme: &Scheme| matches!(Entrance::of(path, *scheme), Some(Entrance::ClientPort(_)));
+        let direct = self.schemes.iter().copied().filter(is_direct);
+        let result = try_join_all(direct.map(|scheme| self.connect(path, scheme))).await;
         if let Some(reason) = result.as_ref().err().filter(|_| last != Some(None)) {
-            tracing::warn!(?urls, reason, "cannot forward clients to a member");
+            tracing::warn!(urls = ?path.urls(), reason, "cannot forward clients to a member");
         }
-        *self.last_probe() =
-            Some(Probe { urls: urls.to_vec(), passed_at: result.is_ok().then(Instant::now) });
+        *self.last_probe() = Some(Probe { path: path.clone(), passed_at: result.is_ok().then(Instant::now) });
         result.is_ok()
     }
 
@@ -103,12 +137,22 @@ impl ClientPorts {
         self.last_probe.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Connects to one of the URLs of a member. TLS passes through, so a client needs a URL with its own scheme.
-    pub(super) async fn connect(&self, urls: &[String], uses_tls: bool) -> Result<Socket, String> {
-        let urls = &with_scheme(urls, uses_tls);
-        if urls.is_empty() {
-            return Err("it has no URL with the scheme of the client".to_owned());
+    /// Connects to a member, for a client with this scheme.
+    pub(super) async fn connect(&self, path: &ClientPath, scheme: Scheme) -> Result<Socket, String> {
+        match (Entrance::of(path, scheme), &self.tunnels) {
+            (Some(Entrance::ClientPort(urls)), _) => Ok(Socket::Left(self.dial(&urls).await?.0)),
+            (Some(Entrance::Tunnel(urls)), Some(tunnels)) => {
+                let (socket, url) = self.dial(&urls).await?;
+                let tunnel =
+                    tunnels.open_tunnel(url.host(), socket).await.map_err(|error| error.to_string())?;
+                Ok(Socket::Right(Box::new(tunnel)))
+            }
+            _ => Err("it has no URL with the scheme of the client".to_owned()),
         }
+    }
+
+    /// Connects to the URL that responds first. `urls` must not be empty.
+    async fn dial<'a>(&self, urls: &'a [HttpUrl]) -> Result<(TcpStream, &'a HttpUrl), String> {
         let limit = self.election_timeout * CONNECT_TIMEOUTS;
         let attempt = |number| async move {
             if number > 0 {
@@ -125,11 +169,26 @@ impl ClientPorts {
         let (result, ..) = first.map_err(|_| "its port does not answer")?;
         let (socket, url) = result.map_err(|error| error.to_string())?;
         _ = tune(&socket);
-        let Some(tunnels) = self.tunnels.as_ref().filter(|_| !uses_tls) else {
-            return Ok(Socket::Left(socket));
-        };
-        let tunnel = tunnels.open_tunnel(url.host(), socket).await.map_err(|error| error.to_string())?;
-        Ok(Socket::Right(Box::new(tunnel)))
+        Ok((socket, url))
+    }
+}
+
+/// The path to a member, as far as its URLs show it.
+fn path_to(member: &AnsweredMember, own_urls: &[HttpUrl], has_tunnels: bool) -> ClientPath {
+    let texts = |urls: &[HttpUrl]| Vec::from_iter(urls.iter().map(ToString::to_string));
+    let mut urls: Vec<HttpUrl> = member.client_urls.iter().filter_map(|url| url.parse().ok()).collect();
+    // A member that serves only TLS closes each tunnel.
+    let serves_plain = !urls.iter().all(HttpUrl::is_https);
+    urls.retain(|url| !is_own(url, own_urls));
+    if !(has_tunnels && serves_plain) {
+        return ClientPath::direct(texts(&urls));
+    }
+
+    // With a secret, no client is passed on in plain text.
+    urls.retain(HttpUrl::is_https);
+    match &Scheme::Plain.select(&member.peer_urls)[..] {
+        [] => ClientPath::direct(texts(&urls)),
+        peer_urls => ClientPath::Tunnel { peer_urls: texts(peer_urls), tls_urls: texts(&urls) },
     }
 }
 
@@ -145,42 +204,59 @@ fn is_own(url: &HttpUrl, own_urls: &[HttpUrl]) -> bool {
     })
 }
 
-fn with_scheme(urls: &[String], uses_tls: bool) -> Vec<HttpUrl> {
-    urls.iter()
-        .filter_map(|url| url.parse::<HttpUrl>().ok())
-        .filter(|url| url.is_https() == uses_tls)
-        .collect()
+/// All clients go to one member. So only the paths that offer the most of these schemes stay usable.
+fn keep_best_schemes(
+    mut paths: BTreeMap<u64, ClientPath>,
+    schemes: &BTreeSet<Scheme>,
+) -> BTreeMap<u64, ClientPath> {
+    let offered = |path: &ClientPath| schemes.iter().filter_map(|scheme| Entrance::of(path, *scheme)).count();
+    let needed = paths.values().map(offered).max().unwrap_or(0).max(1);
+    for path in paths.values_mut().filter(|path| offered(path) < needed) {
+        *path = ClientPath::Unusable;
+    }
+    paths
 }
 
-/// All clients go to one member. So only the members that offer the most of these schemes keep their URLs.
-fn keep_best_schemes(members: &mut [AnsweredMember], schemes: &BTreeSet<bool>) {
-    let offered = |member: &AnsweredMember| {
-        schemes.iter().filter(|uses_tls| !with_scheme(&member.client_urls, **uses_tls).is_empty()).count()
-    };
-    let needed = members.iter().map(offered).max().unwrap_or(0).max(1);
-    for member in members.iter_mut().filter(|member| offered(member) < needed) {
-        member.client_urls.clear();
+#[cfg(test)]
+fn urls(schemes: &str, port: u16) -> Vec<String> {
+    schemes.split_whitespace().map(|scheme| format!("{scheme}://a:{port}")).collect()
+}
+
+#[cfg(test)]
+#[test]
+fn with_a_secret_plain_clients_go_only_through_a_tunnel() {
+    let direct = |schemes| ClientPath::Direct(urls(schemes, 4001));
+    let tunnel =
+        |schemes| ClientPath::Tunnel { peer_urls: urls("http", 7001), tls_urls: urls(schemes, 4001) };
+    for (has_tunnels, for_clients, for_peers, expected) in [
+        (false, "http https", "http", direct("http https")),
+        (false, "", "http", ClientPath::Unusable),
+        (true, "", "http", ClientPath::Unusable),
+        (true, "http", "http", tunnel("")),
+        (true, "http https", "http https", tunnel("https")),
+        (true, "https", "http", direct("https")),
+        (true, "http https", "https", direct("https")),
+        (true, "http", "https", ClientPath::Unusable),
+    ] {
+        let (client_urls, peer_urls) = (urls(for_clients, 4001), urls(for_peers, 7001));
+        let member = AnsweredMember { id: 1, name: String::new(), peer_urls, client_urls, has_run: true };
+        assert_eq!(path_to(&member, &[], has_tunnels), expected, "{member:?}");
     }
 }
 
 #[cfg(test)]
 #[test]
 fn the_members_with_most_of_the_own_schemes_are_usable() {
+    use Scheme::{Plain, Tls};
     for (own, offers, usable) in [
-        (&[false][..], ["http", "https", "http https"], [true, false, true]),
-        (&[false, true], ["http", "https", "http https"], [false, false, true]),
-        (&[false, true], ["http", "https", ""], [true, true, false]),
-        (&[true], ["http", "http", "http"], [false; 3]),
+        (&[Plain][..], ["http", "https", "http https"], [true, false, true]),
+        (&[Plain, Tls], ["http", "https", "http https"], [false, false, true]),
+        (&[Plain, Tls], ["http", "https", ""], [true, true, false]),
+        (&[Tls], ["http", "http", "http"], [false; 3]),
     ] {
-        let mut members = offers.map(|schemes| AnsweredMember {
-            id: 1,
-            name: String::new(),
-            peer_urls: Vec::new(),
-            has_run: true,
-            client_urls: schemes.split_whitespace().map(|scheme| format!("{scheme}://a:4001")).collect(),
-        });
-        keep_best_schemes(&mut members, &own.iter().copied().collect());
-        assert_eq!(members.map(|member| !member.client_urls.is_empty()), usable, "{own:?} with {offers:?}");
+        let paths = (1..).zip(offers.map(|schemes| ClientPath::direct(urls(schemes, 4001))));
+        let paths = keep_best_schemes(paths.collect(), &own.iter().copied().collect());
+        assert!(paths.values().map(ClientPath::is_usable).eq(usable), "{own:?} with {offers:?}");
     }
 }
 

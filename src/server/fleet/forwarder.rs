@@ -10,7 +10,7 @@
 //! ```
 
 use super::agent::{Agent, Host, SharedMachine};
-use super::client_ports::ClientPorts;
+use super::client_ports::{ClientPorts, Scheme};
 use super::shared_route::SharedRoute;
 use crate::fleet::{Action, Route};
 use crate::frontend::Diversion;
@@ -120,7 +120,7 @@ impl Forwarder {
 
     /// Connects to the member of a route, and waits until that has proved itself again.
     async fn connect(&self, route: &Route, uses_tls: bool) -> Option<Socket> {
-        let connected = self.shared.ports.connect(&route.client_urls, uses_tls).await;
+        let connected = self.shared.ports.connect(&route.path, Scheme::of(uses_tls)).await;
         let opened_at = self.machine.now();
         // After a failure too, because the check may find another member.
         self.shared.demand.notify_one();

@@ -26,11 +26,11 @@ impl SharedRoute {
     pub(super) fn set(&self, newest: &Route) {
         self.route.send_if_modified(|known| {
             let old = std::mem::replace(known, newest.clone());
-            if old.client_urls != newest.client_urls {
-                if newest.client_urls.is_empty() {
-                    tracing::warn!(urls = ?old.client_urls, "a member no longer serves the forwarded clients");
+            if old.path != newest.path {
+                if newest.path.is_usable() {
+                    tracing::info!(urls = ?newest.path.urls(), "a member serves the forwarded clients");
                 } else {
-                    tracing::info!(urls = ?newest.client_urls, "a member serves the forwarded clients");
+                    tracing::warn!(urls = ?old.path.urls(), "a member no longer serves the forwarded clients");
                 }
             }
             old != *newest

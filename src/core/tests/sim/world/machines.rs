@@ -7,8 +7,8 @@ use crate::disk::Disk;
 use crate::member::Member;
 use crate::options::Signal;
 use quorate_core::fleet::{
-    Action, Claim, Door, Event, JoinRequest, Judgement, Machine, MemberStart, NoAnswer, OwnState, Question,
-    Readiness, Settings, StartSignal, Token, TokenOwner, Verdict,
+    Action, Claim, ClientPath, Door, Event, JoinAnswer, JoinRequest, Judgement, Machine, MemberStart,
+    NoAnswer, OwnState, Question, Readiness, Settings, StartSignal, Token, TokenOwner, Verdict,
 };
 use quorate_core::replica::{self, COMMAND_VERSION, ChangeError, HEALING_VERSION, Input, State};
 use rand::RngExt as _;
@@ -181,7 +181,7 @@ impl World {
 
     /// The address to which a machine forwards its clients.
     pub(super) fn forwards_to(&self, id: u64) -> Option<u64> {
-        address_in(self.machines.processes.get(&id)?.machine.route()?.client_urls.first()?)
+        address_in(self.machines.processes.get(&id)?.machine.route()?.path.urls().first()?)
     }
 
     /// Tells the service manager of a machine what its start has reached.
@@ -449,7 +449,7 @@ impl World {
                 }
             }
             let is_decision = answer.is_decision();
-            undecided = Event::Answered { url: url_of(address), answer };
+            undecided = answered(address, answer);
             if is_decision {
                 break;
             }
@@ -487,7 +487,7 @@ impl World {
         let Some((id, at, request)) = asker else { return };
         let Some(door) = self.door(at) else { return };
         let answer = Box::new(door.answer(request, door.conclude(request, result)));
-        let event = Event::Answered { url: url_of(self.address_of(at as u64 + 1)), answer };
+        let event = answered(self.address_of(at as u64 + 1), answer);
         self.process(id).task = Task::Until(self.now + 1, Some(event));
     }
 
@@ -528,8 +528,8 @@ impl World {
         let Some(route) = self.machines.processes.get(&id).and_then(|process| process.machine.route()) else {
             return;
         };
-        let (route, now, time) = (route.clone(), self.now, self.time());
-        let address = route.client_urls.first().and_then(|url| address_in(url));
+        let (now, time) = (self.now, self.time());
+        let address = route.path.urls().first().and_then(|url| address_in(url));
         let is_foreign = address.is_some_and(|address| self.machines.strangers.contains(&address));
         let is_dead = address.is_some_and(|address| {
             self.member_at(address).is_none() || self.machines.blocked_client_port == Some(address)
@@ -555,4 +555,11 @@ impl World {
             process.connection = Some((number, opened_at, was_foreign));
         }
     }
+}
+
+/// The answer of the member at an address. The simulation has no tunnels.
+fn answered(address: u64, answer: Box<JoinAnswer>) -> Event {
+    let paths =
+        answer.members.iter().map(|member| (member.id, ClientPath::direct(member.client_urls.clone())));
+    Event::Answered { url: url_of(address), paths: paths.collect(), answer }
 }
