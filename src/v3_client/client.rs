@@ -19,6 +19,25 @@ use tokio::time::{Instant, sleep, timeout};
 /// The failed attempts of a call, in order. Empty if its time ended before the first one did.
 pub(crate) type Failures = Vec<(Url, Failure)>;
 
+/// The responses to a call, and the link that has served it.
+type Served = (Responses, Arc<Link>);
+
+/// The result of one attempt to send a call.
+enum Attempt {
+    Served(Served),
+    /// The time of the call has ended before it was sent.
+    Late,
+    /// There is no connection to this endpoint.
+    Unconnected(Url, Failure),
+    /// The call has failed on a connection.
+    Failed {
+        endpoint: Url,
+        failure: Failure,
+        /// Whether another attempt may succeed, and is safe.
+        may_repeat: bool,
+    },
+}
+
 pub(crate) struct Client {
     pub(crate) members: Members,
     session: Session,
@@ -54,46 +73,75 @@ impl Client {
         Box::pin(async move { Ok(self.send(call).await?.0) })
     }
 
-    /// Also returns the link that has served the call.
-    async fn send(self: &Arc<Self>, call: &Call) -> Result<(Responses, Arc<Link>), Failures> {
-        let (started, timeouts) = (Instant::now(), &self.members.settings.timeouts);
-        let time_left = || timeouts.call.saturating_sub(started.elapsed());
-        let is_endless = self.members.settings.retry_policy == RetryPolicy::Endless;
-        let (mut failures, round) = (Failures::new(), self.members.endpoints.urls().len());
-        while failures.len() < round && !time_left().is_zero() {
-            let Ok(link) = timeout(time_left(), Box::pin(self.members.link())).await else { break };
-            let (endpoint, failure, may_repeat) = match link {
-                Ok(link) => {
-                    self.follow_members();
-                    let name = self.members.name(&link.endpoint);
-                    (self.members.settings.trace)(format_args!("{name}: {}", call.path));
-                    let limit = || timeouts.response.min(time_left());
-                    let failure = match Box::pin(self.session.send(&link, call, &limit)).await {
-                        Ok(responses) => {
-                            self.members.problems().clear();
-                            return Ok((responses, link));
-                        }
-                        Err(failure) => failure,
-                    };
-                    let may_repeat = self.members.handle_failure(&link, call.kind, &failure);
-                    (link.endpoint.clone(), failure, may_repeat)
-                }
-                // An endless search for a member ends only if waiting cannot help.
-                Err((endpoint, failure)) => {
-                    let may_repeat = !is_endless && matches!(failure, Failure::NotSent(_));
-                    (endpoint, failure, may_repeat)
-                }
+    async fn send(self: &Arc<Self>, call: &Call) -> Result<Served, Failures> {
+        match self.members.settings.retry_policy {
+            RetryPolicy::OneRound => self.send_in_one_round(call).await,
+            RetryPolicy::Endless => self.send_until_served(call).await,
+        }
+    }
+
+    /// Makes at most one attempt for each endpoint, and reports all failures.
+    async fn send_in_one_round(self: &Arc<Self>, call: &Call) -> Result<Served, Failures> {
+        let (started, mut failures) = (Instant::now(), Failures::new());
+        for _ in 0..self.members.endpoints.urls().len() {
+            let (endpoint, failure, may_repeat) = match self.attempt(call, started).await {
+                Attempt::Served(served) => return Ok(served),
+                Attempt::Late => break,
+                Attempt::Unconnected(endpoint, failure @ Failure::NotSent(_)) => (endpoint, failure, true),
+                Attempt::Unconnected(endpoint, failure) => (endpoint, failure, false),
+                Attempt::Failed { endpoint, failure, may_repeat } => (endpoint, failure, may_repeat),
             };
-            if may_repeat && is_endless {
-                sleep(PAUSE).await;
-                continue;
-            }
             failures.push((endpoint, failure));
             if !may_repeat {
                 break;
             }
         }
         Err(failures)
+    }
+
+    /// Repeats the call for as long as that is safe, and reports only the failure that ends this.
+    async fn send_until_served(self: &Arc<Self>, call: &Call) -> Result<Served, Failures> {
+        let started = Instant::now();
+        loop {
+            match self.attempt(call, started).await {
+                Attempt::Served(served) => return Ok(served),
+                Attempt::Late => return Err(Failures::new()),
+                Attempt::Failed { may_repeat: true, .. } => sleep(PAUSE).await,
+                // An endless search for a member ends only if waiting cannot help.
+                Attempt::Failed { endpoint, failure, .. } | Attempt::Unconnected(endpoint, failure) => {
+                    return Err(vec![(endpoint, failure)]);
+                }
+            }
+        }
+    }
+
+    /// Sends a call to one member, within the time that is left since its first attempt has `started`.
+    async fn attempt(self: &Arc<Self>, call: &Call, started: Instant) -> Attempt {
+        let timeouts = &self.members.settings.timeouts;
+        let time_left = || timeouts.call.saturating_sub(started.elapsed());
+        if time_left().is_zero() {
+            return Attempt::Late;
+        }
+        let link = match timeout(time_left(), Box::pin(self.members.link())).await {
+            Ok(Ok(link)) => link,
+            Ok(Err((endpoint, failure))) => return Attempt::Unconnected(endpoint, failure),
+            Err(_) => return Attempt::Late,
+        };
+
+        self.follow_members();
+        let name = self.members.name(&link.endpoint);
+        (self.members.settings.trace)(format_args!("{name}: {}", call.path));
+        let limit = || timeouts.response.min(time_left());
+        match Box::pin(self.session.send(&link, call, &limit)).await {
+            Ok(responses) => {
+                self.members.problems().clear();
+                Attempt::Served((responses, link))
+            }
+            Err(failure) => {
+                let may_repeat = self.members.handle_failure(&link, call.kind, &failure);
+                Attempt::Failed { endpoint: link.endpoint.clone(), failure, may_repeat }
+            }
+        }
     }
 
     /// Starts the task that looks for new members, unless it runs. It ends after the client.
