@@ -72,8 +72,14 @@ impl Error {
     ///
     /// This includes [`Error::MaybeApplied`]. After that error, repeat only a write that may be applied twice.
     #[must_use]
-    pub fn may_pass(&self) -> bool {
+    pub fn is_transient(&self) -> bool {
         matches!(self, Self::NoQuorum(_) | Self::MaybeApplied(_) | Self::Unavailable(_))
+    }
+
+    /// The older name of [`Error::is_transient`].
+    #[must_use]
+    pub fn may_pass(&self) -> bool {
+        self.is_transient()
     }
 
     /// The error for an error code of the v2 API.

@@ -30,7 +30,7 @@ where
         Err(Error::MaybeApplied(_)) => attempt().await,
         released => released,
     };
-    if released.as_ref().is_err_and(Error::may_pass) {
+    if released.as_ref().is_err_and(Error::is_transient) {
         let delays_shutdown = member.as_ref().map(|member| member.releases.subscribe());
         let retry = async move {
             let _delays_shutdown = delays_shutdown;
@@ -38,7 +38,7 @@ where
             loop {
                 sleep(pause).await;
                 match attempt().await {
-                    Err(error) if error.may_pass() => pause = PAUSE_MAX.min(pause * 2),
+                    Err(error) if error.is_transient() => pause = PAUSE_MAX.min(pause * 2),
                     released => return released,
                 }
             }

@@ -27,7 +27,7 @@ pub(crate) trait Caller {
     fn is_denied(error: &Self::Error) -> bool;
 
     /// Whether a renewal is repeated after this error.
-    fn may_pass(error: &Self::Error) -> bool;
+    fn may_retry(error: &Self::Error) -> bool;
 }
 
 #[derive(Clone, Copy)]
@@ -98,7 +98,7 @@ impl Lease {
         while Instant::now() < deadline {
             match timeout_at(deadline, self.renew(caller)).await {
                 Ok(Ok(renewed)) => return renewed.ok_or(Lost::Ended),
-                Ok(Err(error)) if C::may_pass(&error) => lost = Lost::Failed(error),
+                Ok(Err(error)) if C::may_retry(&error) => lost = Lost::Failed(error),
                 Ok(Err(error)) => return Err(Lost::Failed(error)),
                 Err(_) => break,
             }

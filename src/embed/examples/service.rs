@@ -90,7 +90,7 @@ async fn run(config: Config, member: &Member) -> Result<(), Failure> {
 
     let _registration = loop {
         match v3.register(format!("/instances/{host}"), &host, TTL).await {
-            Err(error) if error.may_pass() && is_alive(member).await => tokio::time::sleep(TTL / 6).await,
+            Err(error) if error.is_transient() && is_alive(member).await => tokio::time::sleep(TTL / 6).await,
             registered => break registered?,
         }
     };

@@ -19,7 +19,7 @@ pub(super) fn unserved(call: &Call, failures: Failures) -> Error {
     });
     // A member without a quorum says more about the cluster than one that is down.
     let reported = errors.reduce(|earlier, later| {
-        if matches!(earlier, Error::NoQuorum(_)) && is_transient(&later) { earlier } else { later }
+        if matches!(earlier, Error::NoQuorum(_)) && may_fail_over(&later) { earlier } else { later }
     });
     reported.unwrap_or_else(|| Error::Unavailable("request timed out".to_owned()))
 }
@@ -30,7 +30,7 @@ pub(super) fn failed(call: &Call, status: &Status) -> Error {
 }
 
 /// Whether another member may serve the request, and sending it there is safe.
-pub(super) fn is_transient(error: &Error) -> bool {
+pub(super) fn may_fail_over(error: &Error) -> bool {
     matches!(error, Error::Unavailable(_) | Error::NoQuorum(_))
 }
 

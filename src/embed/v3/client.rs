@@ -64,7 +64,7 @@ impl Client {
             credentials: credentials.unwrap_or_default(),
             timeouts: Timeouts { connection: response, response, call, ..Timeouts::default() },
             retry_policy: RetryPolicy::OneRound,
-            may_repeat: |status, kind| call::is_transient(&call::error(status, kind == Kind::Write)),
+            may_repeat: |status, kind| call::may_fail_over(&call::error(status, kind == Kind::Write)),
             follows_members,
             trace: |_| {},
         };
@@ -163,8 +163,8 @@ impl Caller for Client {
         matches!(error, Error::PermissionDenied(_))
     }
 
-    fn may_pass(error: &Error) -> bool {
-        call::is_transient(error)
+    fn may_retry(error: &Error) -> bool {
+        call::may_fail_over(error)
     }
 }
 

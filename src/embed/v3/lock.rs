@@ -236,7 +236,7 @@ impl Candidate {
                 {
                     return Err(error);
                 }
-                Err(error) if error.may_pass() => sleep(RETRY).await,
+                Err(error) if error.is_transient() => sleep(RETRY).await,
                 granted => return Ok((*self.lease.insert(granted?), sent)),
             }
         }
@@ -259,7 +259,7 @@ async fn renew(
                 valid_until.send_replace(Some(sent + ttl.min(lease.ttl)));
                 sent + lease.ttl / 3
             }
-            Err(error) if error.may_pass() => sent + RETRY,
+            Err(error) if error.is_transient() => sent + RETRY,
             Err(error) => return Err(error),
         };
     }

@@ -195,7 +195,7 @@ fn found(txn: &TxnResult) -> Option<&KeyValue> {
 async fn insist<T, R: IntoFuture<Output = Result<T, Error>>>(request: impl Fn() -> R) -> Result<T, Error> {
     loop {
         match request().await {
-            Err(error) if error.may_pass() => sleep(RETRY).await,
+            Err(error) if error.is_transient() => sleep(RETRY).await,
             result => return result,
         }
     }

@@ -159,7 +159,7 @@ impl Source {
         self.responses = loop {
             tokio::time::sleep(pause).await;
             match self.request.start(self.revision).await {
-                Err(error) if call::is_transient(&error) && !self.request.client.is_embedded() => {
+                Err(error) if call::may_fail_over(&error) && !self.request.client.is_embedded() => {
                     pause = PAUSE_MAX.min(pause * 2);
                 }
                 started => break started?,

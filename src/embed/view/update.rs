@@ -140,7 +140,7 @@ impl<S: Source> Updater<S> {
                 Ok(listed) => self.watch(listed).await,
                 Err(error) => Err(error),
             };
-            if !error.may_pass() && !matches!(error, Error::EventsLost(_) | Error::Compacted) {
+            if !error.is_transient() && !matches!(error, Error::EventsLost(_) | Error::Compacted) {
                 return Err(error);
             }
             tracing::debug!(%error, "a view reads its keys again");
@@ -196,7 +196,7 @@ impl<S: Source> Updater<S> {
             due = sent + CONFIRM_INTERVAL;
             let known = *reached.borrow();
             let newest = match self.source.position().await {
-                Err(error) if error.may_pass() => continue,
+                Err(error) if error.is_transient() => continue,
                 newest => newest?,
             };
             let took = sent.elapsed();

@@ -172,7 +172,7 @@ impl Caller for Limited<'_> {
     }
 
     /// A command gives its lease up only when the time has passed.
-    fn may_pass(_: &Error) -> bool {
+    fn may_retry(_: &Error) -> bool {
         true
     }
 }

@@ -69,7 +69,9 @@ pub(crate) async fn run(
     let mut view = loop {
         match Box::pin(open(client, keys.clone())).await {
             Ok(view) => break view,
-            Err(error) if error.may_pass() => report(format!("waiting for the keys of {prefix}: {error}")),
+            Err(error) if error.is_transient() => {
+                report(format!("waiting for the keys of {prefix}: {error}"))
+            }
             Err(error) => return Err(format!("cannot read {prefix}: {error}")),
         }
         sleep(RETRY).await;

@@ -335,8 +335,8 @@ impl Drop for Waiter {
         runtime.spawn(async move {
             for _ in 0..WITHDRAWAL_ATTEMPTS {
                 let code = queued.write(&call, txn.clone()).await.err().map(|error| error.code());
-                let may_pass = matches!(code, Some(Code::Unavailable | Code::ResourceExhausted));
-                if !may_pass || call.app.shutdown.is_cancelled() {
+                let is_transient = matches!(code, Some(Code::Unavailable | Code::ResourceExhausted));
+                if !is_transient || call.app.shutdown.is_cancelled() {
                     return;
                 }
                 tokio::time::sleep(call.app.config.election_timeout).await;
