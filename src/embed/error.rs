@@ -9,6 +9,9 @@ use crate::v2_client::{self, ApiError, EndpointError, FailureKind};
 /// What does not exist, if a request names an unknown member.
 const MEMBER: &str = "the member";
 
+/// etcd's text for [`ChangeError::NoQuorum`], which adds its details.
+const NO_QUORUM_AFTER_CHANGE: &str = "etcdserver: re-configuration failed due to not enough started members";
+
 /// Why a request failed.
 ///
 /// After [`Error::MaybeApplied`], a write may or may not take effect. After every other error, it has
@@ -146,7 +149,7 @@ impl Error {
             }
             v2_client::Error::Refused { status: 401 | 403, message } => Self::PermissionDenied(message),
             v2_client::Error::Refused { status: 404 | 410, .. } => Self::NotFound(MEMBER.to_owned()),
-            v2_client::Error::Refused { message, .. } if message.contains("not enough started members") => {
+            v2_client::Error::Refused { message, .. } if message.starts_with(NO_QUORUM_AFTER_CHANGE) => {
                 Self::NoQuorum(message)
             }
             v2_client::Error::Refused { message, .. } => Self::Invalid(message),
@@ -209,4 +212,12 @@ impl From<MembersError> for Error {
             MembersError::Refused(error) => Self::Invalid(error.to_string()),
         }
     }
+}
+
+#[cfg(test)]
+#[test]
+fn a_refused_change_of_the_members_has_the_same_error_over_http() {
+    let refusal = ChangeError::NoQuorum { voters: 3, reachable: 1 };
+    let response = v2_client::Error::Refused { status: 500, message: refusal.to_string() };
+    assert_eq!(Error::from_http(response, true), MembersError::Refused(refusal).into());
 }

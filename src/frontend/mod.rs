@@ -44,4 +44,7 @@ pub(crate) use shared::peer_urls::check as check_peer_urls;
 pub(crate) use shared::registry::parse_size as parse_cluster_size;
 pub use v2::legacy::{config_json, machines_json};
 #[cfg(feature = "v3")]
-pub(crate) use v3::in_process::{InProcess, KvRequest};
+pub(crate) use v3::{
+    error as v3_error,
+    in_process::{InProcess, KvRequest},
+};

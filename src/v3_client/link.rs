@@ -16,6 +16,7 @@ use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use rustls::pki_types::ServerName;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite};
@@ -146,15 +147,25 @@ impl Link {
             return Err(Failure::Sent(Status::unknown(text)));
         }
         let endpoint = self.endpoint.clone();
-        let body =
-            response.into_body().map_err(move |error| Status::unavailable(describe(&endpoint, &error)));
+        let has_data = Arc::new(AtomicBool::new(false));
+        let seen = Arc::clone(&has_data);
+        let body = response.into_body().map_frame(move |frame| {
+            seen.fetch_or(frame.is_data(), Ordering::Relaxed);
+            frame
+        });
+        let body = body.map_err(move |error| Status::unavailable(describe(&endpoint, &error)));
         let responses =
             Streaming::new_response(Undecoded, body, StatusCode::OK, None, Some(RESPONSE_BYTES_MAX));
         let responses = responses.map(move |response| {
             let _ = &wanted; // it is dropped with the responses
             response
         });
-        call.receive(responses.boxed()).await.map_err(Failure::Sent)
+        call.receive(responses.boxed()).await.map_err(|status| {
+            // A member that begins a response has served the write. But tonic reports a response that is too
+            // large with the code of a refusal.
+            let is_served = call.kind == Kind::Write && has_data.load(Ordering::Relaxed);
+            Failure::Sent(if is_served { Status::unknown(status.message()) } else { status })
+        })
     }
 }
 
@@ -162,7 +173,7 @@ impl Link {
 pub(super) fn connector(tls: &ClientTls) -> Result<TlsConnector, String> {
     let mut config = tls.config()?;
     config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(std::sync::Arc::new(config).into())
+    Ok(Arc::new(config).into())
 }
 
 pub(crate) fn uses_tls(endpoint: &Url) -> bool {

@@ -1,8 +1,13 @@
 //! The meaning of the errors of a call.
+//!
+//! A failed write may have been applied, unless its code or its text shows a refusal. The texts here are those of
+//! etcd. The others come from the code that creates them, and the tests have the texts of all releases.
 
 use crate::embed::error::Error;
+use crate::frontend::v3_error;
 use crate::member::BackendError;
 use crate::setting::Audience;
+use crate::store::OVER_QUOTA;
 use crate::v3_client::{Call, Failure, Failures, Kind, needs_login};
 use tonic::{Code, Status};
 
@@ -36,21 +41,15 @@ pub(super) fn may_fail_over(error: &Error) -> bool {
 
 /// Translates a status. etcd uses the same codes for very different errors, so the text comes first.
 pub(super) fn error(status: &Status, is_write: bool) -> Error {
-    if let Some(known) = BackendError::from_text(status.message()) {
+    let message = status.message();
+    if let Some(known) = BackendError::from_text(message) {
         return Error::from_member(&known, is_write);
     }
-    let text = Audience::Program.reword(status.message().trim_start_matches("etcdserver: "));
-    let is_refusal = matches!(
-        status.code(),
-        Code::InvalidArgument
-            | Code::FailedPrecondition
-            | Code::OutOfRange
-            | Code::NotFound
-            | Code::ResourceExhausted
-            | Code::Unimplemented
-    );
-    // Quorate or tonic has found the response too large.
-    let was_served = text.ends_with("the request was applied") || text.contains("decoded message length");
+    let text = Audience::Program.reword(message.trim_start_matches("etcdserver: "));
+    if is_write && v3_error::is_after_write(status) {
+        return Error::MaybeApplied(text);
+    }
+
     match text.as_str() {
         "requested lease not found" => Error::NotFound(LEASE.to_owned()),
         "mvcc: required revision has been compacted" => Error::Compacted,
@@ -58,27 +57,32 @@ pub(super) fn error(status: &Status, is_write: bool) -> Error {
             Error::PermissionDenied(text)
         }
         _ if needs_login(status) || status.code() == Code::PermissionDenied => Error::PermissionDenied(text),
-        "corrupt cluster" | "rpc not supported for learner" => Error::Unavailable(text),
-        // The limits of a tenant.
-        _ if text.starts_with("mvcc: database space exceeded") => Error::NoSpace(text),
-        _ if text.starts_with("too many requests") => Error::Unavailable(text),
-        // Quorate has not started this API yet.
-        _ if text.contains("the v3 API") => Error::Unavailable(text),
-        _ if is_refusal && !(is_write && was_served) => Error::Invalid(text),
+        "rpc not supported for learner" => Error::Unavailable(text),
+        _ if v3_error::is_not_started(status) => Error::Unavailable(text),
+        // The limits of a tenant add their details to these two errors.
+        _ if message.starts_with(OVER_QUOTA) => Error::NoSpace(text),
+        _ if message.starts_with(&BackendError::Overloaded.to_string()) => Error::Unavailable(text),
+        _ if is_refusal(status.code()) => Error::Invalid(text),
         _ if is_write => Error::MaybeApplied(text),
+        // etcd adds the probable cause to a timeout.
         _ if text.starts_with("request timed out") || text == "leader changed" => Error::NoQuorum(text),
-        _ if text.contains("is cut off from the cluster") => Error::NoQuorum(text),
+        _ if v3_error::is_cut_off(status) => Error::NoQuorum(text),
         _ => Error::Unavailable(text),
     }
 }
 
-#[cfg(test)]
-#[test]
-fn errors_before_the_end_of_an_upgrade_name_the_call_that_ends_it() {
-    let not_started = crate::store::v3::Error::NotStarted.to_string();
-    for text in [not_started, BackendError::UpgradeNotFinished.to_string()] {
-        let message = error(&Status::unavailable(text), true).to_string();
-        let advice = "finished: call `Client::finish_upgrade`, or run `quorate ctl upgrade finish`";
-        assert!(message.ends_with(advice), "{message}");
-    }
+fn is_refusal(code: Code) -> bool {
+    matches!(
+        code,
+        Code::InvalidArgument
+            | Code::FailedPrecondition
+            | Code::OutOfRange
+            | Code::NotFound
+            | Code::ResourceExhausted
+            | Code::Unimplemented
+    )
 }
+
+#[cfg(test)]
+#[path = "call_tests.rs"]
+mod tests;

@@ -1,10 +1,23 @@
-//! The errors of etcd. Clients recognize them by their whole text.
+//! The errors of the v3 API. Clients recognize them by their whole text.
+//!
+//! Quorate's own client must also recognize some errors that etcd does not have. It uses the functions here,
+//! beside those that create them. Released clients know the same texts, so they never change.
 
+use crate::frontend::shared::access::Refusal;
 use crate::member::V3Error;
 use crate::store::v3::Error;
 use tonic::{Code, Status};
 
 pub(crate) type Result<T> = std::result::Result<T, Status>;
+
+/// The end of each error that occurs after a write was applied.
+const APPLIED: &str = "; the request was applied";
+
+/// The texts of [`Error::NotStarted`] in older releases.
+const EARLIER_NOT_STARTED: [&str; 2] = [
+    "etcdserver: the v3 API is off until a majority has started and any upgrade or migration is finished: etcdctl upgrade finish",
+    "etcdserver: the v3 API is off until all members have started and any upgrade or migration is finished: etcdctl upgrade finish",
+];
 
 /// An error with the prefix that all errors of etcd have.
 pub(super) fn etcd(code: Code, text: &str) -> Status {
@@ -27,6 +40,30 @@ pub(super) fn too_many_requests() -> Status {
 /// it, and resume their watches. They would not do that after a cancellation.
 pub(super) fn login_ended() -> Status {
     etcd(Code::Unavailable, "the login of this stream has ended, log in again")
+}
+
+/// Ends a long call of a client that should continue at another member.
+pub(super) fn cut_off() -> Status {
+    etcd(Code::Unavailable, "this member is cut off from the cluster, ask another")
+}
+
+pub(crate) fn is_cut_off(status: &Status) -> bool {
+    status.message() == cut_off().message()
+}
+
+/// Says that the write was applied, although its call fails with a code that usually means a refusal.
+pub(crate) fn after_write(status: &Status) -> Status {
+    Status::new(status.code(), format!("{}{APPLIED}", status.message()))
+}
+
+pub(crate) fn is_after_write(status: &Status) -> bool {
+    status.message().ends_with(APPLIED)
+}
+
+/// Whether a call was refused because the cluster has not turned this API on yet.
+pub(crate) fn is_not_started(status: &Status) -> bool {
+    let present = [of_store(Error::NotStarted), Refusal::Migrating.into()];
+    present.iter().map(Status::message).chain(EARLIER_NOT_STARTED).any(|text| text == status.message())
 }
 
 /// A request is too large to be decoded.

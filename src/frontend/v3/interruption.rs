@@ -1,5 +1,6 @@
 //! The reasons for which a member ends a long call: its shutdown, `hasleader`, and being cut off.
 
+use super::error;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::resuming;
 use crate::frontend::shared::state::ConnectionState;
@@ -33,9 +34,7 @@ impl From<Interruption> for Status {
             Interruption::Shutdown => BackendError::Stopped.into(),
             Interruption::NoLeader => BackendError::NoLeader.into(),
             // etcd's client would give a watch up after "no leader".
-            Interruption::CutOff => {
-                Self::unavailable("etcdserver: this member is cut off from the cluster, ask another")
-            }
+            Interruption::CutOff => error::cut_off(),
         }
     }
 }

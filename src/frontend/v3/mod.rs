@@ -6,7 +6,7 @@
 
 mod admission;
 mod call;
-mod error;
+pub(crate) mod error;
 pub(crate) mod gateway;
 pub(crate) mod grpc;
 pub(crate) mod in_process;

@@ -1,7 +1,7 @@
 //! Creates responses that may be large. They wait for memory before they are encoded.
 
 use super::call::Call;
-use super::error::Result;
+use super::error::{Result, after_write};
 use super::messages::{Encoded, Format};
 use crate::frontend::shared::client_memory::SMALL_MESSAGE_BYTES;
 use crate::member::long_work::Work;
@@ -73,9 +73,7 @@ impl<'a> Responder<'a> {
         let mut kept = memory.wait(bytes);
         tokio::select! {
             share = share => Ok(share),
-            () = kept.lost() => Err(Status::resource_exhausted(
-                "too many responses wait for memory; the request was applied",
-            )),
+            () = kept.lost() => Err(after_write(&Status::resource_exhausted("too many responses wait for memory"))),
         }
     }
 }

@@ -16,6 +16,7 @@ use std::sync::atomic::Ordering;
 
 /// etcd's text for every refusal.
 const DENIED: &str = "Insufficient credentials";
+/// Released clients recognize this text.
 const MIGRATING: &str = "this cluster copies the keys of an etcd; the v3 API starts after the cut-over";
 const TOO_MANY_LOGINS: &str = "too many passwords were wrong; try again later";
 

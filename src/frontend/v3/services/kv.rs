@@ -5,7 +5,7 @@ use crate::auth::Access;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::views::Abort;
 use crate::frontend::v3::call::Call;
-use crate::frontend::v3::error::{self, Result};
+use crate::frontend::v3::error::{self, Result, after_write};
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::frontend::v3::responder::{Responder, respond};
 use crate::frontend::v3::validate;
@@ -18,7 +18,7 @@ use crate::store::v3::{Command, Op, OpResult, Range, RangeResult, Txn};
 use futures_util::{StreamExt as _, stream};
 use pb::request_op::Request;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use tonic::{Code, Status};
+use tonic::Code;
 
 /// Memory for an operation of a transaction that is served: in the request, the command and its copy.
 const OP_BYTES: usize = size_of::<pb::RequestOp>() + 2 * size_of::<Op>();
@@ -188,10 +188,6 @@ async fn write_txn(call: Call, request: pb::TxnRequest, txn: Txn) -> Result<Enco
 pub(crate) async fn compact(call: Call, request: pb::CompactionRequest) -> Result<pb::CompactionResponse> {
     let applied = call.write(Command::Compact(request.revision), &Permit::is_root).await?;
     Ok(pb::CompactionResponse { header: call.header(applied.revision) })
-}
-
-fn after_write(status: &Status) -> Status {
-    Status::new(status.code(), format!("{}; the request was applied", status.message()))
 }
 
 fn consistency(is_serializable: bool) -> Consistency {
