@@ -3,19 +3,74 @@
 //!
 //! A command stays in a message for a program if the crate has no call for it, such as `quorate import`.
 
-/// Phrases for an operator, and their replacements for a program; see [`Audience::reword`].
-const PHRASES: [(&str, &str); 7] = [
-    ("increase -quota-backend-bytes", "increase `Config::quota_backend_bytes`"),
-    ("`quorate -force-new-cluster`", "`Config::force_new_cluster`"),
-    ("see -force-new-cluster", "see `Config::force_new_cluster`"),
+/// Phrases of other members, and their replacements for a program; see [`Audience::reword`].
+const PHRASES: [(&str, &str); 3] = [
     ("-discovery-fallback exit", "`Config::standby = false`"),
-    ("`quorate cert secret`", "`openssl rand -hex 32`"),
     ("quorate ctl upgrade finish", FINISH_UPGRADE),
     ("etcdctl upgrade finish", FINISH_UPGRADE),
 ];
 
 /// Names the command too, because some tools print the errors of a [`Client`](crate::Client).
 const FINISH_UPGRADE: &str = "call `Client::finish_upgrade`, or run `quorate ctl upgrade finish`";
+
+/// What to do about an error of this process, if that differs between an operator and a program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Remedy {
+    /// For an invalid cluster secret.
+    NewSecret,
+    /// For keys that have reached the quota.
+    RaiseQuota,
+    /// For a backup of a cluster that has no quorum.
+    LocalBackup,
+    /// For a member that has lost acknowledged data.
+    Rejoin,
+}
+
+impl Remedy {
+    pub(crate) const fn text(self, audience: Audience) -> &'static str {
+        /// A text with a part that differs: the first one is for an operator, and the second for a program.
+        macro_rules! text {
+            ($before:literal, [$operator:literal, $program:literal], $after:literal) => {
+                match audience {
+                    Audience::Operator => concat!($before, $operator, $after),
+                    Audience::Program => concat!($before, $program, $after),
+                }
+            };
+        }
+        match self {
+            Self::NewSecret => {
+                text!("", ["`quorate cert secret`", "`openssl rand -hex 32`"], " prints a new one")
+            }
+            Self::RaiseQuota => {
+                text!(
+                    "delete some, or increase ",
+                    ["-quota-backend-bytes", "`Config::quota_backend_bytes`"],
+                    ""
+                )
+            }
+            Self::LocalBackup => text!(
+                "Without a quorum, `quorate backup --local` saves the state of this member, in which the last writes \
+                 may be missing. To recover the cluster, see ",
+                ["-force-new-cluster", "`Config::force_new_cluster`"],
+                " in repair.md"
+            ),
+            Self::Rejoin => text!(
+                "with healthy peers, remove this member from the cluster, delete its data directory and add it again; \
+                 otherwise restore a backup. If this is the last data, `quorate backup --salvage --data-dir DIR --out \
+                 FILE` saves what is consistent, and changes nothing. ",
+                ["`quorate -force-new-cluster`", "`Config::force_new_cluster`"],
+                " starts a copy of a running member, without its last writes"
+            ),
+        }
+    }
+
+    /// Changes this remedy in a text from that for an operator to that for `audience`.
+    ///
+    /// Only for [`StorageError`](crate::error::StorageError), whose released variants have no field for a remedy.
+    pub(crate) fn readdress(self, text: &str, audience: Audience) -> String {
+        text.replace(self.text(Audience::Operator), self.text(audience))
+    }
+}
 
 /// For whom a message is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,8 +96,8 @@ impl Audience {
         }
     }
 
-    /// Adapts a message that was written for an operator. Only for a message whose author cannot know
-    /// the audience, such as another member or the storage.
+    /// Adapts a message that a member has sent, which cannot know the audience. For a local error, use
+    /// a [`Remedy`].
     pub(crate) fn reword(self, message: &str) -> String {
         let phrases = self.choose(&[][..], &PHRASES);
         phrases.iter().fold(message.to_owned(), |text, (old, new)| text.replace(old, new))

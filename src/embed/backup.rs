@@ -71,7 +71,8 @@ impl Client {
                 }
             }
             Connection::Http(client) => {
-                let source = Source::of(client, |warning| tracing::warn!("{warning}"));
+                let mut source = Source::of(client, |warning| tracing::warn!("{warning}"));
+                source.audience = Audience::Program;
                 source.download(|chunk| file.write(chunk)).await.map_err(failed)?;
             }
         }
@@ -82,6 +83,6 @@ impl Client {
 fn failed(error: BackupError) -> Error {
     match error {
         error @ BackupError::Io { .. } => Error::Invalid(error.to_string()),
-        error => Error::Unavailable(Audience::Program.reword(&error.to_string())),
+        error => Error::Unavailable(error.to_string()),
     }
 }

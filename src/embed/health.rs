@@ -2,7 +2,6 @@
 
 use super::error::Error;
 use crate::server::Server;
-use crate::setting::Audience;
 
 impl Server {
     /// Checks whether this member serves reads and writes now, as `/health` does. It does not wait.
@@ -23,7 +22,7 @@ impl Server {
         self.front.checks().into_iter().try_for_each(|check| match check {
             (_, None) => Ok(()),
             ("leader" | "caught-up", Some(problem)) => Err(Error::NoQuorum(problem)),
-            ("writes", Some(problem)) => Err(Error::NoSpace(Audience::Program.reword(&problem))),
+            ("writes", Some(problem)) => Err(Error::NoSpace(problem)),
             (_, Some(problem)) => Err(Error::Unavailable(problem)),
         })
     }

@@ -3,9 +3,10 @@
 use super::shared::app::App;
 use super::shared::config::ServeConfig;
 use super::shared::download::TooSlow;
-use super::shared::readiness::{Check, readiness};
+use super::shared::readiness::{Check, readiness_for};
 use super::{admin, port, v2};
 use crate::member::{BackendError, Handle, View};
+use crate::setting::Audience;
 use crate::tls::{Listener, TlsPort, Tunnel};
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt as _};
@@ -39,7 +40,7 @@ impl Front {
 
     /// The checks of `/health`.
     pub(crate) fn checks(&self) -> Vec<Check> {
-        readiness(&self.0, &self.0.member.status())
+        readiness_for(&self.0, &self.0.member.status(), Audience::Program)
     }
 
     /// The document of `/v2/status`.

@@ -3,7 +3,7 @@
 use super::config::ConfigError;
 use crate::discovery::DiscoveryError;
 use crate::member::ServerError;
-use crate::setting::{Audience, Setting};
+use crate::setting::{Audience, Remedy, Setting};
 use crate::storage::StorageError;
 use crate::tls::TlsError;
 use std::error::Error;
@@ -90,11 +90,12 @@ impl StartError {
 
     /// Adapts the reasons that the storage and other members have written.
     pub(super) fn reworded(mut self, audience: Audience) -> Self {
-        if let Self::Storage(StorageError::Corrupt { reason, .. } | StorageError::Unusable { reason, .. })
-        | Self::Damaged(reason)
-        | Self::Refused(reason) = &mut self
-        {
-            *reason = audience.reword(reason);
+        match &mut self {
+            Self::Storage(StorageError::Corrupt { reason, .. } | StorageError::Unusable { reason, .. }) => {
+                *reason = Remedy::Rejoin.readdress(reason, audience);
+            }
+            Self::Refused(reason) => *reason = audience.reword(reason),
+            _ => {}
         }
         self
     }

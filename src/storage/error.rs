@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use thiserror::Error;
 
+use crate::setting::{Audience, Remedy};
+
 /// An error of the data directory.
 ///
 /// In messages, the path follows `operation`, such as "reading".
@@ -103,9 +105,7 @@ pub enum StorageError {
 }
 
 /// Remedy for a member that has lost acknowledged data.
-pub(crate) const ADVICE_REJOIN: &str = "with healthy peers, remove this member from the cluster, delete its data directory and add it again; \
-     otherwise restore a backup. If this is the last data, `quorate backup --salvage --data-dir DIR --out FILE` saves what is \
-     consistent, and changes nothing. `quorate -force-new-cluster` starts a copy of a running member, without its last writes";
+pub(crate) const ADVICE_REJOIN: &str = Remedy::Rejoin.text(Audience::Operator);
 
 impl StorageError {
     /// Converts an error of the operating system that occurred during `operation`.

@@ -71,7 +71,7 @@ impl<'a> ClusterSecret<'a> {
             let (accepts_plain, calls_plain) = (lines.contains(&NO_SECRET), lines[0] == NO_SECRET);
             return Ok(Self { secrets, accepts_plain, calls_plain });
         };
-        Err(format!("{problem}. `quorate cert secret` prints a new one"))
+        Err(problem)
     }
 
     /// Whether the peer port still accepts connections without TLS.

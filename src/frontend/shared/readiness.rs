@@ -4,6 +4,7 @@ use super::app::App;
 use crate::member::alarms::describe_directories;
 use crate::member::{Alarm, Status};
 use crate::replica::DiskHealth;
+use crate::setting::{Audience, Remedy};
 
 /// One condition, and the problem if it is not met.
 pub(crate) type Check = (&'static str, Option<String>);
@@ -13,8 +14,12 @@ pub(crate) fn is_healthy(app: &App, status: &Status) -> bool {
     readiness(app, status).iter().all(|(_, problem)| problem.is_none())
 }
 
-/// The conditions for a member that accepts reads and writes.
+/// The conditions for a member that accepts reads and writes, as the ports report them.
 pub(crate) fn readiness(app: &App, status: &Status) -> Vec<Check> {
+    readiness_for(app, status, Audience::Operator)
+}
+
+pub(crate) fn readiness_for(app: &App, status: &Status, audience: Audience) -> Vec<Check> {
     // Only the port for metrics asks this member then.
     if let Some(is_well) = app.config.diversion.as_ref().and_then(|diversion| diversion.is_well()) {
         let problem = "this machine forwards its clients, and reaches no healthy member";
@@ -39,20 +44,18 @@ pub(crate) fn readiness(app: &App, status: &Status) -> Vec<Check> {
         ("disk", is_stalled.then(|| "the disk of this member does not finish its writes".to_owned())),
         ("caught-up", (has_leader && !status.healthy && !is_stalled).then(|| behind.to_owned())),
         ("probation", status.probation(&app.member.summary()).filter(|_| status.healthy)),
-        ("writes", why_writes_fail(app, status)),
+        ("writes", why_writes_fail(app, status, audience)),
     ]
 }
 
-fn why_writes_fail(app: &App, status: &Status) -> Option<String> {
+fn why_writes_fail(app: &App, status: &Status, audience: Audience) -> Option<String> {
     let has_alarm = |alarm| status.alarms.contains(&alarm);
     if has_alarm(Alarm::DiskFull) {
         Some("the disk of this member is full; free some space".to_owned())
     } else if has_alarm(Alarm::Quota) {
         let summary = app.member.summary();
         let directories = describe_directories(summary.directories, summary.memory_bytes);
-        Some(format!(
-            "the keys have reached the quota; delete some, or increase -quota-backend-bytes. {directories}"
-        ))
+        Some(format!("the keys have reached the quota; {}. {directories}", Remedy::RaiseQuota.text(audience)))
     } else if has_alarm(Alarm::WritesRefused) {
         Some("the cluster refuses writes, because the disks of too many members are nearly full".to_owned())
     } else if !status.raised.is_empty() {

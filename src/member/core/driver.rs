@@ -30,6 +30,7 @@ use crate::proto::command::ChangeKind;
 use crate::replica::{
     DroppedKeys, Effect, Effects, Input, LogWrite, Replica, SnapshotToSend, State, WakeThresholds,
 };
+use crate::setting::Remedy;
 use crate::store::v3::{Command, Revision, Write};
 use crate::store::{Action, ClusterTime, Outcome};
 use futures_util::FutureExt as _;
@@ -110,7 +111,8 @@ impl Driver {
         let reason = match AssertUnwindSafe(self.run_batches()).catch_unwind().await {
             Ok(Ok(())) => ServerError::new(StopCause::Shutdown, "the member was stopped"),
             Ok(Err(failure)) => {
-                ServerError::new(failure.cause(), self.context.audience.reword(&failure.to_string()))
+                let text = Remedy::Rejoin.readdress(&failure.to_string(), self.context.audience);
+                ServerError::new(failure.cause(), text)
             }
             Err(_) => ServerError::panic_of("core"),
         };

@@ -1,7 +1,7 @@
 //! What the cluster secret means for the other settings.
 
 use super::{ClusterState, Config, HttpUrl};
-use crate::setting::Setting;
+use crate::setting::{Remedy, Setting};
 use crate::tls::ClusterSecret;
 
 impl Config {
@@ -37,8 +37,8 @@ impl Config {
     pub(super) fn check_secret(&self) -> Result<(), String> {
         let Some(text) = &self.cluster_secret else { return Ok(()) };
         let name = self.name_of(Setting::ClusterSecret);
-        ClusterSecret::parse(text)
-            .map_err(|problem| format!("{name} is invalid: {}", self.audience.reword(&problem)))?;
+        let remedy = Remedy::NewSecret.text(self.audience);
+        ClusterSecret::parse(text).map_err(|problem| format!("{name} is invalid: {problem}. {remedy}"))?;
 
         // Anybody with the token can name a peer URL with https://, and such a URL does not use the secret.
         let [_, members] = self.ports();

@@ -5,6 +5,7 @@ use super::error::BackupError;
 use super::read::BackupReader;
 use crate::member::BackendError;
 use crate::proto::state::record::Body;
+use crate::setting::{Audience, Remedy};
 use crate::storage::Owner;
 use crate::text::root_cause;
 use crate::v2_client::Client;
@@ -19,10 +20,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the member may send nothing. A linearizable read fails earlier.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The advice if a member cannot confirm that its state is the newest.
-const WITHOUT_QUORUM: &str = "Without a quorum, `quorate backup --local` saves the state of this member, in which the \
-                              last writes may be missing. To recover the cluster, see -force-new-cluster in repair.md";
-
 /// The members that are asked for a backup.
 pub(crate) struct Source<'a> {
     client: &'a Client,
@@ -32,12 +29,20 @@ pub(crate) struct Source<'a> {
     pub(crate) local: bool,
     /// Members of other clusters are skipped.
     pub(crate) cluster_id: Option<u64>,
+    pub(crate) audience: Audience,
     warn: fn(&str),
 }
 
 impl<'a> Source<'a> {
     pub(crate) fn of(client: &'a Client, warn: fn(&str)) -> Self {
-        Self { client, endpoints: client.endpoints(), local: false, cluster_id: None, warn }
+        Self {
+            client,
+            endpoints: client.endpoints(),
+            local: false,
+            cluster_id: None,
+            audience: Audience::Operator,
+            warn,
+        }
     }
 
     pub(crate) fn restrict_to(&mut self, data_dir: &Path, has_endpoints: bool) -> Result<(), BackupError> {
@@ -150,7 +155,8 @@ impl<'a> Source<'a> {
         let lacks_quorum = [BackendError::NoLeader, BackendError::Timeout]
             .iter()
             .any(|error| reason.contains(&error.to_string()));
-        Err(if lacks_quorum && !self.local { format!("{reason}. {WITHOUT_QUORUM}") } else { reason })
+        let remedy = Remedy::LocalBackup.text(self.audience);
+        Err(if lacks_quorum && !self.local { format!("{reason}. {remedy}") } else { reason })
     }
 }
 
