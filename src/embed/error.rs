@@ -218,6 +218,6 @@ impl From<MembersError> for Error {
 #[test]
 fn a_refused_change_of_the_members_has_the_same_error_over_http() {
     let refusal = ChangeError::NoQuorum { voters: 3, reachable: 1 };
-    let response = v2_client::Error::Refused { status: 500, message: refusal.to_string() };
+    let response = v2_client::Error::Refused { status: 409, message: refusal.to_string() };
     assert_eq!(Error::from_http(response, true), MembersError::Refused(refusal).into());
 }
