@@ -16,18 +16,18 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
-const KEYS: &str = "/v2/keys/?recursive=true&sorted=true&quorum=true";
+pub(super) const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
+pub(super) const KEYS: &str = "/v2/keys/?recursive=true&sorted=true&quorum=true";
 
-struct Cluster {
-    members: Vec<Process>,
+pub(super) struct Cluster {
+    pub(super) members: Vec<Process>,
     /// The members keep their addresses, so each archive has its own network, such as `127.5.9`.
-    network: String,
-    dir: TempDir,
+    pub(super) network: String,
+    pub(super) dir: TempDir,
 }
 
 impl Cluster {
-    fn new(program: &str, network: &str, dir: TempDir) -> Self {
+    pub(super) fn new(program: &str, network: &str, dir: TempDir) -> Self {
         let url = |at: usize, port: u16| format!("http://{network}.{}:{port}", at + 1);
         let all = [0, 1, 2].map(|at| format!("m{at}={}", url(at, 12701))).join(",");
         let member = |at| {
@@ -40,7 +40,7 @@ impl Cluster {
     }
 
     /// Returns the stopped cluster in an archive, and the responses of its release by target.
-    fn extract(archive: &Path) -> (Self, Value) {
+    pub(super) fn extract(archive: &Path) -> (Self, Value) {
         let dir = TempDir::new().unwrap();
         tar(&["--extract", "--gzip", "--no-same-owner"], archive, dir.path());
         let read = |name| fs::read_to_string(dir.path().join("data").join(name)).unwrap();
@@ -48,7 +48,7 @@ impl Cluster {
         (Self::new(QUORATE, &network, dir), serde_json::from_str(&responses).unwrap())
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join("data").join(name)
     }
 
@@ -62,7 +62,7 @@ impl Cluster {
         format!("{}.{}:12401", self.network, at + 1).parse().unwrap()
     }
 
-    fn wait(&mut self, what: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
+    pub(super) fn wait(&mut self, what: &str, mut is_done: impl FnMut(&mut Self) -> bool) {
         let deadline = Instant::now() + Duration::from_secs(60);
         while !is_done(self) {
             let logs = || self.members.iter().map(Process::log_tail).collect::<Vec<_>>().join("\n\n");
@@ -71,7 +71,7 @@ impl Cluster {
         }
     }
 
-    fn restart(&mut self, members: &[usize]) {
+    pub(super) fn restart(&mut self, members: &[usize]) {
         for &at in members {
             self.members[at].kill();
             self.members[at].start().unwrap();
@@ -90,11 +90,11 @@ impl Cluster {
         response
     }
 
-    fn put(&self, key: &str, form: &str) -> u64 {
+    pub(super) fn put(&self, key: &str, form: &str) -> u64 {
         self.request(0, &Request::put(&format!("/v2/keys/{key}"), form)).index().unwrap()
     }
 
-    fn get(&self, at: usize, target: &str) -> Value {
+    pub(super) fn get(&self, at: usize, target: &str) -> Value {
         comparable(self.request(at, &Request::get(target)).json())
     }
 
@@ -102,7 +102,7 @@ impl Cluster {
         run(&mut self.etcdctl_command(at, arguments))
     }
 
-    fn etcdctl_command(&self, at: usize, arguments: &str) -> Command {
+    pub(super) fn etcdctl_command(&self, at: usize, arguments: &str) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
         command.args([
             "--no-sync",
@@ -140,7 +140,7 @@ fn comparable(response: Value) -> Value {
     }
 }
 
-fn random_network() -> String {
+pub(super) fn random_network() -> String {
     format!("127.{}.{}", rand::random_range(1..255), rand::random::<u8>())
 }
 

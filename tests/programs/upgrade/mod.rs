@@ -9,6 +9,7 @@ mod limits;
 mod origins;
 mod places;
 mod restarts;
+mod secret;
 mod takeover;
 mod users;
 mod v3;
