@@ -140,7 +140,9 @@ impl Forwarder {
         let request = JoinRequest { only_checks: purpose != Purpose::Place, ..all.request.clone() };
         let limit = Some(known.timeouts(SILENT_TIMEOUTS));
         let member = self.target.as_ref().map(|target| &target.peer_url);
-        let others = |urls: &[String]| Vec::from_iter(urls.iter().filter(|url| member != Some(url)).cloned());
+        let others = |urls: &[String]| -> Vec<String> {
+            urls.iter().filter(|url| member != Some(url)).cloned().collect()
+        };
         let urls = match purpose {
             Purpose::Search => return Action::Ask(Box::new(Question { request, ..all })),
             Purpose::Check | Purpose::Place => Vec::from_iter(member.cloned()),

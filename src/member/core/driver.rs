@@ -294,7 +294,7 @@ impl Driver {
             DriverInput::Report { reply } => drop(reply.send(self.replica.report())),
             DriverInput::Surveyed { reply } => drop(reply.send(self.replica.surveyed())),
             DriverInput::Assess { reports, reply } => {
-                drop(reply.send(self.replica.assess_recovery(&reports)))
+                drop(reply.send(self.replica.assess_recovery(&reports)));
             }
             DriverInput::CloneState { reply } => {
                 drop(reply.send(self.replica.has_keys().then(|| self.replica.state().clone())));

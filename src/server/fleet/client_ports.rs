@@ -175,7 +175,7 @@ impl ClientPorts {
 
 /// The path to a member, as far as its URLs show it.
 fn path_to(member: &AnsweredMember, own_urls: &[HttpUrl], has_tunnels: bool) -> ClientPath {
-    let texts = |urls: &[HttpUrl]| Vec::from_iter(urls.iter().map(ToString::to_string));
+    let texts = |urls: &[HttpUrl]| urls.iter().map(ToString::to_string).collect::<Vec<_>>();
     let mut urls: Vec<HttpUrl> = member.client_urls.iter().filter_map(|url| url.parse().ok()).collect();
     // A member that serves only TLS closes each tunnel.
     let serves_plain = !urls.iter().all(HttpUrl::is_https);

@@ -70,7 +70,7 @@ pub(crate) async fn run(
         match Box::pin(open(client, keys.clone())).await {
             Ok(view) => break view,
             Err(error) if error.is_transient() => {
-                report(format!("waiting for the keys of {prefix}: {error}"))
+                report(format!("waiting for the keys of {prefix}: {error}"));
             }
             Err(error) => return Err(format!("cannot read {prefix}: {error}")),
         }

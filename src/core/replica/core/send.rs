@@ -39,7 +39,7 @@ impl Replica {
                     Participant::add_acknowledged(&self.node, &mut message);
                 }
                 (MessageType::MsgRequestVoteResponse, _) => {
-                    self.ttl.early_ack_note().add_to_vote(&mut message)
+                    self.ttl.early_ack_note().add_to_vote(&mut message);
                 }
                 (MessageType::MsgTimeoutNow, Some(leader)) if leader.is_moving_to(message.to) => {
                     message.context = BY_OPERATOR.into();
