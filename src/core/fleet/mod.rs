@@ -26,6 +26,8 @@
 
 mod door;
 mod forwarder;
+#[cfg(test)]
+mod history_tests;
 mod knowledge;
 mod machine;
 mod member;

@@ -103,6 +103,10 @@ impl Replica {
 
     pub(super) fn on_reports(&mut self, now: Duration, reports: &[(u64, Report)], complete: bool) {
         self.participant.on_answered(&self.node, complete);
+        if complete {
+            self.participant
+                .forget_silent_strangers(&self.node, |id| reports.iter().any(|(from, _)| *from == id));
+        }
         let has_lost_leader = self.has_lost_leader() || !self.participant.takes_part();
         let (own, reports, survey) =
             (self.report(), self.by_member(reports), Survey { now, is_complete: complete, has_lost_leader });

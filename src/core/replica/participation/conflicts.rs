@@ -30,6 +30,10 @@ impl Conflicts {
         self.peers.contains_key(&peer)
     }
 
+    pub(crate) fn has_proof(&self) -> bool {
+        !self.peers.is_empty()
+    }
+
     pub(crate) fn alarm(&self) -> Option<Split> {
         self.alarm
     }
@@ -66,9 +70,13 @@ impl Conflicts {
         self.suspicion = Some((first, until));
     }
 
+    pub(crate) fn retain(&mut self, keeps: impl Fn(u64) -> bool) {
+        self.peers.retain(|id, _| keeps(*id));
+    }
+
     /// Forgets former peers and old suspicions. Returns whether the alarm has changed.
     pub(crate) fn update_alarm(&mut self, now: Duration, is_peer: impl Fn(u64) -> bool) -> bool {
-        self.peers.retain(|id, _| is_peer(*id));
+        self.retain(is_peer);
         self.suspicion.take_if(|(_, until)| *until <= now);
         let proven =
             self.peers.keys().next().map(|member| Split { member: *member, sign: SplitSign::Entries });

@@ -210,7 +210,7 @@ impl Participant {
         {
             self.schedule.hurry();
         }
-        if self.schedule.tick() && node.state().members.len() > 1 {
+        if self.schedule.tick() && (node.state().members.len() > 1 || self.conflicts.has_proof()) {
             effects.ask_members = true;
         }
     }

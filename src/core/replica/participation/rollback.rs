@@ -77,9 +77,9 @@ impl Participant {
         !self.has_lost_entries || self.longest_log.is_some_and(is_up_to_date)
     }
 
-    /// Whether this member would accept itself as the leader.
+    /// Whether this member would accept itself as the leader. It does not while it is about to give way.
     pub(crate) fn may_lead(&self, node: &RaftNode) -> bool {
-        self.accepts_log(node.log().last_position())
+        self.accepts_log(node.log().last_position()) && self.recovery.successor().is_none()
     }
 
     /// Adds to a vote request the last log index that the voter was known to have on disk.

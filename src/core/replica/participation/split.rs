@@ -189,6 +189,12 @@ impl Participant {
         self.conflicts.suspect(now.saturating_add(duration), Split { member, sign });
     }
 
+    /// Ends the conflicts with unlisted members that have not answered a complete survey. Their introduction may
+    /// last for ever, and an operator cannot remove them.
+    pub(crate) fn forget_silent_strangers(&mut self, node: &RaftNode, has_answered: impl Fn(u64) -> bool) {
+        self.conflicts.retain(|id| node.is_member(id) || has_answered(id));
+    }
+
     /// Raises or ends the alarm.
     pub(crate) fn update_split(&mut self, node: &RaftNode, effects: &mut Effects, now: Duration) {
         let introduced = self.introductions.members();

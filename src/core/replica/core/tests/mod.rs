@@ -13,6 +13,7 @@ mod places;
 mod recovery;
 mod replay;
 mod sickness;
+mod survivors;
 mod upgrades;
 
 use crate::proto::command::request::Body;

@@ -1,0 +1,107 @@
+//! How machines and members with different histories treat each other.
+
+use crate::fleet::*;
+use crate::replica::{Founding, Healing, Lineage, LogPosition, MemberInfo};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const CLUSTER: u64 = 7;
+const FIRST: Founding = Founding { value: 1, after_index: 4, after_term: 2, is_recovery: false };
+const SECOND: Founding = Founding { value: 2, ..FIRST };
+const RECOVERY: Founding = Founding { value: 3, after_index: 90, after_term: 2, is_recovery: true };
+
+fn at(foundings: &[Founding], index: u64, term: u64) -> Lineage {
+    Lineage::new(foundings, LogPosition { index, term })
+}
+
+fn request() -> JoinRequest {
+    JoinRequest { id: 9, peer_urls: vec!["own".into()], may_be_standby: true, ..JoinRequest::default() }
+}
+
+fn door(members: &BTreeMap<u64, MemberInfo>, lineage: Lineage, is_current: bool) -> Door<'_> {
+    Door {
+        cluster: CLUSTER,
+        id: 1,
+        lineage,
+        members,
+        healing: Some(Healing { is_on: true, ..Healing::off(3) }),
+        enabled_version: 0,
+        has_users: false,
+        applied: 100,
+        outlook: None,
+        is_current,
+        is_unfit: false,
+        is_split: false,
+        is_certified: false,
+    }
+}
+
+fn machine_with_list() -> Machine {
+    let settings = Settings { election_timeout: Duration::from_secs(1), has_peers: false, can_forward: true };
+    Machine::new(settings).with_list(["own", "a", "b"].map(str::to_owned).into())
+}
+
+#[test]
+fn a_cluster_admits_only_data_of_its_own_history() {
+    let (old, recovered) = (|index| at(&[FIRST], index, 2), at(&[FIRST, RECOVERY], 100, 3));
+    for (ours, is_current, theirs, leads, expected) in [
+        (old(100), true, Lineage::default(), false, "Propose"),
+        (old(100), true, old(50), false, "Propose"),
+        (old(100), true, at(&[SECOND], 50, 2), false, "Answer(Foreign"),
+        (old(100), true, at(&[], 50, 2), false, "Answer(Foreign"),
+        (recovered.clone(), true, old(90), false, "Propose"),
+        (recovered.clone(), true, old(91), false, "Answer(Refused"),
+        (recovered.clone(), true, old(90), true, "Answer(Foreign"),
+        (old(91), false, recovered.clone(), true, "Answer(Wait"),
+        (old(90), true, recovered.clone(), false, "Answer(Foreign"),
+    ] {
+        let request = JoinRequest { incarnation: 1, lineage: theirs, leads, ..request() };
+        let members = BTreeMap::new();
+        let door = door(&members, ours, is_current);
+        let judgement = format!("{:?}", door.judge(&request));
+        assert!(judgement.starts_with(expected), "{judgement} for {request:?}");
+        assert_eq!(door.answer_at_once(&request).is_some(), expected != "Propose", "{request:?}");
+    }
+}
+
+#[test]
+fn a_leader_asks_the_machines_of_its_list_that_do_not_follow_it() {
+    let (mut machine, now) = (machine_with_list(), Duration::from_secs(60));
+    machine.resume(JoinRequest { cluster: Some(CLUSTER), incarnation: 1, ..request() });
+    let own = OwnState {
+        leader_contact: Some(Duration::ZERO),
+        is_on_probation: false,
+        peer_urls: vec!["own".into(), "a".into()],
+        trusts_token: true,
+        lineage: at(&[FIRST], 100, 2),
+        followers: Some(vec!["own".into(), "a".into()]),
+    };
+    assert!(matches!(machine.step(now, Event::Woke(Some(own))), Action::ReadToken { .. }));
+    let Action::Ask(question) = machine.step(now, Event::Token(Ok(Token::Open))) else {
+        panic!("it does not ask")
+    };
+    assert_eq!(question.urls, ["b"]);
+
+    let members = BTreeMap::new();
+    let other = door(&members, at(&[SECOND], 10, 2), true);
+    let answer = Box::new(other.answer(&question.request, other.answer_at_once(&question.request).unwrap()));
+    assert!(matches!(
+        machine.step(now, Event::Answered { url: "b".into(), answer, paths: BTreeMap::new() }),
+        Action::ReportSplit(1)
+    ));
+}
+
+#[test]
+fn a_machine_that_has_given_way_asks_the_survivor_and_founds_nothing() {
+    let mut machine = machine_with_list();
+    machine.follow(CLUSTER, vec!["survivor".into()]);
+    let Action::Ask(question) = machine.seek(Duration::ZERO, request(), 1) else { panic!("it does not ask") };
+    assert!(question.urls.contains(&"survivor".to_owned()));
+    assert!(!machine.has_no_cluster());
+
+    let all_are_empty =
+        || Event::Unanswered(NoAnswer { empty: vec!["a".into(), "b".into()], ..NoAnswer::default() });
+    for event in [all_are_empty(), Event::Woke(None), all_are_empty()] {
+        assert!(matches!(machine.step(Duration::ZERO, event), Action::Pause(_) | Action::Ask(_)));
+    }
+}

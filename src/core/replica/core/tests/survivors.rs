@@ -1,0 +1,190 @@
+//! Which member may continue alone, and what the others do then. The members 1 to 3 vote, and 4 is a standby.
+
+use crate::proto::peer::Report;
+use crate::replica::*;
+use crate::store::HistoryLimits;
+use raft::eraftpb::{ConfState, HardState, Message, MessageType};
+use std::time::Duration;
+
+const NOW: Duration = Duration::ZERO;
+const SUPERSEDED: Participation = Participation::Ended(Problem::Superseded);
+
+fn state_at(index: u64) -> State {
+    let info = |id| MemberInfo {
+        name: format!("m{id}"),
+        incarnation: id,
+        standby: id == 4,
+        ..MemberInfo::default()
+    };
+    let limits = HistoryLimits { events: 100, bytes: 1 << 20, v3_bytes: 1 << 20 };
+    let mut state = State::founding(7, (1..=4).map(|id| (id, info(id))).collect(), limits);
+    state.membership = ConfState::from((vec![1, 2, 3], vec![4]));
+    state.applied = LogPosition { index, term: index.min(2) };
+    state
+}
+
+fn start(id: u64, recovered: Recovered) -> Replica {
+    let config = ReplicaConfig {
+        id,
+        session: id,
+        seed: id,
+        tick: Duration::from_millis(100),
+        election_ticks: 10,
+        request_timeout: Duration::from_secs(7),
+        incarnation: id,
+        strict_reconfig: true,
+        hands_over: true,
+        log_held_bytes: 1 << 20,
+        quota_bytes: 0,
+        versions: CommandVersions::default(),
+    };
+    Replica::new(config, recovered, NOW).unwrap()
+}
+
+/// A member that has just started, and whose log ends at this index.
+fn member(id: u64, index: u64) -> Replica {
+    member_with(id, state_at(index))
+}
+
+fn member_with(id: u64, state: State) -> Replica {
+    let (base, hard_state) =
+        (state.applied, HardState { term: 2, commit: state.applied.index, ..HardState::default() });
+    start(id, Recovered { state, base, entries: vec![], hard_state, clock: None, lost_entries: false })
+}
+
+/// A member that has continued alone after the index 10. The recovery has its id.
+fn survivor(id: u64, invites: bool) -> Replica {
+    let state = state_at(10);
+    let order = Survivor { id, peer_urls: vec![], highest: state.applied, recovery: id, invites };
+    let (alone, recovery) = order.continue_alone(state);
+    let mut survivor = start(id, alone);
+    survivor.restore_recoveries(Recoveries { own: vec![recovery], disputed: vec![] });
+    survivor
+}
+
+fn stranded(id: u64, index: u64) -> (u64, Report) {
+    (id, member(id, index).report())
+}
+
+fn electing(id: u64) -> (u64, Report) {
+    (id, Report { is_stranded: false, ..stranded(id, 10).1 })
+}
+
+fn recovered(id: u64) -> (u64, Report) {
+    (id, survivor(id, true).report())
+}
+
+fn survey(member: &mut Replica, reports: Vec<(u64, Report)>, complete: bool) {
+    member.step(NOW, Input::Reports { reports, complete });
+    member.flush(NOW).unwrap();
+}
+
+#[test]
+fn only_the_newest_survivor_without_a_quorum_may_continue_alone() {
+    let (_, mut disowning) = stranded(4, 10);
+    disowning.membership.as_mut().unwrap().removed.push(1);
+    for (id, index, reports, expected) in [
+        (1, 10, vec![], Ok(3)),
+        (1, 10, vec![stranded(4, 10)], Ok(2)),
+        (4, 11, vec![stranded(1, 10)], Ok(2)),
+        (1, 10, vec![stranded(4, 11)], Err(Obstacle::NewerLog("m4".into()))),
+        (4, 10, vec![stranded(1, 10)], Err(Obstacle::NewerLog("m1".into()))),
+        (1, 10, vec![stranded(2, 10)], Err(Obstacle::CanElect)),
+        (1, 10, vec![electing(4)], Err(Obstacle::OtherHasLeader("m4".into()))),
+        (1, 10, vec![recovered(4)], Err(Obstacle::Recovered("m4".into()))),
+        (1, 10, vec![(4, disowning)], Err(Obstacle::Disowned("m4".into()))),
+        (1, 1, vec![], Err(Obstacle::NoData)),
+    ] {
+        let missing = member(id, index).assess_recovery(&reports).map(|survivors| survivors.missing.len());
+        assert_eq!(missing, expected, "member {id} at {index}");
+    }
+
+    let mut follower = member(1, 10);
+    let heartbeat =
+        Message { msg_type: MessageType::MsgHeartbeat, from: 2, to: 1, term: 2, ..Message::default() };
+    follower.step(
+        NOW,
+        Input::Frame { from: 2, messages: vec![heartbeat], forwarded: vec![], leader_status: None },
+    );
+    follower.flush(NOW).unwrap();
+    assert_eq!(follower.assess_recovery(&[]), Err(Obstacle::HasLeader));
+}
+
+#[test]
+fn a_member_gives_way_only_if_nobody_expects_a_leader() {
+    let abstaining = (2, Report { abstains: true, ..electing(2).1 });
+    for (case, reports, complete, gives_way, disputes) in [
+        ("alone", vec![recovered(4)], true, true, false),
+        ("a stranded quorum", vec![recovered(4), stranded(2, 10)], true, true, false),
+        ("more answers may come", vec![recovered(4)], false, false, false),
+        ("an election", vec![recovered(4), electing(2)], true, false, true),
+        ("an election without a quorum", vec![recovered(4), abstaining], true, false, false),
+        ("two recoveries", vec![recovered(4), recovered(2)], true, false, true),
+        ("the flag", vec![(4, survivor(4, false).report())], true, false, false),
+    ] {
+        let mut member = member(1, 10);
+        survey(&mut member, reports, complete);
+        let found = (member.participation() == SUPERSEDED, member.recoveries().disputed.contains(&4));
+        assert_eq!(found, (gives_way, disputes), "{case}");
+    }
+}
+
+#[test]
+fn a_member_that_gives_way_counts_its_newer_entries() {
+    for (index, lost_entries) in [(9, 0), (10, 0), (12, 2)] {
+        let mut member = member(1, index);
+        survey(&mut member, vec![recovered(4)], true);
+        assert_eq!(member.successor(), Some(Successor { member: 4, lost_entries }));
+    }
+}
+
+#[test]
+fn a_dispute_outlasts_a_restart_and_reaches_the_other_members() {
+    let mut first = member(1, 10);
+    survey(&mut first, vec![recovered(4), electing(2)], true);
+    let mut restarted = member(1, 10);
+    restarted.restore_recoveries(first.recoveries().clone());
+    survey(&mut restarted, vec![recovered(4)], true);
+    assert_ne!(restarted.participation(), SUPERSEDED);
+
+    let mut survivor = survivor(4, true);
+    survivor.step(NOW, Input::Disputed { from: 1, recoveries: restarted.roster().disputed });
+    let mut third = member(3, 10);
+    survey(&mut third, vec![(4, survivor.report())], true);
+    assert_ne!(third.participation(), SUPERSEDED);
+    for mut member in [survivor, third] {
+        member.step(NOW, Input::Tick);
+        member.flush(NOW).unwrap();
+        assert!(member.split().is_some());
+    }
+}
+
+#[test]
+fn the_only_voter_does_not_elect_itself_while_it_is_about_to_give_way() {
+    for (reports, leads) in [(vec![], true), (vec![recovered(4)], false)] {
+        let mut state = state_at(10);
+        state.membership = ConfState::from((vec![1], vec![2, 3, 4]));
+        let mut member = member_with(1, state);
+        survey(&mut member, reports, false);
+        for _ in 0..30 {
+            member.step(NOW, Input::Tick);
+            member.flush(NOW).unwrap();
+        }
+        assert_eq!(member.status().term > 2, leads);
+    }
+}
+
+#[test]
+fn the_alarm_about_an_unlisted_member_ends_when_that_is_gone() {
+    let mut member = member(1, 10);
+    member.step(NOW, Input::Introduced { members: [(9, MemberInfo::default())].into() });
+    let foreign = Report { conflicts: vec![1], ..stranded(2, 10).1 };
+    for (reports, complete, has_alarm) in
+        [(vec![(9, foreign)], true, true), (vec![], false, true), (vec![], true, false)]
+    {
+        survey(&mut member, reports, complete);
+        member.step(NOW, Input::Tick);
+        member.flush(NOW).unwrap();
+        assert_eq!(member.split().is_some(), has_alarm);
+    }
+}
