@@ -1,7 +1,7 @@
 //! Bugs of similar systems. The code around the core adds one at a time, and the simulation must
 //! find it. `README.md` shows how many seeds find each bug.
 
-use crate::options::Options;
+use crate::options::{Error, Errors, Options};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
@@ -85,6 +85,23 @@ pub enum Bug {
     StandbyEvicted,
     /// A voter takes the silence of another one for an objection, and suspends itself.
     SilentVoterObjects,
+    /// `-force-new-cluster` removes all other members at each start (Quorate 0.6.0).
+    FlagActsAtEachStart,
+    /// Two foundings with the same settings cannot be told apart (Quorate 0.6.0).
+    FoundingsAlike,
+}
+
+impl Bug {
+    /// A part of the message of the check that must find this bug. `None` if any check may.
+    pub fn symptom(self) -> Option<&'static str> {
+        match self {
+            Self::StandbyEvicted => Some("the living standby"),
+            Self::SilentVoterObjects => Some("is suspended without a cause"),
+            Self::FlagActsAtEachStart => Some("a restart has split the cluster"),
+            Self::FoundingsAlike => Some("the last copy of the acknowledged write"),
+            _ => None,
+        }
+    }
 }
 
 /// All known bugs.
@@ -127,6 +144,8 @@ pub const KNOWN_BUGS: &[Bug] = &[
     Bug::ProbationTimesOut,
     Bug::StandbyEvicted,
     Bug::SilentVoterObjects,
+    Bug::FlagActsAtEachStart,
+    Bug::FoundingsAlike,
 ];
 
 /// Each bug must be found within this many seeds.
@@ -149,6 +168,11 @@ impl Options {
             | Bug::StandbyEvicted => self.with_scaling_group(seed),
             // A liar must not excuse the suspensions that it has not caused.
             Bug::SilentVoterObjects => Self { faulty_follower: true, ..self.with_fleet(seed) },
+            Bug::FlagActsAtEachStart | Bug::FoundingsAlike => {
+                let first = if bug == Bug::FoundingsAlike { Error::EmptiesList } else { Error::LeavesFlag };
+                let errors = Some(Errors { has_list: true, is_calm: seed.is_multiple_of(2), first });
+                Self { errors, has_peers: false, members: 3, ..self.with_errors(seed) }
+            }
             _ => self,
         };
         // Accidents would switch off the invariants that must find the bug.

@@ -11,6 +11,8 @@ pub const REQUIRED_IN_A_FLEET: &[&str] = &[
     "machines that forward",
     "machines with a new image",
     "members that ask to return",
+    "members that give way",
+    "runs that end with a recovery",
     "stops without a vote",
 ];
 
@@ -27,6 +29,21 @@ pub const REQUIRED_IN_A_GROUP: &[&str] = &[
     "machines that register as founders",
     "tokens restored",
     "zones that returned",
+];
+
+/// Events that must occur within 200 seeds with an operator who errs.
+pub const REQUIRED_WITH_ERRORS: &[&str] = &[
+    "clusters that report each other",
+    "lost voters that start after a recovery",
+    "machines that found from a list",
+    "members that give way",
+    "members that give way with newer entries",
+    "recoveries in a partition",
+    "recoveries interrupted",
+    "recoveries on two machines at once",
+    "recoveries refused: a leader",
+    "recoveries refused: a newer log",
+    "restarts with a left-over flag",
 ];
 
 /// Events that must occur within a thousand seeds.
@@ -91,7 +108,7 @@ pub const REQUIRED: &[&str] = &[
     "removals right after a death",
     "requests lost in a crash",
     "requests twice in the log",
-    "runs without a quorum",
+    "runs that end with a recovery",
     "slow reads",
     "snapshots sent",
     "suspensions",

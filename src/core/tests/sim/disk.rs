@@ -9,7 +9,7 @@ use crate::bugs::Bug;
 use crate::coverage::Coverage;
 use quorate_core::proto::state::Membership;
 use quorate_core::proto::state::record::Body;
-use quorate_core::replica::{LogPosition, LogWrite, Recovered, State};
+use quorate_core::replica::{LogPosition, LogWrite, Recovered, Recoveries, State};
 use quorate_core::store::{ClusterTime, HistoryLimits};
 use raft::eraftpb::{Entry, HardState};
 use rand::RngExt as _;
@@ -67,6 +67,10 @@ pub struct Disk {
     pub lost_entries: bool,
     /// The saved value of `ParticipationChange::objectors`.
     pub objectors: BTreeSet<u64>,
+    /// The saved value of `Replica::recoveries`.
+    pub recoveries: Recoveries,
+    /// The last start had `-force-new-cluster`.
+    pub had_flag: bool,
     /// The disk is slow until this time.
     pub slow_until: u64,
     /// No write ends before this time.
@@ -106,6 +110,8 @@ impl Disk {
             clock: None,
             lost_entries: false,
             objectors: BTreeSet::new(),
+            recoveries: Recoveries::default(),
+            had_flag: false,
             slow_until: 0,
             hangs_until: 0,
             sync_takes_ms: 0,
@@ -127,6 +133,24 @@ impl Disk {
         (self.log, self.checkpoints) = (copy.log, copy.checkpoints);
         (self.clock, self.lost_entries) = (None, false);
         self.objectors.clear();
+    }
+
+    /// Replaces the log and checkpoints with the state of a member that continues alone.
+    pub fn reset(&mut self, alone: &Recovered) {
+        self.log = Log { base: alone.base, entries: vec![], hard_state: alone.hard_state.clone() };
+        self.checkpoints = vec![alone.state.clone()];
+    }
+
+    /// Completes all pending writes, as before an orderly stop.
+    pub fn finish_writes(&mut self) {
+        for (_, job) in std::mem::take(&mut self.queue) {
+            self.apply(&job);
+        }
+    }
+
+    /// The synced entries.
+    pub fn entries(&self) -> &[Entry] {
+        &self.log.entries
     }
 
     /// The checkpoints from which a restart may recover.

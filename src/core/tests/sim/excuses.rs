@@ -3,7 +3,7 @@
 //! A check calls `World::excuse` only if it would otherwise fail. The first three excuses skip a
 //! check, so they count whenever they apply.
 
-use crate::options::Scenario::{self, Faults, Fleet, Group, Restored, ShortMemory, Sick};
+use crate::options::Scenario::{self, Errors, Faults, Fleet, Group, Restored, ShortMemory, Sick};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -37,8 +37,8 @@ macro_rules! excuses {
 
 excuses! {
     // Checks that are skipped.
-    SecondHistory: "An accident may have begun a second history. Only the alarms are checked from then on.",
-        [Faults 25, Restored 25, ShortMemory 30];
+    SecondHistory: "An accident or an error may have begun a second history. The invariants of Raft no longer apply.",
+        [Errors 100, Faults 25, Restored 25, ShortMemory 30];
     WipedMember: "An accident has wiped a member, which may serve an empty cluster. Its answers are not checked.",
         [Faults 25, Restored 25, ShortMemory 30];
     UnclearMajority: "The voters may change, or one is lost or must wait. The phase with a healed majority is skipped.",
@@ -48,7 +48,7 @@ excuses! {
     SuspendedByLie: "A member is suspended because of a false report that no other member has refuted.",
         [Faults 32, Restored 32, ShortMemory 32, Fleet 32];
     StoppedByLie: "A false report stops a member that has no data, or nobody else to ask. It is started again.",
-        [Faults 22, Restored 22, ShortMemory 22, Fleet 20];
+        [Faults 24, Restored 26, ShortMemory 24, Fleet 20];
     AlarmByLie: "A false report raises the alarm between the liar and the member that it has lied to.",
         [Faults 32, Restored 32, ShortMemory 32, Fleet 32];
     LostLiar: "A member stays suspended, because the liar was lost before it took its report back.",
@@ -66,23 +66,37 @@ excuses! {
     ChangeUnknownToVoters: "The living voters have not learned of the last change, and wait for the quorum before it.",
         [Fleet 1];
 
+    // What a recovery leaves undone, see `world::aftermath` and `world::errors`.
+    NoSurvivor: "No member with a log is left, so the run ends without a recovery and a comparison.",
+        [Faults 2, Restored 3, ShortMemory 2, Fleet 10, Errors 3];
+    RecoveryNeedsStops: "Each survivor refuses to continue alone, until the operator has stopped the others.",
+        [Faults 1, Restored 1, ShortMemory 1, Fleet 1, Errors 1];
+    SurvivorUnknown: "A member does not know the recovered one, and cannot give way. The operator stops it.",
+        [Faults 1, Restored 1, ShortMemory 1, Fleet 2];
+    ListLeadsNowhere: "No machine of the list is in the remaining cluster, so machines outside cannot find it.",
+        [Errors 17];
+    OnlyVoterIsFaster: "The only voter starts after a recovery, and its election timeout ends before its first survey.",
+        [Errors 2];
+    ClustersNeverMeet: "Two clusters raise no alarm, because neither lists a member of the other, or finds it by its list.",
+        [Errors 1];
+
     // What a healed cluster need not reach, see `world::convergence`.
     KnowsNoMember: "A member knows none of the present members. It cannot return, or learn of its removal.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
     RemovedConfirmEachOther: "Two removed members confirm each other, and do not learn of their removal.",
         [Faults 1, Restored 1, ShortMemory 1, Fleet 1];
     HealingNeedsUpgrade: "A founder was lost before it announced its version, so self-healing needs `upgrade finish`.",
-        [Fleet 19];
+        [Fleet 19, Errors 1];
     HealingLeftOff: "An operator has changed the settings before the founders did, so self-healing stays off.",
-        [Fleet 1];
+        [Fleet 1, Errors 1];
     NoPlace: "A machine stays outside, because the cluster is full.",
-        [Fleet 47, Group 65];
+        [Fleet 47, Group 65, Errors 25];
 
     // The votes of a fleet, see `world::votes`.
     OperatorChangedVoters: "The number of voters strays from that of the founders, because an operator has changed it.",
-        [Fleet 7];
+        [Fleet 7, Errors 2];
     VoterLeft: "There are too few voters, because a machine has left without a successor.",
-        [Fleet 2];
+        [Fleet 2, Errors 1];
     LateNewcomer: "A vote moves after the cluster has converged, to a machine that has only then got a place.",
         [Fleet 1, Group 1];
     FirstSlowWrite: "All disks become slow, and one costs a vote before the leader has measured any of them.",

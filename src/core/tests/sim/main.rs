@@ -16,7 +16,8 @@
 //! known bug to `one_seed`, and `SIM_RESTORE=1` uses the options of the test with restored machines.
 //! `SIM_SICK=1` uses those of the test with sick members, and `SIM_MEMORY=1` those of the test with short memory.
 //! `SIM_NETWORK=1` uses those of the test with a slow network, and `SIM_FLEET=1` those of the test with a fleet.
-//! `SIM_GROUP=1` uses those of the test with a scaling group. With `SIM_ACCIDENTS=1`, every seed has accidents.
+//! `SIM_GROUP=1` uses those of the test with a scaling group, and `SIM_ERRORS=1` those of the test with an operator
+//! who errs. With `SIM_ACCIDENTS=1`, every seed has accidents.
 //! `SIM_HASHES=1` prints the hash of each trace.
 #![allow(unreachable_pub, clippy::struct_field_names)] // modules of one test
 
@@ -37,9 +38,13 @@ mod trace;
 mod world;
 
 use bugs::{KNOWN_BUGS, WITHIN};
-use coverage::{Coverage, REQUIRED, REQUIRED_IN_A_FLEET, REQUIRED_IN_A_GROUP, REQUIRED_WITH_SHORT_MEMORY};
+use coverage::{
+    Coverage, REQUIRED, REQUIRED_IN_A_FLEET, REQUIRED_IN_A_GROUP, REQUIRED_WITH_ERRORS,
+    REQUIRED_WITH_SHORT_MEMORY,
+};
 use excuses::{Excuses, Tally};
 use options::{Options, Scenario};
+use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -64,9 +69,11 @@ fn options_of(seed: u64) -> Options {
 }
 
 fn run(seed: u64, options: Options) -> (u64, Coverage, Excuses) {
-    let (sicknesses, network, group) = (options.sicknesses, options.network, options.group);
+    let Options { sicknesses, network, group, errors, .. } = options;
     let mut world = World::new(seed, options);
-    if let Some(scenario) = network {
+    if let Some(errors) = errors {
+        world.run_errors(errors);
+    } else if let Some(scenario) = network {
         world.run_slow_network(scenario);
     } else if let Some(group) = group {
         world.run_scaling_group(group);
@@ -76,7 +83,9 @@ fn run(seed: u64, options: Options) -> (u64, Coverage, Excuses) {
         world.run_faults(RUN_MS);
         world.heal_majority();
     }
-    world.heal_and_converge();
+    if errors.is_none() {
+        world.heal_and_converge();
+    }
     let excuses = world.excuses();
     (world.trace_hash(), world.coverage(), excuses)
 }
@@ -188,6 +197,15 @@ fn a_scaling_group_that_waits_for_health_never_loses_the_quorum() {
 }
 
 #[test]
+fn an_operator_who_errs_loses_no_write_and_hears_of_each_second_cluster() {
+    let (seeds, coverage) =
+        run_seeds(SEEDS / 5, Scenario::Errors, |seed| Options::from_seed(seed).with_errors(seed));
+    if seeds >= 200 {
+        assert_eq!(coverage.missing(REQUIRED_WITH_ERRORS), Vec::<&str>::new(), "these events never occurred");
+    }
+}
+
+#[test]
 fn a_leader_that_has_announced_absent_founders_still_renews_leases() {
     let seed = 62_000_657;
     run(seed, options_of(seed));
@@ -217,7 +235,11 @@ fn each_known_bug_is_found() {
         let (mut first, mut found) = (None, 0);
         for seed in 0..table.unwrap_or(WITHIN) {
             let options = Options { black_box, ..Options::from_seed(seed).with_bug(seed, bug) };
-            if catch_unwind(|| run(seed, options)).is_err() {
+            let shows_bug = |panic: Box<dyn Any + Send>| {
+                let message = panic.downcast_ref::<String>();
+                bug.symptom().is_none_or(|symptom| message.is_some_and(|message| message.contains(symptom)))
+            };
+            if catch_unwind(|| run(seed, options)).is_err_and(shows_bug) {
                 found += 1;
                 first.get_or_insert(seed);
                 if table.is_none() {
@@ -275,6 +297,7 @@ fn one_seed() {
     let options = if number("SIM_NETWORK").is_some() { options.with_slow_network(seed) } else { options };
     let options = if number("SIM_FLEET").is_some() { options.with_fleet(seed) } else { options };
     let options = if number("SIM_GROUP").is_some() { options.with_scaling_group(seed) } else { options };
+    let options = if number("SIM_ERRORS").is_some() { options.with_errors(seed) } else { options };
     let bug = std::env::var("SIM_BUG").ok().map(|name| {
         let known = KNOWN_BUGS.iter().find(|bug| format!("{bug:?}") == name);
         *known.unwrap_or_else(|| panic!("unknown bug {name}"))

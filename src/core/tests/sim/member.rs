@@ -55,12 +55,18 @@ pub struct Member {
     pub authenticated: BTreeSet<(u64, u64)>,
     /// The running survey of the other members: when it ends, and the reports received so far.
     pub survey: Option<(u64, Vec<(u64, Report)>)>,
+    /// Surveys that only wait for silent members, in the same form.
+    pub late_surveys: Vec<(u64, Vec<(u64, Report)>)>,
     /// The member was removed from the cluster, and knows it.
     pub removed: bool,
     /// The last survey contained a false report that no other member can outvote.
     pub deceived: bool,
     /// The member runs the newer of two program versions.
     pub upgraded: bool,
+    /// Its settings have `-force-new-cluster`.
+    pub has_flag: bool,
+    /// The process restarts for `quorate recover`.
+    pub must_recover: bool,
     /// An older copy of the disk.
     pub copy: Option<Copy>,
     /// The disk was restored from `copy`, and still lacks entries that the member acknowledged.
@@ -103,9 +109,12 @@ impl Member {
             low_space: false,
             authenticated: BTreeSet::new(),
             survey: None,
+            late_surveys: vec![],
             removed: false,
             deceived: false,
             upgraded: true,
+            has_flag: false,
+            must_recover: false,
             copy: None,
             restored: false,
             stopped: false,
@@ -151,6 +160,16 @@ impl Member {
         self.replica.as_ref().is_some_and(|r| r.status().leads)
     }
 
+    /// If it leads a cluster that heals itself: the peer URLs of the members that answer it.
+    pub fn followers(&self) -> Option<Vec<String>> {
+        let replica = self.replica.as_ref()?;
+        let state = replica.state();
+        let answers = |id: u64| replica.outlook().is_none_or(|outlook| outlook.silence_of(id).is_zero());
+        let followers = state.members.iter().filter(|(id, _)| answers(**id));
+        let searches = self.leads() && state.healing.is_some_and(|healing| healing.is_on);
+        searches.then(|| followers.flat_map(|(_, info)| info.peer_urls.clone()).collect())
+    }
+
     pub fn runs(&self, now: u64) -> bool {
         self.replica.is_some() && self.paused_until <= now
     }
@@ -164,7 +183,7 @@ impl Member {
             [Some(self.next_tick), self.wake_at].into_iter().flatten().min().map(|at| self.clock.when(at));
         let sync = self.disk.queue.front().map(|(due, _)| *due);
         let checkpoint = self.disk.checkpointing.as_ref().map(|(due, _)| *due);
-        let asked = self.survey.as_ref().map(|(until, _)| *until);
+        let asked = self.survey.iter().chain(&self.late_surveys).map(|(until, _)| *until).min();
         let read = self.log_reads.iter().map(|(due, _)| *due).min();
         let load = self.snapshots.front().map(|_| self.load_at);
         let next = [clock, sync, checkpoint, asked, read, load].into_iter().flatten().min();

@@ -48,7 +48,7 @@ pub struct Packet {
 }
 
 /// Maximum delay of a late message.
-const STRAGGLER_MS: u64 = 2_000;
+pub const STRAGGLER_MS: u64 = 2_000;
 
 pub struct Network {
     /// Packets by arrival time and sequence number.
@@ -227,6 +227,11 @@ impl Network {
     /// Ends all faults.
     pub fn heal(&mut self, now: u64, rng: &mut ChaCha8Rng) {
         self.end_faults();
+        self.reconnect(now, rng);
+    }
+
+    /// Ends the present partition.
+    pub fn reconnect(&mut self, now: u64, rng: &mut ChaCha8Rng) {
         self.set_partition(now, BTreeSet::new(), rng);
     }
 

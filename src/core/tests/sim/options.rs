@@ -90,6 +90,8 @@ pub struct Options {
     pub has_peers: bool,
     /// A scaling group replaces the random faults, see `world::scaling_group`.
     pub group: Option<Group>,
+    /// The operator of a fleet errs, see `world::errors`.
+    pub errors: Option<Errors>,
     /// The faults of `world::sickness` replace the random ones.
     pub sicknesses: bool,
     /// The number of the scenario of `world::slow_network` that replaces the sicknesses.
@@ -108,6 +110,7 @@ pub enum Scenario {
     ShortMemory,
     Fleet,
     Group,
+    Errors,
     Sick,
     Network,
 }
@@ -121,10 +124,35 @@ impl Scenario {
             Self::ShortMemory => "SIM_MEMORY=1 ",
             Self::Fleet => "SIM_FLEET=1 ",
             Self::Group => "SIM_GROUP=1 ",
+            Self::Errors => "SIM_ERRORS=1 ",
             Self::Sick => "SIM_SICK=1 ",
             Self::Network => "SIM_NETWORK=1 ",
         }
     }
+}
+
+/// The circumstances of an operator who errs.
+#[derive(Clone, Copy, Debug)]
+pub struct Errors {
+    /// The machines have a list of the founders instead of a token.
+    pub has_list: bool,
+    /// There are no random faults.
+    pub is_calm: bool,
+    pub first: Error,
+}
+
+/// What goes wrong, see `world::errors`.
+#[derive(Clone, Copy, Debug)]
+pub enum Error {
+    LosesQuorum,
+    RecoversMinority,
+    LeavesFlag,
+    EmptiesList,
+}
+
+impl Error {
+    pub const ALL: [Self; 4] =
+        [Self::LosesQuorum, Self::RecoversMinority, Self::LeavesFlag, Self::EmptiesList];
 }
 
 /// How a scaling group replaces its machines.
@@ -202,6 +230,7 @@ impl Options {
             has_operator: false,
             has_peers: false,
             group: None,
+            errors: None,
             sicknesses: false,
             network: None,
             bug: None,
@@ -251,6 +280,33 @@ impl Options {
             restore_every_ms: 0,
             upgrades: false,
             ..self
+        }
+    }
+
+    /// A fleet for `world::errors`. Its network and disks are fast enough for it to form before the first error.
+    /// Any 24 seeds in a row have all circumstances.
+    pub fn with_errors(self, seed: u64) -> Self {
+        let mut rng = ChaCha8Rng::seed_from_u64(seed ^ 0xe440_4500);
+        let mut pick = |choices: &[u64]| choices[rng.random_range(0..choices.len())];
+        let (has_list, is_calm) = (seed / 4 % 2 == 1, seed.is_multiple_of(3));
+        let unless_calm = |value: u32| if is_calm { 0 } else { value };
+        Self {
+            errors: Some(Errors { has_list, is_calm, first: Error::ALL[(seed % 4) as usize] }),
+            has_peers: !has_list,
+            replace_every_ms: pick(&[2_000, 8_000]),
+            v3_clients: 0,
+            checkpoint_every: pick(&[5, 20, 100]),
+            checkpoint_ms: self.checkpoint_ms.min(100),
+            delay_ms: self.delay_ms.min(30),
+            sync_ms: self.sync_ms.min(if is_calm { 10 } else { 80 }),
+            install_ms: self.install_ms.min(if is_calm { 100 } else { 1_000 }),
+            loss_percent: unless_calm(self.loss_percent.min(10)),
+            straggler_percent: unless_calm(self.straggler_percent),
+            crash_at_write: if is_calm { 0 } else { self.crash_at_write },
+            crash_at_effect: if is_calm { 0 } else { self.crash_at_effect },
+            // After a second history, no check could tell a lie from the truth.
+            faulty_follower: false,
+            ..self.with_fleet(seed)
         }
     }
 

@@ -1,16 +1,21 @@
 //! The simulated cluster with its network and clients. Time advances from one event to the next.
 
 mod accidents;
+mod aftermath;
 mod byzantine;
 mod convergence;
+mod discovery;
 mod disks;
 mod effects;
+mod errors;
 mod faults;
 mod fleet;
 mod group_faults;
 mod handshake;
+mod ledger;
 mod lies;
 mod lifecycle;
+mod list;
 mod lost_quorum;
 mod machines;
 mod many_leases;
@@ -18,6 +23,7 @@ mod memory;
 mod operator;
 mod outages;
 mod phases;
+mod recovery;
 mod scaling_group;
 mod sickness;
 mod slow_network;
@@ -74,6 +80,8 @@ pub struct World {
     trace: Trace,
     faults: Faults,
     operator: Operator,
+    errors: errors::Effects,
+    ledger: ledger::Ledger,
     lies: lies::Lies,
     fleet: fleet::Fleet,
     votes: votes::Votes,
@@ -86,8 +94,10 @@ pub struct World {
     /// The fault phase has ended.
     healing: bool,
     had_accident: bool,
-    /// An accident allows a second history, see `accidents`.
+    /// An accident or a recovery allows a second history, see `accidents`.
     may_have_forked: bool,
+    /// The operator has stopped all histories but one, see `aftermath`.
+    is_settling: bool,
 }
 
 impl World {
@@ -131,6 +141,8 @@ impl World {
             trace: Trace::new(),
             faults: Faults::default(),
             operator: Operator::default(),
+            errors: errors::Effects::default(),
+            ledger: ledger::Ledger::default(),
             lies: lies::Lies::default(),
             fleet: fleet::Fleet::default(),
             votes: votes::Votes::default(),
@@ -140,6 +152,7 @@ impl World {
             healing: false,
             had_accident: false,
             may_have_forked: false,
+            is_settling: false,
             options,
         }
     }

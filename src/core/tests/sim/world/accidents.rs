@@ -106,6 +106,14 @@ impl World {
         }
     }
 
+    /// Call when a member is recovered, or founds a cluster again. Without errors, the old history has ended.
+    pub(super) fn begin_history(&mut self) {
+        if self.options.errors.is_some() {
+            self.allow_fork();
+        }
+        self.may_have_forked = true;
+    }
+
     fn allow_fork(&mut self) {
         if !std::mem::replace(&mut self.may_have_forked, true) {
             self.excuse(Excuse::SecondHistory);

@@ -13,7 +13,7 @@ impl World {
         let (healed, ms) = (self.now, self.converge_ms_max());
         loop {
             self.step(self.now + TICK_MS);
-            if self.may_have_forked {
+            if self.may_have_forked && !self.is_settling {
                 return Err("may have two histories".into());
             }
             let is_late = self.now >= healed + ms;
@@ -91,6 +91,12 @@ impl World {
             if state.membership.learners.iter().any(awaits_vote) {
                 return Some(format!("learners have no vote: {:?}", state.membership));
             }
+        }
+        if self.is_settling {
+            // Watchers do not follow a second history.
+            let has_alarm =
+                |at: &&usize| self.members[**at].replica.as_ref().and_then(Replica::split).is_some();
+            return expected.iter().find(has_alarm).map(|at| format!("member {} has the alarm", at + 1));
         }
         let last = self.invariants.history.last_index();
         // A removed member that does not know of its removal receives no new events.

@@ -177,7 +177,7 @@ impl World {
                 self.members[at].disk.objectors = change.objectors;
                 self.note_participation(at, change.now);
             }
-            Effect::Recoveries => unreachable!("no operator recovers a cluster"),
+            Effect::Recoveries => self.save_recoveries(at),
             Effect::Split => self.note_split(at),
             Effect::LostEntries(lost) => {
                 let member = &mut self.members[at];
@@ -251,7 +251,8 @@ impl World {
     pub(super) fn answer(&mut self, at: usize, reply: Reply) {
         self.answer_v3(at, &reply);
         self.patients.answer(&reply);
-        let Member { replica: Some(_), view, .. } = &self.members[at] else { return };
+        let Member { replica: Some(replica), view, .. } = &self.members[at] else { return };
+        self.ledger.answer(&reply, replica.state());
         let (token, outcome): (Token, _) = match reply {
             Reply::Write { token, result } => (token, Outcome::Written(result)),
             Reply::Read { token } => (token, Outcome::Read(view.clone().expect("a read needs the keys"))),

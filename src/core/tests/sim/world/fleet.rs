@@ -100,8 +100,8 @@ impl World {
 
     fn add_newcomer(&mut self, at_address_of: Option<u64>) {
         if self.living().count() < LIVING_MAX && self.members.len() < MACHINES_MAX {
-            let id = self.add_machine();
-            self.machines.addresses.extend(at_address_of.map(|old| (id, self.address_of(old))));
+            let id =
+                if let Some(old) = at_address_of { self.add_machine_at(old) } else { self.add_machine() };
             self.start_machine(id);
         }
     }
@@ -249,6 +249,7 @@ impl World {
     pub(super) fn end_departure(&mut self, at: usize) {
         if self.fleet.departures.remove(&self.members[at].id).is_some_and(|departure| departure.is_final) {
             self.operator.lost.insert(self.members[at].id);
+            self.write_off(at);
         }
     }
 
@@ -261,6 +262,9 @@ impl World {
             ChangeKind::Demote => "healing: votes taken",
             _ => "healing: standbys dropped",
         });
+        if self.may_have_forked {
+            return;
+        }
         assert!(
             !self.fleet.manual.contains(&member),
             "{reason:?}: {kind:?} of the operator's standby {member}"

@@ -20,7 +20,10 @@ const ANNOUNCE: u64 = 1 << 62;
 const CONNECT_EVERY_TICKS: u32 = 10;
 
 /// Time until the reports for a survey are processed.
-const SURVEY_MS: u64 = 250;
+pub(super) const SURVEY_MS: u64 = 250;
+
+/// Further time until the call to a silent machine fails.
+const SILENCE_MS: u64 = 750;
 
 impl World {
     /// Whether a member accepts a message of another one.
@@ -61,10 +64,15 @@ impl World {
         true
     }
 
-    /// Tells a member which data directory a caller expects.
+    /// Tells a member which data directory a caller expects, and which recoveries it disputes.
     pub(super) fn identify(&mut self, at: usize, from: u64) {
         let incarnation = self.members[(from - 1) as usize].incarnation_of(at as u64 + 1);
         self.input(at, Input::Called { from, incarnation, verified: self.options.certificates });
+        let recoveries =
+            self.members[(from - 1) as usize].replica.as_ref().map(|caller| caller.roster().disputed);
+        if let Some(recoveries) = recoveries.filter(|recoveries| !recoveries.is_empty()) {
+            self.input(at, Input::Disputed { from, recoveries });
+        }
     }
 
     /// Requests reports from the members that the core names.
@@ -110,6 +118,11 @@ impl World {
     /// Passes the received reports to the core when the survey ends.
     pub(super) fn finish_survey(&mut self, at: usize) {
         let now = self.now;
+        let ended: Vec<_> =
+            self.members[at].late_surveys.extract_if(.., |(until, _)| *until <= now).collect();
+        for (_, reports) in ended {
+            self.input(at, Input::Reports { reports, complete: true });
+        }
         let Some((_, mut reports)) = self.members[at].survey.take_if(|(until, _)| *until <= now) else {
             return;
         };
@@ -119,7 +132,15 @@ impl World {
             has_heard_truth = !(self.is_faulty((LIAR - 1) as usize) && self.falsify(report, at));
         }
         let answered: Vec<u64> = reports.iter().map(|(from, _)| *from).collect();
-        self.input(at, Input::Reports { reports, complete: true });
+        // A closed port fails at once, but a silent machine delays the end. `lies` cannot follow surveys that overlap.
+        let asked = self.members[at].replica.as_ref().map(Replica::surveyed).unwrap_or_default();
+        let is_late = !self.options.faulty_follower
+            && asked.iter().any(|id| !answered.contains(id))
+            && self.rng.random_range(0..2) == 0;
+        if is_late {
+            self.members[at].late_surveys.push((now + SILENCE_MS, reports.clone()));
+        }
+        self.input(at, Input::Reports { reports, complete: !is_late });
 
         let member = &mut self.members[at];
         let Some(replica) = &mut member.replica else { return };
@@ -166,6 +187,7 @@ impl World {
                 self.coverage.note("members suspended");
                 self.end_watches(at);
             }
+            Participation::Ended(Problem::Superseded) => self.give_way(at),
             Participation::Ended(_) if self.members[at].deceived => {
                 if self.is_checked(at) && !self.members[at].is_wiped() && !self.is_removed(at as u64 + 1) {
                     self.excuse(Excuse::StoppedByLie);
@@ -191,7 +213,7 @@ impl World {
                 self.members[at].stopped = self.healing || self.rng.random_range(0..2) == 0;
                 self.stop(at, self.now + 1_000, false);
             }
-            Participation::Ended(Problem::Diverged | Problem::Conflict | Problem::Superseded) => {
+            Participation::Ended(Problem::Diverged | Problem::Conflict) => {
                 assert!(self.may_have_forked, "member {} diverged", at + 1);
                 self.coverage.note("alarms: corrupt");
             }

@@ -6,7 +6,9 @@ use crate::member::Member;
 use crate::network::{Packet, Wire};
 use prost::Message as _;
 use quorate_core::proto::command::Entry;
-use quorate_core::replica::{Input, Participation, Recovered, Replica, ReplicaConfig, Token};
+use quorate_core::replica::{
+    FOUNDINGS_VERSION, Input, Participation, Recovered, Replica, ReplicaConfig, Token,
+};
 use raft::eraftpb;
 use rand::{Rng as _, RngExt as _};
 use std::time::Duration;
@@ -32,7 +34,13 @@ impl World {
         if self.options.upgrades {
             self.choose_program(at, &recovered);
         }
+        let Some(recovered) = self.obey_order(at, recovered) else { return };
+        let mut versions = self.members[at].versions();
+        if self.has_bug(Bug::FoundingsAlike) {
+            versions.newest = FOUNDINGS_VERSION - 1;
+        }
         let member = &mut self.members[at];
+        member.disk.had_flag = member.has_flag;
         member.run += 1;
         member.clock.start(self.now);
         member.next_tick = Duration::from_millis(1 + first_tick);
@@ -49,10 +57,11 @@ impl World {
             hands_over: true,
             log_held_bytes: self.options.log_held_bytes,
             quota_bytes: 0,
-            versions: member.versions(),
+            versions,
         };
         let mut replica = Replica::new(config, recovered, Duration::ZERO)
             .expect("a member must be able to start from its disk");
+        replica.restore_recoveries(member.disk.recoveries.clone());
         replica.suspend_for(Duration::ZERO, member.disk.objectors.clone());
         member.checkpointed = replica.state().applied.index;
         member.notified = replica.state().store.index();
@@ -132,6 +141,7 @@ impl World {
         member.log_reads.clear();
         member.authenticated.clear();
         member.survey = None;
+        member.late_surveys.clear();
         member.paused_until = 0;
         member.down_until = down_until;
         member.disk.crash(&mut self.rng, &mut self.coverage);

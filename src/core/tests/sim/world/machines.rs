@@ -1,5 +1,5 @@
 //! Runs the production `Machine` of each process in a fleet, and the `Door` of the members that it asks. This file
-//! plays their sockets and the discovery service, as `server::fleet` does in the program.
+//! plays their sockets, as `server::fleet` does in the program.
 
 use super::{TICK_MS, World, history_limits};
 use crate::bugs::Bug;
@@ -7,10 +7,10 @@ use crate::disk::Disk;
 use crate::member::Member;
 use crate::options::Signal;
 use quorate_core::fleet::{
-    Action, Claim, ClientPath, Door, Event, JoinAnswer, JoinRequest, Judgement, Machine, MemberStart,
-    NoAnswer, OwnState, Question, Readiness, Settings, StartSignal, Token, TokenOwner, Verdict,
+    Action, ClientPath, Door, Event, JoinAnswer, JoinRequest, Judgement, Machine, MemberStart, NoAnswer,
+    OwnState, Question, Readiness, Refusal, Settings, StartSignal, Token, Verdict,
 };
-use quorate_core::replica::{self, COMMAND_VERSION, ChangeError, HEALING_VERSION, Input, State};
+use quorate_core::replica::{self, COMMAND_VERSION, ChangeError, HEALING_VERSION, Input, Lineage, State};
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,9 +21,6 @@ const NEXT_AFTER_MS: u64 = 500;
 
 /// A question ends after this time if its member does not answer.
 const QUESTION_MS: u64 = 7_000;
-
-/// How often the leader checks the token.
-const CLAIM_EVERY_MS: u64 = 1_000;
 
 /// A forwarder must leave a dead or blocked member within this many election timeouts.
 const LEAVE_TIMEOUTS: u64 = 7;
@@ -43,7 +40,9 @@ pub(super) struct Machines {
     /// `None` until the cluster has registered or the service has lost the token.
     pub(super) token: Option<Token>,
     pub(super) service_down_until: u64,
-    next_claim: u64,
+    pub(super) next_claim: u64,
+    /// The machines that have given way, and the peer URLs of the recovered member.
+    pub(super) follows: BTreeMap<u64, Vec<String>>,
 }
 
 struct Process {
@@ -60,6 +59,8 @@ struct Process {
     dead_route_since: Option<u64>,
     start_signal: StartSignal,
     started: u64,
+    /// The history of its data, when its member last ran.
+    lineage: Lineage,
 }
 
 enum Task {
@@ -99,7 +100,10 @@ impl World {
     pub(super) fn start_machine(&mut self, id: u64) {
         self.operator.joining.retain(|other| *other != id);
         let mut process = self.new_process();
-        let action = process.machine.seek(self.time(), self.request_of(id, 0), 0);
+        if let Some(peer_urls) = self.machines.follows.get(&id) {
+            process.machine.follow(self.founding.cluster_id, peer_urls.clone());
+        }
+        let action = process.machine.seek(self.time(), self.request_of(id, 0), self.founder_id(id));
         self.machines.processes.insert(id, process);
         self.begin_action(id, action);
     }
@@ -111,7 +115,8 @@ impl World {
                 election_timeout,
                 has_peers: self.options.has_peers,
                 can_forward: true,
-            }),
+            })
+            .with_list(self.list()),
             run: None,
             task: Task::Until(u64::MAX, None),
             awaits_member: false,
@@ -119,6 +124,7 @@ impl World {
             dead_route_since: None,
             start_signal: StartSignal::default(),
             started: self.now,
+            lineage: Lineage::default(),
         }
     }
 
@@ -143,12 +149,24 @@ impl World {
         self.machines.processes.get(&id).is_some_and(|process| process.run.is_none())
     }
 
-    /// Whether a machine is not listed, and the leader has a place for it or would make one.
-    pub(super) fn would_admit(&self, id: u64) -> bool {
-        let door = self.members.iter().position(Member::leads).and_then(|at| self.door(at));
+    /// How the member at an index would judge a machine that asks for a place.
+    pub(super) fn judgement_of(&self, id: u64, at: usize) -> Option<Judgement> {
         let member = &self.members[(id - 1) as usize];
         let request = self.request_of(id, if member.run > 0 { member.incarnation } else { 0 });
-        door.is_some_and(|door| matches!(door.judge(&request), Judgement::Propose(_)))
+        let lineage =
+            self.machines.processes.get(&id).map(|process| process.lineage.clone()).unwrap_or_default();
+        Some(self.door(at)?.judge(&JoinRequest { lineage, ..request }))
+    }
+
+    /// Whether a machine is not listed, and the leader has a place for it or would make one.
+    pub(super) fn would_admit(&self, id: u64) -> bool {
+        let judgement = self.members.iter().position(Member::leads).and_then(|at| self.judgement_of(id, at));
+        matches!(judgement, Some(Judgement::Propose(_)))
+    }
+
+    /// Whether the process of a machine has no data, and has not heard of a cluster.
+    pub(super) fn has_no_cluster(&self, id: u64) -> bool {
+        self.machines.processes.get(&id).is_some_and(|process| process.machine.has_no_cluster())
     }
 
     /// Whether a machine gives this signal.
@@ -276,8 +294,11 @@ impl World {
             peer_urls: replica.state().members.values().flat_map(|info| info.peer_urls.clone()).collect(),
             trusts_token: true,
             lineage: replica.state().lineage(),
-            followers: None,
+            followers: member.followers(),
         });
+        if let Some(own) = &own {
+            process.lineage.clone_from(&own.lineage);
+        }
         Some(event.unwrap_or(Event::Woke(own)))
     }
 
@@ -302,6 +323,10 @@ impl World {
                 token => Task::Until(now + 1, Some(Event::Token(token))),
             },
             Action::Ask(question) => self.ask(id, *question),
+            Action::Found { .. } if self.has_list() => {
+                let disk = self.found_from_list();
+                return self.take_id(id, self.founder_id(id), disk);
+            }
             Action::Found { .. } => {
                 self.coverage.note("machines that register as founders");
                 assert!(
@@ -314,13 +339,19 @@ impl World {
             Action::JoinThroughClientPort { .. } => {
                 unreachable!("all members offer the protocol, and have no users")
             }
-            // A member has its own slot here, so it cannot take the id of one that has never announced itself.
-            Action::Join { id: other, .. } if other != id => Task::Until(now + 1_000, None),
-            Action::Join { cluster, members, .. } => {
-                self.coverage.note("members joined");
+            Action::Join { cluster, id: given, members } => {
                 let state = State::joining(cluster, members, history_limits(&self.options));
-                self.members[at].disk = Disk::joining(&state, self.options.bug);
-                self.start_member(id)
+                let disk = Disk::joining(&state, self.options.bug);
+                if given == id {
+                    self.coverage.note("members joined");
+                    self.members[at].disk = disk;
+                    self.start_member(id)
+                } else if self.may_have_forked && self.operator.lost.contains(&given) {
+                    return self.take_id(id, given, disk);
+                } else {
+                    // The invariants of Raft assume one disk for each id, so the machine waits for a new one.
+                    Task::Until(now + 1_000, None)
+                }
             }
             Action::Introduce(members) => {
                 self.coverage.note("members that ask to return");
@@ -342,13 +373,33 @@ impl World {
             }
             Action::Restart if self.members[at].run > 0 => self.start_member(id),
             Action::Restart => {
-                let (time, request) = (self.time(), self.request_of(id, 0));
-                let action = self.process(id).machine.seek(time, request, 0);
+                let (time, request, founder_id) = (self.time(), self.request_of(id, 0), self.founder_id(id));
+                let action = self.process(id).machine.seek(time, request, founder_id);
                 return self.begin_action(id, action);
+            }
+            // Its next start chooses a new id, in case the cluster has removed this one.
+            Action::Quit(Refusal::Refused(_)) if self.members[at].run == 0 => {
+                self.lose(at);
+                let new = self.add_machine_at(id);
+                let follows = self.machines.follows.remove(&id);
+                self.machines.follows.extend(follows.map(|peer_urls| (new, peer_urls)));
+                return self.start_machine(new);
             }
             Action::Quit(_) => return self.start_machine(id),
         };
         self.process(id).task = task;
+    }
+
+    /// A machine without data becomes the member `given`, whose earlier machine is lost.
+    fn take_id(&mut self, id: u64, given: u64, disk: Disk) {
+        assert!(self.operator.lost.remove(&given), "machine {id} takes the id of the living member {given}");
+        self.operator.lost.insert(id);
+        let process = self.machines.processes.remove(&id).expect("the process runs");
+        self.machines.processes.insert(given, process);
+        let member = &mut self.members[(given - 1) as usize];
+        member.incarnation += 1 << 32;
+        (member.disk, member.removed, member.has_flag, member.must_recover) = (disk, false, false, false);
+        self.process(given).task = self.start_member(given);
     }
 
     fn start_member(&mut self, id: u64) -> Task {
@@ -409,7 +460,9 @@ impl World {
         deadline: Option<u64>,
     ) -> Task {
         let mut answered_at = self.now + 1 + self.rng.random_range(0..=2 * self.options.delay_ms);
-        let mut undecided = Event::Unanswered(NoAnswer::default());
+        let empty = addresses.iter().filter(|address| self.says_it_is_empty(**address, id));
+        let empty = empty.map(|address| url_of(*address)).collect();
+        let mut undecided = Event::Unanswered(NoAnswer { empty, ..NoAnswer::default() });
 
         for (number, address) in addresses.iter().copied().enumerate() {
             let reaches = |at: &usize| {
@@ -424,7 +477,7 @@ impl World {
             if deadline.is_some_and(|deadline| answered_at > deadline) {
                 break;
             }
-            let Some(door) = self.door(at) else { continue };
+            let Some(door) = self.door(at).filter(|_| !self.says_it_is_empty(address, id)) else { continue };
             // A healthy member stands for one that can make a linearizable read.
             let verdict = match (door.answer_at_once(request), door.judge(request)) {
                 (Some(verdict), _) => verdict,
@@ -441,6 +494,9 @@ impl World {
                 }
             };
             let mut answer = Box::new(door.answer(request, verdict));
+            if matches!(answer.verdict, Verdict::Foreign { .. }) {
+                self.input(at, Input::OtherFounding { peer: id });
+            }
             if request.only_checks && self.machines.blocked_client_port == Some(address) {
                 // A forwarder tries the client port of the member that has answered, until it gives up.
                 answered_at += 2 * self.options.election_ticks * TICK_MS;
@@ -457,25 +513,27 @@ impl World {
         Task::Until(answered_at, Some(undecided))
     }
 
-    /// `None` if the member has no state yet, or its cluster cannot have settings for self-healing.
+    /// `None` if the member has no state yet, or its cluster has a token and cannot have settings for self-healing.
     fn door(&self, at: usize) -> Option<Door<'_>> {
         let replica = self.members[at].replica.as_ref()?;
         let state = replica.state();
-        (state.enabled_version >= HEALING_VERSION).then(|| Door {
-            cluster: state.cluster_id,
-            id: self.members[at].id,
-            lineage: state.lineage(),
-            members: &state.members,
-            healing: state.healing,
-            enabled_version: state.enabled_version,
-            has_users: false,
-            applied: state.applied.index,
-            outlook: replica.outlook().map(|outlook| &**outlook),
-            is_current: replica.status().healthy,
-            is_unfit: replica.is_on_probation(),
-            is_split: replica.split().is_some(),
-            is_certified: false,
-        })
+        (state.enabled_version >= HEALING_VERSION || (self.has_list() && state.applied.index > 0)).then(
+            || Door {
+                cluster: state.cluster_id,
+                id: self.members[at].id,
+                lineage: state.lineage(),
+                members: &state.members,
+                healing: state.healing,
+                enabled_version: state.enabled_version,
+                has_users: false,
+                applied: state.applied.index,
+                outlook: replica.outlook().map(|outlook| &**outlook),
+                is_current: replica.status().healthy,
+                is_unfit: replica.is_on_probation(),
+                is_split: replica.split().is_some(),
+                is_certified: self.has_list(),
+            },
+        )
     }
 
     /// A member has applied a change. If a machine has asked for it, the member answers that machine.
@@ -489,38 +547,6 @@ impl World {
         let answer = Box::new(door.answer(request, door.conclude(request, result)));
         let event = answered(self.address_of(at as u64 + 1), answer);
         self.process(id).task = Task::Until(self.now + 1, Some(event));
-    }
-
-    fn read_token(&self) -> Result<Token, String> {
-        if self.now < self.machines.service_down_until {
-            return Err("the service is down".to_owned());
-        }
-        let founder = |id| (id, (format!("m{id}"), vec![url_of(id)]));
-        let founders = || (1..=self.options.members).map(founder).collect();
-        let of_founders =
-            || TokenOwner { id: self.founding.cluster_id, founders: founders(), present_urls: None };
-        Ok(self.machines.token.clone().unwrap_or_else(|| Token::Owned(of_founders())))
-    }
-
-    /// Each leader lets the token lead to the members that it lists.
-    fn claim_token(&mut self) {
-        if self.now < self.machines.next_claim {
-            return;
-        }
-        self.machines.next_claim = self.now + CLAIM_EVERY_MS;
-        for member in self.members.iter().filter(|member| member.runs(self.now) && member.leads()) {
-            let Some(state) = member.replica.as_ref().map(replica::Replica::state) else { continue };
-            let urls: Vec<String> = state.members.values().flat_map(|info| info.peer_urls.clone()).collect();
-            let claim = self.read_token().map(|token| token.claim(state.cluster_id, &urls));
-            if claim == Ok(Claim::Restore) {
-                self.coverage.note("tokens restored");
-            }
-            if matches!(claim, Ok(Claim::Restore | Claim::Register | Claim::Update)) {
-                let owner =
-                    TokenOwner { id: state.cluster_id, founders: BTreeMap::new(), present_urls: Some(urls) };
-                self.machines.token = Some(Token::Owned(owner));
-            }
-        }
     }
 
     /// A forwarder always has a client that connects. Its data must reach only members of the own cluster.

@@ -60,7 +60,7 @@ impl World {
         let states = self
             .members
             .iter()
-            .filter(|m| !m.is_wiped())
+            .filter(|m| !m.is_wiped() || self.is_settling)
             .filter_map(|m| m.replica.as_ref())
             .map(Replica::state);
         states.max_by_key(|state| state.applied)
@@ -124,6 +124,13 @@ impl World {
         id
     }
 
+    /// Adds a machine without data at the address of a lost one.
+    pub(super) fn add_machine_at(&mut self, old: u64) -> u64 {
+        let id = self.add_machine();
+        self.machines.addresses.insert(id, self.address_of(old));
+        id
+    }
+
     /// Removes a lost member if there is one, and otherwise `target`. In a run without accidents,
     /// waits until restored members have caught up.
     fn remove(&mut self, at: usize, state: &State, target: u64) {
@@ -184,9 +191,11 @@ impl World {
 
     pub(super) fn lose(&mut self, at: usize) {
         self.coverage.note("machines lost");
-        self.operator.lost.insert(at as u64 + 1);
         self.stop(at, u64::MAX, false);
         self.members[at].stopped = true;
+        if self.operator.lost.insert(at as u64 + 1) {
+            self.write_off(at);
+        }
     }
 
     /// Starts a member with an empty data directory: as a founder, or with the list of the members.

@@ -62,14 +62,18 @@ impl World {
         self.coverage.note_max("max ms until a healed majority accepted a write", took);
     }
 
-    /// Ends all faults. All requests must then complete, and all members must reach the same state.
-    pub fn heal_and_converge(&mut self) {
+    pub(super) fn heal_all(&mut self) {
         self.network.heal(self.now, &mut self.rng);
         self.end_faults();
         for at in 0..self.members.len() {
             self.heal_member(at);
             self.reachable[at] = true;
         }
+    }
+
+    /// Ends all faults. All requests must then complete, and all members must reach the same state.
+    pub fn heal_and_converge(&mut self) {
+        self.heal_all();
         if self.has_accidents() {
             self.meet_after_accidents();
         }
@@ -79,7 +83,7 @@ impl World {
             Ok(()) => self.check_end(),
             Err(problem) => {
                 assert!(self.excuse_lost_quorum(), "a healed cluster {problem}");
-                self.coverage.note("runs without a quorum");
+                self.recover_and_converge();
             }
         }
     }

@@ -81,7 +81,7 @@ impl World {
             _ => false,
         };
         votes.moves.extend(healed.iter().filter(is_new).map(|healed| (healed.clone(), votes.proposed.1)));
-        if before.voters != votes.membership.voters {
+        if before.voters != votes.membership.voters && !self.may_have_forked {
             self.check_roll_call();
         }
     }

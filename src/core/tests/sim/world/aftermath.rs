@@ -1,0 +1,202 @@
+//! The end of a run that has lost its quorum, or has several clusters. An operator follows the manual,
+//! and one cluster must remain with all its keys.
+
+use super::{TICK_MS, World};
+use crate::excuses::Excuse;
+use crate::invariants::same_state::SameState;
+use crate::member::Member;
+use bytes::Bytes;
+use quorate_core::fleet::{Judgement, Verdict};
+use quorate_core::replica::{MemberChange, Participation, Replica, State};
+use quorate_core::store::Key;
+use std::cmp::Reverse;
+
+/// Time for a survey at its longest interval, on a slow clock.
+const SURVEY_INTERVAL_MS: u64 = 3_000;
+
+/// The keys that never expire, with their values.
+fn lasting_keys(state: &State) -> Vec<(Key, Bytes)> {
+    let lasting = state.store.nodes().filter(|node| node.deadline().is_none() && node.lease() == 0);
+    lasting.filter_map(|node| Some((node.to_key(), Bytes::copy_from_slice(node.value()?)))).collect()
+}
+
+impl World {
+    /// Time until a member without a quorum knows that no leader can be elected.
+    pub(super) fn stranded_ms(&self) -> u64 {
+        6 * self.options.election_ticks * TICK_MS + SURVEY_INTERVAL_MS
+    }
+
+    /// Recovers the survivor with the newest log, and checks the cluster that results.
+    pub(super) fn recover_and_converge(&mut self) {
+        let lost = self.operator.lost.clone();
+        let wiped: Vec<usize> = lost.iter().map(|id| (id - 1) as usize).collect();
+        for at in wiped {
+            if !self.members[at].stopped {
+                self.lose(at);
+            }
+        }
+        self.step_for(self.stranded_ms());
+
+        let has_data = |at: &usize| {
+            let runs = |replica: &Replica| !matches!(replica.participation(), Participation::Ended(_));
+            let replica = self.members[*at].replica.as_ref();
+            replica.is_some_and(|replica| runs(replica) && replica.report().last_index > 1)
+        };
+        let mut survivors: Vec<usize> = (0..self.members.len()).filter(has_data).collect();
+        survivors.sort_by_key(|at| {
+            Reverse(
+                self.members[*at]
+                    .replica
+                    .as_ref()
+                    .map(Replica::report)
+                    .map(|it| (it.last_term, it.last_index)),
+            )
+        });
+        let Some(&newest) = survivors.first() else { return self.excuse(Excuse::NoSurvivor) };
+        // Of two foundings, the operator keeps one. Members that know its ids with other data would object.
+        for at in 0..self.members.len() {
+            if self.options.errors.is_some() && !self.members[at].recognizes(&self.members[newest]) {
+                self.lose(at);
+            }
+        }
+        let mut recovered = survivors.into_iter().find(|at| !self.recover(&[*at]).is_empty());
+        if recovered.is_none() {
+            self.excuse(Excuse::RecoveryNeedsStops);
+            for at in (0..self.members.len()).filter(|at| *at != newest) {
+                if self.members[at].replica.is_some() {
+                    self.lose(at);
+                }
+            }
+            self.step_for(self.stranded_ms());
+            recovered = self.recover(&[newest]).pop();
+        }
+        let at = recovered.expect("the last survivor must be able to continue");
+        self.step_for(TICK_MS);
+        self.coverage.note("runs that end with a recovery");
+        self.keep_cluster_of(at);
+    }
+
+    /// The operator keeps the cluster of this member, and stops the members that stay outside.
+    pub(super) fn keep_cluster_of(&mut self, keeper: usize) {
+        let keys = lasting_keys(self.state_of(keeper));
+        let deadline = self.now + 3 * self.stranded_ms();
+        while !self.outsiders(keeper).is_empty() && self.now < deadline {
+            self.step_for(5 * TICK_MS);
+        }
+        self.check_followers();
+        self.stop_outsiders(keeper);
+        self.remove_causes_of_alarms(keeper);
+        if !self.heals() {
+            let id = self.add_machine();
+            self.change(
+                keeper,
+                MemberChange::Add { id, peer_urls: vec![format!("http://m{id}")], standby: false },
+            );
+            self.await_that("the new member is listed", |world| {
+                world.state_of(keeper).members.contains_key(&id)
+            });
+        }
+
+        self.is_settling = true;
+        let (acknowledged, deadline) = (self.ledger.acknowledged(), self.now + self.converge_ms_max());
+        while self.ledger.acknowledged() == acknowledged {
+            assert!(self.now < deadline, "the remaining cluster accepts no write");
+            self.write_to_ledger();
+            self.step_for(5 * TICK_MS);
+        }
+        self.wait_until_converged().unwrap_or_else(|problem| panic!("the remaining cluster {problem}"));
+
+        self.check_copies();
+        let states = || self.expected_members(self.excuses).into_iter().map(|at| self.state_of(at));
+        SameState::check_final(states());
+        let state = states().next().expect("the cluster has a member");
+        self.ledger.check_final(state);
+        for (key, value) in keys {
+            let found = state.store.get(&key).ok();
+            assert_eq!(
+                found.as_ref().and_then(|node| node.value()),
+                Some(&value[..]),
+                "the value of {key:?}"
+            );
+        }
+    }
+
+    pub(super) fn state_of(&self, at: usize) -> &State {
+        self.members[at].replica.as_ref().expect("the member runs").state()
+    }
+
+    /// Whether a member runs in the cluster of another one, or is joining it.
+    pub(super) fn belongs_to(&self, member: &Member, of: usize) -> bool {
+        let (Some(replica), state) = (&member.replica, self.state_of(of)) else { return false };
+        state.members.contains_key(&member.id)
+            && self.members[of].recognizes(member)
+            && replica.participation() == Participation::Full
+            && (replica.state().applied.index == 0 || replica.state().foundings == state.foundings)
+    }
+
+    fn outsiders(&self, keeper: usize) -> Vec<usize> {
+        let is_outside = |member: &Member| match &member.replica {
+            _ if self.operator.lost.contains(&member.id) => false,
+            Some(_) => !self.belongs_to(member, keeper),
+            None if self.is_outside(member.id) => matches!(
+                self.judgement_of(member.id, keeper),
+                Some(Judgement::Answer(Verdict::Foreign { .. } | Verdict::Refused { .. }))
+            ),
+            None => member.stopped && member.run > 0,
+        };
+        (0..self.members.len()).filter(|at| is_outside(&self.members[*at])).collect()
+    }
+
+    /// In a healed network, a member without a leader must have given way to a recovery, or have disputed it.
+    pub(super) fn check_followers(&self) {
+        let active = || {
+            let running = self.members.iter().filter_map(|member| Some((member, member.replica.as_ref()?)));
+            running.filter(|(_, replica)| !matches!(replica.participation(), Participation::Ended(_)))
+        };
+        let leaderless =
+            active().filter(|(_, it)| it.has_lost_leader() || it.participation() != Participation::Full);
+        for ((member, _), (survivor, replica)) in
+            leaderless.flat_map(|one| active().map(move |other| (one, other)))
+        {
+            let has_returned = replica.state().members.contains_key(&member.id);
+            let recovery = Self::later_recovery(member, survivor).filter(|_| !has_returned);
+            let is_due =
+                recovery.is_some_and(|it| it.invites && !member.disk.recoveries.disputed.contains(&it.id));
+            assert!(!is_due, "member {} does not give way to member {}", member.id, survivor.id);
+        }
+    }
+
+    fn stop_outsiders(&mut self, keeper: usize) {
+        for at in self.outsiders(keeper) {
+            // A removed member stops by itself, and the manual says how to choose between two clusters.
+            let member = &self.members[at];
+            if !member.removed && self.options.errors.is_none() {
+                self.excuse(Excuse::SurvivorUnknown);
+            }
+            self.lose(at);
+        }
+
+        let at_list = |member: &Member| self.is_in_list(member.id) && self.belongs_to(member, keeper);
+        if self.has_list() && !self.members.iter().any(at_list) {
+            for at in 0..self.members.len() {
+                if self.is_outside(self.members[at].id) {
+                    self.excuse(Excuse::ListLeadsNowhere);
+                    self.lose(at);
+                }
+            }
+        }
+    }
+
+    /// The alarm lasts while the cluster lists a member of another one.
+    fn remove_causes_of_alarms(&mut self, keeper: usize) {
+        let listed: Vec<u64> = self.state_of(keeper).members.keys().copied().collect();
+        for id in listed {
+            let has_alarm =
+                self.members.iter().any(|member| member.replica.as_ref().and_then(Replica::split).is_some());
+            if has_alarm && self.operator.lost.contains(&id) && self.members[keeper].runs(self.now) {
+                self.change(keeper, MemberChange::Remove { id });
+                self.step_for(self.stranded_ms());
+            }
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Plays what the program does for `quorate recover` and `-force-new-cluster`, and when a member gives way.
+
+use super::faults::PAUSE_MS;
+use super::{TICK_MS, World};
+use crate::bugs::Bug;
+use crate::member::Member;
+use crate::network::STRAGGLER_MS;
+use quorate_core::proto::peer::Report;
+use quorate_core::replica::{LogPosition, Obstacle, Participation, Recovered, Recovery, Replica, Survivor};
+use rand::RngExt as _;
+use std::time::Duration;
+
+impl World {
+    /// Runs `quorate recover` on these machines at the same moment. Returns those that continue alone.
+    pub(super) fn recover(&mut self, machines: &[usize]) -> Vec<usize> {
+        let running: Vec<usize> =
+            machines.iter().copied().filter(|at| self.members[*at].runs(self.now)).collect();
+        let accepted: Vec<usize> = running.into_iter().filter(|at| self.may_recover(*at)).collect();
+        for at in &accepted {
+            self.stop_in_order(*at);
+            self.members[*at].must_recover = true;
+        }
+        if accepted.len() > 1 {
+            self.coverage.note("recoveries on two machines at once");
+        }
+        accepted
+    }
+
+    fn may_recover(&mut self, at: usize) -> bool {
+        let member = &self.members[at];
+        let replica = member.replica.as_ref().expect("the member runs");
+        let report_of = |id: u64| {
+            let other = &self.members[(id - 1) as usize];
+            let is_cut = self.network.is_cut(member.id, id) || self.network.is_cut(id, member.id);
+            let answers = other.runs(self.now) && !is_cut && member.recognizes(other);
+            Some((id, other.replica.as_ref().filter(|_| answers)?.report()))
+        };
+        let reports: Vec<(u64, Report)> = replica.surveyed().into_iter().filter_map(report_of).collect();
+        let assessed = replica.assess_recovery(&reports);
+        self.trace.note_debug(self.now, at, &assessed);
+        self.coverage.note(match &assessed {
+            Ok(_) => "recoveries accepted",
+            Err(Obstacle::NoData) => "recoveries refused: no data",
+            Err(Obstacle::HasLeader | Obstacle::OtherHasLeader(_)) => "recoveries refused: a leader",
+            Err(Obstacle::CanElect) => "recoveries refused: a quorum",
+            Err(Obstacle::Recovered(_)) => "recoveries refused: done already",
+            Err(Obstacle::Disowned(_)) => "recoveries refused: disowned",
+            Err(Obstacle::NewerLog(_)) => "recoveries refused: a newer log",
+        });
+
+        let Ok(survivors) = assessed else { return false };
+        for (id, _) in &reports {
+            let other = self.members[(id - 1) as usize].replica.as_ref().expect("it has answered");
+            let takes_part = other.participation() == Participation::Full;
+            assert!(
+                !(takes_part && other.status().healthy),
+                "member {id} has a leader, but {} recovers",
+                member.id
+            );
+            let has_more = takes_part && other.state().applied.index > survivors.last.index;
+            assert!(!has_more || self.may_have_forked, "member {id} has more, but {} recovers", member.id);
+        }
+        true
+    }
+
+    /// Restarts a member, which first finishes its writes.
+    pub(super) fn stop_in_order(&mut self, at: usize) {
+        self.members[at].disk.finish_writes();
+        self.stop(at, self.now + 1, false);
+    }
+
+    /// Carries out the order of an operator at a start. Returns `None` if the process dies meanwhile.
+    pub(super) fn obey_order(&mut self, at: usize, recovered: Recovered) -> Option<Recovered> {
+        let repeats = self.has_bug(Bug::FlagActsAtEachStart);
+        let member = &mut self.members[at];
+        let invites = std::mem::take(&mut member.must_recover);
+        let is_forced = member.has_flag && (repeats || !member.disk.had_flag);
+        if !invites && !is_forced {
+            return Some(recovered);
+        }
+
+        let Recovered { mut state, entries, hard_state, clock, lost_entries, .. } = recovered;
+        state.replay(&entries).expect("the log is valid");
+        let survivor = Survivor {
+            id: member.id,
+            peer_urls: vec![super::machines::url_of(self.address_of(at as u64 + 1))],
+            highest: LogPosition { term: hard_state.term, ..state.applied },
+            recovery: self.rng.random_range(1..=u64::MAX),
+            invites,
+        };
+        let (alone, recovery) = survivor.continue_alone(state);
+        self.trace.note_debug(self.now, at, &recovery);
+        self.begin_history();
+        let member = &mut self.members[at];
+        member.disk.objectors.clear();
+        member.disk.recoveries.own.extend(Some(recovery).filter(|recovery| !recovery.abandoned.is_empty()));
+        if !self.healing && self.options.crash_at_write > 0 && self.rng.random_range(0..8) == 0 {
+            self.coverage.note("recoveries interrupted");
+            member.down_until = self.now + TICK_MS;
+            return None;
+        }
+        member.disk.reset(&alone);
+        Some(Recovered { clock, lost_entries, ..alone })
+    }
+
+    pub(super) fn save_recoveries(&mut self, at: usize) {
+        let member = &mut self.members[at];
+        let saved = member.replica.as_ref().expect("the member runs").recoveries().clone();
+        assert!(self.options.errors.is_some() || saved.disputed.is_empty(), "a needed recovery is disputed");
+        for recovery in saved.own.iter().filter(|recovery| saved.disputed.contains(&recovery.id)) {
+            self.errors.disputed_at.entry(recovery.id).or_insert(self.now);
+        }
+        member.disk.recoveries = saved;
+    }
+
+    /// The first recovery of `survivor` that is newer than the state of `member`, if that knows the survivor.
+    pub(super) fn later_recovery<'a>(member: &Member, survivor: &'a Member) -> Option<&'a Recovery> {
+        let removed = &member.replica.as_ref()?.state().removed;
+        let mut own = survivor.disk.recoveries.own.iter();
+        own.find(|recovery| !recovery.abandoned.iter().all(|id| removed.contains(id)))
+            .filter(|_| member.incarnation_of(survivor.id) == survivor.incarnation)
+    }
+
+    /// The member stops. If its cluster heals itself, the machine moves the data aside, and joins with a new id.
+    pub(super) fn give_way(&mut self, at: usize) {
+        let member = &self.members[at];
+        let replica = member.replica.as_ref().expect("the member runs");
+        let successor = replica.successor().expect("a superseded member has a successor");
+        self.check_giving_way(member, replica, &self.members[(successor.member - 1) as usize]);
+        let (id, state) = (member.id, replica.state());
+        let heals = state.healing.is_some_and(|healing| healing.is_on);
+        let peer_urls = state.members[&successor.member].peer_urls.clone();
+        self.coverage.note("members that give way");
+        if successor.lost_entries > 0 {
+            self.coverage.note("members that give way with newer entries");
+        }
+
+        self.stop_in_order(at);
+        self.ledger.move_aside(&self.members[at].disk);
+        self.lose(at);
+        if heals {
+            let new = self.add_machine_at(id);
+            self.machines.follows.insert(new, peer_urls);
+            self.start_machine(new);
+        }
+    }
+
+    fn check_giving_way(&self, member: &Member, replica: &Replica, survivor: &Member) {
+        let id = member.id;
+        let timeout = Duration::from_millis(self.options.election_ticks * TICK_MS);
+        let has_leader =
+            replica.last_leader_contact().is_some_and(|at| member.clock.read(self.now) < at + timeout);
+        assert!(!has_leader, "member {id} gives way, although it has a leader");
+
+        let Some(recovery) = Self::later_recovery(member, survivor) else {
+            // The machine of the survivor may have been emptied since its report.
+            return assert!(!member.recognizes(survivor), "member {id} gives way without a recovery");
+        };
+        assert!(recovery.invites, "member {id} gives way after -force-new-cluster");
+        // The last report of the survivor may be older than the dispute.
+        let is_old = |at: &u64| at + STRAGGLER_MS + 2 * PAUSE_MS.end < self.now;
+        let is_disputed = member.disk.recoveries.disputed.contains(&recovery.id)
+            || self.errors.disputed_at.get(&recovery.id).is_some_and(is_old);
+        assert!(!is_disputed, "member {id} gives way after a dispute");
+    }
+}
