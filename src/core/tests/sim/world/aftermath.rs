@@ -138,6 +138,8 @@ impl World {
         let is_outside = |member: &Member| match &member.replica {
             _ if self.operator.lost.contains(&member.id) => false,
             Some(_) => !self.belongs_to(member, keeper),
+            // A forwarder would return with its objection, which a stopped member cannot take back.
+            None if !member.disk.objectors.is_empty() => true,
             None if self.is_outside(member.id) => matches!(
                 self.judgement_of(member.id, keeper),
                 Some(Judgement::Answer(Verdict::Foreign { .. } | Verdict::Refused { .. }))

@@ -7,6 +7,7 @@ use super::{TICK_MS, World};
 use crate::excuses::{Excuse, Excuses};
 use crate::invariants::durability::quorum;
 use crate::member::Member;
+use quorate_core::fleet::{Judgement, Verdict};
 use quorate_core::proto::command::ChangeKind;
 use quorate_core::replica::{
     Description, HEALING_VERSION, Healed, HealingSettings, Input, MemberChange, Presence, Replica, Token,
@@ -325,11 +326,17 @@ impl World {
         }
 
         let is_full = state.members.len() >= healing.members_max && allowed.has(Excuse::NoPlace);
+        let gets_other_id = |id: u64| {
+            let judgement =
+                self.members.iter().position(Member::leads).and_then(|at| self.judgement_of(id, at));
+            matches!(judgement, Some(Judgement::Answer(Verdict::Admitted { id: given })) if given != id)
+        };
         let is_waiting = |member: &&Member| {
             (!member.stopped || self.is_outside(member.id))
                 && !state.removed.contains(&member.id)
                 && !state.members.contains_key(&member.id)
                 && (!is_full || self.would_admit(member.id))
+                && !(allowed.has(Excuse::IdOfLostNewcomer) && gets_other_id(member.id))
         };
         self.living().find(is_waiting).map(|member| format!("machine {} has not joined", member.id))
     }
