@@ -5,7 +5,8 @@
 
 use super::protocol::{AnsweredMember, JoinAnswer, JoinRequest, Verdict};
 use crate::replica::{
-    ChangeError, Healing, Lineage, MemberChange, MemberInfo, Newcomer, Outlook, Safety, gives_way,
+    ChangeError, Healing, LIST_VERSION, Lineage, MemberChange, MemberInfo, Newcomer, Outlook, Safety,
+    gives_way,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,7 +71,6 @@ impl Door<'_> {
     /// Decides about a machine.
     #[must_use]
     pub fn judge(&self, request: &JoinRequest) -> Judgement {
-        let JoinRequest { id, incarnation, declines_vote, .. } = *request;
         if let Some(verdict) = self.judge_history(request).or_else(|| self.judge_identity(request)) {
             return Judgement::Answer(verdict);
         }
@@ -81,7 +81,7 @@ impl Door<'_> {
         if !needs_entry && !self.has_room(request) {
             return Judgement::Answer(self.full());
         }
-        let newcomer = Newcomer { incarnation, declines_vote, is_certified: self.is_certified };
+        let (id, newcomer) = (request.id, self.newcomer(request));
         let (peer_urls, zone) = (request.peer_urls.clone(), request.zone.clone());
         Judgement::Propose(MemberChange::Join { id, peer_urls, newcomer, zone })
     }
@@ -138,9 +138,19 @@ impl Door<'_> {
         Healing::or_defaults(self.healing, self.members)
     }
 
+    fn newcomer(&self, request: &JoinRequest) -> Newcomer {
+        Newcomer {
+            incarnation: request.incarnation,
+            declines_vote: request.declines_vote,
+            is_certified: self.is_certified,
+            // Only the secret shows that a machine may claim this. Older programs must find no new field in the log.
+            is_on_list: request.is_on_list && self.is_certified && self.enabled_version >= LIST_VERSION,
+        }
+    }
+
     /// Whether a place is free, or a standby gives way.
     fn has_room(&self, request: &JoinRequest) -> bool {
-        let newcomer = Newcomer { declines_vote: request.declines_vote, ..Newcomer::default() };
+        let newcomer = self.newcomer(request);
         self.settings().has_place(self.members, self.enabled_version, &newcomer, &request.zone)
             || self.outlook.is_some_and(|outlook| gives_way(self.members, outlook, &newcomer).is_some())
     }

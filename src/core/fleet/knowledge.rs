@@ -38,6 +38,12 @@ impl Knowledge {
         }
     }
 
+    /// Sets what the machine says about itself in each question.
+    pub(super) fn set_request(&mut self, request: JoinRequest) {
+        let is_on_list = self.list.iter().any(|url| request.peer_urls.contains(url));
+        self.request = JoinRequest { is_on_list, ..request };
+    }
+
     pub(super) fn timeouts(&self, count: u32) -> Duration {
         self.settings.election_timeout * count
     }

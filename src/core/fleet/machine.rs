@@ -59,7 +59,7 @@ impl Machine {
         if self.knowledge.has_met_cluster {
             request.cluster = self.knowledge.request.cluster;
         }
-        self.knowledge.request = request;
+        self.knowledge.set_request(request);
         let mut seeker = Seeker::new(now, founder_id);
         let action = seeker.begin(&self.knowledge);
         self.role = Role::Seeker(seeker);
@@ -68,7 +68,8 @@ impl Machine {
 
     /// Begins to watch over a member that has started. `request` has the ids of its data directory.
     pub fn resume(&mut self, request: JoinRequest) -> Action {
-        (self.knowledge.request, self.knowledge.has_met_cluster) = (request, true);
+        self.knowledge.set_request(request);
+        self.knowledge.has_met_cluster = true;
         self.knowledge.problem.clear();
         self.role = Role::Member(Member::default());
         Member::pause(&self.knowledge)

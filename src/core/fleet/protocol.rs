@@ -45,6 +45,9 @@ pub struct JoinRequest {
     /// The machine leads a cluster, and looks for a second one.
     #[serde(default)]
     pub leads: bool,
+    /// The machine is on its list of the founders, so it gets a place even in a full cluster.
+    #[serde(default)]
+    pub is_on_list: bool,
 }
 
 /// The answer of a member.

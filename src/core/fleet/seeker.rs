@@ -122,8 +122,7 @@ impl Seeker {
         if known.list.is_empty() {
             return Action::ReadToken { is_needed: !known.knows_addresses() };
         }
-        let is_founder = known.list.iter().any(|url| known.request.peer_urls.contains(url));
-        if is_founder && !self.knows_cluster(known) {
+        if known.request.is_on_list && !self.knows_cluster(known) {
             self.found_unless_formed(known, false)
         } else {
             known.ask_all()

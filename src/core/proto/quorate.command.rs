@@ -630,6 +630,9 @@ pub struct Newcomer {
     /// It has a certificate from the authority of the members.
     #[prost(bool, tag = "3")]
     pub is_certified: bool,
+    /// It is a machine of the list of the founders. Since command version 8.
+    #[prost(bool, tag = "4")]
+    pub is_on_list: bool,
 }
 /// What a member says about itself, for the choice of voters.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

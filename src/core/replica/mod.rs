@@ -86,6 +86,7 @@ pub use state::alarms::{AlarmKind, RaisedAlarm};
 pub use state::archived::{clocks_of, without_passwords};
 pub use state::auth::encode as auth_record;
 pub use state::healed::Healed;
+pub(crate) use state::healing::LIST_VERSION;
 pub use state::healing::{HEALING_VERSION, Healing};
 pub use state::limits::{LIMITS_MAX, LIMITS_VERSION, TenantLimits, UserLimit};
 pub use state::lineage::{FOUNDINGS_VERSION, Lineage};

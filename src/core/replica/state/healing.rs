@@ -11,6 +11,9 @@ pub const HEALING_VERSION: u32 = 5;
 /// The command version in which a full cluster has a place for a missing zone, and stays full without self-healing.
 pub(crate) const PLACES_VERSION: u32 = 7;
 
+/// The command version in which a full cluster has a place for each machine of its list.
+pub(crate) const LIST_VERSION: u32 = 8;
+
 /// The settings of self-healing. They are the same on all members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Healing {
@@ -113,6 +116,9 @@ impl Healing {
     ///
     /// A full cluster that heals itself still takes a machine that may vote, if it has no standby that may, or if it
     /// needs the zone to spread its votes. So it exceeds its limit by at most one standby, and one machine for each voter.
+    ///
+    /// It also takes each machine of its list, because new machines ask there, and because forwarders store nothing
+    /// and would found a second cluster. That adds one member for each of them, beside dead ones that will be dropped.
     #[must_use]
     pub fn has_place(
         &self,
@@ -129,7 +135,8 @@ impl Healing {
             version >= PLACES_VERSION && !zone.is_empty() && !zones.contains(zone) && zones.len() < self.size
         };
         let is_needed = || self.is_on && !newcomer.declines_vote && (lacks_standby() || lacks_zone());
-        members.len() < MEMBERS_MAX && (members.len() < self.members_max || is_needed())
+        let is_on_list = newcomer.is_on_list && version >= LIST_VERSION;
+        members.len() < MEMBERS_MAX && (members.len() < self.members_max || is_on_list || is_needed())
     }
 }
 
@@ -170,6 +177,16 @@ mod tests {
         ] {
             let healing = Healing { newcomers, ..Healing::off(3) };
             assert_eq!(healing.check_token_suffices(has_users, is_certified), expected, "{newcomers:?}");
+        }
+    }
+
+    #[test]
+    fn a_machine_of_the_list_has_a_place_since_version_8() {
+        let healing = Healing { members_max: 3, ..Healing::off(3) };
+        let newcomer = Newcomer { is_on_list: true, declines_vote: true, ..Newcomer::default() };
+        for (count, version, has_place) in [(3, 8, true), (63, 8, true), (64, 8, false), (3, 7, false)] {
+            let members = (1..=count).map(|id| (id, MemberInfo::default())).collect();
+            assert_eq!(healing.has_place(&members, version, &newcomer, ""), has_place, "{count}, {version}");
         }
     }
 
