@@ -158,6 +158,7 @@ settings! {
     InitialAdvertisePeerUrls: "initial-advertise-peer-urls", "initial_advertise_peer_urls";
     InitialCluster: "initial-cluster", "initial_cluster";
     InitialClusterState: "initial-cluster-state", "initial_cluster_state";
+    InitialClusterToken: "initial-cluster-token", "initial_cluster_token";
     KeyFile: "key-file", "client_tls.key";
     ListenClientUrls: "listen-client-urls", "listen_client_urls";
     ListenPeerUrls: "listen-peer-urls", "listen_peer_urls";

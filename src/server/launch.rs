@@ -4,6 +4,7 @@ use super::config::{Config, HttpUrl};
 use super::error::StartError;
 use super::fleet::agent::{Agent, SharedMachine};
 use super::fleet::forwarder::Forwarder;
+use super::fleet::founder::Founder;
 use super::fleet::{addresses, description, door, newcomer, registration};
 use super::memory::{self, client_memory_bytes};
 use super::peer_routes;
@@ -104,7 +105,9 @@ impl Server {
             core_runtime: Some(core.clone()),
             ..serve_config(&config, &tls)
         };
-        let is_founding = matches!(way, Way::Found | Way::Seek) && config.bootstrap().is_ok();
+        let is_founding = matches!(way, Way::Found | Way::Seek)
+            && !config.joins_listed_members()
+            && config.bootstrap().is_ok();
         let handle = Handle::starting(phase.subscribe(), is_founding);
         #[cfg(feature = "v3")]
         let v3 = frontend::InProcess::new(handle.clone(), &serve_config);
@@ -138,14 +141,16 @@ impl Server {
         let routes = routes.merge(takeover::routes(&data_dir, handle.clone())?);
         let is_founder = notes::is_founded_by_token(&data_dir)?;
         let first_settings = config.first_healing_settings(is_founder);
-        let identity = member.identity.clone();
+        let (identity, founder) =
+            (member.identity.clone(), Founder::of_member(&config, &member.recovered.state));
         let started = StartedMember::start(&config, member, &data_dir, core_runtime, &handle)?;
 
         // The connections to the other members run on the core thread, beside the driver.
         let routes = routes.merge(peer_routes::routes(handle.clone())).merge(door::routes(
             handle.clone(),
             &config,
-            is_founder,
+            founder,
+            first_settings.is_some(),
         ));
         let transport = {
             let _core = core.enter();

@@ -20,7 +20,8 @@ pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(
     let is_new = !takes_over && !storage::has_member(&config.data_dir());
     if is_new {
         use_listed_urls(config);
-        saved_data::check(config, Way::without_data(config) == Way::Join)?;
+        let joins = config.joins_listed_members() || Way::without_data(config) == Way::Join;
+        saved_data::check(config, joins)?;
     }
     let inspect = if takes_over { storage::inspect_beside_etcd } else { storage::inspect };
     warnings.extend(inspect(&config.data_dir(), config.wal_dir.as_deref(), config.audience)?);

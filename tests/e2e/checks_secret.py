@@ -319,7 +319,7 @@ def with_a_list(ctx):
 @check("secret-and-list-as-documented", timeout=200, needs=[BRIDGE])
 def documented_list(ctx):
     """Like the StatefulSet, the machines also have `-peers` that lead to the founders."""
-    [settings] = blocks("Use a list instead of a token")
+    settings, _ = blocks("Use a list instead of a token")
     hosts, file, machines = Hosts(ctx, 3), secret_file(ctx), []
     for number in (1, 2, 3):
         own = settings.replace("ADDR=10.0.0.1", f"ADDR=10.0.0.{number}").replace("10.0.0.", "10.77.0.").replace("/etc/quorate/secret", file)

@@ -4,6 +4,7 @@ use super::protocol::{JoinAnswer, JoinRequest, Verdict};
 use super::steps::{Action, Question, Settings};
 use super::token::TokenOwner;
 use crate::replica::Probation;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 #[derive(Clone, Debug)]
@@ -12,6 +13,10 @@ pub(super) struct Knowledge {
     pub(super) request: JoinRequest,
     /// One peer URL of each founder, if the machine has a list instead of a token.
     pub(super) list: Vec<String>,
+    /// The names of those founders, by that URL. Only for messages.
+    pub(super) names: BTreeMap<String, String>,
+    /// The operator has said that the cluster of the list exists.
+    pub(super) only_joins: bool,
     /// The peer URLs in the last good list of the members.
     member_urls: Vec<String>,
     /// The peer URLs to which the token last led.
@@ -30,6 +35,8 @@ impl Knowledge {
             settings,
             request: JoinRequest::default(),
             list: Vec::new(),
+            names: BTreeMap::new(),
+            only_joins: false,
             member_urls: Vec::new(),
             token_urls: Vec::new(),
             has_met_cluster: false,
@@ -42,6 +49,11 @@ impl Knowledge {
     pub(super) fn set_request(&mut self, request: JoinRequest) {
         let is_on_list = self.list.iter().any(|url| request.peer_urls.contains(url));
         self.request = JoinRequest { is_on_list, ..request };
+    }
+
+    /// Names the machine with this peer URL for an operator.
+    pub(super) fn describe(&self, url: &str) -> String {
+        self.names.get(url).map_or_else(|| url.to_owned(), |name| format!("{name} at {url}"))
     }
 
     pub(super) fn timeouts(&self, count: u32) -> Duration {

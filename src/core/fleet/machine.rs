@@ -8,6 +8,7 @@ use super::readiness::Readiness;
 use super::route::Route;
 use super::seeker::Seeker;
 use super::steps::{Action, Event, NoAnswer, Settings};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The decisions of one process with a discovery token or a list.
@@ -40,6 +41,20 @@ impl Machine {
     #[must_use]
     pub fn with_list(mut self, list: Vec<String>) -> Self {
         self.knowledge.list = list;
+        self
+    }
+
+    /// Lets the messages name the machines of the list. The keys are their peer URLs.
+    #[must_use]
+    pub fn with_names(mut self, names: BTreeMap<String, String>) -> Self {
+        self.knowledge.names = names;
+        self
+    }
+
+    /// Lets a machine with a list join its cluster, but never found it, nor agree that others do.
+    #[must_use]
+    pub fn only_joining(mut self) -> Self {
+        self.knowledge.only_joins = true;
         self
     }
 

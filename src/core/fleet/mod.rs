@@ -7,7 +7,7 @@
 //! | --- | --- | --- |
 //! | has no data | a token that lacks founders, and no member at any address that it knows | a founder |
 //! | has no data | itself among the founders of a token, and no sign that the cluster has formed | a founder |
-//! | has no data | itself on its list, and all others of the list say that they have no cluster | a founder |
+//! | has no data | itself on its list, and all others say that they have no cluster, and the same list | a founder |
 //! | has no data | a member that admits it | a newcomer, and then a member |
 //! | has no data | a full cluster | a forwarder, after its [probation](crate::replica::Probation) |
 //! | has no data | no member, although it knows that the cluster has formed | nothing: it gives up |
@@ -18,7 +18,7 @@
 //! | forwards | a free place, or a standby that gives way | a newcomer, or a member that returns; it forwards until it serves |
 //!
 //! Invariants:
-//! - A machine that has met its cluster, or has read that it runs, never founds one.
+//! - A machine that has met its cluster, or has read or was told that it runs, never founds one.
 //! - A forwarder passes on a connection only if the member has proved its cluster after the connection was
 //!   opened ([`Route`]).
 //!

@@ -8,6 +8,7 @@ use super::knowledge::Knowledge;
 use super::protocol::{JoinAnswer, Verdict};
 use super::steps::{Action, Event, NoAnswer, Question, Refusal};
 use super::token::Token;
+use crate::replica::LogPosition;
 use std::time::Duration;
 
 /// The machine gives up when no member has answered for this time.
@@ -21,6 +22,12 @@ const FOUNDING_TIMEOUTS: u32 = 3;
 
 const NOT_CERTIFIED: &str = "the cluster has users, so the discovery token alone admits nobody. Give this machine a \
     certificate for members, or run `quorate healing --newcomers open` as root";
+
+const AWAITS_LEADER: &str = "it has data but no leader, so it cannot tell whether this machine has run before. Start \
+    the other members. If the cluster has never run, empty the data directory of that machine instead";
+
+const NEVER_LED: &str = "it was restored from a backup, or first started with another list or token. Restore this \
+    machine from the same backup, or empty the data directory of that one";
 
 #[derive(Debug)]
 pub(super) struct Seeker {
@@ -65,12 +72,15 @@ impl Seeker {
 
     /// A machine that has just forwarded its clients knows the members.
     pub(super) fn begin(&mut self, known: &Knowledge) -> Action {
+        if known.only_joins && !known.knows_addresses() {
+            return Action::Quit(Refusal::NotOffered("the list has no other machine".to_owned()));
+        }
         self.skips_token = known.has_met_cluster;
         self.next_round(known)
     }
 
     pub(super) fn knows_cluster(&self, known: &Knowledge) -> bool {
-        known.has_met_cluster || self.has_read_of_cluster
+        known.has_met_cluster || known.only_joins || self.has_read_of_cluster
     }
 
     pub(super) fn step(&mut self, known: &mut Knowledge, now: Duration, event: Event) -> Action {
@@ -79,27 +89,23 @@ impl Seeker {
         match (event, awaited) {
             (Event::Woke(_), _) => self.next_round(known),
             (Event::Token(token), _) => self.on_token(known, now, token),
-            (Event::Answered { answer, .. }, Awaited::SignOfCluster(found))
-                if !self.shows_cluster(&answer) =>
-            {
-                // A member without a leader may have missed that this machine has run.
-                let may_be_outdated = answer.is_unwell && !known.list.is_empty();
-                if may_be_outdated { Action::Pause(RETRY_INTERVAL) } else { found }
-            }
-            (Event::Answered { answer, .. }, Awaited::SignOfCluster(_)) => {
-                self.answered_at = now;
-                known.learn_answer(&answer);
-                known.ask_all()
+            (Event::Answered { url, answer, .. }, Awaited::SignOfCluster(found)) => {
+                self.on_sign(known, now, &url, &answer, found)
             }
             (Event::Answered { answer, .. }, _) => self.on_answer(known, now, &answer),
             (Event::Unanswered(failure), Awaited::SignOfCluster(found)) => {
-                Self::found_if_all_agree(known, failure, found)
+                Self::found_if_all_agree(known, &failure, found)
             }
             (Event::Unanswered(_), Awaited::CertifiedClientPort) => {
                 Action::Quit(Refusal::Refused(NOT_CERTIFIED.into()))
             }
             (Event::Unanswered(failure), Awaited::ClientPort(reasons)) => {
                 self.on_silence(known, now, [reasons, failure.reasons].concat())
+            }
+            (Event::Unanswered(failure), Awaited::Place)
+                if known.only_joins && !(failure.older.is_empty() && failure.refusing.is_empty()) =>
+            {
+                Action::Quit(Refusal::NotOffered(failure.reasons.join("; ")))
             }
             (Event::Unanswered(NoAnswer { reasons, older, .. }), Awaited::Place) => {
                 match known.request.cluster {
@@ -129,20 +135,52 @@ impl Seeker {
         }
     }
 
+    /// A member has answered a machine that would otherwise take the action `found`.
+    fn on_sign(
+        &mut self,
+        known: &mut Knowledge,
+        now: Duration,
+        url: &str,
+        answer: &JoinAnswer,
+        found: Action,
+    ) -> Action {
+        let doubts_member = answer.is_unwell && !known.list.is_empty();
+        let problem = match (self.shows_cluster(answer), doubts_member) {
+            (false, false) => return found,
+            // A member without a leader may have missed that this machine has run.
+            (false, true) => AWAITS_LEADER,
+            // The machine does not remember this cluster, so that it can found one if the operator empties that member.
+            (true, true) if answer.applied == LogPosition::FOUNDING.index => NEVER_LED,
+            (true, _) => {
+                self.answered_at = now;
+                known.learn_answer(answer);
+                if !known.problem.is_empty() {
+                    known.problem = format!("waiting for a place in the cluster of {}", known.describe(url));
+                }
+                return known.ask_all();
+            }
+        };
+        known.problem = format!("waiting for {}: {problem}", known.describe(url));
+        Action::Pause(RETRY_INTERVAL)
+    }
+
     /// No member has answered. A machine with a list founds only if all others have said that they are empty.
-    fn found_if_all_agree(known: &mut Knowledge, mut failure: NoAnswer, found: Action) -> Action {
+    fn found_if_all_agree(known: &mut Knowledge, failure: &NoAnswer, found: Action) -> Action {
         let is_missing =
             |url: &&String| !known.request.peer_urls.contains(url) && !failure.empty.contains(url);
-        let missing: Vec<&str> = known.list.iter().filter(is_missing).map(String::as_str).collect();
+        let describe = |url: &String| {
+            let prefix = format!("{url}: ");
+            let reason = failure.reasons.iter().filter_map(|reason| reason.strip_prefix(&prefix)).min();
+            format!("{} ({})", known.describe(url), reason.unwrap_or("it does not answer"))
+        };
+        let missing: Vec<String> = known.list.iter().filter(is_missing).map(describe).collect();
         if missing.is_empty() {
             return found;
         }
-        failure.reasons.retain(|reason| missing.iter().any(|url| reason.starts_with(url)));
-        failure.reasons.sort_unstable();
-        failure.reasons.insert(0, missing.join(", "));
         known.problem = format!(
-            "a new cluster needs all machines of the list: waiting for {}",
-            failure.reasons.join("; ")
+            "a new cluster needs all machines of the list: waiting for {}. Start all of them, with the same list, \
+             token and secret",
+            missing.join(" and ")
         );
         Action::Pause(RETRY_INTERVAL)
     }
@@ -212,6 +250,9 @@ impl Seeker {
             Verdict::Admitted { id } => {
                 return Action::Join { cluster: answer.cluster, id: *id, members: answer.member_infos() };
             }
+            Verdict::Wait { reason } if known.only_joins && !answer.heals => {
+                return Action::Quit(Refusal::NotOffered(reason.clone()));
+            }
             Verdict::Wait { reason } => known.problem = format!("waiting for the running cluster: {reason}"),
             Verdict::Full { .. } if known.settings.can_forward => self.skips_token = true,
             Verdict::Full { .. } => return Action::Quit(Refusal::Full(answer.members.len())),
@@ -231,7 +272,8 @@ impl Seeker {
         reasons.sort_unstable();
         reasons.extend(self.token_failure.take());
         if reasons.is_empty() {
-            reasons.push("the discovery token leads to no other member".to_owned());
+            let source = if known.list.is_empty() { "the discovery token" } else { "the list" };
+            reasons.push(format!("{source} leads to no other member"));
         }
         let reasons = reasons.join("; ");
         if now >= self.answered_at + GIVE_UP_AFTER {

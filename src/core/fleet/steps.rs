@@ -110,7 +110,9 @@ pub struct NoAnswer {
     pub reasons: Vec<String>,
     /// The peer URLs of members that do not offer the protocol.
     pub older: Vec<String>,
-    /// The peer URLs of machines that say that they have no cluster.
+    /// The peer URLs of members that refuse the question, as if they had another token.
+    pub refusing: Vec<String>,
+    /// The peer URLs of machines that say that they have no cluster, and would found the same one.
     pub empty: Vec<String>,
 }
 
@@ -142,4 +144,7 @@ pub enum Refusal {
     Replaced(u64),
     /// An operator must change this first.
     Refused(String),
+    /// The machine [only joins](super::Machine::only_joining), and the cluster admits nobody through its list. But an
+    /// operator may have added the machine. The text has the answers.
+    NotOffered(String),
 }

@@ -12,7 +12,9 @@ fn answered(url: &str, kind: &str) -> Event {
     let verdict = match kind {
         "admitted" => Verdict::Admitted { id: 9 },
         "founder" => Verdict::Admitted { id: FOUNDER },
-        "wait" | "forming" | "young" | "emptied" | "outdated" => Verdict::Wait { reason: String::new() },
+        "wait" | "forming" | "young" | "emptied" | "outdated" | "restored" => {
+            Verdict::Wait { reason: String::new() }
+        }
         "closed" => Verdict::Refused { reason: String::new() },
         "users" => Verdict::NotCertified,
         _ => Verdict::Full { sync_interval_ms: 5000 },
@@ -33,12 +35,12 @@ fn answered(url: &str, kind: &str) -> Event {
     let is_repairing = kind == "repairing";
     let answer = JoinAnswer {
         cluster: CLUSTER,
-        heals: !matches!(kind, "forming" | "young" | "emptied" | "outdated"),
+        heals: !matches!(kind, "forming" | "young" | "emptied" | "outdated" | "restored"),
         members: listed.map(member).collect(),
         verdict,
-        is_unwell: matches!(kind, "unwell" | "outdated"),
+        is_unwell: matches!(kind, "unwell" | "outdated" | "restored"),
         offers_place: kind == "offer",
-        applied: 5,
+        applied: if kind == "restored" { crate::replica::LogPosition::FOUNDING.index } else { 5 },
         safety: Some(Safety {
             safe_index: if is_repairing { 0 } else { 5 },
             is_repairing,
@@ -82,6 +84,12 @@ fn event(word: &str) -> Event {
         "foreign" => owned(8, "x", Some("x")),
         "silent" => Event::Unanswered(NoAnswer::default()),
         "older" => Event::Unanswered(NoAnswer { older: vec!["a".into()], ..NoAnswer::default() }),
+        "refusing" => Event::Unanswered(NoAnswer { refusing: vec!["a".into()], ..NoAnswer::default() }),
+        "b-differs" => Event::Unanswered(NoAnswer {
+            reasons: vec!["a: it has no cluster yet".into(), "b: it has another list".into()],
+            empty: vec!["a".into()],
+            ..NoAnswer::default()
+        }),
         "a-empty" | "a-b-empty" => Event::Unanswered(NoAnswer {
             empty: word.split('-').map(str::to_owned).collect(),
             ..NoAnswer::default()
@@ -91,7 +99,7 @@ fn event(word: &str) -> Event {
 }
 
 /// Passes one event per second to a machine. The first word says whether it has `data`, has `peers`, is `embedded`,
-/// is `listed` with `a` and `b`, or is a `further` one beside them. The word `later` lets a minute pass.
+/// is `listed` with `a` and `b`, also as `existing`, or is a `further` one beside them. The word `later` lets a minute pass.
 fn play(script: &str) -> (Machine, String) {
     let (kind, events) = script.split_once(' ').unwrap();
     let election_timeout = Duration::from_secs(1);
@@ -102,9 +110,11 @@ fn play(script: &str) -> (Machine, String) {
     });
     match kind {
         "listed" => machine = machine.with_list(["own", "a", "b"].map(str::to_owned).into()),
+        "existing" => machine = machine.with_list(["own", "a", "b"].map(str::to_owned).into()).only_joining(),
         "further" => machine = machine.with_list(["a", "b"].map(str::to_owned).into()),
         _ => {}
     }
+    machine = machine.with_names(BTreeMap::from([("b".to_owned(), "n3".to_owned())]));
     let (name, mut now) = ("own".to_owned(), Duration::ZERO);
     let request = JoinRequest {
         id: 9,
@@ -168,6 +178,20 @@ fn each_case_leads_to_its_role() {
         ("listed a:emptied", "Ask a b"),
         ("listed a:full a:admitted", "Join"),
         ("listed a:wait a:wait woke a-b-empty", "Pause"),
+        ("listed b-differs", "Pause"),
+        ("listed b-differs woke a-b-empty", "Found"),
+        ("listed a:restored later woke a:restored", "Pause"),
+        ("listed a:restored woke a-empty", "Pause"),
+        ("listed a:restored woke a-b-empty", "Found"),
+        ("existing later", "Ask a b"),
+        ("existing a-b-empty", "Pause"),
+        ("existing later a-b-empty", "NoAnswer"),
+        ("existing a:admitted", "Join"),
+        ("existing a:wait", "Pause"),
+        ("existing a:young", "NotOffered"),
+        ("existing older", "NotOffered"),
+        ("existing refusing", "NotOffered"),
+        ("further refusing", "Pause"),
         ("further a-b-empty", "Pause"),
         ("further a:admitted", "Join"),
         // Newcomers.
@@ -216,9 +240,31 @@ fn each_case_leads_to_its_role() {
 
 #[test]
 fn a_machine_that_has_met_its_cluster_never_says_that_it_has_none() {
-    for (script, expected) in [("listed silent", true), ("listed a:wait silent", false), ("data lost", false)]
-    {
+    for (script, expected) in [
+        ("listed silent", true),
+        ("listed a:wait silent", false),
+        ("existing silent", false),
+        ("data lost", false),
+    ] {
         assert_eq!(play(script).0.has_no_cluster(), expected, "{script}");
+    }
+}
+
+#[test]
+fn a_founder_that_waits_gives_the_present_reason() {
+    for (script, expected) in [
+        ("listed a-empty", "waiting for n3 at b (it does not answer). Start all"),
+        ("listed b-differs", "waiting for n3 at b (it has another list). Start all"),
+        (
+            "listed b-differs woke silent",
+            "waiting for a (it does not answer) and n3 at b (it does not answer)",
+        ),
+        ("listed b-differs woke b:outdated", "waiting for n3 at b: it has data but no leader"),
+        ("listed b-differs woke b:restored", "waiting for n3 at b: it was restored from a backup"),
+        ("listed b-differs woke b:wait", "waiting for a place in the cluster of n3 at b"),
+    ] {
+        let (machine, _) = play(script);
+        assert!(machine.problem().contains(expected), "{script}: {}", machine.problem());
     }
 }
 

@@ -1,6 +1,6 @@
 //! What the cluster secret means for the other settings.
 
-use super::{ClusterState, Config, HttpUrl};
+use super::{Config, HttpUrl};
 use crate::setting::{Remedy, Setting};
 use crate::tls::ClusterSecret;
 
@@ -74,7 +74,6 @@ impl Config {
     /// Whether the list of the founders and the secret take the place of a discovery token.
     pub(in crate::server) fn has_list_for_token(&self) -> bool {
         !self.initial_cluster.is_empty()
-            && self.initial_cluster_state == ClusterState::New
             && self.discovery_service().is_none()
             && self.secret().is_some_and(|secret| !secret.calls_plain())
     }

@@ -27,7 +27,7 @@ impl Config {
 
     /// Whether these are the settings that `etcdctl member add` prints. They have priority over
     /// discovery, which a new machine often gets from the cloud-config of the first ones.
-    pub(super) fn joins_listed_members(&self) -> bool {
+    pub(in crate::server) fn joins_listed_members(&self) -> bool {
         self.initial_cluster_state == ClusterState::Existing && !self.initial_cluster.is_empty()
     }
 

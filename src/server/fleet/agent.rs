@@ -35,12 +35,13 @@ impl SharedMachine {
             can_forward: is_daemon && config.standby,
         };
         let founders = config.initial_cluster.iter().filter(|_| config.has_list_for_token());
-        let list =
-            founders.filter_map(|founder| founder.peer_urls.first()).map(ToString::to_string).collect();
-        Self {
-            machine: Arc::new(Mutex::new(Machine::new(settings).with_list(list))),
-            started: Instant::now(),
+        let founders = founders.filter_map(|it| Some((it.peer_urls.first()?.to_string(), it.name.clone())));
+        let list = founders.clone().map(|(url, _)| url).collect();
+        let mut machine = Machine::new(settings).with_list(list).with_names(founders.collect());
+        if config.has_list_for_token() && config.joins_listed_members() {
+            machine = machine.only_joining();
         }
+        Self { machine: Arc::new(Mutex::new(machine)), started: Instant::now() }
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Machine> {
@@ -75,6 +76,8 @@ pub(crate) enum Outcome {
     /// It founds the cluster of its list.
     ListAgrees,
     Joined(Joined),
+    /// It can only join as a member that an operator has added; see [`Refusal::NotOffered`].
+    NotOffered(String),
     /// The cluster is full with this many members.
     Forward(usize),
     Restart,
@@ -209,7 +212,7 @@ impl Agent {
                 }
                 Action::Forward { members } => return Ok(Outcome::Forward(members)),
                 Action::Restart => return Ok(Outcome::Restart),
-                Action::Quit(refusal) => return Err(error_for(refusal)),
+                Action::Quit(refusal) => return outcome_of(refusal),
             };
             action = self.machine.lock().step(self.machine.now(), event);
             self.publish(host, &mut problem);
@@ -309,11 +312,12 @@ impl Agent {
     }
 }
 
-fn error_for(refusal: Refusal) -> StartError {
-    match refusal {
+fn outcome_of(refusal: Refusal) -> Result<Outcome, StartError> {
+    Err(match refusal {
+        Refusal::NotOffered(answers) => return Ok(Outcome::NotOffered(answers)),
         Refusal::NoAnswer(reasons) => StartError::NoAnswer(reasons),
         Refusal::Full(members) => StartError::Full { members },
         Refusal::Replaced(id) => StartError::Replaced { id },
         Refusal::Refused(reason) => StartError::Refused(reason),
-    }
+    })
 }

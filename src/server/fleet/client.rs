@@ -1,5 +1,6 @@
 //! Asks the members of a running cluster on their peer ports, with the proofs of `proof`.
 
+use super::founder::Founder;
 use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, ProofKey, Proved};
 use crate::fleet::{Event, JoinAnswer, JoinRequest, NoAnswer, Question};
 use crate::server::config::{Config, HttpUrl};
@@ -33,6 +34,7 @@ pub(super) struct JoinClient {
     pub(super) checks_certificates: bool,
     pub(super) http: PeerClient,
     proof_key: ProofKey,
+    founder: Founder,
     /// See [`Config::peers`].
     peers: Vec<HttpUrl>,
     timeout: Duration,
@@ -46,6 +48,8 @@ enum Reply {
     /// It is a member, but admits machines only through its client port.
     NoProtocol,
     NoCluster,
+    /// It is a member, but does not accept the token or the list, for this reason.
+    Refused(String),
 }
 
 /// What the members have said so far.
@@ -68,6 +72,7 @@ impl JoinClient {
             },
             http: PeerClient::new(tls),
             proof_key,
+            founder: Founder::new(config),
             peers: peers.collect(),
             // The member needs a read and a write for its answer.
             timeout: 2 * config.request_timeout(),
@@ -112,6 +117,10 @@ impl JoinClient {
                     answers.failures.reasons.push(format!("{url}: it has no cluster yet"));
                     answers.failures.empty.push(url);
                 }
+                Ok(Some((Ok(Reply::Refused(reason)), url))) => {
+                    answers.failures.reasons.push(format!("{url}: {reason}"));
+                    answers.failures.refusing.push(url);
+                }
                 Ok(Some((Err(reason), url))) => answers.failures.reasons.push(format!("{url}: {reason}")),
                 Ok(None) => return,
                 Err(_) => {}
@@ -126,28 +135,31 @@ impl JoinClient {
         // The challenge may have expired, or the member may have restarted.
         if let Some(known) =
             self.challenge.load_full().filter(|known| request.only_checks && known.0 == *contact)
-            && let Ok(answer) = self.post(&client, &url, request, known.1.clone()).await
+            && let Ok(reply @ Reply::Answer(_)) = self.post(&client, &url, request, known.1.clone()).await
         {
-            return Ok(Reply::Answer(answer));
+            return Ok(reply);
         }
 
         let response = client.get(&url).send().await.map_err(describe)?;
         if response.status() == StatusCode::NOT_FOUND {
             return Ok(Reply::NoProtocol);
         }
+        if response.status() == StatusCode::FORBIDDEN {
+            return Ok(Reply::Refused(describe_error(response).await?));
+        }
         if response.status() == NO_CLUSTER {
-            let is_asked =
-                String::from_utf8_lossy(&read_body(response).await?).lines().any(|url| url == contact.0);
-            return if is_asked {
-                Ok(Reply::NoCluster)
-            } else {
-                Err("a machine with other URLs answers there".to_owned())
-            };
+            let text = read_body(response).await?;
+            return self
+                .founder
+                .compare(&contact.0, &String::from_utf8_lossy(&text))
+                .map(|()| Reply::NoCluster);
         }
         let challenge = String::from_utf8_lossy(&read_success(response).await?).into_owned();
-        let answer = self.post(&client, &url, request, challenge.clone()).await?;
-        self.challenge.store(Some(Arc::new((contact.clone(), challenge))));
-        Ok(Reply::Answer(answer))
+        let reply = self.post(&client, &url, request, challenge.clone()).await?;
+        if let Reply::Answer(_) = reply {
+            self.challenge.store(Some(Arc::new((contact.clone(), challenge))));
+        }
+        Ok(reply)
     }
 
     async fn post(
@@ -156,12 +168,15 @@ impl JoinClient {
         url: &str,
         request: &JoinRequest,
         challenge: String,
-    ) -> Result<JoinAnswer, String> {
+    ) -> Result<Reply, String> {
         let request = JoinRequest { challenge, nonce: rand::random(), ..request.clone() };
         let body = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
         let request_proof = &self.proof_key.prove(Proved::Request(&body));
         let post = client.post(url).header(PROOF_HEADER, request_proof).timeout(self.timeout).body(body);
         let response = post.send().await.map_err(|error| self.http.describe(error))?;
+        if response.status() == StatusCode::FORBIDDEN {
+            return Ok(Reply::Refused(describe_error(response).await?));
+        }
 
         let proof = response.headers().get(PROOF_HEADER).and_then(|proof| proof.to_str().ok());
         let proof = proof.unwrap_or_default().to_owned();
@@ -169,7 +184,7 @@ impl JoinClient {
         if !self.proof_key.accepts(Proved::Answer { request_proof, body }, &proof) {
             return Err("it does not know the discovery token".to_owned());
         }
-        serde_json::from_slice(body).map_err(|error| error.to_string())
+        serde_json::from_slice(body).map(Reply::Answer).map_err(|error| error.to_string())
     }
 }
 
@@ -182,11 +197,16 @@ async fn resolve(url: &HttpUrl) -> Vec<Contact> {
 }
 
 async fn read_success(response: reqwest::Response) -> Result<Vec<u8>, String> {
+    if response.status().is_success() {
+        read_body(response).await
+    } else {
+        Err(describe_error(response).await?)
+    }
+}
+
+async fn describe_error(response: reqwest::Response) -> Result<String, String> {
     let status = response.status();
     let body = read_body(response).await?;
-    if status.is_success() {
-        return Ok(body);
-    }
     let excerpt: String = String::from_utf8_lossy(&body).trim().chars().take(EXCERPT_MAX).collect();
-    Err(format!("{status}: {}", printable(&excerpt)))
+    Ok(format!("{status}: {}", printable(&excerpt)))
 }

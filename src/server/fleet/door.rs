@@ -1,6 +1,7 @@
 //! Answers the machines that ask for a place on the peer port. [`Door`] decides.
 
 use super::description::awaits_first_settings;
+use super::founder::Founder;
 use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, ProofKey, Proved};
 use crate::fleet::{Door, JoinRequest, Judgement, Verdict};
 use crate::frontend::check_peer_urls;
@@ -36,8 +37,8 @@ struct Doorway {
     token: Option<ProofKey>,
     /// With a list, the token is no secret, so callers need the cluster secret.
     has_list: bool,
-    /// The body for [`NO_CLUSTER`], if this member began as an empty founder of its list.
-    founder_urls: Option<String>,
+    /// See [`Founder::of_member`].
+    founder: Option<Founder>,
     /// Whether this member gives the first settings of self-healing to its cluster.
     has_first_settings: bool,
     /// Signs the challenges, so that the member need not remember them.
@@ -45,15 +46,19 @@ struct Doorway {
     started: Instant,
 }
 
-pub(crate) fn routes(handle: Handle, config: &Config, is_founder: bool) -> Router {
-    let has_first_settings = config.first_healing_settings(is_founder).is_some();
+pub(crate) fn routes(
+    handle: Handle,
+    config: &Config,
+    founder: Option<Founder>,
+    has_first_settings: bool,
+) -> Router {
     let (token, has_list) = (ProofKey::of_machine(config), config.has_list_for_token());
     let challenge_key = ProofKey::new(&rand::random::<[u8; 32]>());
     let door = Doorway {
         handle,
         token,
         has_list,
-        founder_urls: (has_list && is_founder).then(|| config.own_peer_urls().join("\n")),
+        founder,
         has_first_settings,
         challenge_key,
         started: Instant::now(),
@@ -64,10 +69,10 @@ pub(crate) fn routes(handle: Handle, config: &Config, is_founder: bool) -> Route
 async fn challenge(State(door): State<Arc<Doorway>>) -> Result<(StatusCode, String), Rejection> {
     door.token()?;
     // A founder that has applied nothing knows no more than an empty machine.
-    if let Some(urls) = &door.founder_urls
+    if let Some(founder) = &door.founder
         && door.handle.summary().raft_index == LogPosition::FOUNDING.index
     {
-        return Ok((NO_CLUSTER, urls.clone()));
+        return Ok((NO_CLUSTER, founder.text()));
     }
     let time = door.started.elapsed().as_secs().to_string();
     Ok((StatusCode::OK, format!("{time} {}", door.challenge_key.prove(Proved::Challenge(&time)))))

@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | `agent` | carries out the actions of the machine |
 //! | `client`, `door`, `proof` | the two ends of the question on the peer port, and their proofs |
-//! | `newcomer` | says that this machine has no cluster, so that the machines of a list can found one |
+//! | `newcomer`, `founder` | say that this machine has no cluster, and which one it would found, so that the machines of a list can agree |
 //! | `forwarder`, `client_ports`, `shared_route` | pass connections on while the cluster has no place for this daemon |
 //! | `description`, `departure` | tell the cluster that this member runs, and that it stops |
 //! | `registration`, `addresses` | keep the addresses of the members at the token |
@@ -20,6 +20,7 @@ pub(super) mod departure;
 pub(super) mod description;
 pub(super) mod door;
 pub(super) mod forwarder;
+pub(super) mod founder;
 pub(super) mod newcomer;
 pub(super) mod proof;
 pub(super) mod registration;

@@ -3,6 +3,7 @@
 //! The machines of a list found a cluster only when each of them has said that it has none.
 
 use super::agent::SharedMachine;
+use super::founder::Founder;
 use super::proof::{NO_CLUSTER, PATH};
 use crate::server::StartError;
 use crate::server::config::Config;
@@ -14,6 +15,11 @@ use axum::routing::get;
 
 const NO_MEMBER: (StatusCode, &str) = (StatusCode::SERVICE_UNAVAILABLE, "this machine runs no member yet");
 
+const ONLY_JOINS: (StatusCode, &str) = (
+    StatusCode::SERVICE_UNAVAILABLE,
+    "this machine runs no member yet, and founds no cluster because its initial cluster state is `existing`",
+);
+
 /// Answers until the result is dropped.
 pub(crate) fn serve(
     machine: &SharedMachine,
@@ -22,9 +28,10 @@ pub(crate) fn serve(
 ) -> Result<impl Send + use<>, StartError> {
     let listeners =
         listeners.iter().map(Listener::duplicate).collect::<Result<_, _>>().map_err(StartError::Thread)?;
-    let (machine, own_urls) = (machine.clone(), config.own_peer_urls().join("\n"));
+    let (machine, founder) = (machine.clone(), Founder::new(config).text());
+    let refusal = if config.joins_listed_members() { ONLY_JOINS } else { NO_MEMBER };
     let answer = async move || {
-        if machine.lock().has_no_cluster() { Ok((NO_CLUSTER, own_urls)) } else { Err(NO_MEMBER) }
+        if machine.lock().has_no_cluster() { Ok((NO_CLUSTER, founder)) } else { Err(refusal) }
     };
     let routes = Router::new().route(PATH, get(answer)).fallback(async || NO_MEMBER);
     Ok(serve_routes(listeners, routes, TransportConfig::default()))

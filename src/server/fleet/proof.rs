@@ -23,8 +23,8 @@ use ring::hmac;
 
 pub(crate) const PATH: &str = "/join";
 
-/// The status with which a machine says that it has no cluster. The body has its peer URLs, one on each line,
-/// because a name may lead to another machine for a while.
+/// The status with which a machine says that it has no cluster. The body describes it as a
+/// [`Founder`](super::founder::Founder).
 pub(crate) const NO_CLUSTER: StatusCode = StatusCode::CONFLICT;
 
 /// The header with the proof of a request or of an answer.

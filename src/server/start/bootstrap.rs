@@ -19,6 +19,7 @@ use crate::server::fleet::agent::{Agent, Outcome};
 use crate::server::tls::TlsPorts;
 use crate::storage::{DataDir, Identity, PrivateKey, StorageError};
 use crate::store::HistoryLimits;
+use crate::text::printable;
 use crate::transport::MemberKey;
 use raft::eraftpb::HardState;
 use std::collections::BTreeMap;
@@ -112,16 +113,15 @@ pub(crate) async fn create_member(
                 }
                 Outcome::Joined(joined) => return create_joining_member(config, dir, limits, joined),
                 Outcome::Forward(members) => return Err(StartError::Full { members }),
-                Outcome::Restart => unreachable!("only a forwarder restarts"),
+                Outcome::Restart | Outcome::NotOffered(_) => unreachable!("this machine may found a cluster"),
             };
             notes::save_founded_by_token(dir)?;
             (members, agent.token())
         }
         Bootstrap::Single { member, token } => (with_ids(vec![name_and_urls(member)], token), token),
-        Bootstrap::Static { members, state: ClusterState::Existing, .. } => {
-            let others: Vec<String> = members.iter().flat_map(|m| name_and_urls(m).1).collect();
-            phase.send_replace("waiting for an answer of the running cluster".to_owned());
-            let joined = join::find_added(config, &own_urls, &others, tls).await?;
+        Bootstrap::Static { state: ClusterState::Existing, .. } => {
+            let agent = agent.filter(|_| config.has_list_for_token());
+            let joined = Box::pin(join_existing(config, tls, agent, phase)).await?;
             crash_point!("join.found");
             return create_joining_member(config, dir, limits, joined);
         }
@@ -153,6 +153,41 @@ pub(crate) async fn create_member(
     let founding = FoundingMember::new(config, own_urls, members, token);
     let state = State::founding(founding.identity.cluster_id, founding.members, limits);
     initialize(dir, founding.identity, state, initial_hard_state(), |_| ())
+}
+
+/// Joins the cluster of the list: by itself if it has an `agent` and the cluster admits it, and otherwise as a member
+/// that an operator has added.
+async fn join_existing(
+    config: &Config,
+    tls: &TlsPorts,
+    agent: Option<&Agent>,
+    phase: &watch::Sender<String>,
+) -> Result<join::Joined, StartError> {
+    let seek = async || match agent {
+        Some(agent) => match Box::pin(agent.seek(phase)).await? {
+            Outcome::Joined(joined) => Ok(Some(joined)),
+            Outcome::Forward(members) => Err(StartError::Full { members }),
+            Outcome::NotOffered(answers) => {
+                let answers = printable(&answers);
+                tracing::info!(%answers, "the list and the secret do not admit this machine, so it must have been added");
+                Ok(None)
+            }
+            _ => unreachable!("this machine only joins"),
+        },
+        None => Ok(None),
+    };
+    if let Some(joined) = seek().await? {
+        return Ok(joined);
+    }
+
+    let others: Vec<String> =
+        config.initial_cluster.iter().flat_map(|member| name_and_urls(member).1).collect();
+    phase.send_replace("waiting for an answer of the running cluster".to_owned());
+    match join::find_added(config, &config.own_peer_urls(), &others, tls).await {
+        // The cluster may have been too young to heal itself.
+        Err(error @ StartError::NotAdded { .. }) => seek().await?.ok_or(error),
+        found => found,
+    }
 }
 
 /// The identity of a founding member, and the members that it knows.

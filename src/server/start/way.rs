@@ -85,7 +85,7 @@ fn data_has_priority_over_the_settings() {
         ("", "list existing", Way::Join),
         ("", "token", Way::Seek),
         ("", "list secret", Way::Seek),
-        ("", "list secret existing", Way::Join),
+        ("", "list secret existing", Way::Seek),
         ("member", "token", Way::Resume),
         ("member etcd backup", "list existing", Way::Resume),
         ("member backup", "force", Way::ForceNewCluster),

@@ -36,7 +36,7 @@ pub(super) static CLUSTER_FLAGS: &[Flag] = &[
         "STATE",
         |c| if c.initial_cluster_state == ClusterState::New { "new" } else { "existing" }.into(),
         "2.0",
-        "new, or existing to join a cluster that this member was added to",
+        "new, or existing to join a cluster, but never found one",
         |d, v| {
             d.config.initial_cluster_state = match v {
                 "new" => ClusterState::New,
