@@ -47,5 +47,5 @@ pub use join::{DiscoveryRequest, join};
 pub use redact::redact;
 pub(crate) use redact::{redact_arguments, redact_setting};
 pub use registry::{FoundMember, parse_members};
-pub(crate) use running::{RunningCluster, await_token, read_token, register_cluster};
+pub(crate) use running::{RunningCluster, await_token, read_size, read_token, register_cluster};
 pub use settings::{DiscoveryService, V3Settings};

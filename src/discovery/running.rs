@@ -50,6 +50,11 @@ pub(crate) async fn read_token(
     attempt(async { read(&mut impatient(service)?, cluster_id, audience).await }).await
 }
 
+/// Reads the number of voters for which a token was created.
+pub(crate) async fn read_size(service: &DiscoveryService) -> Result<usize, String> {
+    attempt(async { Ok(impatient(service)?.registry().await?.0.size) }).await
+}
+
 /// Lets a token lead to the members of a cluster. Returns `false` if it belongs to another one.
 ///
 /// # Errors

@@ -24,6 +24,10 @@ const OBJECTIONS: &str = "objections";
 /// and a secret.
 const FOUNDED_BY_TOKEN: &str = "founded-by-token";
 
+/// Name of the note that exists if the member was restored from a backup, and has never started without a discovery
+/// token, or without a list and a secret.
+const RESTORED: &str = "restored";
+
 /// Name of the note with the encoded [`Recoveries`].
 const RECOVERIES: &str = "recoveries";
 
@@ -62,6 +66,18 @@ pub(crate) fn is_founded_by_token(dir: &DataDir) -> Result<bool, StorageError> {
 
 pub(crate) fn save_founded_by_token(dir: &DataDir) -> Result<(), StorageError> {
     dir.save_note(FOUNDED_BY_TOKEN, b"")
+}
+
+pub(crate) fn is_restored(dir: &DataDir) -> Result<bool, StorageError> {
+    Ok(dir.note(RESTORED)?.is_some())
+}
+
+pub(crate) fn save_restored(dir: &DataDir) -> Result<(), StorageError> {
+    dir.save_note(RESTORED, b"")
+}
+
+pub(crate) fn forget_restored(dir: &DataDir) -> Result<(), StorageError> {
+    dir.remove_note(RESTORED)
 }
 
 /// The log index at which this member has found that its state differs.

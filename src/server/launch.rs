@@ -5,7 +5,7 @@ use super::error::StartError;
 use super::fleet::agent::{Agent, SharedMachine};
 use super::fleet::forwarder::Forwarder;
 use super::fleet::founder::Founder;
-use super::fleet::{addresses, description, door, newcomer, registration};
+use super::fleet::{addresses, description, door, newcomer, registration, restored};
 use super::memory::{self, client_memory_bytes};
 use super::peer_routes;
 use super::running::{DRAIN_TIMEOUT, Releases, Server};
@@ -140,7 +140,8 @@ impl Server {
         #[cfg(feature = "server")]
         let routes = routes.merge(takeover::routes(&data_dir, handle.clone())?);
         let is_founder = notes::is_founded_by_token(&data_dir)?;
-        let first_settings = config.first_healing_settings(is_founder);
+        let is_restored = restored::is_restored_for_fleet(&config, &data_dir)?;
+        let first_settings = config.first_healing_settings(is_founder || is_restored);
         let (identity, founder) =
             (member.identity.clone(), Founder::of_member(&config, &member.recovered.state));
         let started = StartedMember::start(&config, member, &data_dir, core_runtime, &handle)?;
@@ -176,8 +177,10 @@ impl Server {
             handle.end_probation();
         }
         let (departing, crowded_out) = (CancellationToken::new(), CancellationToken::new());
+        let uses_token = is_founder || (is_restored && first_settings.is_some());
+        let first_settings = tasks.configure_restored(&config, &handle, first_settings, is_restored);
         let announced = tasks.keep_described(&config, &handle, first_settings, departing.clone());
-        let report = unused_token::report(config.clone(), is_founder, handle.clone(), announced.clone());
+        let report = unused_token::report(config.clone(), uses_token, handle.clone(), announced.clone());
         tasks.spawn_until_stopped(report);
         let (introduction, introduced) = watch::channel(Vec::new());
         if let Some(service) = config.discovery_service() {
@@ -395,6 +398,23 @@ impl Tasks<'_> {
                 () = stopped => {}
             }
         });
+    }
+
+    /// Takes the `first` settings if they need the size of a token. Otherwise, returns them.
+    fn configure_restored(
+        &mut self,
+        config: &Config,
+        handle: &Handle,
+        first: Option<HealingSettings>,
+        is_restored: bool,
+    ) -> Option<HealingSettings> {
+        let (Some(settings), Some(service)) = (first, config.discovery_service()) else { return first };
+        // The members of a restore with a list keep their number.
+        if !is_restored || settings.size.is_some() || handle.summary().members.len() > 1 {
+            return first;
+        }
+        self.spawn_until_stopped(restored::configure(service, handle.clone(), settings));
+        None
     }
 
     /// Announces this member, and keeps its entry right. The result says whether the cluster knows it.

@@ -37,9 +37,9 @@ pub use running::Server;
 #[cfg(feature = "server")]
 pub(crate) use start::numbers::renumbering_warning;
 #[cfg(feature = "server")]
-pub(crate) use start::restore::restore_point;
-#[cfg(feature = "server")]
 pub(crate) use start::restore::{Numbers, RestoreOptions, restore_with};
 pub use start::restore::{RestoreError, Restored, restore};
+#[cfg(feature = "server")]
+pub(crate) use start::restore::{restore_point, step_after_restore};
 #[cfg(feature = "server")]
 pub(crate) use start::takeover::{Rehearsal, go_back, rehearse};

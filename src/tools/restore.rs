@@ -5,6 +5,7 @@ use super::tool::{show, usage};
 use crate::server::config::{Config, Invocation};
 use crate::server::{
     Numbers, RestoreOptions, Restored, print_problem, renumbering_warning, restore_point, restore_with,
+    step_after_restore,
 };
 use crate::transfer::Point;
 use crate::transfer::report::warn;
@@ -23,8 +24,9 @@ pub(super) fn command() -> clap::Command {
         .arg(Arg::new("above").long("above-revision").value_name("N").help("Continue above this revision and index, which clients have seen"))
         .arg(Arg::new("lower").long("lower-revisions").action(ArgAction::SetTrue).help(lower))
         .after_help(
-            "FLAGS are those of the new member: -name, -data-dir, its addresses, and -initial-cluster. Restore all \
-             members from the same backup with the same -initial-cluster, and then start them.\n\n\
+            "FLAGS are those of the new member: -name, -data-dir, its addresses, and -discovery or -initial-cluster. \
+             With -discovery, restore one member, and start all with a new token. With -initial-cluster, restore each \
+             member of that list from the same backup, and then start them.\n\n\
              Revisions and indexes jump to 13 digits or more. If clients keep them in 32 bits, add -small-revisions.\n\n\
              quorate --help-all lists the flags.",
         )
@@ -57,10 +59,9 @@ pub(super) fn run(args: &[String]) -> ExitCode {
     }
     match restored {
         Ok(Restored { cluster_id, nodes, .. }) => show(&format!(
-            "{}: a member of the new cluster {cluster_id:x} with {nodes} keys and directories. Restore the other \
-             members from the same {}, then start all of them with the same flags\n",
+            "{}: a member of the new cluster {cluster_id:x} with {nodes} keys and directories. {}\n",
             config.data_dir().display(),
-            if until.is_some() { "archive and point" } else { "file" }
+            step_after_restore(&config, if until.is_some() { "archive and point" } else { "file" })
         )),
         Err(error) => {
             print_problem(tracing::Level::ERROR, &error);

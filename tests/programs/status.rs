@@ -56,7 +56,6 @@ fn a_lone_member_that_ignores_its_token_is_a_problem_until_it_heals() {
     wait_for_problem(&member, IGNORED_TOKEN);
     member.wait_until("the warning", || member.process.log_text().contains(IGNORED_TOKEN));
 
-    // As after a restore.
     run(&member.client_url, &["healing", "on", "--size", "3"]).unwrap();
     wait_for_no_problem(&member);
 }

@@ -18,7 +18,7 @@ pub(crate) const TWO_VOTERS: Advice = Advice {
 /// The machine has probably started before it got its settings.
 pub(crate) const TOKEN_IGNORED: Advice = Advice {
     meaning: "this member is a cluster of its own, and ignores its discovery token because it already had data",
-    remedy: "If other machines should join it, as after a restore, run `quorate healing on --size 3`. If it should \
+    remedy: "If other machines should join it, run `quorate healing on --size 3`. If it should \
              join the others, stop it and move its data directory away (healing.md).",
 };
 

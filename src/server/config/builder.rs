@@ -119,7 +119,8 @@ impl Config {
     /// Creates a new cluster with the keys of a [backup](crate::Client::backup). A member that has
     /// data ignores this.
     ///
-    /// Several members need the same file and the same [`initial_cluster`](Self::initial_cluster()).
+    /// Several members need the same file and the same [`initial_cluster`](Self::initial_cluster()). With a new
+    /// [`discovery`](Self::discovery) token, restore only one member, and start it first. The others join it.
     #[must_use]
     pub fn restore(mut self, backup: impl Into<PathBuf>) -> Self {
         self.restore = Some(backup.into());

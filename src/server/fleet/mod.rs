@@ -10,6 +10,7 @@
 //! | `newcomer`, `founder` | say that this machine has no cluster, and which one it would found, so that the machines of a list can agree |
 //! | `forwarder`, `client_ports`, `shared_route` | pass connections on while the cluster has no place for this daemon |
 //! | `description`, `departure` | tell the cluster that this member runs, and that it stops |
+//! | `restored` | lets a restored cluster heal itself |
 //! | `registration`, `addresses` | keep the addresses of the members at the token |
 
 pub(super) mod addresses;
@@ -24,4 +25,5 @@ pub(super) mod founder;
 pub(super) mod newcomer;
 pub(super) mod proof;
 pub(super) mod registration;
+pub(super) mod restored;
 mod shared_route;

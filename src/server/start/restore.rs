@@ -3,6 +3,8 @@
 //! All members of the new cluster must be restored from the same backup, with the same
 //! `-initial-cluster`. Then they start from the same state. Their ids also depend on the backup, so
 //! members of the old cluster, and members that were restored from another backup, cannot join.
+//!
+//! With a discovery token, one member is restored alone, and the others join it (`fleet::restored`).
 
 use super::bootstrap::{
     FoundingMember, history_limits, initial_hard_state, initialize, name_and_urls, with_ids,
@@ -10,6 +12,7 @@ use super::bootstrap::{
 use super::member::RecoveredMember;
 use super::numbers::renumbering_warning;
 use crate::discovery::FoundMember;
+use crate::member::notes;
 use crate::proto::state::record::Body;
 use crate::proto::state::{Record, Renumbering};
 use crate::replica::{ORIGINS_VERSION, State};
@@ -28,7 +31,7 @@ const COUNTER_MAX: u64 = 1 << 62;
 
 /// [`RestoreError::NoNewCluster`] for a program.
 const NO_NEW_CLUSTER: &str = "`Config::restore` creates a new cluster, so it needs a `Config::initial_cluster` that \
-    names this member, or none for a single member. Set `Config::discovery` only at the next start";
+    names this member, or `Config::discovery`, or neither for a single member. It excludes `Config::join`";
 
 /// A data directory that was created from a backup.
 #[derive(Debug)]
@@ -53,7 +56,7 @@ pub enum RestoreError {
     Config(#[from] ConfigError),
     /// The settings do not describe a new cluster.
     #[error(
-        "a backup can only be restored to a new cluster: use -initial-cluster with all its members, or no cluster flag for a single member"
+        "a backup can only be restored to a new cluster: use -initial-cluster with all its members, -discovery, or no cluster flag for a single member. Machines that are not in the list need no restore"
     )]
     NoNewCluster,
     /// The data directory already belongs to a member.
@@ -172,6 +175,7 @@ fn restore_from(
         return Err(not_empty());
     }
     let has_fixed_step = !config.small_revisions && has_fixed_step(&saved, &members);
+    notes::save_restored(&dir).map_err(StartError::from)?;
     let member = found_cluster(config, &dir, members, (saved, checksum), options)?;
     #[cfg(feature = "server")]
     crate::storage::keep_etcd_out(&path).map_err(StartError::from)?;
@@ -182,14 +186,45 @@ fn restore_from(
 fn founders(config: &Config) -> Result<Vec<FoundMember>, RestoreError> {
     match config.bootstrap()? {
         Bootstrap::Single { member, .. } => Ok(vec![name_and_urls(&member)]),
-        Bootstrap::Static { members, state: ClusterState::New, .. }
-            if members.iter().any(|it| it.name == config.name) =>
+        Bootstrap::Discovery { .. } => Ok(vec![(config.name.clone(), config.own_peer_urls())]),
+        // With a secret, `existing` is a part of the usual settings.
+        Bootstrap::Static { members, state, .. }
+            if (state == ClusterState::New || config.has_list_for_token())
+                && members.iter().any(|it| it.name == config.name) =>
         {
             Ok(members.iter().map(name_and_urls).collect())
         }
-        Bootstrap::Static { .. } | Bootstrap::Dns { .. } | Bootstrap::Discovery { .. } => {
-            Err(RestoreError::NoNewCluster)
+        Bootstrap::Static { .. } | Bootstrap::Dns { .. } => Err(RestoreError::NoNewCluster),
+    }
+}
+
+/// Tells an operator what to do after a restore with these settings. `source` is what the other members need.
+#[cfg(feature = "server")]
+pub(crate) fn step_after_restore(config: &Config, source: &str) -> String {
+    const JOINERS: &str = "the other machines with empty data directories. Do not restore them";
+    let healing = match config.first_healing_settings(true) {
+        Some(_) => "",
+        None => ", run `quorate healing on --size N`",
+    };
+    match (config.initial_cluster.len() > 1, config.can_join_by_itself()) {
+        (true, false) => {
+            format!(
+                "Restore the other members from the same {source}, then start all of them with the same flags"
+            )
         }
+        (true, true) => format!(
+            "Restore each machine of the list from the same {source}. Then start them{healing}, and start {JOINERS}"
+        ),
+        (false, true) if config.has_list_for_token() => {
+            format!("Start it{healing}, and then start {JOINERS}")
+        }
+        (false, true) => format!(
+            "Give all machines a new discovery token. Start this member first{healing}, and then {JOINERS}"
+        ),
+        (false, false) => format!(
+            "It is the only member. For more, start it with a new discovery token{healing}, and then {JOINERS}. \
+             Without a token, add them with `quorate ctl member add`"
+        ),
     }
 }
 
@@ -206,11 +241,15 @@ pub(crate) fn restore_in_place(
         load(file, records, config).map_err(|error| StartError::Backup(error.to_string()))?;
     tracing::warn!("{}", renumbering_warning(config));
     if !config.force_new_cluster {
-        let members = founders(config).map_err(|error| match (&error, config.audience) {
+        // Unlike the command, this setting may be left over, and `existing` says that the member founds nothing.
+        let members =
+            if config.joins_listed_members() { Err(RestoreError::NoNewCluster) } else { founders(config) };
+        let members = members.map_err(|error| match (&error, config.audience) {
             (RestoreError::NoNewCluster, Audience::Program) => StartError::Backup(NO_NEW_CLUSTER.to_owned()),
             _ => StartError::Backup(error.to_string()),
         })?;
         tracing::info!("restoring {nodes} keys and directories from {}", file.display());
+        notes::save_restored(dir)?;
         return found_cluster(config, dir, members, (saved, checksum), RestoreOptions::default());
     }
     let alone = vec![(config.name.clone(), config.own_peer_urls())];

@@ -152,14 +152,12 @@ async fn errors_of_a_start_name_the_fields_of_the_config() {
     let own = ("127.0.0.1", crate::support::process::free_port());
     let mut joining = config(&dir.path().join("joining")).peer_url(own).initial_cluster([("guest", own)]);
     joining.initial_cluster_state = quorate::config::ClusterState::Existing;
-    let restoring = config(&dir.path().join("restoring")).restore(saved.path().join("data"));
+    let mut restoring = joining.clone().restore(saved.path().join("data"));
+    restoring.data_dir = Some(dir.path().join("restoring"));
     let guessable = config(&dir.path().join("guessable")).cluster_secret("short");
     for (config, expected) in [
         (guessable, "`openssl rand -hex 32` prints a new one"),
-        (
-            restoring.discovery(server.client().new_discovery_url(1).await.unwrap()),
-            "needs a `Config::initial_cluster`",
-        ),
+        (restoring, "needs a `Config::initial_cluster`"),
         (config(saved.path()), "pass this file to `Config::restore`"),
         (strict, "`Config::strict_config` allows no warnings: `Config::cors` \"-name\" can never match"),
         (joining, "`Config::initial_cluster` names no other member"),
