@@ -4,6 +4,7 @@
 
 mod cluster;
 mod cluster_v3;
+mod foundings;
 mod healing;
 mod limits;
 mod origins;

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 const SECRET: &str = "the-secret-of-the-recorded-clusters";
 
-fn with_secret(mut cluster: Cluster) -> Cluster {
+pub(super) fn with_secret(mut cluster: Cluster) -> Cluster {
     let file = cluster.dir.path().join("secret");
     fs::write(&file, SECRET).unwrap();
     for member in &mut cluster.members {
@@ -27,13 +27,17 @@ fn summary(cluster: &Cluster, at: usize) -> (Value, Value, Vec<String>) {
     (status["clusterId"].clone(), status["selfHealing"].clone(), names)
 }
 
+pub(super) fn expect_healing(cluster: &mut Cluster) {
+    cluster.wait("self-healing", |cluster| summary(cluster, 0).1 == true);
+}
+
 /// Leaves two members that were killed, and one that was stopped. The last write is only in the log.
 #[test]
 #[ignore = "only for a release"]
 fn record() {
     let mut cluster = with_secret(Cluster::new(QUORATE, &random_network(), TempDir::new().unwrap()));
     cluster.restart(&[0, 1, 2]);
-    cluster.wait("self-healing", |cluster| summary(cluster, 0).1 == true);
+    expect_healing(&mut cluster);
     cluster.wait("a checkpoint", |cluster| {
         cluster.put("checkpoint", "value=1");
         cluster.members.iter().all(|member| member.log_text().contains("wrote a checkpoint"))
