@@ -1,7 +1,6 @@
 //! Alarms for the operator. `/health` and the metrics show them. The code that raises an alarm also
 //! logs it.
 
-use crate::member::peers::quorum::LostQuorum;
 use crate::member::{Alarm, BackendError, ServerError};
 use crate::replica::{AlarmKind, Failure, LowSpace, RaftStatus, RaisedAlarm};
 use crate::store::{NODE_BYTES, Store};
@@ -42,6 +41,15 @@ pub(crate) struct Alarms {
     pub found_leader: SetOnce<()>,
     /// What the last survey has shown about a missing quorum.
     pub lost_quorum: ArcSwap<LostQuorum>,
+}
+
+/// Why there is no quorum, and the way out. Empty while there is a leader.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct LostQuorum {
+    /// The names and peer URLs of the voters without which there is none.
+    pub awaited_voters: Vec<String>,
+    /// The name of the member that an operator could recover.
+    pub survivor: Option<String>,
 }
 
 impl Alarms {

@@ -44,6 +44,7 @@ mod failure;
 mod fatal;
 mod handover;
 mod health;
+mod input;
 mod leader;
 mod log;
 mod membership;
@@ -68,18 +69,18 @@ pub use config::{Recovered, ReplicaConfig};
 pub use core::Replica;
 pub use core::snapshots::DroppedKeys;
 pub use effects::{
-    Effect, Effects, Input, LogRead, LogWrite, Outgoing, RaftStatus, Reply, SnapshotToSend, Token,
-    WakeThresholds,
+    Effect, Effects, LogRead, LogWrite, Outgoing, RaftStatus, Reply, SnapshotToSend, Token, WakeThresholds,
 };
 pub use failure::Failure;
 pub use fatal::FatalError;
 pub use handover::placement::HandoverReason;
 pub use health::probation::Probation;
+pub use input::Input;
 pub use log::latency::DiskHealth;
 pub use log::position::LogPosition;
 pub use log::replay::Replay;
 pub(crate) use membership::healing::places::gives_way;
-pub use participation::recovery::Successor;
+pub use participation::recovery_watch::Successor;
 pub use participation::verdict::{Participation, ParticipationChange, Problem, Split, SplitSign};
 pub use state::State;
 pub use state::alarms::{AlarmKind, RaisedAlarm};

@@ -7,7 +7,7 @@ use crate::proto::state::{Member, StandbyKind};
 use crate::replica::config::Recovered;
 use crate::replica::log::position::LogPosition;
 use crate::replica::node::RaftNode;
-use crate::replica::participation::recovery::later_recovery;
+use crate::replica::participation::recovery_watch::later_recovery;
 use crate::replica::participation::verdict::claim;
 use crate::replica::state::State;
 use crate::replica::state::lineage::FOUNDINGS_VERSION;

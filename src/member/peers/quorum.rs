@@ -1,21 +1,13 @@
 //! Tells the operator for which voters a member without a leader waits.
 
 use super::participation::RECOVERY;
+use crate::member::alarms::LostQuorum;
 use crate::proto::peer::Report;
 use crate::proto::state::Member;
 use crate::replica::{Obstacle, Replica};
 
 /// A round takes about two seconds with the default heartbeat interval.
 const ROUNDS_PER_WARNING: u32 = 5;
-
-/// Why there is no quorum, and the way out. Empty while there is a leader.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LostQuorum {
-    /// The names and peer URLs of the voters without which there is none.
-    pub awaited_voters: Vec<String>,
-    /// The name of the member that an operator could recover.
-    pub survivor: Option<String>,
-}
 
 /// Number of consecutive surveys of the other members without a leader.
 #[derive(Default)]

@@ -3,7 +3,8 @@
 use crate::proto::command::request::Body;
 use crate::proto::command::{Announce, EnableVersion, MigrationStep, Write};
 use crate::replica::core::Replica;
-use crate::replica::effects::{Input, Token};
+use crate::replica::effects::Token;
+use crate::replica::input::Input;
 use crate::replica::log::position::LogPosition;
 use crate::replica::participation::verdict::{Participation, SplitSign};
 use crate::replica::state::{auth, codec, codec_v3, conf_change};

@@ -2,7 +2,8 @@
 
 use crate::proto::peer::{Recoveries, Report};
 use crate::replica::core::Replica;
-use crate::replica::participation::recovery::{Successor, Survey};
+use crate::replica::participation::recovery::Survey;
+use crate::replica::participation::recovery_watch::Successor;
 use crate::replica::participation::verdict::{Participation, ParticipationChange, Problem, Split, SplitSign};
 use crate::replica::state::members::Roster;
 use crate::replica::survivors::{self, Obstacle, Survivors};
