@@ -5,15 +5,9 @@
 
 use super::data_dir::take_lock;
 use super::error::{IoContext as _, StorageError};
+use super::layout::{BEFORE_RECOVERY_PREFIX as PREFIX, recovery_number};
 use super::{files, log_dir};
 use std::path::{Path, PathBuf};
-
-const PREFIX: &str = "before-recovery-";
-
-/// Returns the number of a directory that this module has created.
-pub(super) fn number_of(name: &str) -> Option<u32> {
-    name.strip_prefix(PREFIX)?.parse().ok()
-}
 
 /// The data directories that were moved aside, newest first.
 pub(crate) fn before_recoveries(data_dir: &Path) -> Vec<PathBuf> {
@@ -22,7 +16,7 @@ pub(crate) fn before_recoveries(data_dir: &Path) -> Vec<PathBuf> {
 
 fn numbers(data_dir: &Path) -> Vec<u32> {
     let names = files::names(data_dir).unwrap_or_default();
-    let mut numbers: Vec<u32> = names.iter().filter_map(|name| number_of(name)).collect();
+    let mut numbers: Vec<u32> = names.iter().filter_map(|name| recovery_number(name)).collect();
     numbers.sort_unstable();
     numbers
 }

@@ -10,7 +10,7 @@ use super::error::StorageError;
 use super::identity::Identity;
 use super::log_damage::files_with_suffix;
 use super::log_dir::{self, LogDir};
-use super::{access, before_recovery, fence, files};
+use super::{access, fence, files};
 
 /// The name of the backup in the directory that `etcdctl backup` writes. That can become a data directory.
 pub(crate) const BACKUP_NAME: &str = "quorate-backup.gz";
@@ -27,6 +27,14 @@ pub(super) const ASIDE_SUFFIX: &str = ".etcd";
 
 /// `quorate swap back` moves the files of a member to a directory with this name and a number.
 pub(super) const RETIRED_PREFIX: &str = "quorate-";
+
+/// The same for a member that has given way to a recovered one.
+pub(super) const BEFORE_RECOVERY_PREFIX: &str = "before-recovery-";
+
+/// Returns the number in the name of such a directory.
+pub(super) fn recovery_number(name: &str) -> Option<u32> {
+    name.strip_prefix(BEFORE_RECOVERY_PREFIX)?.parse().ok()
+}
 
 /// Finds a file or directory of an etcd, also if it was set aside.
 pub(crate) fn etcd_path(parent: &Path, name: &str) -> PathBuf {
@@ -152,7 +160,7 @@ pub(crate) fn find_etcd(data_dir: &Path, wal_dir: Option<&Path>) -> Option<(Path
 /// Where the files of a member are if `-data-dir` names the parent of a data directory, or `member/` itself.
 fn wrong_levels(data_dir: &Path) -> impl Iterator<Item = PathBuf> {
     let mut children = files::names(data_dir).unwrap_or_default();
-    children.retain(|name| before_recovery::number_of(name).is_none());
+    children.retain(|name| recovery_number(name).is_none());
     children.into_iter().map(|child| data_dir.join(child).join("member")).chain([data_dir.to_owned()])
 }
 
@@ -170,7 +178,7 @@ fn unrelated_files(dir: &Path, known: &[&str], log: &Path, audience: Audience) -
     let is_own = |name: &str| {
         known.contains(&name)
             || name.strip_prefix(RETIRED_PREFIX).is_some_and(|number| number.parse::<u32>().is_ok())
-            || before_recovery::number_of(name).is_some()
+            || recovery_number(name).is_some()
             || name == files::LOST_FOUND
             || name.ends_with(files::TMP_SUFFIX)
             || log.starts_with(absolute.join(name))
