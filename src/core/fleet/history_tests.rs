@@ -76,6 +76,11 @@ fn a_leader_asks_the_machines_of_its_list_that_do_not_follow_it() {
         lineage: at(&[FIRST], 100, 2),
         followers: Some(vec!["own".into(), "a".into()]),
     };
+    // It has not run for a minute, so it may have been deposed.
+    for seconds in [54, 56, 58] {
+        let action = machine.step(Duration::from_secs(seconds), Event::Woke(Some(own.clone())));
+        assert!(matches!(action, Action::Pause(_)), "{action:?}");
+    }
     assert!(matches!(machine.step(now, Event::Woke(Some(own))), Action::ReadToken { .. }));
     let Action::Ask(question) = machine.step(now, Event::Token(Ok(Token::Open))) else {
         panic!("it does not ask")

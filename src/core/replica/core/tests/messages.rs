@@ -209,7 +209,7 @@ fn invalid_messages_of_a_leader_are_ignored() {
 fn a_leader_ignores_invalid_acknowledgements() {
     let mut state = founding();
     state.membership = raft::eraftpb::ConfState::from((vec![1], vec![2]));
-    let mut replica = start_founding(state);
+    let mut replica = start_only_voter(state);
     persist(&mut replica);
     assert!(replica.status().leads);
     let term = replica.status().term;
@@ -361,7 +361,7 @@ fn leader_of_a_standby() -> Replica {
     let infos = (1..=2).map(|id| (id, MemberInfo { standby: id == 2, ..MemberInfo::default() }));
     let mut state = State::founding(7, infos.collect(), LIMITS);
     state.membership = raft::eraftpb::ConfState::from((vec![1], vec![2]));
-    let mut replica = start_founding(state);
+    let mut replica = start_only_voter(state);
     confirm(&mut replica, MS);
     acknowledge_all(&mut replica);
     confirm(&mut replica, MS);
@@ -382,7 +382,7 @@ fn acknowledge_all(replica: &mut Replica) {
 fn a_learner_gets_its_vote_without_another_write() {
     let mut state = founding();
     state.membership = raft::eraftpb::ConfState::from((vec![1], vec![2]));
-    let mut replica = start_founding(state);
+    let mut replica = start_only_voter(state);
     persist(&mut replica);
     replica.flush(MS).unwrap();
     acknowledge_all(&mut replica);
@@ -485,4 +485,11 @@ fn renewals_share_an_entry_after_a_delay_or_with_another_write() {
     assert_eq!(entries(&net), before + 3);
     net.step(leader, set(None));
     assert_eq!(entries(&net), before + 4);
+}
+
+/// Starts the only voter of a cluster with a standby. It would otherwise wait for its first survey.
+fn start_only_voter(state: State) -> Replica {
+    let mut replica = start_founding(state);
+    replica.node.raw_mut().campaign().unwrap();
+    replica
 }
