@@ -58,7 +58,6 @@ pub(super) enum Purpose {
     /// It runs as its data and its settings say.
     Run,
     /// Its cluster is full, so the daemon first forwards its clients until it has a place.
-    #[cfg_attr(not(feature = "server"), expect(dead_code, reason = "an embedded member cannot forward"))]
     Forward,
     /// It continues without the other members. This order is never stored, so it cannot act twice.
     Recover,
