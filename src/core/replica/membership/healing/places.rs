@@ -6,7 +6,7 @@
 //! The leader drops that standby just before it adds the machine. Other members use the same rule to tell
 //! whether it is worth asking the leader.
 //!
-//! A full cluster can exceed its limit, by at most one standby one machine for each voter, and the machines of its list.
+//! A full cluster can exceed its limit by at most one standby, one machine for each voter, and the machines of its list.
 
 use crate::proto::command::{HealingReason, Newcomer};
 use crate::proto::peer::Outlook;
