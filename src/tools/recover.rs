@@ -59,7 +59,7 @@ impl Tool for Args {
 
 impl Args {
     fn find_data_dir(&self) -> Result<PathBuf, Failure> {
-        // Without the right to look into a directory, the check below says so.
+        // `inspect` reports a directory that this user may not write.
         let usual = || USUAL_DIRS.iter().map(PathBuf::from).find(|dir| dir.exists());
         let dir = self.data_dir.clone().or_else(usual).ok_or("name the data directory of the member")?;
         storage::inspect(&dir, None, Audience::Operator)?;
