@@ -224,6 +224,8 @@ def without_healing(ctx):
     write(survivor, KEY)
     for member in lost:
         member.kill()
+    # As long as it leads, the survivor would pass its entries on.
+    named_survivor(ctx, [survivor])
     behind.start()
     wait_for_status(ctx, behind, f"`quorate recover` on {survivor.name}")
     expect(named_survivor(ctx, members) is survivor, "the members name different survivors")
