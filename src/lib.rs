@@ -118,6 +118,7 @@ pub mod legacy;
 mod limits;
 mod logging;
 mod member;
+mod names;
 mod proto;
 mod server;
 mod setting;

@@ -26,7 +26,7 @@ pub struct TransportConfig {
     pub renewal_interval: Duration,
     /// How long the connections may continue with the old certificates after a reload.
     pub reload_delay: Duration,
-    /// Timeout for opening a connection, including name resolution and the TLS handshake.
+    /// Timeout for opening a connection, including the TLS handshake. The look-up of a name gets as long.
     pub connect_timeout: Duration,
     /// Timeout for the answer of a peer to a handshake.
     pub handshake_timeout: Duration,

@@ -1,11 +1,17 @@
 //! Opens connections to peers, and checks which member answers.
 
 use std::error::Error as _;
+use std::future::ready;
 use std::io;
 use std::iter::successors;
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::http::Uri;
+use futures_util::TryFutureExt as _;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::rt::TokioIo;
 use prost::Message as _;
 use tokio::net::TcpStream;
@@ -13,13 +19,14 @@ use tokio::time::timeout;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
-use tower::service_fn;
+use tower::{ServiceExt as _, service_fn};
 
 use super::config::TransportConfig;
 use super::handshake::{self, status_text};
 use super::keys::{Challenge, Purpose, signer};
-use super::logging::error_text;
+use super::logging::{error_text, one_line};
 use super::shared::Shared;
+use crate::names;
 use crate::proto::peer::peer_client::PeerClient;
 use crate::proto::peer::{IdentifyRequest, IdentifyResponse, Identity};
 use crate::proto::state::Member;
@@ -176,24 +183,22 @@ pub(super) async fn dial(url: &str, config: &TransportConfig) -> Result<Channel,
     let endpoint = Endpoint::from_shared(target).map_err(|error| format!("{url:?} is not a URL: {error}"))?;
     let endpoint = endpoint
         .connect_timeout(config.connect_timeout)
-        .tcp_nodelay(true)
         .http2_keep_alive_interval(config.ping_interval)
         .keep_alive_timeout(config.ping_timeout)
         .keep_alive_while_idle(true);
     let scheme = endpoint.uri().scheme_str();
     let tls = if scheme == Some("https") { &config.tls } else { &config.secret };
+    let place = match path {
+        Some(path) => Place::Socket(path),
+        None => Place::resolve(endpoint.uri(), config.connect_timeout).await?,
+    };
     let connected = match (scheme, tls) {
-        (Some("http"), None) => match path {
-            Some(path) => {
-                let connect =
-                    |path: String| async move { unix_socket::connect(&path).await.map(TokioIo::new) };
-                endpoint.connect_with_connector(service_fn(move |_| connect(path.clone()))).await
-            }
-            None => endpoint.connect().await,
-        },
+        (Some("http"), None) => {
+            endpoint.connect_with_connector(service_fn(move |url| place.clone().open(url).map_ok(TokioIo::new))).await
+        }
         (Some("http" | "https"), Some(tls)) => {
             let tls = tls.clone();
-            let connector = service_fn(move |url| connect_with_tls(tls.clone(), url, path.clone()));
+            let connector = service_fn(move |url| connect_with_tls(tls.clone(), url, place.clone()));
             endpoint.connect_with_connector(connector).await
         }
         (Some("https"), None) => return Err("this member has no -peer-cert-file".to_owned().into()),
@@ -208,21 +213,38 @@ pub(super) async fn dial(url: &str, config: &TransportConfig) -> Result<Channel,
     })
 }
 
-/// With `path`, the host of the URL is only the name in the certificate.
-async fn connect_with_tls(
-    tls: Arc<TlsPort>,
-    url: Uri,
-    path: Option<String>,
-) -> io::Result<TokioIo<SecureStream>> {
-    let host = host(&url).unwrap_or_default();
-    let socket = if let Some(path) = path {
-        unix_socket::connect(&path).await?
-    } else {
-        let socket = TcpStream::connect((host, url.port_u16().unwrap_or(443))).await?;
-        socket.set_nodelay(true)?;
-        socket
-    };
-    tls.connect(host, socket).await.map(TokioIo::new)
+/// Where a URL leads.
+#[derive(Clone)]
+enum Place {
+    /// The path of a Unix socket. The host of the URL is only the name in the certificate.
+    Socket(String),
+    Addresses(Vec<SocketAddr>),
+}
+
+impl Place {
+    async fn resolve(url: &Uri, patience: Duration) -> Result<Self, String> {
+        // The connector adds the port.
+        let addresses = names::resolve(host(url).unwrap_or_default(), 0, patience).await;
+        addresses.map(Self::Addresses).map_err(|error| one_line(&error.to_string()))
+    }
+
+    /// Tries both families of addresses at nearly the same time.
+    async fn open(self, url: Uri) -> io::Result<TcpStream> {
+        let addresses = match self {
+            Self::Socket(path) => return unix_socket::connect(&path).await,
+            Self::Addresses(addresses) => addresses,
+        };
+        let resolver = service_fn(move |_: Name| ready(io::Result::Ok(addresses.clone().into_iter())));
+        let mut connector = HttpConnector::new_with_resolver(resolver);
+        connector.enforce_http(false);
+        connector.set_nodelay(true);
+        connector.oneshot(url).await.map(TokioIo::into_inner).map_err(io::Error::other)
+    }
+}
+
+async fn connect_with_tls(tls: Arc<TlsPort>, url: Uri, place: Place) -> io::Result<TokioIo<SecureStream>> {
+    let socket = place.open(url.clone()).await?;
+    tls.connect(host(&url).unwrap_or_default(), socket).await.map(TokioIo::new)
 }
 
 /// Returns the host of a URL, without the brackets of an IPv6 address.

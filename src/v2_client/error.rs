@@ -110,6 +110,7 @@ impl EndpointError {
         let host = url.host_str().unwrap_or("");
         let port = url.port_or_known_default().unwrap_or(0);
         let text = match io {
+            _ if error.is_dns() && error.is_timeout() => format!("dial tcp: lookup {host}: i/o timeout"),
             _ if error.is_dns() => format!("dial tcp: lookup {host}: no such host"),
             _ if error.is_connect() && error.is_timeout() => format!("dial tcp {host}:{port}: i/o timeout"),
             Some(io) if error.is_connect() => format!("dial tcp {host}:{port}: connect: {}", go_text(io)),

@@ -1,5 +1,6 @@
 //! The underlying HTTP clients: one for http, one for https.
 
+use crate::names::Resolver;
 use crate::tls::ClientTls;
 use std::time::Duration;
 
@@ -10,6 +11,9 @@ const KEEPALIVE: Duration = Duration::from_secs(15);
 /// time to try another one, and enough for a second attempt if a packet is lost.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 
+/// Ends before [`CONNECT_TIMEOUT`], so that the error names the look-up.
+const LOOK_UP_TIMEOUT: Duration = Duration::from_millis(1400);
+
 /// Settings for all connections to a cluster.
 pub(crate) fn configure(builder: reqwest::ClientBuilder) -> reqwest::ClientBuilder {
     builder
@@ -17,6 +21,7 @@ pub(crate) fn configure(builder: reqwest::ClientBuilder) -> reqwest::ClientBuild
         .no_proxy()
         .http1_only()
         .connect_timeout(CONNECT_TIMEOUT)
+        .dns_resolver(Resolver(LOOK_UP_TIMEOUT))
         .tcp_keepalive(KEEPALIVE)
         .tcp_keepalive_interval(KEEPALIVE)
         .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))

@@ -3,8 +3,9 @@
 use super::founder::Founder;
 use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, ProofKey, Proved};
 use crate::fleet::{Event, JoinAnswer, JoinRequest, NoAnswer, Question};
+use crate::names;
 use crate::server::config::{Config, HttpUrl};
-use crate::server::start::peer_client::{PeerClient, REQUEST_TIMEOUT, read_body};
+use crate::server::start::peer_client::{PeerClient, read_body};
 use crate::server::tls::TlsPorts;
 use crate::text::printable;
 use arc_swap::ArcSwapOption;
@@ -14,10 +15,10 @@ use futures_util::stream::FuturesUnordered;
 use rand::seq::SliceRandom as _;
 use reqwest::StatusCode;
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::lookup_host;
 use tokio::time::timeout;
 
 /// The next member is asked after this time without an answer. Many addresses may belong to dead machines.
@@ -57,6 +58,8 @@ enum Reply {
 struct Answers {
     best: Option<(String, JoinAnswer)>,
     failures: NoAnswer,
+    /// Why a name in `peers` was not asked. Its first look-up has not ended.
+    unasked: Option<String>,
 }
 
 impl JoinClient {
@@ -85,6 +88,14 @@ impl JoinClient {
         let mut answers = Answers::default();
         let limit = question.limit.unwrap_or(Duration::MAX);
         _ = timeout(limit, Box::pin(self.ask_in_turn(&question, &mut answers))).await;
+        // That name may lead to the machines with the data, so the others must not found a cluster yet.
+        if let Some(reason) = &answers.unasked {
+            let failures = &mut answers.failures;
+            for url in std::mem::take(&mut failures.empty) {
+                failures.reasons.retain(|known| !known.starts_with(&format!("{url}: ")));
+                failures.reasons.push(format!("{url}: it has no cluster yet, but {reason}"));
+            }
+        }
         let Some((url, answer)) = answers.best else { return Event::Unanswered(answers.failures) };
         Event::Answered { url, answer: Box::new(answer), paths: BTreeMap::new() }
     }
@@ -92,7 +103,18 @@ impl JoinClient {
     async fn ask_in_turn(&self, question: &Question, answers: &mut Answers) {
         let mut contacts: Vec<Contact> = question.urls.iter().map(|url| (url.clone(), None)).collect();
         if question.with_peers {
-            contacts.extend(join_all(self.peers.iter().map(resolve)).await.into_iter().flatten());
+            let resolve = |url| names::resolve(HttpUrl::host(url), HttpUrl::port(url), NEXT_AFTER);
+            for (url, found) in self.peers.iter().zip(join_all(self.peers.iter().map(resolve)).await) {
+                match found {
+                    Ok(found) => contacts.extend(found.into_iter().map(|address| (url.to_string(), Some(address)))),
+                    Err(error) => {
+                        answers.failures.reasons.push(format!("{url}: {error}"));
+                        if error.kind() == io::ErrorKind::TimedOut {
+                            answers.unasked = Some(error.to_string());
+                        }
+                    }
+                }
+            }
         }
         contacts.shuffle(&mut rand::rng());
 
@@ -185,14 +207,6 @@ impl JoinClient {
             return Err("it does not know the discovery token".to_owned());
         }
         serde_json::from_slice(body).map(Reply::Answer).map_err(|error| error.to_string())
-    }
-}
-
-/// Returns one contact for each address of the host. If the lookup fails, the request reports why.
-async fn resolve(url: &HttpUrl) -> Vec<Contact> {
-    match timeout(REQUEST_TIMEOUT, lookup_host(url.listen_address())).await {
-        Ok(Ok(addresses)) => addresses.map(|address| (url.to_string(), Some(address))).collect(),
-        _ => vec![(url.to_string(), None)],
     }
 }
 

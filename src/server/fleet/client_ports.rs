@@ -3,6 +3,7 @@
 //! With a cluster secret, clients without TLS go through a tunnel to the peer port instead.
 
 use crate::fleet::{AnsweredMember, ClientPath};
+use crate::names;
 use crate::server::config::{Config, HttpUrl};
 use crate::server::tls::TlsPorts;
 use crate::tcp::tune;
@@ -160,7 +161,7 @@ impl ClientPorts {
             }
             let connect = |url| {
                 Box::pin(async move {
-                    io::Result::Ok((TcpStream::connect(HttpUrl::listen_address(url)).await?, url))
+                    io::Result::Ok((names::connect(HttpUrl::host(url), HttpUrl::port(url), limit).await?, url))
                 })
             };
             select_ok(urls.iter().map(connect)).await.map(|(connected, _)| connected)
