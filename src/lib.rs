@@ -108,6 +108,7 @@
 
 #[macro_use]
 mod crash;
+mod addressee;
 
 mod discovery;
 mod embed;

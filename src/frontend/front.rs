@@ -8,9 +8,12 @@ use super::{admin, port, v2};
 use crate::member::{BackendError, Handle, View};
 use crate::setting::Audience;
 use crate::tls::{Listener, TlsPort, Tunnel};
+use axum::body::Body;
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt as _};
+use hyper::{Request, Response};
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::net::UnixListener;
 use tokio::sync::mpsc;
@@ -46,6 +49,11 @@ impl Front {
     /// The document of `/v2/status`.
     pub(crate) fn status(&self) -> Bytes {
         admin::member_status::document(&self.0)
+    }
+
+    /// Answers a request that another member has passed on. See [`port::passed::answer`].
+    pub(crate) async fn answer(&self, target: &str, request: Request<Body>, address: IpAddr) -> Option<Response<Bytes>> {
+        port::passed::answer(&self.0, target, request, address).await
     }
 
     pub(crate) async fn metrics(&self) -> String {

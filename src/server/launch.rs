@@ -30,7 +30,6 @@ use crate::tls::{Listener, TlsPort};
 use crate::transfer::migration;
 use crate::transport::{Transport, TransportConfig};
 use axum::Router;
-use axum::routing::get;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -152,6 +151,7 @@ impl Server {
             founder,
             first_settings.is_some(),
         ));
+        let questions = peer_routes::questions(front.clone(), tokio::runtime::Handle::current());
         let transport = {
             let _core = core.enter();
             let listeners = register_listeners(ports.peers).map_err(StartError::Thread)?;
@@ -164,9 +164,7 @@ impl Server {
                 retired_incarnations: takeover::retired_incarnations(&data_dir)?,
                 ..transport_config
             };
-            let (inbox, front) = (Arc::new(started.inbox), front.clone());
-            let own_status = get(async move || front.status());
-            Transport::start(started.identity, listeners, inbox, routes, own_status, transport_config)
+            Transport::start(started.identity, listeners, Arc::new(started.inbox), routes, questions, transport_config)
         };
         started.peers.start(transport);
         started.peers.set_hints(addresses::initial_cluster(&config, &handle.summary().members));

@@ -1,17 +1,23 @@
-//! Plain HTTP routes of the peer port, for tools and for joining members. They are read-only,
+//! Plain HTTP routes of the peer port. Those for tools and for joining members are read-only,
 //! because requests are not authenticated.
 
-use crate::frontend;
+use crate::frontend::{self, Front};
 use crate::member::handle::Handle;
 use crate::server::start::join::CLUSTER_ID_HEADER;
+use crate::transport::{REQUEST_PREFIX, STATUS_PATH};
 use axum::Router;
-use axum::extract::{Path, State};
+use axum::body::Body;
+use axum::extract::{ConnectInfo, Path, Request, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{get, post};
+use axum::routing::{any, get, post};
 use bytes::Bytes;
 use serde_json::json;
+use std::net::SocketAddr;
+use tokio::runtime;
+use tokio::task::JoinSet;
+use tracing::Instrument as _;
 
 pub(crate) fn routes(handle: Handle) -> Router {
     Router::new()
@@ -23,6 +29,24 @@ pub(crate) fn routes(handle: Handle) -> Router {
         .fallback(not_for_clients)
         .with_state(handle)
         .merge(etcd_leader_routes())
+}
+
+/// The routes by which other members ask this one on behalf of their clients. `clients` is the runtime of the client port.
+pub(super) fn questions(front: Front, clients: runtime::Handle) -> Router {
+    let own = front.clone();
+    let answer = async move |ConnectInfo(address): ConnectInfo<SocketAddr>, request: Request| {
+        let target = request.uri().path_and_query().and_then(|target| target.as_str().strip_prefix(REQUEST_PREFIX));
+        let target = target.unwrap_or_default().to_owned();
+        // The thread of the consensus must not do this work. A `JoinSet` aborts it if the caller gives up.
+        let mut task = JoinSet::new();
+        let work = async move { Box::pin(front.answer(&target, request, address.ip())).await };
+        task.spawn_on(work.in_current_span(), &clients);
+        let response = task.join_next().await.and_then(|ended| ended.ok()?);
+        response.map(|response| response.map(Body::from)).ok_or(StatusCode::PAYLOAD_TOO_LARGE)
+    };
+    Router::new()
+        .route(STATUS_PATH, get(async move || own.status()))
+        .route(&format!("{REQUEST_PREFIX}/{{*path}}"), any(answer))
 }
 
 /// The routes to which an etcd forwards requests for its leader. During a swap, that address may already

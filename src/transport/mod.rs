@@ -114,8 +114,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
+use axum::http::{Request, Response};
 use axum::middleware::from_fn_with_state;
-use axum::routing::MethodRouter;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
@@ -133,6 +133,7 @@ pub use keys::MemberKey;
 pub(crate) use serve::Certified;
 pub use stats::{PeerStats, RoundTrips};
 pub use status::StatusAnswer;
+pub(crate) use status::{REQUEST_PREFIX, STATUS_PATH};
 
 use crate::proto::peer::Report;
 use crate::proto::peer::peer_server::PeerServer;
@@ -180,7 +181,7 @@ pub(crate) fn serve_routes(listeners: Vec<Listener>, routes: Router, config: Tra
 
 impl Transport {
     /// Serves the peer protocol and the `extra` routes on `listeners` until [`Self::shutdown`].
-    /// `own_status` answers the [`Self::status_of`] of other members.
+    /// Only members may use the routes in `questions`, which answer their [`Self::status_of`] and [`Self::pass`].
     ///
     /// # Panics
     /// If it is called outside of a tokio runtime.
@@ -189,7 +190,7 @@ impl Transport {
         listeners: Vec<Listener>,
         inbox: Arc<dyn Inbox>,
         extra: Router,
-        own_status: MethodRouter,
+        questions: Router,
         config: TransportConfig,
     ) -> Self {
         let shared = Arc::new(Shared::new(identity, inbox, config.clone()));
@@ -199,10 +200,9 @@ impl Transport {
             .max_decoding_message_size(config.message_bytes.saturating_add(MESSAGE_OVERHEAD));
         let small_requests =
             PeerServer::new(Service(inbound.clone())).max_decoding_message_size(SMALL_REQUEST_BYTES_MAX);
-        let member_routes = Router::new()
+        let member_routes = questions
             .route_service("/quorate.peer.Peer/Offer", small_requests.clone())
             .route_service("/quorate.peer.Peer/{*method}", streams)
-            .route(status::PATH, own_status)
             .route_layer(from_fn_with_state(inbound.clone(), require_member));
         let router = extra.route_service("/quorate.peer.Peer/Identify", small_requests).merge(member_routes);
         let (stop, stopped) = watch::channel(false);
@@ -255,7 +255,16 @@ impl Transport {
     /// The reason why the peer has not answered.
     pub async fn status_of(&self, id: u64) -> StatusAnswer {
         let peer = self.0.peers.current().get(&id).cloned().ok_or("this member does not list it")?;
-        peer.status.ask(&peer.verifier, self.0.shared.config.handshake_timeout).await
+        peer.questions.status(&peer.verifier, self.0.shared.config.handshake_timeout).await
+    }
+
+    /// Passes the request of a client to a peer, and returns its whole response.
+    ///
+    /// # Errors
+    /// The reason why the peer has not answered.
+    pub async fn pass(&self, id: u64, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
+        let peer = self.0.peers.current().get(&id).cloned().ok_or("this member does not list it")?;
+        peer.questions.pass(&peer.verifier, request).await
     }
 
     /// Queues messages for a peer. Does nothing if `to` is not a peer. Never blocks.

@@ -31,7 +31,7 @@ use super::outbox::{Lane, Outbox, URGENT_HEADER};
 use super::shared::{Shared, lock};
 use super::snapshot::sender::SnapshotTask;
 use super::stats::{Counters, PeerStats};
-use super::status::StatusQuestions;
+use super::status::Questions;
 use super::verify::{Addresses, Verifier};
 use crate::proto::peer::peer_client::PeerClient;
 use crate::proto::peer::{Frame, Receipt};
@@ -64,7 +64,7 @@ pub(super) struct Peer {
     pub(super) demand: Demand,
     pub(super) counters: Counters,
     pub(super) snapshot: SnapshotTask,
-    pub(super) status: StatusQuestions,
+    pub(super) questions: Questions,
     pub(super) verifier: Arc<Verifier>,
 }
 
@@ -98,7 +98,7 @@ impl Peer {
             demand,
             counters: Counters::default(),
             snapshot: SnapshotTask::default(),
-            status: StatusQuestions::default(),
+            questions: Questions::default(),
             verifier,
         })
     }

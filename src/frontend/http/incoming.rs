@@ -14,6 +14,8 @@ use tonic::Status;
 pub(crate) enum Incoming {
     Http1(hyper::body::Incoming),
     Http2(BoxBody<Bytes, Status>, Arc<dyn StreamWindow>),
+    /// Of a request that another member has passed on.
+    Empty,
 }
 
 /// The flow control of a stream of HTTP/2.
@@ -29,7 +31,7 @@ impl Incoming {
     /// `None` for HTTP/1.1, where the socket holds the client back.
     pub(crate) fn window(&self) -> Option<&dyn StreamWindow> {
         match self {
-            Self::Http1(_) => None,
+            Self::Http1(_) | Self::Empty => None,
             Self::Http2(_, window) => Some(&**window),
         }
     }
@@ -50,6 +52,7 @@ impl Body for Incoming {
         match self.get_mut() {
             Self::Http1(body) => Pin::new(body).poll_frame(context).map_err(|_| Broken),
             Self::Http2(body, _) => Pin::new(body).poll_frame(context).map_err(|_| Broken),
+            Self::Empty => Poll::Ready(None),
         }
     }
 
@@ -57,6 +60,7 @@ impl Body for Incoming {
         match self {
             Self::Http1(body) => body.is_end_stream(),
             Self::Http2(body, _) => body.is_end_stream(),
+            Self::Empty => true,
         }
     }
 
@@ -64,6 +68,7 @@ impl Body for Incoming {
         match self {
             Self::Http1(body) => body.size_hint(),
             Self::Http2(body, _) => body.size_hint(),
+            Self::Empty => SizeHint::with_exact(0),
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Passes each request to its handler.
 
+use super::other_member::Wanted;
 use super::rights;
 use crate::frontend::admin::web::handler as web_page;
 use crate::frontend::admin::{archive, healing, limits, requests, undo, v3_lists};
@@ -116,8 +117,12 @@ async fn respond_to(
     if !is_for_keys {
         connection.describe_request(name, b"", Instant::now());
     }
+    let wanted = Wanted::of_request(app, &route, request, connection);
     let mut response = match route {
         Ok(Route::Keys(key)) => keys::handle(app, key, request, connection).await,
+        Ok(_) if wanted.is_some_and(|wanted| wanted.is_other) => {
+            Box::pin(wanted.expect("the guard has checked it").respond(app, request, connection)).await
+        }
         Ok(Route::Members(route)) => Box::pin(members::handle(app, route, request, connection)).await,
         Ok(Route::Machines) => members::machines(app),
         Ok(Route::Leader) => legacy::leader(app),
@@ -166,6 +171,9 @@ async fn respond_to(
     if !is_for_keys {
         app.counters.count_route(name, response.status());
     }
+    if let Some(wanted) = wanted {
+        wanted.confirm(&mut response);
+    }
     if !request.body().is_end_stream() && !response.headers().contains_key(CONNECTION) {
         // The handler did not need the body, but the next request comes after it.
         if Box::pin(request_body::read(app, request, app.config.max_body_bytes)).await.is_err() {
@@ -179,7 +187,6 @@ async fn respond_to(
 }
 
 /// Responds to a call of gRPC.
-#[cfg_attr(not(feature = "v3"), allow(unused_variables, clippy::unused_async, reason = "only v3 has calls"))]
 pub(super) async fn respond_to_call(
     app: &Arc<App>,
     request: Request<tonic::body::Body>,
@@ -191,10 +198,21 @@ pub(super) async fn respond_to_call(
             "this web page may not use the API; see -cors",
         ));
     }
-    #[cfg(feature = "v3")]
-    return v3::grpc::respond(app, request, connection).await;
-    #[cfg(not(feature = "v3"))]
-    grpc_status::response(&Status::unimplemented("this program has no v3 API"))
+    let wanted = Wanted::of_call(app, &request, connection);
+    let mut response = match wanted.filter(|wanted| wanted.is_other) {
+        Some(other) => {
+            let answer = Box::pin(other.call(app, request, connection)).await;
+            answer.unwrap_or_else(|status| grpc_status::response(&status))
+        }
+        #[cfg(feature = "v3")]
+        None => v3::grpc::respond(app, request, connection).await,
+        #[cfg(not(feature = "v3"))]
+        None => grpc_status::response(&Status::unimplemented("this program has no v3 API")),
+    };
+    if let Some(wanted) = wanted {
+        wanted.confirm(&mut response);
+    }
+    response
 }
 
 /// Serves a connection that has become a WebSocket.

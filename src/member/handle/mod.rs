@@ -29,6 +29,8 @@ use super::peers::connections::Peers;
 use super::stats::ServerStats;
 use super::watch::WatchDispatcher;
 use arc_swap::ArcSwap;
+use bytes::Bytes;
+use hyper::{Request, Response};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -99,6 +101,11 @@ impl Handle {
     /// Asks another member for its `/v2/status`, through the peer port.
     pub(crate) async fn status_of(&self, id: u64) -> crate::transport::StatusAnswer {
         self.running().map_err(|error| error.to_string())?.peers.status_of(id).await
+    }
+
+    /// Passes the request of a client to another member, through the peer port.
+    pub(crate) async fn pass(&self, id: u64, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
+        self.running().map_err(|error| error.to_string())?.peers.pass(id, request).await
     }
 
     /// Returns why this member will never serve a request again, if that is so.

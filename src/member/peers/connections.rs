@@ -11,6 +11,7 @@ use crate::replica::{Input, Outgoing, State};
 use crate::transport::{self, PeerStats, RoundTrips, StatusAnswer, Transport};
 use arc_swap::ArcSwapOption;
 use bytes::Bytes;
+use hyper::{Request, Response};
 use raft::eraftpb::{Message, MessageType};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -72,6 +73,10 @@ impl Peers {
 
     pub(crate) async fn status_of(&self, id: u64) -> StatusAnswer {
         self.transport.load_full().ok_or("this member has no connections")?.status_of(id).await
+    }
+
+    pub(crate) async fn pass(&self, id: u64, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
+        self.transport.load_full().ok_or("this member has no connections")?.pass(id, request).await
     }
 
     pub(crate) fn send(&self, to: u64, mut outgoing: Outgoing) {

@@ -183,6 +183,7 @@ impl Member {
         // The status is the number of questions so far.
         let questions = Arc::new(AtomicUsize::new(1));
         let status = get(async move || questions.fetch_add(1, Ordering::Relaxed).to_string());
+        let status = Router::new().route(STATUS_PATH, status);
         let transport = Transport::start(identity, listeners, recorder.clone(), extra, status, config);
         Self { transport, events, recorder, address, scheme }
     }
