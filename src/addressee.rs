@@ -59,6 +59,15 @@ pub(crate) struct Way {
     pub(crate) addressee: Addressee,
 }
 
+#[cfg(feature = "server")]
+impl Way {
+    /// What the output of a command calls the member with this name: its URL, if that is enough.
+    pub(crate) fn label(&self, name: &str) -> String {
+        let Self { url, addressee } = self;
+        if addressee.shares_url { format!("{} via {url}", crate::text::printable(name)) } else { url.clone() }
+    }
+}
+
 /// Returns the ways to each member of a list, which has come from `endpoint`.
 ///
 /// There is none to a member that has never started, and none to a standby without client URLs, which may be gone.

@@ -1,5 +1,7 @@
 //! Errors of the client.
 
+use crate::addressee::{Addressee, NOT_ASKED};
+use reqwest::header::HeaderMap;
 use reqwest::{StatusCode, Url};
 use serde::Deserialize;
 use std::fmt;
@@ -85,6 +87,26 @@ impl EndpointError {
             text: format!("{endpoint} requires TLS: use a URL that begins with https://"),
             cause: None,
         })
+    }
+
+    /// The failure if a response is not that of the `addressee`; `None` if it is.
+    pub(super) fn from_other_member(
+        endpoint: &str,
+        addressee: Addressee,
+        status: StatusCode,
+        headers: &HeaderMap,
+        body: &[u8],
+    ) -> Option<Self> {
+        let text = if !addressee.has_answered(headers) {
+            NOT_ASKED.to_owned()
+        } else if status == StatusCode::BAD_GATEWAY {
+            let body: serde_json::Value = serde_json::from_slice(body).ok()?;
+            crate::text::printable(body["message"].as_str()?).into_owned()
+        } else {
+            return None;
+        };
+        let kind = FailureKind::Status(StatusCode::BAD_GATEWAY.as_u16());
+        Some(Self { endpoint: endpoint.to_owned(), kind, text, cause: None })
     }
 
     pub(super) fn timeout(endpoint: &str) -> Self {

@@ -18,8 +18,14 @@ pub(super) const JSON: &str = "application/json";
 impl Client {
     /// Lists the members of the cluster.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
+        Ok(self.list_members().await?.1)
+    }
+
+    /// Also returns the endpoint that has responded.
+    pub(super) async fn list_members(&self) -> Result<(String, Vec<Member>), Error> {
         let response = self.transport.execute(&Request::get("/v2/members")).await?;
-        Ok(decode::<MemberList>(&response)?.members)
+        let members = decode::<MemberList>(&response)?.members;
+        Ok((response.endpoint, members))
     }
 
     /// Returns the client URLs of the members. Unlike [`Client::members`], this works with etcd 0.4.
@@ -233,10 +239,9 @@ impl Client {
 
     /// Returns the endpoint that has responded, and the client URLs that the members have announced.
     pub(super) async fn announced_urls(&self) -> Result<(String, Vec<Url>), Error> {
-        let response = self.transport.execute(&Request::get("/v2/members")).await?;
-        let members = decode::<MemberList>(&response)?.members;
+        let (responded, members) = self.list_members().await?;
         let urls = members.iter().flat_map(|member| &member.client_urls).map(|url| parse_endpoint(url));
-        Ok((response.endpoint, urls.collect::<Result<_, _>>()?))
+        Ok((responded, urls.collect::<Result<_, _>>()?))
     }
 }
 

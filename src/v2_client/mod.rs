@@ -20,6 +20,8 @@
 
 mod auth;
 mod builder;
+#[cfg(feature = "server")]
+mod each_member;
 mod encode;
 mod endpoints;
 mod error;

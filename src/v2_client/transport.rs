@@ -7,6 +7,7 @@ use super::endpoints::Endpoints;
 use super::error::{EndpointError, Error, FailureKind};
 use super::http::{HttpResponse, Request, TracedRequest};
 use super::http_client::{plain_client, tls_client};
+use crate::addressee::{self, Addressee};
 use crate::tls::ClientTls;
 use bytes::{Bytes, BytesMut};
 use reqwest::Url;
@@ -38,6 +39,8 @@ pub(super) struct Settings {
     pub(super) credentials: Option<(String, String)>,
     pub(super) trace: Option<Trace>,
     pub(super) keys_prefix: Option<String>,
+    /// The member that must answer each request.
+    pub(super) addressee: Option<Addressee>,
 }
 
 impl Default for Settings {
@@ -49,6 +52,7 @@ impl Default for Settings {
             credentials: None,
             trace: None,
             keys_prefix: None,
+            addressee: None,
         }
     }
 }
@@ -70,6 +74,17 @@ impl Transport {
             tls: OnceLock::new(),
             settings,
         })
+    }
+
+    /// The same settings and connections, for a single member at this endpoint.
+    #[cfg(feature = "server")]
+    pub(super) fn of_member(&self, endpoint: Url, addressee: Addressee) -> Self {
+        Self {
+            endpoints: Endpoints::new([endpoint].into()),
+            plain: self.plain.clone(),
+            tls: self.tls.clone(),
+            settings: Settings { addressee: Some(addressee), ..self.settings.clone() },
+        }
     }
 
     /// Returns the path of a key's URL.
@@ -227,6 +242,9 @@ impl Transport {
         } else {
             self.client_for(url)?.request(method, url.clone())
         };
+        if let Some(addressee) = self.settings.addressee {
+            builder = builder.header(addressee::MEMBER, addressee::header_value(addressee.id));
+        }
         if let Some((content_type, text)) = &request.body {
             builder = builder.header(reqwest::header::CONTENT_TYPE, *content_type).body(text.clone());
         }
@@ -256,6 +274,11 @@ impl Transport {
             Err(error) => return Ok(Err(EndpointError::connection(endpoint, url, &error))),
         };
         if let Some(failure) = EndpointError::from_tls_server(endpoint, status, &body) {
+            return Ok(Err(failure));
+        }
+        if let Some(addressee) = self.settings.addressee
+            && let Some(failure) = EndpointError::from_other_member(endpoint, addressee, status, &headers, &body)
+        {
             return Ok(Err(failure));
         }
         let response = HttpResponse { endpoint: endpoint.to_owned(), status, headers, body, unfinished };

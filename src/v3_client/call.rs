@@ -1,5 +1,6 @@
 //! One call of a method.
 
+use crate::addressee::Addressee;
 use crate::proto::v3::etcdserverpb as pb;
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream, StreamExt as _};
@@ -41,6 +42,8 @@ pub(crate) struct Call {
     pub(crate) request: Bytes,
     /// If this is set, a watch asks for its revision at each change of it, and not at intervals.
     pub(crate) progress: Option<watch::Receiver<()>>,
+    /// The member that must answer, if that matters.
+    pub(crate) addressee: Option<Addressee>,
 }
 
 impl Call {
@@ -49,7 +52,7 @@ impl Call {
     }
 
     pub(crate) fn encoded(path: &'static str, kind: Kind, request: Bytes) -> Self {
-        Self { path, kind, request, progress: None }
+        Self { path, kind, request, progress: None, addressee: None }
     }
 
     /// The messages to the member.

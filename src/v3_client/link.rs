@@ -3,7 +3,7 @@
 //! It uses hyper, because a channel of tonic reconnects by itself, and so hides whether a write was sent.
 
 use super::call::{Call, Kind, Responses};
-use crate::names;
+use crate::{addressee, names};
 use crate::tls::ClientTls;
 use bytes::{Buf as _, Bytes};
 use futures_util::{StreamExt as _, TryStreamExt as _};
@@ -124,6 +124,9 @@ impl Link {
         if let Some(token) = token {
             request = request.header("token", token);
         }
+        if let Some(addressee) = call.addressee {
+            request = request.header(addressee::MEMBER, addressee::header_value(addressee.id));
+        }
         if call.kind == Kind::Watch {
             // A member that is cut off from the others ends the watch, instead of staying silent.
             request = request.header("hasleader", "true");
@@ -139,6 +142,9 @@ impl Link {
                     }
                 }
             })?;
+        if call.addressee.is_some_and(|addressee| !addressee.has_answered(response.headers())) {
+            return Err(Failure::Sent(Status::unimplemented(addressee::NOT_ASKED)));
+        }
         let refusal = Status::from_header_map(response.headers());
         if let Some(status) = refusal.filter(|status| status.code() != Code::Ok) {
             return Err(Failure::Sent(status));

@@ -6,6 +6,7 @@
 use super::error::{BAD_CONNECTION, Error, FAILED, Result};
 use super::methods::{AUTHENTICATE, Method, Reply};
 use super::settings::{COMMAND_TIMEOUT, Settings};
+use crate::addressee::{Addressee, Way};
 use crate::tools::cli::failure::print_stderr;
 use crate::v3_client::{
     self, Call, Caller, Client, Credentials, Endpoint, Failure, Kind, PAUSE, Responses, RetryPolicy, Timeouts,
@@ -24,6 +25,8 @@ pub(super) struct Cluster {
     /// The endpoints of the user.
     pub(super) endpoints: Vec<Endpoint>,
     client: Arc<Client>,
+    /// The member that must answer [`Self::call`].
+    addressee: Option<Addressee>,
     has_logged_in: Cell<bool>,
     has_warned: Cell<bool>,
 }
@@ -46,12 +49,17 @@ impl Cluster {
             },
         );
         let has_logged_in = Cell::new(!matches!(settings.login, Credentials::Password { .. }));
-        Ok(Self { settings, endpoints, client, has_logged_in, has_warned: Cell::default() })
+        Ok(Self { settings, endpoints, client, addressee: None, has_logged_in, has_warned: Cell::default() })
     }
 
     /// Returns a client for only this endpoint.
     pub(super) fn only(&self, name: &str) -> Result<Self> {
         Self::new(Rc::clone(&self.settings), &[name.to_owned()], false)
+    }
+
+    /// Returns a client that takes only this way, and accepts no answer of another member.
+    pub(super) fn on_way(&self, way: &Way) -> Result<Self> {
+        Ok(Self { addressee: Some(way.addressee), ..self.only(&way.url)? })
     }
 
     /// Whether a call can go to another member if one fails.
@@ -71,7 +79,8 @@ impl Cluster {
 
     /// Calls a method that has one response.
     pub(super) fn call(&self, method: Method, request: &impl Message) -> LocalBoxFuture<'_, Result<Reply>> {
-        self.call_within(Call::new(method.path, method.kind, request), self.limit(method))
+        let call = Call { addressee: self.addressee, ..Call::new(method.path, method.kind, request) };
+        self.call_within(call, self.limit(method))
     }
 
     pub(super) fn call_within(

@@ -218,14 +218,16 @@ async fn find_direct_writes(
 async fn forwarded_writes(cluster: &Cluster<'_>, seconds: u64) -> Result<BTreeSet<u64>, Failure> {
     sleep(SETTLE).await;
     let mut forwarded = BTreeSet::new();
-    for member in cluster.client.members().await? {
-        let urls = &member.client_urls;
-        let status = async {
-            Cluster::new(urls, cluster.security)?
-                .status_now(&format!("seconds={}", seconds.saturating_add(COPY_DELAY_MAX)))
-                .await
-        };
-        match status.await {
+    let query = format!("seconds={}", seconds.saturating_add(COPY_DELAY_MAX));
+    for (member, ways) in cluster.client.members_with_ways().await? {
+        let mut status = Err(Error::NoEndpoints.into());
+        for way in &ways {
+            status = Cluster { client: cluster.client.on_way(way)?, security: cluster.security }.status_now(&query).await;
+            if status.is_ok() {
+                break;
+            }
+        }
+        match status {
             Ok(status) => forwarded.extend(status.forwarded),
             Err(error) => warn(&format!(
                 "member {} does not answer, so the writes that it forwarded count as direct ones ({error})",

@@ -1,5 +1,6 @@
 //! `endpoint`: asks each endpoint about itself.
 
+use crate::addressee::{self, Listed, Way};
 use crate::proto::v3::etcdserverpb as pb;
 use crate::tools::cli::failure::print_stderr;
 use crate::tools::cli::flags::Flag;
@@ -51,22 +52,30 @@ const STATUS_TITLES: [&str; 16] = [
 /// Returns the name of each endpoint, and a client for only that one.
 pub(super) async fn each(context: &Context<'_>) -> Result<Vec<(String, Cluster)>> {
     let cluster = context.cluster().await?;
-    let names: Vec<String> = if context.line.flags.bool("cluster") {
-        let listed = cluster.call(methods::MEMBER_LIST, &pb::MemberListRequest { linearizable: true }).await;
-        let listed = listed.map_err(|error| {
-            let text = format!("failed to fetch endpoints from etcd cluster member list: {}", error.text);
-            Error::new(FAILED, if error.exit_code == BAD_CONNECTION { error.text } else { text })
-        })?;
-        listed
-            .decode::<pb::MemberListResponse>()?
-            .members
-            .into_iter()
-            .flat_map(|it| it.client_ur_ls)
-            .collect()
-    } else {
-        cluster.endpoints.iter().map(|endpoint| endpoint.name.clone()).collect()
-    };
-    names.into_iter().map(|name| cluster.only(&name).map(|only| (name, only))).collect()
+    if context.line.flags.bool("cluster") {
+        let ways = ways_to_members(&cluster).await?;
+        return ways.into_iter().map(|(label, way)| Ok((label, cluster.on_way(&way)?))).collect();
+    }
+    cluster.endpoints.iter().map(|endpoint| Ok((endpoint.name.clone(), cluster.only(&endpoint.name)?))).collect()
+}
+
+/// Returns the ways to all members, each with its label.
+pub(super) async fn ways_to_members(cluster: &Cluster) -> Result<Vec<(String, Way)>> {
+    let reply = cluster.call(methods::MEMBER_LIST, &pb::MemberListRequest { linearizable: true }).await;
+    let reply = reply.map_err(|error| {
+        let text = format!("failed to fetch endpoints from etcd cluster member list: {}", error.text);
+        Error::new(FAILED, if error.exit_code == BAD_CONNECTION { error.text } else { text })
+    })?;
+    let pb::MemberListResponse { header, members } = reply.decode()?;
+    let answering = members.iter().find(|member| Some(member.id) == header.map(|header| header.member_id));
+    let endpoint = answering.and_then(|member| member.client_ur_ls.first()).unwrap_or(&cluster.endpoints[0].name);
+
+    let listed: Vec<_> = members
+        .iter()
+        .map(|it| Listed { id: it.id, name: &it.name, is_learner: it.is_learner, client_urls: &it.client_ur_ls })
+        .collect();
+    let ways = members.iter().zip(addressee::ways(&listed, endpoint));
+    Ok(ways.flat_map(|(member, ways)| ways.into_iter().map(|way| (way.label(&member.name), way))).collect())
 }
 
 /// Returns how long a read took, and the problem of the member or an empty text.

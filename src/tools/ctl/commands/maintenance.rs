@@ -1,10 +1,12 @@
 //! `alarm`, `compaction`, `defrag` and `move-leader`.
 
 use super::endpoint;
+use crate::addressee::Addressee;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::proto::v3::etcdserverpb::alarm_request::AlarmAction;
 use crate::tools::cli::failure::print_stderr;
 use crate::tools::cli::flags::Flag;
+use crate::tools::ctl::cluster::Cluster;
 use crate::tools::ctl::command::{Command, Context, MANY};
 use crate::tools::ctl::error::{Error, FAILED, Result};
 use crate::tools::ctl::go;
@@ -37,7 +39,7 @@ pub(super) const MOVE_LEADER: Command =
     Command::new("move-leader ID", 1..=1, "Make another member the leader", |context| {
         Box::pin(move_leader(context))
     })
-    .notes("The current leader must be one of the endpoints.");
+    .notes("The current leader must be one of the endpoints, unless it serves only its own machine.");
 
 async fn disarm(context: &Context<'_>) -> Result {
     let (cluster, mut ended) = (context.cluster().await?, pb::AlarmResponse::default());
@@ -98,13 +100,24 @@ async fn defragment(context: &Context<'_>) -> Result {
 
 async fn move_leader(context: &Context<'_>) -> Result {
     let target_id = go::parse_id(context.line.text(0)?).map_err(Error::bad_args)?;
-    let members = endpoint::each(context).await?;
+    let order = async |member: &Cluster, leader: u64| {
+        let reply = member.call(methods::MOVE_LEADER, &pb::MoveLeaderRequest { target_id }).await?;
+        context.printer().summary(&reply, &format!("Leadership transferred from {leader:x} to {target_id:x}"))
+    };
+    let (members, mut known_leader) = (endpoint::each(context).await?, 0);
     for (_, member) in &members {
         let pb::StatusResponse { header, leader, .. } = member.call(methods::STATUS, &()).await?.decode()?;
         if header.unwrap_or_default().member_id == leader {
-            let reply = member.call(methods::MOVE_LEADER, &pb::MoveLeaderRequest { target_id }).await?;
-            let text = format!("Leadership transferred from {leader:x} to {target_id:x}");
-            return context.printer().summary(&reply, &text);
+            return order(member, leader).await;
+        }
+        known_leader = leader;
+    }
+
+    // A leader without a URL of its own cannot be one of the endpoints.
+    if known_leader != 0 {
+        let (cluster, wanted) = (context.cluster().await?, Addressee { id: known_leader, shares_url: true });
+        if let Some((_, way)) = endpoint::ways_to_members(&cluster).await?.iter().find(|(_, way)| way.addressee == wanted) {
+            return order(&cluster.on_way(way)?, known_leader).await;
         }
     }
     let names: Vec<&str> = members.iter().map(|(name, _)| name.as_str()).collect();

@@ -1,6 +1,6 @@
-//! `cluster-health`: checks the health of every member at its announced client URLs, and that all
-//! of them are one cluster.
+//! `cluster-health`: checks the health of every member, and that all of them are one cluster.
 
+use crate::addressee::Way;
 use crate::text::printable;
 use crate::tools::cli::failure::{Failure, NOT_HEALTHY, SERVER_ERROR};
 use crate::tools::cli::flags::Flag;
@@ -26,7 +26,7 @@ pub(super) const COMMAND: Command =
 
 async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let client = context.unsynced_client().await?;
-    let members = match client.members().await {
+    let members = match client.members_with_ways().await {
         Ok(members) => members,
         Err(error) => {
             writeln!(io::stdout(), "cluster may be unhealthy: failed to list members")?;
@@ -44,36 +44,36 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     }
 }
 
-async fn check_forever(client: &Client, mut members: Vec<Member>) -> Result<(), Failure> {
+async fn check_forever(client: &Client, mut members: Vec<(Member, Vec<Way>)>) -> Result<(), Failure> {
     loop {
         check(client, &members).await?;
         writeln!(io::stdout(), "\nnext check after 10 second...\n")?;
         tokio::time::sleep(INTERVAL).await;
-        members = client.members().await.unwrap_or(members);
+        members = client.members_with_ways().await.unwrap_or(members);
     }
 }
 
 /// Checks all members and prints the results. Returns whether all are healthy.
-async fn check(client: &Client, members: &[Member]) -> Result<bool, Failure> {
+async fn check(client: &Client, members: &[(Member, Vec<Way>)]) -> Result<bool, Failure> {
     // The list has no client URLs for a standby that is gone. The cluster does not need it, and drops it by itself.
-    let is_gone =
-        |member: &&Member| member.is_learner && member.client_urls.is_empty() && !member.name.is_empty();
-    let (gone, members): (Vec<&Member>, Vec<&Member>) = members.iter().partition(is_gone);
-    for Member { id, .. } in gone {
+    let (gone, members): (Vec<_>, Vec<_>) =
+        members.iter().partition(|(member, ways)| ways.is_empty() && !member.name.is_empty());
+    for (Member { id, .. }, _) in gone {
         writeln!(io::stdout(), "member {id} is a standby that serves no clients")?;
     }
 
     let (mut healthy, mut answering) = (0, Vec::new());
-    for member in &members {
-        if let Some((url, is_healthy)) = check_member(client, member).await? {
+    for (member, ways) in &members {
+        if let Some((asked, is_healthy)) = check_member(client, member, ways).await? {
             healthy += usize::from(is_healthy);
-            answering.push(url.to_owned());
+            answering.push(asked);
         }
     }
     // The member that was asked for the list may know nothing of the other endpoints.
-    let is_listed = |url: &String| members.iter().any(|member| member.client_urls.contains(url));
-    answering.extend(client.endpoints().into_iter().filter(|url| !is_listed(url)));
-    if is_split(client, &answering).await? {
+    let is_listed = |url: &String| members.iter().any(|(member, _)| member.client_urls.contains(url));
+    let unlisted = client.endpoints().into_iter().filter(|url| !is_listed(url));
+    answering.extend(unlisted.map(|url| Asked { client: client.clone(), label: url.clone(), url }));
+    if is_split(&answering).await? {
         writeln!(
             io::stdout(),
             "cluster is split: there seem to be two clusters, see SPLIT in deploy/repair.md"
@@ -89,24 +89,32 @@ async fn check(client: &Client, members: &[Member]) -> Result<bool, Failure> {
     Ok(healthy == members.len())
 }
 
-/// Checks one member. Returns the first of its URLs that answers, and whether the member is healthy.
-async fn check_member<'a>(client: &Client, member: &'a Member) -> io::Result<Option<(&'a str, bool)>> {
-    let mut out = io::stdout();
-    let Member { id, client_urls, .. } = member;
-    if client_urls.is_empty() {
+/// A member or an endpoint that answers.
+struct Asked {
+    client: Client,
+    url: String,
+    /// What messages call it.
+    label: String,
+}
+
+/// Checks one member. Returns the first way on which it answers, and whether it is healthy.
+async fn check_member(client: &Client, member: &Member, ways: &[Way]) -> io::Result<Option<(Asked, bool)>> {
+    let (mut out, id) = (io::stdout(), &member.id);
+    if ways.is_empty() {
         writeln!(out, "member {id} is unreachable: no available published client urls")?;
         return Ok(None);
     }
-    for url in client_urls {
-        let shown = printable(url);
-        match client.health(url).await {
-            Ok(true) => {
-                writeln!(out, "member {id} is healthy: got healthy result from {shown}")?;
-                return Ok(Some((url, true)));
-            }
-            Ok(false) => {
-                writeln!(out, "member {id} is unhealthy: got unhealthy result from {shown}")?;
-                return Ok(Some((url, false)));
+    for way in ways {
+        let (shown, label) = (printable(&way.url), way.label(&member.name));
+        let checked = async {
+            let client = client.on_way(way)?;
+            Ok((client.health(&way.url).await?, client))
+        };
+        match checked.await {
+            Ok((is_healthy, client)) => {
+                let state = if is_healthy { "healthy" } else { "unhealthy" };
+                writeln!(out, "member {id} is {state}: got {state} result from {}", printable(&label))?;
+                return Ok(Some((Asked { client, url: way.url.clone(), label }, is_healthy)));
             }
             Err(error) => {
                 let reason = reason(&shown, &error);
@@ -114,7 +122,8 @@ async fn check_member<'a>(client: &Client, member: &'a Member) -> io::Result<Opt
             }
         }
     }
-    writeln!(out, "member {id} is unreachable: [{}] are all unreachable", printable(&client_urls.join(" ")))?;
+    let labels: Vec<String> = ways.iter().map(|way| way.label(&member.name)).collect();
+    writeln!(out, "member {id} is unreachable: [{}] are all unreachable", printable(&labels.join(" ")))?;
     Ok(None)
 }
 
@@ -132,7 +141,7 @@ fn reason(url: &str, error: &Error) -> String {
 /// The cluster as one endpoint sees it.
 #[derive(PartialEq)]
 struct View<'a> {
-    url: &'a str,
+    label: &'a str,
     has_alarm: bool,
     /// The ids of the leader and of all members. `None` unless the member is healthy, because its
     /// knowledge may be old then.
@@ -140,22 +149,22 @@ struct View<'a> {
 }
 
 /// Returns whether the endpoints belong to different clusters or report so, and prints the evidence.
-async fn is_split(client: &Client, urls: &[String]) -> io::Result<bool> {
-    let look = || futures_util::future::join_all(urls.iter().map(|url| view(client, url)));
+async fn is_split(answering: &[Asked]) -> io::Result<bool> {
+    let look = || futures_util::future::join_all(answering.iter().map(view));
     let views = look().await;
     let mut disagree = differ(views.iter());
     if disagree {
         tokio::time::sleep(DISAGREEMENT).await;
         disagree = differ(look().await.iter().filter(|view| views.contains(view)));
     }
-    for View { url, has_alarm, cluster } in &views {
+    for View { label, has_alarm, cluster } in &views {
         if let Some((leader, members)) = cluster.as_ref().filter(|_| disagree) {
             let members = members.iter().map(String::as_str).collect::<Vec<_>>().join(" ");
-            let line = format!("{url} has the leader {leader} and the members [{members}]");
+            let line = format!("{label} has the leader {leader} and the members [{members}]");
             writeln!(io::stdout(), "{}", printable(&line))?;
         }
         if *has_alarm {
-            writeln!(io::stdout(), "{} has the alarm SPLIT", printable(url))?;
+            writeln!(io::stdout(), "{} has the alarm SPLIT", printable(label))?;
         }
     }
     Ok(disagree || views.iter().any(|view| view.has_alarm))
@@ -165,11 +174,11 @@ fn differ<'a>(views: impl Iterator<Item = &'a View<'a>>) -> bool {
     views.filter_map(|view| view.cluster.as_ref()).collect::<BTreeSet<_>>().len() > 1
 }
 
-async fn view<'a>(client: &Client, url: &'a str) -> View<'a> {
+async fn view(Asked { client, url, label }: &Asked) -> View<'_> {
     let health: serde_json::Value = client.json_at(url, "/health").await.unwrap_or_default();
     let has_alarm = health["reason"].as_str().is_some_and(|reason| reason.contains("SPLIT"));
     let cluster = if health["health"] == "true" { cluster_at(client, url).await } else { None };
-    View { url, has_alarm, cluster }
+    View { label, has_alarm, cluster }
 }
 
 async fn cluster_at(client: &Client, url: &str) -> Option<(String, BTreeSet<String>)> {

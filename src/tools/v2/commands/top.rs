@@ -1,5 +1,6 @@
 //! `top`: shows what the members are doing.
 
+use crate::addressee::Way;
 use crate::text::printable;
 use crate::tools::cli::failure::{BAD_ARGS, Failure};
 use crate::tools::cli::flags::Flag;
@@ -89,15 +90,20 @@ fn draw(screen: &str) -> io::Result<()> {
 
 /// Asks all members. Also returns whether one of them has answered.
 async fn screen(client: &Client) -> Result<(String, bool), Failure> {
-    let members = client.members().await?;
-    let activities = join_all(members.iter().map(|member| ask(client, member))).await;
+    let listed = client.members_with_ways().await?;
+    let activities = join_all(listed.iter().map(|(member, ways)| ask(client, member, ways))).await;
+    let members: Vec<Member> = listed.into_iter().map(|(member, _)| member).collect();
     let answers = activities.iter().any(Result::is_ok);
     Ok((render(&members, &activities), answers))
 }
 
-async fn ask(client: &Client, member: &Member) -> Result<Activity, String> {
-    let Some(url) = member.client_urls.first() else { return Err("it has not started yet".to_owned()) };
-    client.activity(url).await.map_err(|error| match error {
+async fn ask(client: &Client, member: &Member, ways: &[Way]) -> Result<Activity, String> {
+    let Some(way) = ways.first() else {
+        let reason = if member.name.is_empty() { "it has not started yet" } else { "it serves no clients" };
+        return Err(reason.to_owned());
+    };
+    let activity = async { client.on_way(way)?.activity(&way.url).await };
+    activity.await.map_err(|error| match error {
         Error::Cluster(failures) => failures.first().map(ToString::to_string).unwrap_or_default(),
         other => other.to_string(),
     })
