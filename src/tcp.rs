@@ -3,7 +3,7 @@
 use futures_util::future::select_all;
 use rustix::net::sockopt;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Mutex;
@@ -33,6 +33,11 @@ pub(crate) fn tune(stream: &TcpStream) -> std::io::Result<()> {
 
 pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     bind(address)?.listen(BACKLOG)
+}
+
+/// Whether this machine has an address.
+pub(crate) fn has_address(ip: IpAddr) -> bool {
+    bind(SocketAddr::new(ip, 0)).is_ok()
 }
 
 fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
@@ -82,7 +87,7 @@ impl Fallback {
     fn leave_if_possible(&self, state: &mut State) {
         let missing = self.wanted[0];
         state.next_check = Some(Instant::now() + CHECK_INTERVAL);
-        if bind(SocketAddr::new(missing.ip(), 0)).is_err() {
+        if !has_address(missing.ip()) {
             return;
         }
 

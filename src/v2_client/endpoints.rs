@@ -2,6 +2,7 @@
 
 use super::failover::Failover;
 use reqwest::Url;
+use std::collections::HashSet;
 use std::net::IpAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -38,6 +39,12 @@ impl Endpoints {
         self.failover.pin(pinned);
     }
 
+    /// Replaces the URLs by those that the endpoint `responded` has listed, or by that endpoint if none is usable.
+    pub(super) fn adopt(&self, responded: Url, announced: Vec<Url>) {
+        let urls = usable(announced, &responded);
+        self.set(if urls.is_empty() { [responded].into() } else { urls.into() });
+    }
+
     /// Takes over the URLs that the endpoint `responded` has listed. Keeps that endpoint and `kept`, because
     /// this host may not reach the announced URLs.
     pub(crate) fn learn(&self, kept: Vec<Url>, responded: Url, announced: Vec<Url>) {
@@ -51,13 +58,15 @@ impl Endpoints {
     }
 }
 
-/// Drops the announced URLs that would give up TLS, or could lead to another cluster on this machine.
+/// Drops the announced URLs that are repeated, would give up TLS, or could lead to another cluster on this machine.
 fn usable(mut announced: Vec<Url>, responded: &Url) -> Vec<Url> {
     // A local port that no member announces is that of a tunnel or a container.
     let runs_here =
         is_local(responded) && announced.iter().any(|url| is_local(url) && url.port() == responded.port());
     announced.retain(|url| runs_here || !is_local(url));
     announced.retain(|url| url.scheme() == "https" || responded.scheme() != "https");
+    let mut seen = HashSet::new();
+    announced.retain(|url| seen.insert(url.clone()));
     announced
 }
 
@@ -82,6 +91,7 @@ mod tests {
             ("a:1", "localhost:1 127.0.0.1:1 [::1]:1 0.0.0.0:1 b:1", "b:1"),
             ("localhost:1", "127.0.0.1:1 127.0.0.1:2", "127.0.0.1:1 127.0.0.1:2"),
             ("127.0.0.1:9", "127.0.0.1:1", ""),
+            ("127.0.0.1:9", "127.0.0.1:9 127.0.0.1:9", "127.0.0.1:9"),
         ] {
             assert_eq!(usable(urls(announced), &urls(responded)[0]), urls(expected), "{responded}");
         }

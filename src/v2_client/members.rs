@@ -225,15 +225,18 @@ impl Client {
 
     /// Replaces the endpoints by the client URLs that the members have announced.
     ///
+    /// It leaves out the URLs that would give up TLS, and the loopback URLs of another machine. If none remains, the client
+    /// keeps the endpoint that has responded.
+    ///
     /// # Errors
     /// Those of [`Client::members`], and [`Error::NoEndpoints`] if no member has announced a URL.
     /// After an error, the endpoints are unchanged.
     pub async fn sync(&self) -> Result<(), Error> {
-        let (_, urls) = self.announced_urls().await?;
+        let (responded, urls) = self.announced_urls().await?;
         if urls.is_empty() {
             return Err(Error::NoEndpoints);
         }
-        self.transport.endpoints.set(urls.into());
+        self.transport.endpoints.adopt(parse_endpoint(&responded)?, urls);
         Ok(())
     }
 

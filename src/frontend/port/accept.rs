@@ -153,6 +153,7 @@ async fn accept(
 ) {
     let log_limit = LogLimit::new(1);
     let Source { entrance, address: own, tls } = listener;
+    let uses_unix_socket = matches!(entrance, Entrance::Own(Acceptor::Unix(_)));
     let is_in = |addresses: &[_]| own.is_some_and(|own| addresses.contains(&own));
     let is_monitor = is_in(&app.config.metrics_addresses);
     let is_tls_optional = is_in(&app.config.optional_tls_addresses);
@@ -170,7 +171,7 @@ async fn accept(
         match slots.take(address.ip()) {
             Ok(slot) => {
                 let (app, server) = (Arc::clone(app), server.clone());
-                let client = (socket, Client { is_monitor, ..Client::plain(address.ip()) }, tls.clone());
+                let client = (socket, Client { uses_unix_socket, is_monitor, ..Client::plain(address.ip()) }, tls.clone());
                 let connection =
                     |affinity| connection::serve(client, is_tls_optional, app, slot, server, affinity);
                 match core {

@@ -124,7 +124,7 @@ async fn respond_to(
             Box::pin(wanted.expect("the guard has checked it").respond(app, request, connection)).await
         }
         Ok(Route::Members(route)) => Box::pin(members::handle(app, route, request, connection)).await,
-        Ok(Route::Machines) => members::machines(app),
+        Ok(Route::Machines) => members::machines(app, request.headers(), connection),
         Ok(Route::Leader) => legacy::leader(app),
         Ok(Route::Admin(route)) => Box::pin(legacy::handle(app, route, request)).await,
         Ok(Route::StatsStore) => stats::store(app),

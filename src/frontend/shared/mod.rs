@@ -11,6 +11,7 @@ pub(crate) mod download;
 pub(super) mod gate;
 mod granted;
 pub(super) mod grpc_status;
+pub(super) mod member_list;
 pub(super) mod new_tokens;
 pub(super) mod peer_urls;
 pub(super) mod queue_order;

@@ -41,6 +41,7 @@ pub(crate) struct Client {
     pub(crate) address: IpAddr,
     /// Whether the connection uses TLS.
     pub(crate) is_encrypted: bool,
+    pub(crate) uses_unix_socket: bool,
     /// Whether the client uses a port that only has metrics and health checks.
     pub(crate) is_monitor: bool,
     /// The user to whom the certificate of the client belongs, if such a user exists.
@@ -50,7 +51,7 @@ pub(crate) struct Client {
 impl Client {
     /// A client without TLS.
     pub(crate) fn plain(address: IpAddr) -> Self {
-        Self { address, is_encrypted: false, is_monitor: false, certified_user: None }
+        Self { address, is_encrypted: false, uses_unix_socket: false, is_monitor: false, certified_user: None }
     }
 }
 
@@ -125,6 +126,10 @@ impl ConnectionState {
     /// Whether the connection uses TLS.
     pub(crate) fn is_encrypted(&self) -> bool {
         self.0.client.is_encrypted
+    }
+
+    pub(crate) fn uses_unix_socket(&self) -> bool {
+        self.0.client.uses_unix_socket
     }
 
     /// See [`Client::is_monitor`].

@@ -15,13 +15,14 @@ use crate::frontend::http::response::{self, Response};
 use crate::frontend::http::route::MembersRoute;
 use crate::frontend::shared::access;
 use crate::frontend::shared::app::App;
+use crate::frontend::shared::member_list::{self, Origin};
 use crate::frontend::shared::peer_urls;
 use crate::frontend::shared::state::ConnectionState;
 use crate::member::{BackendError, Handle, Member, MembersError};
 use crate::replica::{ChangeError, MemberChange};
 use bytes::{BufMut, BytesMut};
 use hyper::header::CONTENT_TYPE;
-use hyper::{Method, Request, StatusCode};
+use hyper::{HeaderMap, Method, Request, StatusCode};
 use serde::Deserialize;
 
 /// Maximum size of a request body, in bytes.
@@ -47,7 +48,7 @@ pub(crate) async fn handle(
     connection: &ConnectionState,
 ) -> Response {
     let mut response = match route {
-        MembersRoute::List => list(app),
+        MembersRoute::List => list(app, Origin::of(request.headers(), connection).as_ref()),
         MembersRoute::Leader => leader(app),
         MembersRoute::Unknown => response::message(StatusCode::NOT_FOUND, "Not found"),
         MembersRoute::MissingId => response::method_not_allowed(),
@@ -60,18 +61,19 @@ pub(crate) async fn handle(
 }
 
 /// Responds to `/v2/machines` with all client URLs. Clients of etcd 0.4 use it to find all members.
-pub(crate) fn machines(app: &App) -> Response {
-    let members = app.member.members_for_clients();
+pub(crate) fn machines(app: &App, headers: &HeaderMap, connection: &ConnectionState) -> Response {
+    let members = member_list::for_client(app, Origin::of(headers, connection).as_ref());
     let mut urls: Vec<&str> =
         members.iter().flat_map(|member| &member.client_urls).map(String::as_str).collect();
     urls.sort_unstable();
+    urls.dedup();
     response::text(StatusCode::OK, urls.join(", "))
 }
 
-fn list(app: &App) -> Response {
+fn list(app: &App, origin: Option<&Origin>) -> Response {
     let mut out = BytesMut::new();
     out.put_slice(b"{\"members\":[");
-    for (at, member) in app.member.members_for_clients().iter().enumerate() {
+    for (at, member) in member_list::for_client(app, origin).iter().enumerate() {
         if at > 0 {
             out.put_u8(b',');
         }

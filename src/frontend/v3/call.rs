@@ -8,6 +8,7 @@ use crate::frontend::shared::access::{Caller, Permit};
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::client_memory::Reserved;
 use crate::frontend::shared::gate;
+use crate::frontend::shared::member_list::Origin;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::calls::ObservedCall;
 use crate::member::long_work::Work;
@@ -32,6 +33,8 @@ pub(crate) struct Call {
     pub(super) observed: Arc<ObservedCall>,
     pub(super) format: Format,
     pub(super) interruptions: Interruptions,
+    /// Only for the calls that list the members.
+    pub(super) origin: Option<Arc<Origin>>,
 }
 
 impl Call {

@@ -9,6 +9,7 @@ use super::methods::Method;
 use crate::frontend::shared::access::Caller;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::gate;
+use crate::frontend::shared::member_list::Origin;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::calls::{CallType, ObservedCall};
 use crate::member::BackendError;
@@ -83,7 +84,8 @@ pub(super) async fn begin(
         observed.finish(Code::ResourceExhausted);
         return Err(Status::resource_exhausted(refusal.await.to_string()));
     }
-    Ok(Call { app: Arc::clone(app), caller, connection: connection.clone(), observed, format, interruptions })
+    let origin = method.lists_members().then(|| Origin::of(headers, connection)).flatten().map(Arc::new);
+    Ok(Call { app: Arc::clone(app), caller, connection: connection.clone(), observed, format, interruptions, origin })
 }
 
 /// Delays the messages of a stream that exceed the rate of its user.

@@ -28,6 +28,13 @@ pub(super) struct Method {
     pub(super) run: fn(Call, Messages<Bytes>) -> Messages<Encoded>,
 }
 
+impl Method {
+    /// Whether its response has the client URLs of the members.
+    pub(super) fn lists_members(&self) -> bool {
+        self.path.starts_with("/etcdserverpb.Cluster/")
+    }
+}
+
 macro_rules! methods {
     (@unary) => { (CallType::Unary, false) };
     (@counted_unary) => { (CallType::Unary, false) };

@@ -88,11 +88,6 @@ impl Handle {
             && summary.healing.is_none()
     }
 
-    /// Returns the members for the lists from which clients take their endpoints.
-    pub(crate) fn members_for_clients(&self) -> Vec<crate::member::Member> {
-        self.status().members_for_clients(&self.summary())
-    }
-
     /// Returns why this member refuses all requests for keys, including reads of its own state.
     /// Returns `None` if it serves keys.
     pub fn refusal(&self) -> Option<BackendError> {

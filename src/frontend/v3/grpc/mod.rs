@@ -13,6 +13,7 @@ use super::messages::Format;
 use super::methods;
 use crate::frontend::shared::app::App;
 use crate::frontend::shared::grpc_status;
+use crate::frontend::shared::member_list::FORWARDED_PROTO;
 use crate::frontend::shared::state::ConnectionState;
 use crate::frontend::shared::statistics::calls::CallType;
 use crate::member::long_work::Work;
@@ -20,7 +21,9 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
-use hyper::header::CONTENT_TYPE;
+use hyper::header::{CONTENT_TYPE, HOST, HeaderValue};
+use hyper::http::request::Parts;
+use hyper::http::uri::Authority;
 use hyper::{Request, Response};
 use requests::Requests;
 use std::sync::Arc;
@@ -48,8 +51,11 @@ async fn call(
     request: Request<Body>,
     connection: &ConnectionState,
 ) -> Result<Response<Body>> {
-    let (head, body) = request.into_parts();
+    let (mut head, body) = request.into_parts();
     let method = methods::find(head.uri.path()).ok_or_else(|| unknown_method(head.uri.path()))?;
+    if method.lists_members() {
+        add_origin(&mut head);
+    }
     let encoding = head.headers.get("grpc-encoding").filter(|encoding| *encoding != "identity");
     let body = match encoding {
         None => body,
@@ -68,6 +74,15 @@ async fn call(
     let mut response = Response::new(with_status(stream::iter(first.map(Ok)).chain(responses)));
     response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
     Ok(response)
+}
+
+/// Copies the authority and the scheme of a call to the headers in which HTTP/1.1 has them.
+fn add_origin(head: &mut Parts) {
+    for (name, value) in [(HOST, head.uri.authority().map(Authority::as_str)), (FORWARDED_PROTO, head.uri.scheme_str())] {
+        if let Some(value) = value.and_then(|value| HeaderValue::from_str(value).ok()) {
+            head.headers.entry(name).or_insert(value);
+        }
+    }
 }
 
 fn unknown_method(path: &str) -> Status {

@@ -3,7 +3,7 @@
 use super::reconfiguration;
 use crate::frontend::shared::access::Permit;
 use crate::frontend::shared::gate;
-use crate::frontend::shared::peer_urls;
+use crate::frontend::shared::{member_list, peer_urls};
 use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::{self, Result};
 use crate::member::{Consistency, Handle, Member, MembersError};
@@ -38,7 +38,7 @@ fn render(Member { id, name, peer_urls, client_urls, learner }: Member) -> pb::M
 }
 
 fn members(call: &Call) -> Vec<pb::Member> {
-    call.app.member.members_for_clients().into_iter().map(render).collect()
+    member_list::for_client(&call.app, call.origin.as_deref()).into_iter().map(render).collect()
 }
 
 fn check_urls(urls: &[String]) -> Result<Vec<String>> {

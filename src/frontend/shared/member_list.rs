@@ -1,0 +1,131 @@
+//! The list of members from which clients take their endpoints.
+//!
+//! A loopback URL is only valid on the machine of its member. Elsewhere it leads to nothing, or to another cluster. So for
+//! a member that has only such URLs, the list has the address by which the client has come. A client in a container or
+//! behind a tunnel then stays with the daemon that it has reached.
+
+use super::app::App;
+use super::state::ConnectionState;
+use crate::member::Member;
+use crate::url::HttpUrl;
+use hyper::HeaderMap;
+use hyper::header::{HOST, HeaderName};
+use std::net::IpAddr;
+
+/// A proxy that ends the TLS of its clients says so in this header.
+pub(crate) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+
+/// How a client has reached this member.
+#[derive(Debug)]
+pub(crate) struct Origin {
+    /// The URL that the client has used.
+    url: HttpUrl,
+    /// Whether the connection comes from this machine.
+    is_local: bool,
+}
+
+impl Origin {
+    /// `None` if a request names no host with a port, or has come through a Unix socket.
+    pub(crate) fn of(headers: &HeaderMap, connection: &ConnectionState) -> Option<Self> {
+        let host = headers.get(HOST).filter(|_| !connection.uses_unix_socket())?.to_str().ok()?;
+        let uses_tls = connection.is_encrypted() || headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https");
+        let url = format!("{}://{host}", if uses_tls { "https" } else { "http" }).parse().ok();
+        Some(Self { url: url.filter(HttpUrl::is_dialable)?, is_local: connection.client_address().is_loopback() })
+    }
+}
+
+/// Returns the members with the client URLs that are valid for a client.
+pub(crate) fn for_client(app: &App, origin: Option<&Origin>) -> Vec<Member> {
+    let status = app.member.status();
+    let mut members = status.members_for_clients(&app.member.summary());
+    if let Some(origin) = origin {
+        let is_silent = |id| status.outlook.as_ref().is_some_and(|outlook| !outlook.silence_of(id).is_zero());
+        let machine = Machine { own: status.id, urls: &app.config.client_urls, has_address: crate::tcp::has_address };
+        machine.replace_loopback_urls(&mut members, origin, is_silent);
+    }
+    members
+}
+
+/// The machine of this member.
+struct Machine<'a> {
+    /// The ID of this member.
+    own: u64,
+    /// The client URLs in its configuration.
+    urls: &'a [String],
+    has_address: fn(IpAddr) -> bool,
+}
+
+impl Machine<'_> {
+    fn replace_loopback_urls(&self, members: &mut [Member], origin: &Origin, is_silent: impl Fn(u64) -> bool) {
+        // Any other port on this machine is that of a tunnel, a container or a forwarder.
+        let mut known = parsed(self.urls).chain(members.iter().flat_map(|member| parsed(&member.client_urls)));
+        let is_direct = origin.is_local
+            && origin.url.is_loopback()
+            && known.any(|url| url.port() == origin.url.port() && (url.is_loopback() || url.is_unspecified()));
+        drop(known);
+
+        let own = members.iter().find(|member| member.id == self.own).cloned();
+        for member in members.iter_mut().filter(|member| serves_only_its_machine(member)) {
+            let is_own = member.id == self.own;
+            if is_direct && (is_own || own.as_ref().is_some_and(|own| self.also_runs(member, own))) {
+                continue;
+            }
+            // etcd's tools would take the health of this daemon for that of a dead member.
+            let is_dead = !is_own && is_silent(member.id);
+            member.client_urls = if is_dead { Vec::new() } else { vec![origin.url.to_string()] };
+        }
+    }
+
+    /// Whether another member runs on this machine.
+    fn also_runs(&self, other: &Member, own: &Member) -> bool {
+        let is_here = |url: HttpUrl| {
+            url.is_loopback()
+                || parsed(&own.peer_urls).any(|own| own.host() == url.host())
+                || url.ip().is_some_and(self.has_address)
+        };
+        other.client_urls != own.client_urls && parsed(&other.peer_urls).any(is_here)
+    }
+}
+
+fn serves_only_its_machine(member: &Member) -> bool {
+    let is_loopback = |url: &String| url.parse::<HttpUrl>().is_ok_and(|url| url.is_loopback());
+    !member.client_urls.is_empty() && member.client_urls.iter().all(is_loopback)
+}
+
+fn parsed(urls: &[String]) -> impl Iterator<Item = HttpUrl> {
+    urls.iter().filter_map(|url| HttpUrl::parse_peer(url).ok())
+}
+
+#[cfg(test)]
+#[test]
+fn a_loopback_url_is_only_listed_where_it_is_valid() {
+    // Each member is `CLIENT/PEER`. The first one answers, on a machine with 10.0.0.1 and 10.0.0.2. The fourth is silent.
+    const FLEET: &str = "127.0.0.1:1/10.0.0.1:9 127.0.0.1:1/10.0.0.7:9";
+    const ONE_MACHINE: &str = "127.0.0.1:1/10.0.0.1:9 127.0.0.1:2/10.0.0.2:9 127.0.0.1:3/127.0.0.1:9";
+    for (members, origin, is_local, expected) in [
+        (FLEET, "127.0.0.1:1", true, "127.0.0.1:1 127.0.0.1:1"),
+        (FLEET, "localhost:1", true, "127.0.0.1:1 localhost:1"),
+        (FLEET, "127.0.0.1:5", true, "127.0.0.1:5 127.0.0.1:5"),
+        (FLEET, "172.17.0.1:1", false, "172.17.0.1:1 172.17.0.1:1"),
+        ("127.0.0.1:1/10.0.0.1:9 127.0.0.1:2/10.0.0.7:9", "127.0.0.1:1", true, "127.0.0.1:1 127.0.0.1:1"),
+        (ONE_MACHINE, "127.0.0.1:1", true, "127.0.0.1:1 127.0.0.1:2 127.0.0.1:3"),
+        // etcd's Go client names its first endpoint to all of them.
+        (ONE_MACHINE, "127.0.0.1:2", true, "127.0.0.1:1 127.0.0.1:2 127.0.0.1:3"),
+        (ONE_MACHINE, "127.0.0.1:5", true, "127.0.0.1:5 127.0.0.1:5 127.0.0.1:5"),
+        // The client of a forwarder on another machine.
+        (ONE_MACHINE, "127.0.0.1:1", false, "127.0.0.1:1 127.0.0.1:1 127.0.0.1:1"),
+        ("a:1/a:9 b:1/b:9", "127.0.0.1:5", true, "a:1 b:1"),
+        ("a:1/a:9 b:1/b:9 127.0.0.1:1/c:9 127.0.0.1:1/d:9", "a:1", false, "a:1 b:1 a:1"),
+    ] {
+        let member = |(id, text): (u64, &str)| {
+            let urls: Vec<_> = text.split('/').map(|address| vec![format!("http://{address}")]).collect();
+            Member { id, name: String::new(), client_urls: urls[0].clone(), peer_urls: urls[1].clone(), learner: false }
+        };
+        let mut listed: Vec<Member> = (1..).zip(members.split(' ')).map(member).collect();
+        let machine = Machine { own: 1, urls: &[], has_address: |ip| ["10.0.0.1", "10.0.0.2"].contains(&&*ip.to_string()) };
+        let url = format!("http://{origin}").parse().unwrap();
+        machine.replace_loopback_urls(&mut listed, &Origin { url, is_local }, |id| id == 4);
+        let urls: Vec<_> = listed.into_iter().flat_map(|member| member.client_urls).collect();
+        assert_eq!(urls.join(" ").replace("http://", ""), expected, "{members} through {origin}");
+    }
+}
