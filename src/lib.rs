@@ -108,8 +108,8 @@
 
 #[macro_use]
 mod crash;
-mod addressee;
 
+mod addressee;
 mod discovery;
 mod embed;
 mod frontend;

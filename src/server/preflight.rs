@@ -8,14 +8,19 @@ use super::start::way::Way;
 use super::tls;
 use crate::setting::Setting;
 use crate::storage;
+use crate::text::quoted;
 use std::collections::BTreeSet;
+use std::fs::Metadata;
 use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::Path;
 
 /// Checks the settings, the TLS files and the data directory, and adds to `warnings`. With
 /// `-strict-config`, the warnings become the error.
 pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(), StartError> {
     config.validate()?;
     warnings.extend(tls::inspect(config)?);
+    warnings.extend(config.secret_file.as_deref().and_then(inspect_secret_file));
     let takes_over = saved_data::etcd_log_to_take_over(config).is_some();
     let is_new = !takes_over && !storage::has_member(&config.data_dir());
     if is_new {
@@ -50,6 +55,20 @@ pub(super) fn check(config: &mut Config, warnings: &mut Vec<String>) -> Result<(
         return Err(ConfigError(format!("{strict} allows no warnings: {all}")).into());
     }
     Ok(())
+}
+
+/// Warns if all users of the machine can read or replace the secret. A pipe has no such users.
+fn inspect_secret_file(path: &Path) -> Option<String> {
+    const OTHERS_READ: u32 = 0o004;
+    const OTHERS_WRITE: u32 = 0o002;
+    let mode = path.metadata().ok().filter(Metadata::is_file)?.permissions().mode();
+    let right = match (mode & OTHERS_READ != 0, mode & OTHERS_WRITE != 0) {
+        (false, false) => return None,
+        (true, false) => "read",
+        (false, true) => "replace",
+        (true, true) => "read and replace",
+    };
+    Some(format!("all users can {right} the cluster secret: run chmod o-rw {}", quoted(path)))
 }
 
 /// Fails if the program would not start with this configuration, and adds to `warnings`. The member

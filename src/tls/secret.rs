@@ -36,6 +36,7 @@ const NO_SECRET: &str = "none";
 /// The inputs of HKDF besides the secret. Machines of all releases must derive the same key.
 const SALT: &[u8] = b"quorate cluster secret";
 const INFO: &[u8] = b"authority, Ed25519, version 1";
+const FINGERPRINT_INFO: &[u8] = b"fingerprint, version 1";
 
 /// The name of all authorities.
 const AUTHORITY: &str = "quorate cluster";
@@ -46,10 +47,9 @@ const HOST: &str = "quorate";
 /// The lines of a secret's file. A machine uses the first one, and accepts all, so a fleet can change its secret one
 /// machine at a time.
 pub(crate) struct ClusterSecret<'a> {
-    /// Never empty.
+    lines: Vec<&'a str>,
+    /// The lines other than `none`. Never empty.
     secrets: Vec<&'a str>,
-    accepts_plain: bool,
-    calls_plain: bool,
 }
 
 impl<'a> ClusterSecret<'a> {
@@ -59,29 +59,43 @@ impl<'a> ClusterSecret<'a> {
         let lines = text.split(['\n', '\r']).map(|line| line.trim_start_matches('\u{feff}').trim());
         let lines: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
         let secrets: Vec<&str> = lines.iter().copied().filter(|line| *line != NO_SECRET).collect();
+        let is_short = |line: &&str| *line != NO_SECRET && line.chars().count() < CHARACTERS_MIN;
         // A comment would otherwise be accepted as a secret, and is easy to guess.
         let problem = if secrets.is_empty() {
             "it contains no secret".to_owned()
         } else if secrets.iter().any(|secret| secret.starts_with('#') || secret.contains(char::is_whitespace))
         {
             "each line must be one secret, without spaces or comments".to_owned()
-        } else if secrets.iter().any(|secret| secret.chars().count() < CHARACTERS_MIN) {
-            format!("a secret needs at least {CHARACTERS_MIN} random characters")
+        } else if let Some(at) = lines.iter().position(is_short) {
+            let length = lines[at].chars().count();
+            format!(
+                "each line is one secret, and needs at least {CHARACTERS_MIN} random characters, but line {} has {length}",
+                at + 1
+            )
         } else {
-            let (accepts_plain, calls_plain) = (lines.contains(&NO_SECRET), lines[0] == NO_SECRET);
-            return Ok(Self { secrets, accepts_plain, calls_plain });
+            return Ok(Self { lines, secrets });
         };
         Err(problem)
     }
 
     /// Whether the peer port still accepts connections without TLS.
     pub(crate) fn accepts_plain(&self) -> bool {
-        self.accepts_plain
+        self.lines.contains(&NO_SECRET)
     }
 
     /// Whether this machine still calls the others without TLS.
     pub(crate) fn calls_plain(&self) -> bool {
-        self.calls_plain
+        self.lines[0] == NO_SECRET
+    }
+
+    /// A short hash of each line, or `none`, so that an operator can compare machines. It helps less with guessing than
+    /// the certificate does.
+    pub(crate) fn fingerprints(secret: Option<&Self>) -> String {
+        let fingerprint = |line: &&str| match derive(line, FINGERPRINT_INFO) {
+            _ if *line == NO_SECRET => NO_SECRET.to_owned(),
+            [a, b, c, ..] => format!("{a:02x}{b:02x}{c:02x}"),
+        };
+        secret.map_or(&[NO_SECRET][..], |secret| &secret.lines).iter().map(fingerprint).collect::<Vec<_>>().join(",")
     }
 
     /// Issues a certificate for this process.
@@ -93,7 +107,7 @@ impl<'a> ClusterSecret<'a> {
             skips_caller_hosts: true,
             server_name: Some(ServerName::try_from(HOST).expect("it is a valid host name")),
             is_from_secret: true,
-            accepts_plain: self.accepts_plain,
+            accepts_plain: self.accepts_plain(),
             ..Settings::new(Role::Members, &TlsFiles::default(), &protocol, &AllowedNames::default())
         };
         TlsPort::with_files(settings, files)
@@ -124,11 +138,15 @@ impl<'a> ClusterSecret<'a> {
 }
 
 fn authority_key(secret: &str) -> Result<PKey<Private>, ErrorStack> {
-    let mut seed = [0; 32];
+    PKey::private_key_from_raw_bytes(&derive(secret, INFO), Id::ED25519)
+}
+
+fn derive(secret: &str, info: &[u8]) -> [u8; 32] {
+    let mut bytes = [0; 32];
     let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, SALT).extract(secret.as_bytes());
-    let expanded = extracted.expand(&[INFO], hkdf::HKDF_SHA256).and_then(|key| key.fill(&mut seed));
+    let expanded = extracted.expand(&[info], hkdf::HKDF_SHA256).and_then(|key| key.fill(&mut bytes));
     expanded.expect("SHA-256 has 32 bytes");
-    PKey::private_key_from_raw_bytes(&seed, Id::ED25519)
+    bytes
 }
 
 /// There is no common name, which could be taken for a user.
@@ -203,6 +221,14 @@ mod tests {
                 ClusterSecret::parse(&expand(text)).err().unwrap_or_else(|| panic!("{text:?} is accepted"));
             assert!(!error.contains("aaaa"), "{error}");
         }
+    }
+
+    #[test]
+    fn fingerprints_show_the_lines_in_their_order() {
+        let of = |text| ClusterSecret::fingerprints(ClusterSecret::parse(&expand(text)).ok().as_ref());
+        let (a, b) = (of("A"), of("B"));
+        assert!(a != b && a.len() == 6, "{a} {b}");
+        assert_eq!([of("B\nA"), of("none\nA"), of("")], [format!("{b},{a}"), format!("none,{a}"), "none".to_owned()]);
     }
 
     /// The value is from another implementation of HKDF.

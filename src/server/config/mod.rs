@@ -242,6 +242,8 @@ pub struct Config {
     pub(crate) listen_client_sockets: Vec<String>,
     /// Those to announce if `advertise_client_urls` is empty.
     pub(crate) advertise_client_sockets: Vec<String>,
+    /// The file from which `cluster_secret` was read.
+    pub(crate) secret_file: Option<PathBuf>,
     /// The options of `-auth-token jwt`.
     pub(crate) jwt_options: Option<String>,
     /// The history that the operator expects. The member warns if it keeps less.
@@ -360,6 +362,7 @@ impl Default for Config {
             is_etcd3: false,
             listen_client_sockets: Vec::new(),
             advertise_client_sockets: Vec::new(),
+            secret_file: None,
             jwt_options: None,
             retention: None,
             slow_request: None,

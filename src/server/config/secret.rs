@@ -34,6 +34,11 @@ impl Config {
         ClusterSecret::parse(self.cluster_secret.as_deref()?).ok()
     }
 
+    /// What the log and the status show of the secret.
+    pub(in crate::server) fn secret_fingerprints(&self) -> String {
+        ClusterSecret::fingerprints(self.secret().as_ref())
+    }
+
     pub(super) fn check_secret(&self) -> Result<(), String> {
         let Some(text) = &self.cluster_secret else { return Ok(()) };
         let name = self.name_of(Setting::ClusterSecret);
@@ -64,6 +69,17 @@ impl Config {
                 format!("{name} has no effect on peer URLs with https://: remove it, or use http://")
             })
         }
+    }
+
+    /// An operator who has set a secret may believe that it keeps other hosts away from the keys.
+    pub(super) fn open_port_warning(&self) -> Option<String> {
+        let is_open = |url: &&HttpUrl| url.is_unspecified() && !url.is_https();
+        let url = self.listen_client_urls.iter().find(is_open).filter(|_| self.cluster_secret.is_some())?;
+        Some(format!(
+            "the cluster secret does not protect clients, and every host can connect to {url} without TLS: name single \
+             addresses in {}, unless a firewall closes that port",
+            self.name_of(Setting::ListenClientUrls)
+        ))
     }
 
     /// Whether forwarders may pass clients without TLS to this member. That must not get around a rule of its own ports.

@@ -63,6 +63,7 @@ impl Config {
         }
         warnings.extend(self.healing_warnings());
         warnings.extend(self.secret_warning());
+        warnings.extend(self.open_port_warning());
         warnings.extend(self.ports().iter().flat_map(Port::warnings));
         warnings
     }

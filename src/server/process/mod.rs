@@ -68,6 +68,7 @@ fn log_start(config: &Config) {
         data_dir = %config.data_dir().display(),
         clients = join(&config.listen_client_urls),
         peers = join(&config.listen_peer_urls),
+        secret = config.secret_fingerprints(),
         pid = std::process::id(),
         "quorate starts"
     );

@@ -21,8 +21,6 @@ pub(super) struct Draft {
     pub(super) debug: bool,
     pub(super) client: AddressFlags,
     pub(super) peer: AddressFlags,
-    /// `-cluster-secret-file`
-    pub(super) secret_file: Option<PathBuf>,
     /// `-listen-client-http-urls`
     pub(super) http_urls: Vec<HttpUrl>,
     /// `-auto-compaction-retention`

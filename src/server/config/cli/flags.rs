@@ -2,7 +2,7 @@
 
 use super::draft::Draft;
 use super::setting::{Setting, Source, boolean, suggestion};
-use super::{file, help, report, table};
+use super::{file, help, report, secret, table};
 use crate::server::config::Config;
 use std::collections::BTreeMap;
 use std::io;
@@ -154,9 +154,12 @@ impl Inputs<'_> {
         for setting in settings.iter().filter(|setting| !setting.value.is_empty()) {
             setting.apply(&mut draft)?;
         }
-        if let Some(path) = &draft.secret_file {
-            let unreadable = |error| format!("cannot read -cluster-secret-file {}: {error}", path.display());
-            draft.config.cluster_secret = Some((self.read_file)(path).map_err(unreadable)?);
+        match settings.iter().find(|setting| setting.flag.name == secret::FLAG && !setting.value.is_empty()) {
+            Some(setting) => {
+                let text = (self.read_file)(Path::new(&setting.value));
+                draft.config.cluster_secret = Some(text.map_err(|error| secret::unreadable(setting, &error))?);
+            }
+            None => secret::check_missing(&settings, &self.env, &mut draft.warnings)?,
         }
         let config;
         (config, *warnings) = draft.resolve();
@@ -268,7 +271,9 @@ fn command_line(
         let Some(name) =
             arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')).filter(|name| !name.is_empty())
         else {
-            return Err(format!("{arg:?} is not a flag{}", boolean_hint(arg, settings.last())));
+            let may_be_secret = settings.last().is_some_and(|before| before.flag.name == secret::FLAG);
+            let word = if may_be_secret { format!("the word after -{}", secret::FLAG) } else { format!("{arg:?}") };
+            return Err(format!("{word} is not a flag{}", boolean_hint(arg, settings.last())));
         };
         let (name, inline) = match name.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),

@@ -6,6 +6,7 @@ mod flags;
 mod help;
 mod manual;
 mod report;
+mod secret;
 mod setting;
 mod table;
 #[cfg(test)]

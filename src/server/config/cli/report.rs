@@ -1,5 +1,6 @@
 //! The output of `quorate config`: each setting of a member, and where its value comes from.
 
+use super::secret;
 use super::setting::{Setting, Source};
 use super::table::{self, Flag, Group};
 use crate::discovery::redact_setting;
@@ -82,7 +83,9 @@ fn line(flag: &Flag, config: &Config, defaults: &Config, settings: &[Setting]) -
             words => (String::new(), format!("default: {words}")),
         },
     };
-    let setting = format!("{}: {}", flag.name, scalar(&value));
+    // An empty value of this setting would count as a slip.
+    let comment = if flag.name == secret::FLAG && value.is_empty() { "#" } else { "" };
+    let setting = format!("{comment}{}: {}", flag.name, scalar(&value));
     format!("{setting:COMMENT$} # {origin}\n")
 }
 

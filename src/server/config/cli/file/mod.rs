@@ -11,6 +11,7 @@ mod yaml;
 pub use encoding::read_text;
 
 use super::draft::number;
+use super::secret;
 use super::setting::{Setting, Source, suggestion};
 use super::table::{self, Flag, Group};
 use std::path::Path;
@@ -151,6 +152,8 @@ impl Reader<'_> {
             } else if let Some(flag) = prefixes.iter().find_map(|prefix| find_flag(&format!("{prefix}{key}")))
             {
                 self.add_setting(flag, node)?;
+            } else if !node.is_null() && secret::is_meant(&name) {
+                return Err(self.error(node, &secret::unknown(key, secret::FLAG)));
             } else if !node.is_null() {
                 let suggests = self.content.warnings.len() < SUGGESTIONS_MAX;
                 let known = table::all()
@@ -167,6 +170,9 @@ impl Reader<'_> {
     fn add_setting(&mut self, flag: &'static Flag, node: &Node) -> Result<(), String> {
         let value = as_argument(flag, self.value(node)?);
         if value.is_empty() {
+            if flag.name == secret::FLAG {
+                self.content.warnings.push(secret::EMPTY.to_owned());
+            }
             return Ok(());
         }
         if flag.name == "config-file" {

@@ -43,7 +43,7 @@ pub(super) static TLS_FLAGS: &[Flag] = &[
         "quorate",
         "A secret from `quorate cert secret` that all machines share. It encrypts the peer port, and closes it to other hosts",
         |d, v| {
-            d.secret_file = Some(path(v));
+            d.config.secret_file = Some(path(v));
             Ok(())
         },
     ),
