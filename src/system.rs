@@ -42,6 +42,12 @@ mod calls {
         Ok(rustix::net::sockopt::set_tcp_user_timeout(socket, time.as_millis() as u32)?)
     }
 
+    /// Lets a socket bind to an address that the machine does not have.
+    pub(crate) fn allow_missing_address(socket: impl AsFd, is_ipv6: bool) -> io::Result<()> {
+        use rustix::net::sockopt::{set_ip_freebind, set_ipv6_freebind};
+        Ok(if is_ipv6 { set_ipv6_freebind(socket, true) } else { set_ip_freebind(socket, true) }?)
+    }
+
     pub(crate) fn abstract_socket(name: &str) -> io::Result<SocketAddr> {
         SocketAddr::from_abstract_name(name)
     }
@@ -108,6 +114,10 @@ mod calls {
     }
 
     pub(crate) fn set_send_timeout(_: impl AsFd, _: Duration) -> io::Result<()> {
+        Ok(())
+    }
+
+    pub(crate) fn allow_missing_address(_: impl AsFd, _: bool) -> io::Result<()> {
         Ok(())
     }
 

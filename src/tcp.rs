@@ -1,9 +1,10 @@
 //! TCP sockets: their options, and listeners for an address that the machine does not have yet.
 
 use futures_util::future::select_all;
+use rustix::io::Errno;
 use rustix::net::sockopt;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::Mutex;
@@ -35,16 +36,44 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     bind(address)?.listen(BACKLOG)
 }
 
+/// Listens on all addresses of IPv4 and IPv6, whatever the default of the system is.
+pub(crate) fn listen_on_both_families(port: u16) -> io::Result<TcpListener> {
+    let address = (Ipv6Addr::UNSPECIFIED, port).into();
+    let socket = new_socket(address)?;
+    sockopt::set_ipv6_v6only(&socket, false)?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
+/// Listens on an address that this machine may get only later, or lose for some time.
+pub(crate) fn listen_in_advance(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = new_socket(address)?;
+    crate::system::allow_missing_address(&socket, address.is_ipv6())?;
+    socket.bind(address)?;
+    socket.listen(BACKLOG)
+}
+
 /// Whether this machine has an address.
 pub(crate) fn has_address(ip: IpAddr) -> bool {
     bind(SocketAddr::new(ip, 0)).is_ok()
 }
 
-fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
+/// On a machine without IPv6, `[::]` means all addresses of IPv4.
+pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpSocket> {
+    let lacks_family = |error: &io::Error| Errno::from_io_error(error) == Some(Errno::AFNOSUPPORT);
+    match new_socket(address) {
+        Ok(socket) => socket.bind(address).map(|()| socket),
+        Err(error) if lacks_family(&error) && address.ip() == Ipv6Addr::UNSPECIFIED => {
+            bind((Ipv4Addr::UNSPECIFIED, address.port()).into())
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn new_socket(address: SocketAddr) -> io::Result<TcpSocket> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     // Without this, a restarted member cannot listen while old connections are in TIME_WAIT.
     socket.set_reuseaddr(true)?;
-    socket.bind(address)?;
     Ok(socket)
 }
 

@@ -53,11 +53,14 @@ impl Acceptor {
         UnixListener::from_std(OwnedFd::from(listener.into_std()?).into()).map(Self::Unix)
     }
 
+    /// A caller with IPv4 has such an address, also at a listener for both families.
     pub(crate) async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
-        match self {
+        let (stream, mut address) = match self {
             Self::Tcp(listener) => listener.accept().await,
             Self::Fallback(listener) => listener.accept().await,
             Self::Unix(listener) => accept(listener).await,
-        }
+        }?;
+        address.set_ip(address.ip().to_canonical());
+        Ok((stream, address))
     }
 }

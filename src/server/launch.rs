@@ -10,14 +10,14 @@ use super::memory::{self, client_memory_bytes};
 use super::peer_routes;
 use super::running::{DRAIN_TIMEOUT, Releases, Server};
 use super::start::force_new_cluster::{self, Order};
-use super::start::listen::{KeptPorts, listen, listen_on_sockets};
+use super::start::listen::{KeptPorts, listen, listen_on_bridges, listen_on_sockets};
 use super::start::member::RecoveredMember;
 use super::start::restore::restore_in_place;
 #[cfg(feature = "server")]
 use super::start::takeover;
 use super::start::unused_token;
 use super::start::way::Way;
-use super::start::{bootstrap, follow};
+use super::start::{advertised, bootstrap, follow};
 use super::tls::TlsPorts;
 use super::wiring::StartedMember;
 use crate::frontend;
@@ -111,6 +111,8 @@ impl Server {
         let v3 = frontend::InProcess::new(handle.clone(), &serve_config);
         let front = frontend::Front::new(handle.clone(), serve_config);
         let mut tasks = Tasks { set: http, stop: watch::Sender::new(false) };
+        let (for_clients, for_peers) = (addresses_of(&ports.clients), addresses_of(&ports.peers));
+        tasks.spawn_until_stopped(advertised::check(config.clone(), for_clients, for_peers));
         let (to_front, tunnels) = mpsc::channel(TUNNELS_QUEUED_MAX);
         tasks.spawn(front.serve(ports.clients, ports.client_sockets, tunnels, tasks.stopped()));
         tasks.spawn_until_stopped(tls.clone().follow_files());
@@ -266,7 +268,8 @@ impl Ports {
     async fn open(config: &mut Config, tls: &TlsPorts, kept: &mut KeptPorts) -> Result<Self, StartError> {
         kept.begin_start();
         let (urls, client_tls) = (config.client_sockets(), tls.clients.as_ref());
-        let mut clients = listen(&urls, config.client_listen_fallback, client_tls, "clients", kept).await?;
+        let like_etcd = config.is_etcd3;
+        let mut clients = listen(&urls, config.client_listen_fallback, like_etcd, client_tls, "clients", kept).await?;
         let client_sockets =
             listen_on_sockets(&config.listen_client_sockets, client_tls, !urls.is_empty(), kept).await?;
         let bound = addresses_of(&clients).into_iter().zip(&urls);
@@ -274,13 +277,16 @@ impl Ports {
             bound.filter_map(|(address, url)| config.has_both_schemes(url).then_some(address)).collect();
 
         let (urls, fallback) = (&config.listen_peer_urls, config.peer_listen_fallback);
-        let mut peers = listen(urls, fallback, tls.members.as_ref(), "peers", kept).await?;
+        let mut peers = listen(urls, fallback, like_etcd, tls.members.as_ref(), "peers", kept).await?;
         for listener in peers.iter_mut().filter(|listener| listener.tls.is_none()) {
             listener.tls.clone_from(&tls.secret);
         }
         config.set_ports(&addresses_of(&clients), &addresses_of(&peers));
 
-        let metrics = listen(&config.listen_metrics_urls, false, client_tls, "metrics", kept).await?;
+        if let Some(first) = config.listen_client_urls.first() {
+            clients.extend(listen_on_bridges(&config.container_bridges, first, client_tls, kept).await?);
+        }
+        let metrics = listen(&config.listen_metrics_urls, false, like_etcd, client_tls, "metrics", kept).await?;
         let metrics_addresses = addresses_of(&metrics);
         clients.extend(metrics);
         Ok(Self { clients, client_sockets, peers, metrics_addresses, optional_tls_addresses })
@@ -480,6 +486,8 @@ fn serve_config(config: &Config, tls: &TlsPorts) -> frontend::ServeConfig {
         tls_ports: tls.all().map(|(name, port)| (name, Arc::clone(port))).collect(),
         client_tls: config.client_tls.clone(),
         certified_users: config.client_cert_auth,
+        container_bridges: config.container_bridges.clone(),
+        secret_fingerprints: config.secret_fingerprints(),
         max_connections_per_address: config.max_connections_per_address,
         client_urls: texts(&[&config.listen_client_urls[..], &config.advertise_client_urls[..]].concat()),
         request_timeout: config.request_timeout(),

@@ -117,15 +117,9 @@ pub fn dry_run(mut config: Config, warnings: &mut Vec<String>) -> Result<(), Sta
 #[cfg(feature = "server")]
 fn try_to_bind(address: &str) -> std::io::Result<SocketAddr> {
     use std::io::ErrorKind::{AddrInUse, AddrNotAvailable};
-    use tokio::net::TcpSocket;
-    let bind = |address: SocketAddr| {
-        let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
-        socket.set_reuseaddr(true)?;
-        socket.bind(address)
-    };
     let mut failure = AddrNotAvailable.into();
     for address in address.to_socket_addrs()? {
-        match bind(address) {
+        match crate::tcp::bind(address) {
             Err(error) if error.kind() != AddrInUse => failure = error,
             _ => return Ok(address),
         }

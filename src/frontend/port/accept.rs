@@ -10,6 +10,7 @@ use crate::limits::LogLimit;
 use crate::member::Handle;
 use crate::tls::{Listener, Socket, TlsPort, Tunnel};
 use crate::unix_socket::Acceptor;
+use ipnet::IpNet;
 use rustix::process::{Resource, getrlimit};
 use std::io;
 use std::net::SocketAddr;
@@ -157,6 +158,8 @@ async fn accept(
     let is_in = |addresses: &[_]| own.is_some_and(|own| addresses.contains(&own));
     let is_monitor = is_in(&app.config.metrics_addresses);
     let is_tls_optional = is_in(&app.config.optional_tls_addresses);
+    let is_at = |bridge: &&IpNet| !is_monitor && own.is_some_and(|own| own.ip() == bridge.addr());
+    let bridge = app.config.container_bridges.iter().find(is_at);
     let own_slots =
         is_monitor.then(|| Arc::new(Slots::new(MONITORS_MAX, MONITORS_MAX, app.config.header_timeout)));
     let slots = own_slots.as_ref().unwrap_or(slots);
@@ -168,6 +171,13 @@ async fn accept(
                 continue;
             }
         };
+        // Linux accepts packets for each of its addresses on every interface.
+        if let Some(bridge) = bridge.filter(|bridge| !bridge.contains(&address.ip())) {
+            if log_limit.allows() {
+                tracing::warn!(%address, %bridge, "refused a client from outside the network of this bridge");
+            }
+            continue;
+        }
         match slots.take(address.ip()) {
             Ok(slot) => {
                 let (app, server) = (Arc::clone(app), server.clone());

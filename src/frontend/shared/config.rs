@@ -3,6 +3,7 @@
 use super::access::jwt::Jwt;
 use super::diversion::Diversion;
 use crate::tls::{TlsFiles, TlsPort};
+use ipnet::IpNet;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -109,6 +110,10 @@ pub struct ServeConfig {
     pub election_timeout: Duration,
     /// The addresses of the listeners that only serve metrics and health checks.
     pub metrics_addresses: Vec<SocketAddr>,
+    /// A listener at the address of one of these networks serves only that network.
+    pub container_bridges: Vec<IpNet>,
+    /// What the status shows of the cluster secret.
+    pub secret_fingerprints: String,
     /// The addresses of the listeners with TLS that also serve clients without it.
     pub optional_tls_addresses: Vec<SocketAddr>,
     /// The ports of the member that use TLS, with their names in the metrics.
@@ -168,6 +173,8 @@ impl Default for ServeConfig {
             watch_progress_interval: Duration::from_secs(600),
             election_timeout: Duration::from_secs(1),
             metrics_addresses: Vec::new(),
+            container_bridges: Vec::new(),
+            secret_fingerprints: String::new(),
             optional_tls_addresses: Vec::new(),
             tls_ports: Vec::new(),
             client_tls: TlsFiles::default(),

@@ -242,6 +242,8 @@ pub struct Config {
     pub(crate) listen_client_sockets: Vec<String>,
     /// Those to announce if `advertise_client_urls` is empty.
     pub(crate) advertise_client_sockets: Vec<String>,
+    /// The addresses and networks of bridges whose containers are clients.
+    pub(crate) container_bridges: Vec<ipnet::IpNet>,
     /// The file from which `cluster_secret` was read.
     pub(crate) secret_file: Option<PathBuf>,
     /// The options of `-auth-token jwt`.
@@ -362,6 +364,7 @@ impl Default for Config {
             is_etcd3: false,
             listen_client_sockets: Vec::new(),
             advertise_client_sockets: Vec::new(),
+            container_bridges: Vec::new(),
             secret_file: None,
             jwt_options: None,
             retention: None,

@@ -31,6 +31,21 @@ impl Config {
         self.initial_cluster_state == ClusterState::Existing && !self.initial_cluster.is_empty()
     }
 
+    /// A bridge gets the port of the first client URL. No other listener may serve its address there.
+    fn check_bridges(&self) -> Result<(), String> {
+        let Some(first) = self.listen_client_urls.first() else {
+            let problem = "-container-bridges needs a port: add a URL with one to -listen-client-urls";
+            return if self.container_bridges.is_empty() { Ok(()) } else { Err(problem.to_owned()) };
+        };
+        let covers_bridge = |url: &&HttpUrl| {
+            let is_at = |ip| url.is_unspecified() || url.ip() == Some(ip);
+            url.port() == first.port() && self.container_bridges.iter().any(|bridge| is_at(bridge.addr()))
+        };
+        self.listen_client_urls.iter().find(covers_bridge).map_or(Ok(()), |url| {
+            Err(format!("-container-bridges cannot keep other hosts out while this member listens on {url}: use 127.0.0.1"))
+        })
+    }
+
     fn check(&self) -> Result<(), String> {
         self.check_name(&self.name)?;
         let needed = |sockets: &[String]| self.needs_client_urls && sockets.is_empty();
@@ -56,6 +71,7 @@ impl Config {
             let fixed = urls.iter().filter(|url| url.host().is_empty() || !listen.contains(url));
             check_dialable(self.name_of(setting), fixed)?;
         }
+        self.check_bridges()?;
         self.check_secret()?;
         self.check_tls()?;
         let (heartbeat, election) = (self.heartbeat_interval.as_millis(), self.election_timeout.as_millis());

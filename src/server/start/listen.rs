@@ -4,6 +4,7 @@ use crate::server::StartError;
 use crate::server::config::HttpUrl;
 use crate::tcp;
 use crate::tls::{Listener, TlsPort};
+use ipnet::IpNet;
 use std::io;
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
@@ -42,12 +43,13 @@ impl KeptPorts {
 }
 
 /// Listens on all URLs. `tls` is for those with `https`. `what` is `clients` or `peers`, for messages.
-/// [`Config::client_listen_fallback`] describes `fallback`.
+/// [`Config::client_listen_fallback`] describes `fallback`. With `like_etcd`, 0.0.0.0 also covers IPv6.
 ///
 /// [`Config::client_listen_fallback`]: crate::server::config::Config::client_listen_fallback
 pub(crate) async fn listen(
     urls: &[HttpUrl],
     fallback: bool,
+    like_etcd: bool,
     tls: Option<&Arc<TlsPort>>,
     what: &'static str,
     kept: &mut KeptPorts,
@@ -60,7 +62,16 @@ pub(crate) async fn listen(
         let bound = if url.is_socket() {
             kept.open(&address, bind_socket(&address)).await
         } else {
-            kept.open(&address, bind(&address)).await
+            // Another URL with the same port may be meant for IPv6.
+            let is_alone = urls.iter().filter(|other| other.port() == url.port()).count() == 1;
+            let covers_both = like_etcd && is_alone && address.starts_with("0.0.0.0:");
+            let bound = async {
+                match covers_both.then(|| tcp::listen_on_both_families(url.port())) {
+                    Some(Ok(listener)) => Ok(listener),
+                    _ => bind(&address).await,
+                }
+            };
+            kept.open(&address, bound).await
         };
         match bound.and_then(|socket| TcpListener::from_std(socket.into())) {
             Ok(socket) => listeners.push(listener(socket)),
@@ -91,6 +102,24 @@ pub(crate) async fn listen(
             }
             Err(source) => return Err(StartError::Listen { address, what, source }),
         }
+    }
+    Ok(listeners)
+}
+
+/// Listens for containers at the addresses of their bridges, with the scheme and the port of `like`.
+pub(crate) async fn listen_on_bridges(
+    bridges: &[IpNet],
+    like: &HttpUrl,
+    tls: Option<&Arc<TlsPort>>,
+    kept: &mut KeptPorts,
+) -> Result<Vec<Listener>, StartError> {
+    let mut listeners = Vec::new();
+    for bridge in bridges {
+        let address = SocketAddr::new(bridge.addr(), like.port());
+        let bound = kept.open(&address.to_string(), async { tcp::listen_in_advance(address) }).await;
+        let socket = bound.and_then(|socket| TcpListener::from_std(socket.into()));
+        let socket = socket.map_err(|source| StartError::Listen { address: address.to_string(), what: "containers", source })?;
+        listeners.push(Listener { tls: tls.filter(|_| like.is_https()).cloned(), ..Listener::from(socket) });
     }
     Ok(listeners)
 }

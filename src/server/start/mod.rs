@@ -1,5 +1,6 @@
 //! Starts a member: recovers its data directory, creates a cluster, joins one, or takes over from an etcd.
 
+pub(super) mod advertised;
 pub(crate) mod bootstrap;
 mod dns;
 pub(super) mod follow;

@@ -3,7 +3,13 @@
 
 use super::flag::{Flag, Group::Clients, switch, text, valued};
 use crate::server::config::cli::draft::{Draft, list, number};
+use ipnet::IpNet;
 use std::time::Duration;
+
+fn bridge(text: &str) -> Result<IpNet, String> {
+    let bridge = text.parse::<IpNet>().ok().filter(|bridge| bridge.addr() != bridge.network() && bridge.prefix_len() > 0);
+    bridge.ok_or_else(|| "use the address of each bridge as `ip address` shows it, such as 172.17.0.1/16".to_owned())
+}
 
 pub(super) static CLIENT_FLAGS: &[Flag] = &[
     text(
@@ -77,6 +83,18 @@ pub(super) static CLIENT_FLAGS: &[Flag] = &[
         "Maximum number of client connections from one address",
         |d, v| {
             d.config.max_connections_per_address = Some(number(v)?);
+            Ok(())
+        },
+    ),
+    text(
+        Clients,
+        "container-bridges",
+        "NETWORKS",
+        "none",
+        "quorate",
+        "Also serve the containers behind these bridges, such as 172.17.0.1/16, but no other host. A bridge may appear later",
+        |d, v| {
+            d.config.container_bridges = list(v).iter().map(|text| bridge(text)).collect::<Result<_, _>>()?;
             Ok(())
         },
     ),
