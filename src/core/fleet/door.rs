@@ -128,6 +128,8 @@ impl Door<'_> {
             offers_place: self.is_current
                 && matches!(verdict, Verdict::Full { .. })
                 && self.has_room(request),
+            // That depends on its listeners, so the caller sets it.
+            accepts_tunnels: false,
             applied: self.applied,
             safety,
             verdict,

@@ -4,7 +4,7 @@
 use super::knowledge::Knowledge;
 use super::protocol::{JoinAnswer, JoinRequest, Verdict};
 use super::route::{ClientPath, Route};
-use super::steps::{Action, Event, Question};
+use super::steps::{Action, Event, NoAnswer, Question};
 use super::token::Token;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -121,8 +121,11 @@ impl Forwarder {
                 }
                 self.ask(known, now, Purpose::Replace)
             }
-            (Event::Unanswered(_), Purpose::Search) => {
-                NO_MEMBER.clone_into(&mut known.problem);
+            (Event::Unanswered(NoAnswer { mut reasons, .. }), Purpose::Search) => {
+                // The members are asked in a random order, and only a new text is logged.
+                reasons.sort_unstable();
+                reasons.insert(0, NO_MEMBER.to_owned());
+                known.problem = reasons.join("; ");
                 Action::ReadToken { is_needed: false }
             }
             (Event::Token(token), _) => {

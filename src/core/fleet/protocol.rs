@@ -67,6 +67,9 @@ pub struct JoinAnswer {
     /// The cluster would probably admit the machine now.
     #[serde(default)]
     pub offers_place: bool,
+    /// Whether forwarders may pass clients without TLS to its peer port. Missing before 0.7.0.
+    #[serde(default)]
+    pub accepts_tunnels: bool,
     /// The last entry that the member has applied.
     #[serde(default)]
     pub applied: u64,

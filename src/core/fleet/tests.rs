@@ -40,6 +40,7 @@ fn answered(url: &str, kind: &str) -> Event {
         verdict,
         is_unwell: matches!(kind, "unwell" | "outdated" | "restored"),
         offers_place: kind == "offer",
+        accepts_tunnels: false,
         applied: if kind == "restored" { crate::replica::LogPosition::FOUNDING.index } else { 5 },
         safety: Some(Safety {
             safe_index: if is_repairing { 0 } else { 5 },

@@ -108,7 +108,9 @@ fn member(metrics: &mut Metrics, app: &App) {
     let is_leader = status.leader != 0 && status.leader == status.id;
     let is_learner = state.members.get(&status.id).is_some_and(|member| member.learner);
     let mut gauge = |name, help, value: u64| metrics.gauge(name, help, value as f64);
-    gauge("etcd_server_has_leader", "Whether a leader is known.", (status.leader != 0).into());
+    // A machine that forwards its clients has no member yet, and only knows whether their member is well.
+    let forwards_well = app.config.diversion.as_ref().and_then(|diversion| diversion.is_well());
+    gauge("etcd_server_has_leader", "Whether a leader is known.", forwards_well.unwrap_or(status.leader != 0).into());
     gauge("etcd_server_is_leader", "Whether this member is the leader.", is_leader.into());
     gauge("etcd_server_is_learner", "Whether this member is a learner, without a vote.", is_learner.into());
     gauge("etcd_server_proposals_committed_total", "Highest committed log index.", status.commit);
@@ -121,7 +123,7 @@ fn member(metrics: &mut Metrics, app: &App) {
         status.can_stop.into(),
     );
     // A leader of an older release does not say.
-    if let Some(reserve) = status.reserve.or((status.leader == 0).then(Reserve::default)) {
+    if let Some(reserve) = status.reserve.or((status.leader == 0 && forwards_well.is_none()).then(Reserve::default)) {
         gauge(
             "quorate_failures_survived",
             "How many more voters can fail at the same time without ending the quorum.",

@@ -178,7 +178,7 @@ impl Agent {
                     if let (Host::Forwarder(shared), Event::Answered { url, answer, paths }) =
                         (host, &mut event)
                     {
-                        *paths = shared.ports.paths(url, &answer.members).await;
+                        *paths = shared.ports.paths(url, answer).await;
                     }
                     event
                 }

@@ -2,7 +2,7 @@
 //!
 //! With a cluster secret, clients without TLS go through a tunnel to the peer port instead.
 
-use crate::fleet::{AnsweredMember, ClientPath};
+use crate::fleet::{AnsweredMember, ClientPath, JoinAnswer};
 use crate::names;
 use crate::server::config::{Config, HttpUrl};
 use crate::server::tls::TlsPorts;
@@ -14,6 +14,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
 /// A port is unusable if it accepts no connection within this many election timeouts.
@@ -22,6 +23,10 @@ const CONNECT_TIMEOUTS: u32 = 2;
 /// The number of attempts in that time. The kernel repeats a lost first packet only after a second, and a few lost
 /// packets must not cost the clients their connections.
 const ATTEMPTS: u32 = 8;
+
+/// The number of tunnels that are opened at the same time. Each handshake takes milliseconds on both sides, and a slot of
+/// the peer port. After a thousand at once, the member would answer its check too late, and count as dead.
+const OPENINGS_MAX: usize = 32;
 
 /// Whether a client uses TLS. That passes through, so the client needs a URL with its own scheme.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -69,6 +74,8 @@ pub(super) struct ClientPorts {
     /// The client URLs on which this machine listens, and those that it announces.
     own_urls: Vec<HttpUrl>,
     tunnels: Option<Arc<TlsPort>>,
+    /// Limits the tunnels that are being opened.
+    openings: Semaphore,
     election_timeout: Duration,
     last_probe: Mutex<Option<Probe>>,
 }
@@ -89,6 +96,7 @@ impl ClientPorts {
             schemes: uses_tls.map(Scheme::of).collect(),
             own_urls,
             tunnels: tls.secret_for_calls.clone(),
+            openings: Semaphore::new(OPENINGS_MAX),
             election_timeout: config.election_timeout,
             last_probe: Mutex::default(),
         }
@@ -101,10 +109,12 @@ impl ClientPorts {
     pub(super) async fn paths(
         &self,
         peer_url: &str,
-        members: &[AnsweredMember],
+        answer: &JoinAnswer,
     ) -> BTreeMap<u64, ClientPath> {
-        let has_tunnels = self.tunnels.is_some();
-        let paths = members.iter().map(|member| (member.id, path_to(member, &self.own_urls, has_tunnels)));
+        // The other members probably have the same settings. Each says so itself before it gets clients.
+        let tunnels = self.tunnels.as_ref().map(|_| if answer.accepts_tunnels { Tunnels::Accepted } else { Tunnels::Unknown });
+        let members = &answer.members;
+        let paths = members.iter().map(|member| (member.id, path_to(member, &self.own_urls, tunnels)));
         let mut paths = keep_best_schemes(paths.collect(), &self.schemes);
 
         let answering = members.iter().find(|member| member.peer_urls.iter().any(|url| url == peer_url));
@@ -143,6 +153,7 @@ impl ClientPorts {
         match (Entrance::of(path, scheme), &self.tunnels) {
             (Some(Entrance::ClientPort(urls)), _) => Ok(Socket::Left(self.dial(&urls).await?.0)),
             (Some(Entrance::Tunnel(urls)), Some(tunnels)) => {
+                let _turn = self.openings.acquire().await;
                 let (socket, url) = self.dial(&urls).await?;
                 let tunnel =
                     tunnels.open_tunnel(url.host(), socket).await.map_err(|error| error.to_string())?;
@@ -174,14 +185,23 @@ impl ClientPorts {
     }
 }
 
-/// The path to a member, as far as its URLs show it.
-fn path_to(member: &AnsweredMember, own_urls: &[HttpUrl], has_tunnels: bool) -> ClientPath {
+/// What a machine with a secret knows of the peer port of a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Tunnels {
+    Accepted,
+    /// The member serves only TLS, or its release does not say.
+    Unknown,
+}
+
+/// The path to a member, as far as its URLs show it. `tunnels` is `None` if this machine has no secret.
+fn path_to(member: &AnsweredMember, own_urls: &[HttpUrl], tunnels: Option<Tunnels>) -> ClientPath {
     let texts = |urls: &[HttpUrl]| urls.iter().map(ToString::to_string).collect::<Vec<_>>();
     let mut urls: Vec<HttpUrl> = member.client_urls.iter().filter_map(|url| url.parse().ok()).collect();
-    // A member that serves only TLS closes each tunnel.
-    let serves_plain = !urls.iter().all(HttpUrl::is_https);
+    // A member that serves only TLS closes each tunnel. One without URLs is silent, or stops.
+    let is_accepted = tunnels == Some(Tunnels::Accepted) && !member.client_urls.is_empty();
+    let serves_plain = is_accepted || !urls.iter().all(HttpUrl::is_https);
     urls.retain(|url| !is_own(url, own_urls));
-    if !(has_tunnels && serves_plain) {
+    if tunnels.is_none() || !serves_plain {
         return ClientPath::direct(texts(&urls));
     }
 
@@ -229,19 +249,22 @@ fn with_a_secret_plain_clients_go_only_through_a_tunnel() {
     let direct = |schemes| ClientPath::Direct(urls(schemes, 4001));
     let tunnel =
         |schemes| ClientPath::Tunnel { peer_urls: urls("http", 7001), tls_urls: urls(schemes, 4001) };
-    for (has_tunnels, for_clients, for_peers, expected) in [
-        (false, "http https", "http", direct("http https")),
-        (false, "", "http", ClientPath::Unusable),
-        (true, "", "http", ClientPath::Unusable),
-        (true, "http", "http", tunnel("")),
-        (true, "http https", "http https", tunnel("https")),
-        (true, "https", "http", direct("https")),
-        (true, "http https", "https", direct("https")),
-        (true, "http", "https", ClientPath::Unusable),
+    let (accepted, unknown) = (Some(Tunnels::Accepted), Some(Tunnels::Unknown));
+    for (tunnels, for_clients, for_peers, expected) in [
+        (accepted, "https", "http", tunnel("https")),
+        (accepted, "", "http", ClientPath::Unusable),
+        (None, "http https", "http", direct("http https")),
+        (None, "", "http", ClientPath::Unusable),
+        (unknown, "", "http", ClientPath::Unusable),
+        (unknown, "http", "http", tunnel("")),
+        (unknown, "http https", "http https", tunnel("https")),
+        (unknown, "https", "http", direct("https")),
+        (unknown, "http https", "https", direct("https")),
+        (unknown, "http", "https", ClientPath::Unusable),
     ] {
         let (client_urls, peer_urls) = (urls(for_clients, 4001), urls(for_peers, 7001));
         let member = AnsweredMember { id: 1, name: String::new(), peer_urls, client_urls, has_run: true };
-        assert_eq!(path_to(&member, &[], has_tunnels), expected, "{member:?}");
+        assert_eq!(path_to(&member, &[], tunnels), expected, "{member:?}");
     }
 }
 

@@ -3,7 +3,7 @@
 use super::description::awaits_first_settings;
 use super::founder::Founder;
 use super::proof::{NO_CLUSTER, PATH, PROOF_HEADER, ProofKey, Proved};
-use crate::fleet::{Door, JoinRequest, Judgement, Verdict};
+use crate::fleet::{Door, JoinAnswer, JoinRequest, Judgement, Verdict};
 use crate::frontend::check_peer_urls;
 use crate::member::handle::Handle;
 use crate::member::{Alarm, Consistency, MembersError, Summary};
@@ -41,6 +41,7 @@ struct Doorway {
     founder: Option<Founder>,
     /// Whether this member gives the first settings of self-healing to its cluster.
     has_first_settings: bool,
+    accepts_tunnels: bool,
     /// Signs the challenges, so that the member need not remember them.
     challenge_key: ProofKey,
     started: Instant,
@@ -60,6 +61,7 @@ pub(crate) fn routes(
         has_list,
         founder,
         has_first_settings,
+        accepts_tunnels: config.accepts_tunnels(),
         challenge_key,
         started: Instant::now(),
     };
@@ -124,6 +126,7 @@ async fn join(
         door.handle.report_split(request.id);
     }
     let answer = door.with_door(is_certified, |door| door.answer(&request, verdict));
+    let answer = JoinAnswer { accepts_tunnels: door.accepts_tunnels, ..answer };
     let body = serde_json::to_vec(&answer).map_err(|_| INVALID)?;
     Ok(([(PROOF_HEADER, token.prove(Proved::Answer { request_proof, body: &body }))], body))
 }

@@ -22,6 +22,7 @@ use crate::tcp::tune;
 use crate::tls::Socket;
 use futures_util::future::BoxFuture;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -39,8 +40,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 pub(crate) struct Forwarder {
     machine: SharedMachine,
     shared: SharedRoute,
-    /// How long a connection may wait for a member.
+    /// How long a connection may wait while no other one reaches a member.
     patience: Duration,
+    /// Counts the connections that have reached a member, without TLS and with it.
+    reached: [AtomicU64; 2],
     /// Cancelled when new connections are no longer forwarded.
     retired: CancellationToken,
 }
@@ -51,6 +54,7 @@ impl Forwarder {
             machine: machine.clone(),
             shared: SharedRoute::new(ClientPorts::new(config, tls)),
             patience: config.request_timeout(),
+            reached: Default::default(),
             retired: CancellationToken::new(),
         })
     }
@@ -109,12 +113,28 @@ impl Forwarder {
                 sleep(RETRY_PAUSE).await;
             }
         };
-        let Ok((mut member, number)) = timeout(self.patience, connected).await else { return };
+        let Some((mut member, number)) = self.while_others_progress(uses_tls, connected).await else { return };
         // A Unix socket has none of these options.
         _ = tune(&client);
         tokio::select! {
             _ = tokio::io::copy_bidirectional(&mut client, &mut member) => {}
             () = left(&mut route, number) => {}
+        }
+    }
+
+    /// Waits for a connection. After a burst, it may stand in line for longer than its patience.
+    async fn while_others_progress<T>(&self, uses_tls: bool, connected: impl Future<Output = T>) -> Option<T> {
+        let (reached, mut connected) = (&self.reached[usize::from(uses_tls)], Box::pin(connected));
+        loop {
+            let before = reached.load(Ordering::Relaxed);
+            match timeout(self.patience, connected.as_mut()).await {
+                Ok(connection) => {
+                    reached.fetch_add(1, Ordering::Relaxed);
+                    return Some(connection);
+                }
+                Err(_) if reached.load(Ordering::Relaxed) == before => return None,
+                Err(_) => {}
+            }
         }
     }
 
