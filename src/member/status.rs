@@ -157,6 +157,8 @@ pub struct Traffic {
     pub received: Appends,
     /// Messages with log entries that this member has sent as the leader.
     pub sent: Appends,
+    /// By how much the wall clock of this member was ahead of that of its last leader. 0 if they agreed.
+    pub clock_ahead_seconds: i64,
 }
 
 /// Statistics of the messages exchanged with one other member since it was added.
@@ -164,6 +166,8 @@ pub struct Traffic {
 pub struct PeerTraffic {
     /// Whether there is a connection to the member.
     pub connected: bool,
+    /// Why the last connection failed or ended; `None` while there is one.
+    pub last_error: Option<String>,
     /// Whether the member has a connection to this one.
     pub is_calling: bool,
     /// How long the member has been connected without a failure.

@@ -118,8 +118,8 @@ impl Server {
         tasks.spawn_until_stopped(tls.clone().follow_files());
 
         let agent = Agent::new(machine, &config, &tls);
-        let answers_list = config.has_list_for_token() && (way == Way::Seek || is_full);
-        let answering = answers_list.then(|| newcomer::serve(machine, &config, &ports.peers)).transpose()?;
+        let is_newcomer = config.can_join_by_itself() && (way == Way::Seek || is_full);
+        let answering = is_newcomer.then(|| newcomer::serve(machine, &config, &ports.peers)).transpose()?;
         if let Some((forwarder, agent)) = forwarder.zip(agent.as_ref()) {
             let until_served = forwarder.await_place(agent, handle.clone(), &phase).await?;
             tasks.spawn_until_stopped(until_served);

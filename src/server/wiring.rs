@@ -26,7 +26,6 @@ use crate::member::disk::log_thread::{DiskJob, LogThread};
 use crate::member::disk::monitor::{DiskMonitor, FreeSpace};
 use crate::member::handle::{Handle, Running, SharedLog};
 use crate::member::memory::MemoryBudget;
-use crate::member::peers::clocks::ClockComparison;
 use crate::member::peers::connections::{PeerList, Peers};
 use crate::member::peers::inbox::MemberInbox;
 use crate::member::peers::snapshots::{SnapshotReceiver, StateBuilder};
@@ -324,7 +323,7 @@ impl Shared {
             driver: self.driver.clone(),
             roster: Arc::clone(&self.roster),
             received: self.peers.received(),
-            clocks: ClockComparison::default(),
+            clocks: self.peers.clocks(),
             replaced_log: LogLimit::new(1),
         }
     }

@@ -33,17 +33,24 @@ pub(crate) fn explain(error: &(dyn Error + 'static)) -> Option<String> {
     })
 }
 
+const ANOTHER_SECRET: &str = "the other side has another cluster secret; give all machines the same one";
+const NO_SECRET: &str = "the other side has no cluster secret; give all machines the same one";
+
+/// Whether a message contains a text of [`explain_secret`].
+#[cfg(feature = "server")]
+pub(crate) fn is_about_secret(message: &str) -> bool {
+    message.contains(ANOTHER_SECRET) || message.contains(NO_SECRET)
+}
+
 /// Describes a failed handshake of a machine that has a secret.
 pub(crate) fn explain_secret(error: &(dyn Error + 'static)) -> Option<&'static str> {
     Some(match find_error(error)? {
         rustls::Error::InvalidCertificate(_)
         | rustls::Error::AlertReceived(
             Alert::BadCertificate | Alert::CertificateUnknown | Alert::UnknownCA | Alert::DecryptError,
-        ) => "the other side has another cluster secret; give all machines the same one",
+        ) => ANOTHER_SECRET,
         rustls::Error::NoCertificatesPresented
-        | rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            "the other side has no cluster secret; give all machines the same one"
-        }
+        | rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => NO_SECRET,
         _ => return None,
     })
 }

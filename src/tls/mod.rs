@@ -48,6 +48,8 @@ pub(crate) use config::{Settings, Verified};
 pub(crate) use credentials::Credentials;
 pub use error::TlsError;
 pub use expiry::Expiry;
+#[cfg(feature = "server")]
+pub(crate) use explain::is_about_secret;
 pub(crate) use explain::{explain, explain_secret, is_explained};
 pub use port::{Listener, TlsPort};
 pub(crate) use secret::ClusterSecret;

@@ -1,32 +1,44 @@
 //! What each alarm means, and what an operator should do. `quorate status` and the web page both show this table.
 
 use serde::Serialize;
+use std::borrow::Cow;
+use std::time::Duration;
 
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub(crate) struct Advice {
     /// Begins in lower case, and has no full stop.
-    pub(crate) meaning: &'static str,
+    pub(crate) meaning: Cow<'static, str>,
     pub(crate) remedy: &'static str,
 }
 
 /// An operator has probably removed one of three voters.
 pub(crate) const TWO_VOTERS: Advice = Advice {
-    meaning: "the cluster keeps only two voters and survives no failure, although a standby could vote",
+    meaning: Cow::Borrowed("the cluster keeps only two voters and survives no failure, although a standby could vote"),
     remedy: "Run `quorate healing --size 3`.",
 };
 
 /// The machine has probably started before it got its settings.
 pub(crate) const TOKEN_IGNORED: Advice = Advice {
-    meaning: "this member is a cluster of its own, and ignores its discovery token because it already had data",
+    meaning: Cow::Borrowed("this member is a cluster of its own, and ignores its discovery token because it already had data"),
     remedy: "If other machines should join it, run `quorate healing on --size 3`. If it should \
              join the others, stop it and move its data directory away (healing.md).",
 };
 
 /// An operator has forgotten the last step of a runbook for etcd.
 pub(crate) const FLAG_LEFT_OVER: Advice = Advice {
-    meaning: "a member still has -force-new-cluster, which it ignores because its last start had it too",
+    meaning: Cow::Borrowed("a member still has -force-new-cluster, which it ignores because its last start had it too"),
     remedy: "Remove the flag or ETCD_FORCE_NEW_CLUSTER from its settings, and restart it.",
 };
+
+/// The clock of the member with this name is ahead of that of its leader, or behind it.
+pub(crate) fn of_clock(name: &str, seconds_ahead: i64) -> Advice {
+    let difference = humantime::format_duration(Duration::from_secs(seconds_ahead.unsigned_abs()));
+    let side = if seconds_ahead > 0 { "ahead of" } else { "behind" };
+    Advice {
+        meaning: format!("the clock of {name} is {difference} {side} that of the leader").into(),
+        remedy: "Synchronize both, for example with chrony. Keys expire on time, but logs and histories have wrong times.",
+    }
+}
 
 /// Returns the advice for an alarm by its name. `heals` says whether the cluster heals itself.
 pub(crate) fn of_alarm(name: &str, heals: bool) -> Advice {
@@ -67,5 +79,5 @@ pub(crate) fn of_alarm(name: &str, heals: bool) -> Advice {
         ),
         _ => ("unknown", READ_LOG),
     };
-    Advice { meaning, remedy }
+    Advice { meaning: meaning.into(), remedy }
 }

@@ -54,6 +54,8 @@ struct MemberStatus<'a> {
     mistakes: Vec<Advice>,
     /// What an operator should know, although nothing is wrong.
     notices: Vec<String>,
+    /// A fingerprint of each line of the cluster secret, separated by commas. `none` stands for connections without one.
+    secret: &'a str,
     /// Why this member serves no keys.
     refusal: Option<String>,
     /// How many more voters can fail at the same time; `null` if no leader has said so.
@@ -133,6 +135,9 @@ struct ListedMember<'a> {
     is_spare: bool,
     /// Whether this member has a connection to it; `null` for this member itself, and between two standbys.
     connected: Option<bool>,
+    /// Why there is none.
+    #[serde(rename = "connectionError")]
+    connection_error: Option<&'a str>,
     #[serde(rename = "roundTrip")]
     round_trip: Option<f64>,
 }
@@ -177,7 +182,9 @@ pub(crate) fn document(app: &App) -> Bytes {
     let ready_standbys = status.reserve.filter(|_| heals).map(|reserve| reserve.standbys);
     let wastes_a_standby = healing.size == 2 && ready_standbys.is_some_and(|count| count > 0);
     let leftovers = app.member.leftovers();
+    let has_wrong_clock = traffic.clock_ahead_seconds != 0 && ![0, status.id].contains(&status.leader);
     let mistakes = [
+        has_wrong_clock.then(|| advice::of_clock(&status.name, traffic.clock_ahead_seconds)),
         leftovers.has_flag.then_some(advice::FLAG_LEFT_OVER),
         wastes_a_standby.then_some(advice::TWO_VOTERS),
         app.member.ignores_token().then_some(advice::TOKEN_IGNORED),
@@ -202,6 +209,7 @@ pub(crate) fn document(app: &App) -> Bytes {
         alarms,
         mistakes: mistakes.into_iter().flatten().collect(),
         notices: leftovers.lost_writes,
+        secret: &app.config.secret_fingerprints,
         refusal: app.member.refusal().map(|refusal| refusal.to_string()),
         failures_survived: status.reserve.map(|reserve| reserve.failures),
         self_healing: heals,
@@ -276,7 +284,7 @@ impl Requests {
 }
 
 impl<'a> ListedMember<'a> {
-    fn new(member: &'a Member, is_spare: bool, traffic: &Traffic) -> Self {
+    fn new(member: &'a Member, is_spare: bool, traffic: &'a Traffic) -> Self {
         let peer = traffic.peers.get(&member.id);
         Self {
             id: hex(member.id),
@@ -286,6 +294,7 @@ impl<'a> ListedMember<'a> {
             is_learner: member.learner,
             is_spare,
             connected: peer.map(|peer| peer.connected),
+            connection_error: peer.and_then(|peer| peer.last_error.as_deref()),
             round_trip: peer
                 .filter(|peer| peer.connected && peer.receipts > 0)
                 .map(|peer| peer.latency.last.as_secs_f64()),

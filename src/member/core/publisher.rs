@@ -129,10 +129,14 @@ impl Publisher {
 /// Updates the published status of this member, and logs changes. `expired` is the number of keys
 /// that expired since the last call.
 pub(crate) fn update_status(replica: &Replica, context: &DriverContext, expired: u64) {
-    let now = replica.status();
+    let mut now = replica.status();
     let applied = replica.state().applied.index;
     let known = context.status.load();
     let before = &known.status;
+    // Raft lets only a voter time out, so a standby would remember its last leader for ever.
+    if replica.has_lost_leader() && !replica.state().membership.voters.contains(&before.id) {
+        now.leader = 0;
+    }
 
     // This runs after every batch, and many batches change nothing.
     let leader_changed = (before.term, before.leader) != (now.term, now.leader);

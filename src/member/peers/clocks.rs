@@ -2,7 +2,7 @@
 //! and in responses are wrong.
 
 use crate::proto::peer::LeaderStatus;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// Larger differences are logged. Messages between members take less.
@@ -22,18 +22,27 @@ pub(crate) fn with_wall_clock(status: LeaderStatus) -> LeaderStatus {
 /// Compares the wall clock of this member with that of its leader.
 #[derive(Debug, Default)]
 pub(crate) struct ClockComparison {
-    is_logged: AtomicBool,
+    /// By how many seconds the clock of this member is ahead. 0 if the difference is small.
+    seconds_ahead: AtomicI64,
 }
 
 impl ClockComparison {
+    /// The result of the last comparison.
+    pub(crate) fn seconds_ahead(&self) -> i64 {
+        self.seconds_ahead.load(Ordering::Relaxed)
+    }
+
     /// The leader sent its wall clock; 0 if its version does not send it.
     pub(crate) fn compare(&self, leader: u64, leader_wall_ms: u64) {
         if leader_wall_ms == 0 {
             return;
         }
-        let difference = Duration::from_millis(wall_ms().abs_diff(leader_wall_ms));
+        let own_ms = wall_ms();
+        let difference = Duration::from_millis(own_ms.abs_diff(leader_wall_ms));
         let differs = difference > DIFFERENCE_MAX;
-        if self.is_logged.swap(differs, Ordering::Relaxed) == differs {
+        let seconds = if differs { difference.as_secs().cast_signed() } else { 0 };
+        let ahead = if own_ms > leader_wall_ms { seconds } else { -seconds };
+        if (self.seconds_ahead.swap(ahead, Ordering::Relaxed) != 0) == differs {
             return;
         }
         let leader = format_args!("{leader:x}");

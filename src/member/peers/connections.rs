@@ -1,6 +1,6 @@
 //! Sends to the other members through the transport.
 
-use super::clocks::with_wall_clock;
+use super::clocks::{ClockComparison, with_wall_clock};
 use super::codec::encode;
 use super::traffic::AppendCounter;
 use crate::member::core::input::DriverInput;
@@ -36,6 +36,7 @@ pub(crate) struct Peers {
     list: Arc<Mutex<PeerList>>,
     sent: Arc<AppendCounter>,
     received: Arc<AppendCounter>,
+    clocks: Arc<ClockComparison>,
 }
 
 impl Peers {
@@ -171,6 +172,7 @@ impl Peers {
             peers: stats.into_iter().map(|(id, stats)| (id, traffic_of(&stats))).collect(),
             received: self.received.appends(),
             sent: self.sent.appends(),
+            clock_ahead_seconds: self.clocks.seconds_ahead(),
         }
     }
 
@@ -178,12 +180,17 @@ impl Peers {
     pub(crate) fn received(&self) -> Arc<AppendCounter> {
         Arc::clone(&self.received)
     }
+
+    pub(crate) fn clocks(&self) -> Arc<ClockComparison> {
+        Arc::clone(&self.clocks)
+    }
 }
 
 fn traffic_of(stats: &PeerStats) -> PeerTraffic {
     let RoundTrips { count, last, mean, deviation, min, max, sum, buckets } = stats.round_trips;
     PeerTraffic {
         connected: stats.connected_since.is_some(),
+        last_error: stats.last_error.clone(),
         is_calling: stats.inbound,
         connected_for: stats.active_since.map(|since| since.elapsed()).unwrap_or_default(),
         enforces_alarms: stats.enforces_alarms,

@@ -23,7 +23,7 @@ pub(crate) struct MemberInbox {
     pub roster: Arc<ArcSwap<Roster>>,
     /// Counts messages with log entries.
     pub received: Arc<AppendCounter>,
-    pub clocks: ClockComparison,
+    pub clocks: Arc<ClockComparison>,
     /// For warnings about members that have lost their data.
     pub replaced_log: LogLimit,
 }

@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | `agent` | carries out the actions of the machine |
 //! | `client`, `door`, `proof` | the two ends of the question on the peer port, and their proofs |
-//! | `newcomer`, `founder` | say that this machine has no cluster, and which one it would found, so that the machines of a list can agree |
+//! | `newcomer`, `founder` | say that this machine runs no member, and which cluster it would found, so that the machines of a list can agree |
 //! | `forwarder`, `client_ports`, `shared_route` | pass connections on while the cluster has no place for this daemon |
 //! | `description`, `departure` | tell the cluster that this member runs, and that it stops |
 //! | `restored` | lets a restored cluster heal itself |

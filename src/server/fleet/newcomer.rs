@@ -1,6 +1,7 @@
-//! Answers on the peer port of a machine that has a list, while it runs no member.
+//! Answers on the peer port of a machine that looks for its cluster, or forwards its clients.
 //!
-//! The machines of a list found a cluster only when each of them has said that it has none.
+//! The members learn why they cannot connect. The machines of a list found a cluster only when each of them has said that
+//! it has none.
 
 use super::agent::SharedMachine;
 use super::founder::Founder;
@@ -10,15 +11,26 @@ use crate::server::config::Config;
 use crate::tls::Listener;
 use crate::transport::{TransportConfig, serve_routes};
 use axum::Router;
-use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tracing::Instrument as _;
 
-const NO_MEMBER: (StatusCode, &str) = (StatusCode::SERVICE_UNAVAILABLE, "this machine runs no member yet");
+/// `quorate status` looks for this text.
+pub(crate) const NO_MEMBER_YET: &str = "this machine runs no member yet";
+
+const NO_MEMBER: (StatusCode, &str) = (StatusCode::SERVICE_UNAVAILABLE, NO_MEMBER_YET);
 
 const ONLY_JOINS: (StatusCode, &str) = (
     StatusCode::SERVICE_UNAVAILABLE,
     "this machine runs no member yet, and founds no cluster because its initial cluster state is `existing`",
 );
+
+/// With a token, the machine answers only after this time. Most join sooner, and their callers need not try again.
+const USUAL_JOIN: Duration = Duration::from_secs(3);
 
 /// Answers until the result is dropped.
 pub(crate) fn serve(
@@ -28,11 +40,29 @@ pub(crate) fn serve(
 ) -> Result<impl Send + use<>, StartError> {
     let listeners =
         listeners.iter().map(Listener::duplicate).collect::<Result<_, _>>().map_err(StartError::Thread)?;
-    let (machine, founder) = (machine.clone(), Founder::new(config).text());
-    let refusal = if config.joins_listed_members() { ONLY_JOINS } else { NO_MEMBER };
-    let answer = async move || {
-        if machine.lock().has_no_cluster() { Ok((NO_CLUSTER, founder)) } else { Err(refusal) }
+    let (mut routes, mut delay) = (Router::new().fallback(refuse), USUAL_JOIN);
+    if config.has_list_for_token() {
+        let (machine, founder) = (machine.clone(), Founder::new(config).text());
+        let refusal = if config.joins_listed_members() { ONLY_JOINS } else { NO_MEMBER };
+        let answer = async move || {
+            if machine.lock().has_no_cluster() { Ok((NO_CLUSTER, founder)) } else { Err(refusal) }
+        };
+        (routes, delay) = (routes.route(PATH, get(answer)), Duration::ZERO);
+    }
+
+    let answering = async move {
+        tokio::time::sleep(delay).await;
+        let _port = serve_routes(listeners, routes, TransportConfig::default());
+        std::future::pending::<()>().await;
     };
-    let routes = Router::new().route(PATH, get(answer)).fallback(async || NO_MEMBER);
-    Ok(serve_routes(listeners, routes, TransportConfig::default()))
+    let mut task = JoinSet::new();
+    task.spawn(answering.in_current_span());
+    Ok(task)
+}
+
+async fn refuse(headers: HeaderMap) -> Response {
+    if headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
+        return tonic::Status::unavailable(NO_MEMBER_YET).into_http();
+    }
+    NO_MEMBER.into_response()
 }

@@ -6,9 +6,10 @@ use super::connection::ConnectionArgs;
 use super::remote::Remote;
 use super::tool::{Failure, Tool, print};
 use bytes::Bytes;
-use futures_util::future::{join_all, select_ok};
+use futures_util::future::{Either, join_all, select, select_ok};
 use report::{Answer, Listed, Report, Silence};
 use reqwest::{Method, StatusCode};
+use std::pin::pin;
 use std::time::Duration;
 
 /// Show the members of a cluster, and each problem with its remedy
@@ -61,24 +62,43 @@ impl Tool for Args {
     }
 }
 
+/// `None` if there was nobody to ask.
+type Found = Option<Result<Answer, Silence>>;
+
 struct Asker {
     remote: Remote,
     timeout: Duration,
 }
 
 impl Asker {
-    /// Asks a member at its client URLs, or through the `reached` endpoints if it serves only its own machine.
+    /// Asks a member at its client URLs, and through the `reached` endpoints in case these do not lead to it.
     /// Returns `None` if there is no way to it.
-    async fn find(&self, member: &Listed, reached: &[&str]) -> Option<Result<Answer, Silence>> {
+    async fn find(&self, member: &Listed, reached: &[&str]) -> Found {
         // A password must not leave TLS.
         let needs_tls = self.remote.endpoints().iter().all(|url| url.starts_with("https://"));
         let own = member.client_urls.iter().filter(|url| url.starts_with("https://") || !needs_tls);
-        let mut answer = self.ask_any(own.map(String::as_str), None).await;
-        // On this machine, the loopback address of another one leads to another member, or to none.
-        if member.is_private() && !matches!(&answer, Some(Ok(answer)) if answer.id == member.id) {
-            answer = self.ask_any(reached.iter().copied(), Some(&member.id)).await;
-        }
-        Some(answer?.map_err(|silence| Silence { member: member.id.clone(), ..silence }))
+        let direct = self.ask_any(own.filter(|_| !member.is_private()).map(String::as_str), None);
+        let passed = self.ask_any(reached.iter().copied(), Some(&member.id));
+        let is_enough = |direct: &Found| {
+            matches!(direct, Some(Ok(answer)) if answer.id == member.id || !member.has_only_local_urls())
+        };
+
+        // Both run at once, so that a silent member takes the timeout only once.
+        let (direct, passed) = match select(pin!(direct), pin!(passed)).await {
+            Either::Left((direct, _)) if is_enough(&direct) => return direct,
+            Either::Left((direct, passed)) => (direct, passed.await),
+            Either::Right((passed, direct)) => (direct.await, passed),
+        };
+        let found = match (direct, passed) {
+            (direct, _) if is_enough(&direct) => direct,
+            (Some(Err(failure)), Some(Ok(mut answer))) => {
+                answer.detour = Some(failure.reason);
+                Some(Ok(answer))
+            }
+            (failure @ Some(Err(_)), _) => failure,
+            (_, passed) => passed,
+        };
+        Some(found?.map_err(|silence| Silence { member: member.id.clone(), ..silence }))
     }
 
     /// Returns the first answer from these URLs, or `None` if there are no URLs.
@@ -86,7 +106,7 @@ impl Asker {
         &self,
         urls: impl Iterator<Item = &str>,
         other: Option<&str>,
-    ) -> Option<Result<Answer, Silence>> {
+    ) -> Found {
         let attempts: Vec<_> = urls.map(|url| Box::pin(self.ask(url, other))).collect();
         if attempts.is_empty() {
             return None;

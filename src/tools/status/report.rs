@@ -1,7 +1,9 @@
 //! Judges a cluster by the answers of its members. This module does no I/O.
 
 use crate::frontend::advice;
+use crate::server::NO_MEMBER_YET;
 use crate::text::printable;
+use crate::tls::is_about_secret;
 use crate::tools::table;
 use crate::url::HttpUrl;
 use bytesize::ByteSize;
@@ -10,6 +12,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 const READ_LOG: &str = "If this lasts, read its log.";
+
+const COMPARE_SECRETS: &str =
+    "Compare the column SECRET on both machines. Correct the file, and restart its daemon (secret.md).";
 
 /// Members connect to each other within this time after a start.
 const CONNECTED_AFTER_SECONDS: u64 = 5;
@@ -43,7 +48,11 @@ pub(super) struct Answer {
     awaited_voters: Vec<String>,
     survivor: Option<String>,
     notices: Vec<String>,
+    secret: Option<String>,
     pub(super) members: Vec<Listed>,
+    /// Why another member had to ask it, although it advertises a URL for other machines.
+    #[serde(skip)]
+    pub(super) detour: Option<String>,
 }
 
 /// Why a request has no answer.
@@ -81,6 +90,7 @@ pub(super) struct Listed {
     is_learner: bool,
     is_spare: bool,
     connected: Option<bool>,
+    connection_error: Option<String>,
     round_trip: Option<f64>,
 }
 
@@ -118,6 +128,8 @@ struct Row {
     used_bytes: Option<u64>,
     quota_bytes: Option<u64>,
     free_disk_bytes: Option<u64>,
+    /// The fingerprints of its cluster secret, or `none`.
+    secret: Option<String>,
     alarms: Vec<String>,
 }
 
@@ -144,12 +156,22 @@ impl Listed {
     ///
     /// If its peer URL is on loopback too, the whole cluster runs on the machine of this command.
     pub(super) fn is_private(&self) -> bool {
-        let is_loopback = |url: &String| {
-            url.starts_with("unix") || url.parse::<HttpUrl>().is_ok_and(|url| url.is_loopback())
-        };
-        self.client_urls.is_empty()
-            || self.client_urls.iter().all(is_loopback) && !self.peer_urls.iter().all(is_loopback)
+        self.client_urls.is_empty() || self.has_only_local_urls() && !self.peer_urls.iter().all(|url| is_loopback(url))
     }
+
+    /// Whether its client URLs may lead to another member, or to another cluster, on the machine of this command.
+    pub(super) fn has_only_local_urls(&self) -> bool {
+        self.client_urls.iter().all(|url| is_loopback(url))
+    }
+}
+
+fn is_loopback(url: &str) -> bool {
+    url.starts_with("unix") || url.parse::<HttpUrl>().is_ok_and(|url| url.is_loopback())
+}
+
+/// Why the members that answer cannot connect to another one.
+fn connection_errors<'a>(answers: &'a [Answer], id: &'a str) -> impl Iterator<Item = &'a str> {
+    answers.iter().filter_map(move |answer| answer.link_to(id)?.connection_error.as_deref())
 }
 
 impl Answer {
@@ -168,6 +190,12 @@ impl Answer {
         self.leader
             .as_ref()
             .filter(|leader| **leader == self.id || self.healthy || self.failures_survived.is_some())
+    }
+
+    /// Whether the secret that this member uses is none of those that another one accepts.
+    fn is_refused_by(&self, other: &Self) -> bool {
+        let (Some(own), Some(accepted)) = (&self.secret, &other.secret) else { return false };
+        accepted.split(',').all(|accepted| own.split(',').next() != Some(accepted))
     }
 
     fn link_to(&self, id: &str) -> Option<&Listed> {
@@ -225,6 +253,12 @@ impl Report {
     /// Without a quorum, this is the only advice about missing members, because no other one would work.
     fn add_missing_leader(&mut self, answers: &[Answer]) {
         const NO_LEADER: &str = "there is no leader, so all writes fail";
+        // The missing members run, and may have a leader. A recovery would split the cluster.
+        let mut errors = answers.iter().flat_map(|answer| &answer.members).flat_map(|link| &link.connection_error);
+        if let Some(error) = errors.find(|error| is_about_secret(error)) {
+            self.lacks_quorum = true;
+            return self.add(format!("{NO_LEADER}: {error}"), COMPARE_SECRETS);
+        }
         let waiting =
             answers.iter().filter(|answer| !answer.awaited_voters.is_empty() || answer.survivor.is_some());
         let informed = waiting.max_by_key(|answer| (answer.survivor.is_some(), answer.term, answer.applied));
@@ -259,9 +293,19 @@ impl Report {
         let is_older = silence.is_some_and(|silence| silence.is_older);
         let is_replaced = self.ready_standbys.is_some_and(|count| count > 0)
             || answers.iter().any(|answer| answer.repairing);
+        let errors: Vec<&str> = connection_errors(answers, id).chain(silence.map(|it| it.reason.as_str())).collect();
+        let is_missing = answer.is_none() && !is_connected;
+        if is_missing && !name.is_empty() {
+            self.note_cause(name, &errors);
+        }
+        let other_secret = errors.iter().find(|error| is_about_secret(error));
         match (answer, is_connected) {
+            (None, false) if self.lacks_quorum => {}
+            (None, false) if other_secret.is_some() => {
+                self.add(format!("{name} ({id}) runs, but is cut off: {}", other_secret.unwrap_or(&"")), COMPARE_SECRETS);
+            }
             // Machines come and go, and the cluster drops it by itself.
-            (None, false) if member.is_spare || self.lacks_quorum => {}
+            (None, false) if member.is_spare => {}
             (None, false) if name.is_empty() => self.add(
                 format!("the member {id} has never joined"),
                 "Start it, or swap it if it still runs etcd. If it is lost, replace it (members.md).",
@@ -308,8 +352,20 @@ impl Report {
             used_bytes: answer.and_then(|answer| answer.used_bytes),
             quota_bytes: answer.and_then(|answer| answer.quota_bytes),
             free_disk_bytes: answer.and_then(|answer| answer.free_disk_bytes),
+            secret: answer.and_then(|answer| answer.secret.clone()),
             alarms: answer.map(|answer| answer.alarms.clone()).unwrap_or_default(),
         });
+    }
+
+    /// Says why a member is missing, where no problem does.
+    fn note_cause(&mut self, name: &str, errors: &[&str]) {
+        if errors.iter().any(|error| error.contains(NO_MEMBER_YET)) {
+            self.notices.push(format!(
+                "the machine of {name} runs without the data of that member, and waits to join. Its log says for what"
+            ));
+        } else if let Some(error) = errors.first().filter(|_| self.lacks_quorum) {
+            self.notices.push(format!("there is no connection to {name}: {error}"));
+        }
     }
 
     fn judge(&mut self, answer: &Answer, answers: &[Answer]) {
@@ -322,6 +378,9 @@ impl Report {
         }
         for mistake in &answer.mistakes {
             self.add(mistake.meaning.clone(), &mistake.remedy);
+        }
+        if let Some(reason) = &answer.detour {
+            self.notices.push(format!("{name} was asked through another member, because its client URL fails: {reason}"));
         }
         self.notices.extend(answer.notices.iter().map(|notice| format!("on {name}, {notice}")));
         for (check, problem) in &answer.problems {
@@ -346,13 +405,16 @@ impl Report {
             );
         }
         for other in answers {
-            if answer.link_to(&other.id).is_some_and(|link| link.connected == Some(false)) {
-                let remedy = if answer.has_just_started() || other.has_just_started() {
+            if let Some(link) = answer.link_to(&other.id).filter(|link| link.connected == Some(false)) {
+                let reason = link.connection_error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+                let remedy = if is_about_secret(&reason) || answer.is_refused_by(other) {
+                    COMPARE_SECRETS
+                } else if answer.has_just_started() || other.has_just_started() {
                     "Wait a few seconds, because one of them has just started."
                 } else {
                     "Open the peer port in both directions (network.md)."
                 };
-                self.add(format!("{name} cannot connect to {}", other.name), remedy);
+                self.add(format!("{name} cannot connect to {}{reason}", other.name), remedy);
             }
         }
     }
@@ -360,7 +422,7 @@ impl Report {
     pub(super) fn text(&self) -> String {
         let size = |bytes: Option<u64>| bytes.map(|bytes| ByteSize(bytes).to_string());
         let mut table = vec![
-            ["NAME", "ID", "ROLE", "VERSION", "LAG", "ROUND TRIP", "KEYS", "QUOTA", "FREE DISK"]
+            ["NAME", "ID", "ROLE", "VERSION", "LAG", "ROUND TRIP", "KEYS", "QUOTA", "FREE DISK", "SECRET"]
                 .map(str::to_owned),
         ];
         for row in &self.members {
@@ -374,6 +436,7 @@ impl Report {
                 size(row.used_bytes),
                 size(row.quota_bytes),
                 size(row.free_disk_bytes),
+                row.secret.clone(),
             ];
             table.push(cells.map(|cell| printable(cell.as_deref().unwrap_or("-")).into_owned()));
         }
@@ -399,96 +462,5 @@ impl Report {
 }
 
 #[cfg(test)]
-#[test]
-fn each_problem_is_named_once() {
-    type Fault = fn(&mut Vec<Answer>);
-    fn lose_b(all: &mut Vec<Answer>, ready_standbys: Option<u32>) {
-        all.truncate(1);
-        (all[0].members[1].connected, all[0].ready_standbys) = (Some(false), ready_standbys);
-    }
-    fn wait_for_founders(all: &mut Vec<Answer>) {
-        let problems = [("started".to_owned(), "it waits".to_owned())].into();
-        *all = vec![Answer { name: "a".to_owned(), problems, ..Answer::default() }];
-    }
-    fn hide_b(all: &mut Vec<Answer>, client_host: &str, peer_host: &str) {
-        all.truncate(1);
-        let b = &mut all[0].members[1];
-        b.client_urls = vec![format!("http://{client_host}:4001")];
-        b.peer_urls = vec![format!("http://{peer_host}:7001")];
-    }
-    fn corrupt_b(all: &mut [Answer], self_healing: bool) {
-        (all[1].alarms, all[1].self_healing) = (vec!["CORRUPT".to_owned()], self_healing);
-    }
-    fn lose_quorum(all: &mut Vec<Answer>, survivor: Option<&str>) {
-        lose_b(all, None);
-        // It is a standby that remembers its leader.
-        (all[0].leader, all[0].healthy) = (Some("b".to_owned()), false);
-        all[0].problems = [("leader".to_owned(), String::new())].into();
-        (all[0].awaited_voters, all[0].survivor) = (vec!["b".to_owned()], survivor.map(str::to_owned));
-    }
-    let cases: [(Fault, &str); 21] = [
-        (|_| (), ""),
-        (|all| all.truncate(1), "open the peer port"), // it has no client port
-        (|all| hide_b(all, "127.0.0.1", "10.0.0.2"), "open the peer port"),
-        (|all| hide_b(all, "10.0.0.2", "10.0.0.2"), "check its -advertise-client-urls"),
-        (|all| hide_b(all, "127.0.0.1", "127.0.0.1"), "check its -advertise-client-urls"),
-        (|all| corrupt_b(all, false), "member remove"),
-        (|all| corrupt_b(all, true), "move its data directory away"),
-        (|all| lose_b(all, None), "If it is lost, replace it"),
-        (|all| lose_b(all, Some(0)), "start a new machine with the token"),
-        (|all| all[0].token_lost = true, "belongs to another cluster"),
-        (|all| (all[0].members[1].connected, all[1].uptime) = (Some(false), Some(1)), "has just started"),
-        (|all| lose_b(all, Some(1)), "a standby gets its vote"),
-        (|all| all[0].members[1].connected = Some(false), "a cannot connect to b"),
-        (|all| all[1].alarms = vec!["QUOTA".to_owned()], "b has the alarm QUOTA"),
-        (|all| all[1].healthy = false, "b is not healthy"),
-        (|all| all[1].cluster_id = "2".to_owned(), "several clusters"),
-        (|all| all.iter_mut().for_each(|answer| answer.leader = None), "no leader"),
-        (|all| lose_quorum(all, None), "no quorum without these voters: b"),
-        (|all| lose_quorum(all, Some("a")), "run `quorate recover` on a"),
-        (wait_for_founders, "a: it waits"),
-        (Vec::clear, "no member answers"),
-    ];
-    for (fault, expected) in cases {
-        let listed = ["a", "b"].map(|id| Listed {
-            id: id.to_owned(),
-            name: id.to_owned(),
-            connected: Some(true),
-            ..Listed::default()
-        });
-        let answer = |own: &Listed| Answer {
-            id: own.id.clone(),
-            name: own.id.clone(),
-            leader: Some("a".to_owned()),
-            healthy: true,
-            members: listed.to_vec(),
-            ..Answer::default()
-        };
-        let mut answers = listed.iter().map(answer).collect();
-        fault(&mut answers);
-        let report = Report::new(answers.first().map_or(&[], |first| &first.members), &answers, &[]);
-        assert_eq!(
-            (report.healthy, report.problems.len()),
-            (expected.is_empty(), usize::from(!expected.is_empty()))
-        );
-        assert!(report.text().contains(expected), "{}", report.text());
-    }
-}
-
-#[cfg(test)]
-#[test]
-fn an_older_member_is_a_problem_only_if_it_has_a_client_port() {
-    for (client_urls, is_healthy) in [(vec![], true), (vec!["http://127.0.0.1:4001".to_owned()], false)] {
-        let (id, peer_urls) = ("b".to_owned(), vec!["http://10.0.0.2:7001".to_owned()]);
-        let older =
-            Listed { id: id.clone(), client_urls, peer_urls, connected: Some(true), ..Listed::default() };
-        let (leader, members) = (Some("a".to_owned()), vec![older]);
-        let answers = [Answer { id: "a".to_owned(), leader, healthy: true, members, ..Answer::default() }];
-        let silence = Silence { member: id, reason: String::new(), is_older: true };
-        let report = Report::new(&answers[0].members, &answers, &[silence]);
-        assert_eq!(
-            (report.healthy, report.text().contains("Complete the upgrade")),
-            (is_healthy, !is_healthy)
-        );
-    }
-}
+#[path = "tests.rs"]
+mod tests;

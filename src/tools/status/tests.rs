@@ -1,0 +1,137 @@
+//! What the status says about each fault.
+
+use super::*;
+
+#[test]
+fn each_problem_is_named_once() {
+    type Fault = fn(&mut Vec<Answer>);
+    fn lose_b(all: &mut Vec<Answer>, ready_standbys: Option<u32>) {
+        all.truncate(1);
+        (all[0].members[1].connected, all[0].ready_standbys) = (Some(false), ready_standbys);
+    }
+    fn wait_for_founders(all: &mut Vec<Answer>) {
+        let problems = [("started".to_owned(), "it waits".to_owned())].into();
+        *all = vec![Answer { name: "a".to_owned(), problems, ..Answer::default() }];
+    }
+    fn hide_b(all: &mut Vec<Answer>, client_host: &str, peer_host: &str) {
+        all.truncate(1);
+        let b = &mut all[0].members[1];
+        b.client_urls = vec![format!("http://{client_host}:4001")];
+        b.peer_urls = vec![format!("http://{peer_host}:7001")];
+    }
+    fn corrupt_b(all: &mut [Answer], self_healing: bool) {
+        (all[1].alarms, all[1].self_healing) = (vec!["CORRUPT".to_owned()], self_healing);
+    }
+    fn lose_quorum(all: &mut Vec<Answer>, survivor: Option<&str>) {
+        lose_b(all, None);
+        // It is a standby that remembers its leader.
+        (all[0].leader, all[0].healthy) = (Some("b".to_owned()), false);
+        all[0].problems = [("leader".to_owned(), String::new())].into();
+        (all[0].awaited_voters, all[0].survivor) = (vec!["b".to_owned()], survivor.map(str::to_owned));
+    }
+    fn fail_link(all: &mut [Answer], error: &str) {
+        (all[0].members[1].connected, all[0].members[1].connection_error) = (Some(false), Some(error.to_owned()));
+    }
+    const ANOTHER: &str = "the other side has another cluster secret; give all machines the same one";
+    let cases: [(Fault, &str); 27] = [
+        (|all| fail_link(all, "it timed out"), "a cannot connect to b: it timed out"),
+        (
+            |all| {
+                fail_link(all, "it has closed the connection");
+                (all[0].secret, all[1].secret) = (Some("none,1".to_owned()), Some("1".to_owned()));
+            },
+            "Compare the column SECRET",
+        ),
+        (
+            |all| {
+                lose_b(all, Some(1));
+                fail_link(all, ANOTHER);
+                all[0].members[1].is_spare = true;
+            },
+            "b (b) runs, but is cut off",
+        ),
+        (
+            |all| {
+                lose_quorum(all, Some("a"));
+                fail_link(all, ANOTHER);
+            },
+            "Compare the column SECRET",
+        ),
+        (
+            |all| {
+                lose_quorum(all, Some("a"));
+                fail_link(all, NO_MEMBER_YET);
+            },
+            "the machine of b runs without the data",
+        ),
+        (
+            |all| {
+                lose_quorum(all, Some("a"));
+                fail_link(all, "no route");
+            },
+            "no connection to b: no route",
+        ),
+        (|_| (), ""),
+        (|all| all.truncate(1), "open the peer port"), // it has no client port
+        (|all| hide_b(all, "127.0.0.1", "10.0.0.2"), "open the peer port"),
+        (|all| hide_b(all, "10.0.0.2", "10.0.0.2"), "check its -advertise-client-urls"),
+        (|all| hide_b(all, "127.0.0.1", "127.0.0.1"), "check its -advertise-client-urls"),
+        (|all| corrupt_b(all, false), "member remove"),
+        (|all| corrupt_b(all, true), "move its data directory away"),
+        (|all| lose_b(all, None), "If it is lost, replace it"),
+        (|all| lose_b(all, Some(0)), "start a new machine with the token"),
+        (|all| all[0].token_lost = true, "belongs to another cluster"),
+        (|all| (all[0].members[1].connected, all[1].uptime) = (Some(false), Some(1)), "has just started"),
+        (|all| lose_b(all, Some(1)), "a standby gets its vote"),
+        (|all| all[0].members[1].connected = Some(false), "a cannot connect to b"),
+        (|all| all[1].alarms = vec!["QUOTA".to_owned()], "b has the alarm QUOTA"),
+        (|all| all[1].healthy = false, "b is not healthy"),
+        (|all| all[1].cluster_id = "2".to_owned(), "several clusters"),
+        (|all| all.iter_mut().for_each(|answer| answer.leader = None), "no leader"),
+        (|all| lose_quorum(all, None), "no quorum without these voters: b"),
+        (|all| lose_quorum(all, Some("a")), "run `quorate recover` on a"),
+        (wait_for_founders, "a: it waits"),
+        (Vec::clear, "no member answers"),
+    ];
+    for (fault, expected) in cases {
+        let listed = ["a", "b"].map(|id| Listed {
+            id: id.to_owned(),
+            name: id.to_owned(),
+            connected: Some(true),
+            ..Listed::default()
+        });
+        let answer = |own: &Listed| Answer {
+            id: own.id.clone(),
+            name: own.id.clone(),
+            leader: Some("a".to_owned()),
+            healthy: true,
+            members: listed.to_vec(),
+            ..Answer::default()
+        };
+        let mut answers = listed.iter().map(answer).collect();
+        fault(&mut answers);
+        let report = Report::new(answers.first().map_or(&[], |first| &first.members), &answers, &[]);
+        assert_eq!(
+            (report.healthy, report.problems.len()),
+            (expected.is_empty(), usize::from(!expected.is_empty()))
+        );
+        assert!(report.text().contains(expected), "{}", report.text());
+    }
+}
+
+#[test]
+fn an_older_member_is_a_problem_only_if_it_has_a_client_port() {
+    for (client_urls, is_healthy) in [(vec![], true), (vec!["http://127.0.0.1:4001".to_owned()], false)] {
+        let (id, peer_urls) = ("b".to_owned(), vec!["http://10.0.0.2:7001".to_owned()]);
+        let older =
+            Listed { id: id.clone(), client_urls, peer_urls, connected: Some(true), ..Listed::default() };
+        let (leader, members) = (Some("a".to_owned()), vec![older]);
+        let answers = [Answer { id: "a".to_owned(), leader, healthy: true, members, ..Answer::default() }];
+        let silence = Silence { member: id, reason: String::new(), is_older: true };
+        let report = Report::new(&answers[0].members, &answers, &[silence]);
+        assert_eq!(
+            (report.healthy, report.text().contains("Complete the upgrade")),
+            (is_healthy, !is_healthy)
+        );
+    }
+}
