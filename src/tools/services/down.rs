@@ -10,8 +10,8 @@ use crate::tools::tool::Failure;
 use crate::v2_client::{self, Error, GetOptions};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 
-/// How many directories are read at the same time.
-const PARALLEL_READS: usize = 16;
+/// How many reads run at the same time.
+pub(super) const PARALLEL_READS: usize = 16;
 
 pub(super) async fn hidden_reasons(
     v2: &v2_client::Client,

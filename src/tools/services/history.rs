@@ -3,18 +3,21 @@
 //! The list of changes has the time of each revision, and tells an expiry from a delete. But it names only
 //! the first key, and a dead machine often loses several in one revision. So a watch supplies the keys.
 
+use super::down::PARALLEL_READS;
 use super::report::{Event, History, Transition};
 use crate::embed::Error;
 use crate::embed::v3::Client;
 use crate::tools::changes::{Next, Page};
-use crate::tools::lookup::{DOWN, Entry, Prefix};
+use crate::tools::lookup::{DOWN, Entry, Instance, Prefix};
 use crate::tools::remote::Remote;
 use crate::tools::tool::Failure;
 use crate::transfer::changes::Change;
 use crate::v2_client::form;
 use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
 use reqwest::Method;
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -51,37 +54,61 @@ pub(super) async fn read(
             events => break events?,
         }
     };
-    events.extend(abandoned(&mut remote, prefix, &events, revision).await?);
-    Ok(History { begins_ms, events })
+    let ends = ends_of_reasons(&mut remote, prefix, &events, revision).await?;
+    let reasons = last_reasons(client, &ends).await;
+    events.extend(abandoned(&events, &ends));
+    Ok(History { begins_ms, events, reasons })
 }
 
-/// Finds the instances that were down when their announcer died. Only the key with their reason has expired.
-async fn abandoned(
+/// For each instance whose key was last deleted, the changes that have since removed a reason for that, oldest first.
+async fn ends_of_reasons(
     remote: &mut Remote,
     prefix: &Prefix,
     events: &[Event],
     last: i64,
-) -> Result<Vec<Event>, Failure> {
-    let mut removals: BTreeMap<_, _> = events.iter().map(|event| (&event.instance, event)).collect();
+) -> Result<BTreeMap<Instance, Vec<Change>>, Failure> {
+    let losses = events.iter().filter(|event| event.transition != Transition::Registered);
+    let mut removals: BTreeMap<_, _> = losses.map(|event| (&event.instance, event)).collect();
     removals.retain(|_, event| event.transition == Transition::Removed);
-    let Some(first_ms) = removals.values().map(|event| event.time_ms).min() else { return Ok(Vec::new()) };
+    let mut found = BTreeMap::<_, Vec<_>>::new();
+    let Some(first_ms) = removals.values().map(|event| event.time_ms).min() else { return Ok(found) };
 
     // v2 hides the reasons from a list of the prefix.
     let keys = removals.keys().map(|instance| prefix.key(instance));
     let directories: BTreeSet<String> =
         keys.filter_map(|key| Some(format!("{}/{DOWN}/", key.rsplit_once('/')?.0))).collect();
-    let mut found = Vec::new();
     for directory in directories {
         for change in changes(remote, &directory, first_ms, last).await? {
             if let Some(Entry::Down(instance)) = prefix.entry(change.first_key.as_bytes())
-                && let Some(time_ms) = change.time_ms.filter(|_| change.kind == "expire")
+                && let Some(time_ms) = change.time_ms.filter(|_| change.kind != "create")
                 && removals.get(&instance).is_some_and(|removal| removal.time_ms <= time_ms)
             {
-                found.push(Event { instance, transition: Transition::Abandoned, time_ms });
+                found.entry(instance).or_default().push(change);
             }
         }
     }
     Ok(found)
+}
+
+/// Finds the instances that were down when their announcer died. Only the key with their reason has expired.
+fn abandoned(events: &[Event], ends: &BTreeMap<Instance, Vec<Change>>) -> Vec<Event> {
+    let latest: BTreeMap<_, _> = events.iter().map(|event| (&event.instance, event.transition)).collect();
+    let removed = ends.iter().filter(|(instance, _)| latest.get(instance) == Some(&Transition::Removed));
+    let event = |(instance, changes): (&Instance, &Vec<Change>)| {
+        let time_ms = changes.iter().rfind(|change| change.kind == "expire")?.time_ms?;
+        Some(Event { instance: instance.clone(), transition: Transition::Abandoned, time_ms })
+    };
+    removed.filter_map(event).collect()
+}
+
+/// Reads each reason as it was before its end. A reason is left out if the history has dropped it meanwhile.
+async fn last_reasons(client: &Client, ends: &BTreeMap<Instance, Vec<Change>>) -> BTreeMap<Instance, Vec<u8>> {
+    let read = async |(instance, changes): (&Instance, &Vec<Change>)| {
+        let end = changes.first()?;
+        let before = client.range(end.first_key.as_str()).at_revision(end.revision - 1).await.ok()?;
+        Some((instance.clone(), before.kvs.first()?.value.to_vec()))
+    };
+    stream::iter(ends).map(read).buffer_unordered(PARALLEL_READS).filter_map(ready).collect().await
 }
 
 /// The revisions that have created or removed keys of the prefix, oldest first.

@@ -24,6 +24,8 @@ pub(super) struct History {
     pub(super) begins_ms: u64,
     /// Those of each instance are in order, the oldest first.
     pub(super) events: Vec<Event>,
+    /// The value that the key below `_down` had after the last loss of an instance, if that key is gone too.
+    pub(super) reasons: BTreeMap<Instance, Vec<u8>>,
 }
 
 pub(super) struct Event {
@@ -76,6 +78,20 @@ struct Row {
     omission: Option<Omission>,
     /// How often the key has gone.
     losses: usize,
+    last_loss: Option<Loss>,
+}
+
+struct Loss {
+    time_ms: u64,
+    /// The reason that the announcer gave, or else `expired` or `removed`.
+    reason: String,
+}
+
+impl Row {
+    /// The last loss, unless the state and its reason say the same.
+    fn earlier_loss(&self) -> Option<&Loss> {
+        self.last_loss.as_ref().filter(|loss| self.state != State::Down && loss.reason != self.state.name())
+    }
 }
 
 /// The value of a key below `_down`.
@@ -84,6 +100,13 @@ struct Row {
 struct Sickness {
     since: String,
     reason: Option<String>,
+}
+
+impl Sickness {
+    fn parse(value: &[u8]) -> Self {
+        let Self { since, reason } = serde_json::from_slice(value).unwrap_or_default();
+        Self { since, reason: reason.map(|reason| reason.chars().take(REASON_CHARS_MAX).collect()) }
+    }
 }
 
 pub(super) struct Report<'a> {
@@ -108,7 +131,12 @@ impl<'a> Report<'a> {
                 Transition::Registered | Transition::Removed => State::Removed,
             };
             row.since_ms = Some(event.time_ms);
-            row.losses += usize::from(matches!(event.transition, Transition::Expired | Transition::Removed));
+            if matches!(event.transition, Transition::Expired | Transition::Removed) {
+                let given = history.and_then(|history| Sickness::parse(history.reasons.get(&event.instance)?).reason);
+                let reason = given.unwrap_or_else(|| row.state.name().to_owned());
+                row.losses += 1;
+                row.last_loss = Some(Loss { time_ms: event.time_ms, reason });
+            }
         }
 
         // The present keys override the history. The key of an instance wins, because consumers use it.
@@ -121,11 +149,11 @@ impl<'a> Report<'a> {
             }
         }
         for (instance, value) in down.into_iter().filter(|(instance, _)| !registered.contains_key(instance)) {
-            let Sickness { since, reason } = serde_json::from_slice(value).unwrap_or_default();
+            let Sickness { since, reason } = Sickness::parse(value);
             let row = rows.entry(instance).or_default();
             row.state = State::Down;
             row.since_ms = crate::typed::time(&since).ok().or(row.since_ms);
-            row.reason = reason.map(|reason| reason.chars().take(REASON_CHARS_MAX).collect());
+            row.reason = reason;
         }
         for (instance, value) in registered {
             let row = rows.entry(instance.clone()).or_default();
@@ -155,6 +183,7 @@ impl<'a> Report<'a> {
                 "dns": row.omission.map(|omission| omission.to_string()),
                 "losses": row.losses,
                 "flapping": row.losses >= FLAPPING_LOSSES,
+                "lastLoss": row.earlier_loss().map(|loss| json!({"time": show_time(loss.time_ms), "reason": loss.reason})),
             })
         };
         let services = self.rows.chunk_by(|(one, _), (other, _)| one.service() == other.service());
@@ -175,6 +204,7 @@ impl<'a> Report<'a> {
             let flapping =
                 (row.losses >= FLAPPING_LOSSES).then(|| format!("flapping: gone {} times", row.losses));
             let omission = row.omission.map(|omission| format!("in DNS, it is {omission}"));
+            let loss = row.earlier_loss().map(|loss| format!("last lost {} ago: {}", age(loss.time_ms), loss.reason));
             let cells = [
                 Some(instance.service().to_owned()),
                 Some(instance.name().to_owned()).filter(|name| !name.is_empty()),
@@ -186,6 +216,7 @@ impl<'a> Report<'a> {
                         .into_iter()
                         .chain(row.reason.clone())
                         .chain(omission)
+                        .chain(loss)
                         .collect::<Vec<_>>()
                         .join("; "),
                 ),
@@ -256,7 +287,8 @@ mod tests {
             transition,
             time_ms: NOW_MS - age * 1000,
         };
-        History { begins_ms: NOW_MS - 3_600_000, events: events.map(event).into() }
+        let reasons = [(prefix.instance(b"/s/web/2").unwrap(), br#"{"reason":"status 500"}"#.to_vec())].into();
+        History { begins_ms: NOW_MS - 3_600_000, events: events.map(event).into(), reasons }
     }
 
     #[test]
@@ -266,7 +298,7 @@ mod tests {
 mail     -         down     -     -
 web      -         up       >1h   10.0.0.8:80
 web      1         up       >1h   10.0.0.1:80
-web      2         up       6min  10.0.0.2:80  flapping: gone 3 times
+web      2         up       6min  10.0.0.2:80  flapping: gone 3 times; last lost 8min ago: status 500
 web      3         down     40s   -            a\n\u{1b}[2J
 web      4         expired  5min  -
 web      5         removed  10s   -
@@ -295,6 +327,7 @@ web-old  1         invalid  >1h   -            the value is not HOST:PORT
         let expected = json!({
             "instance": "2", "key": "/s/web/2", "state": "up", "since": "1970-01-01T23:53:20Z",
             "address": "10.0.0.2:80", "reason": null, "dns": null, "losses": 3, "flapping": true,
+            "lastLoss": {"time": "1970-01-01T23:51:40Z", "reason": "status 500"},
         });
         assert_eq!(json["services"][1]["instances"][2], expected);
     }
