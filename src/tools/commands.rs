@@ -3,7 +3,7 @@
 use super::launchers::{self, Program};
 use super::tool::{self, Tool, usage, with_text};
 use super::{
-    archive, backup, cert, changes, check, cli, demo, etcdctl, gateway, healing, import, limit, manual,
+    archive, backup, cert, changes, check, cli, demo, etcdctl, gateway, healing, health, import, limit, manual,
     member, recover, restore, status, swap, undo, utl, v2,
 };
 #[cfg(feature = "v3")]
@@ -27,6 +27,7 @@ const fn tool<T: Tool>(usage: &'static str, summary: &'static str) -> Command {
 
 const COMMANDS: &[Command] = &[
     tool::<status::Args>("status", "show the members and the problems of a cluster"),
+    tool::<health::Args>("health", "check one member, for a container"),
     #[cfg(feature = "v3")]
     Command {
         usage: "ctl COMMAND",

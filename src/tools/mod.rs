@@ -26,6 +26,7 @@ pub mod etcdctl;
 mod follow;
 mod gateway;
 mod healing;
+mod health;
 mod import;
 mod launchers;
 mod limit;
