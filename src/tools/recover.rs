@@ -82,14 +82,16 @@ impl Args {
             sleep(POLL_INTERVAL).await;
             match mailbox.answer_to(order)? {
                 None if began.elapsed() < TAKE_TIMEOUT.min(self.timeout) => {}
-                None => {
+                // The daemon has read the order, and its disk is slow to take the answer.
+                None if mailbox.order.read::<Order>()?.is_none() && began.elapsed() < self.timeout => {}
+                None if mailbox.order.read::<Order>()?.is_some() => {
                     mailbox.order.remove()?;
                     return Err("no daemon answers in this data directory. Start it, and try again. A program that embeds \
                                 a member must call `Server::recover`"
                         .into());
                 }
                 Some(Answer::Taken) if began.elapsed() < self.timeout => {}
-                Some(Answer::Taken) => return Err("the member has not finished in time: read its log".into()),
+                None | Some(Answer::Taken) => return Err("the member has not finished in time: read its log".into()),
                 Some(Answer::Failed(reason)) => return Err(reason.into()),
                 Some(answer) => return Ok(answer),
             }
