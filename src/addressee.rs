@@ -76,8 +76,12 @@ pub(crate) fn ways(members: &[Listed<'_>], endpoint: &str) -> Vec<Vec<Way>> {
     let is_shared =
         |url: &String| members.iter().filter(|member| member.client_urls.contains(url)).count() > 1;
     let ways_to = |member: &Listed<'_>| {
-        let way = |url: &str, shares_url| Way { url: url.to_owned(), addressee: Addressee { id: member.id, shares_url } };
-        let own: Vec<Way> = member.client_urls.iter().filter(|url| !is_shared(url)).map(|url| way(url, false)).collect();
+        let way = |url: &str, shares_url| Way {
+            url: url.to_owned(),
+            addressee: Addressee { id: member.id, shares_url },
+        };
+        let own: Vec<Way> =
+            member.client_urls.iter().filter(|url| !is_shared(url)).map(|url| way(url, false)).collect();
         match member.client_urls.first() {
             _ if !own.is_empty() => own,
             Some(shared) => vec![way(shared, true)],
@@ -103,7 +107,8 @@ mod tests {
             ("a", true, "", ""),
             ("", false, "", ""),
         ] {
-            let (urls, shared): (Vec<_>, _) = (urls.split_whitespace().map(str::to_owned).collect(), ["shared".to_owned()]);
+            let (urls, shared): (Vec<_>, _) =
+                (urls.split_whitespace().map(str::to_owned).collect(), ["shared".to_owned()]);
             let other = Listed { id: 2, name: "b", is_learner: false, client_urls: &shared };
             let found = ways(&[Listed { id: 1, name, is_learner, client_urls: &urls }, other], "endpoint");
             let show = |way: &Way| format!("{}{}", way.url, if way.addressee.shares_url { "?" } else { "" });

@@ -89,7 +89,9 @@ async fn resolve_with(host: &str, patience: Duration, look_up: LookUp) -> io::Re
     }
 
     let answer = state.borrow().answer.clone();
-    let late = || io::Error::new(io::ErrorKind::TimedOut, format!("the name server has not answered for {host} yet"));
+    let late = || {
+        io::Error::new(io::ErrorKind::TimedOut, format!("the name server has not answered for {host} yet"))
+    };
     answer.ok_or_else(late)?.map_err(|reason| io::Error::other(format!("cannot look up {host}: {reason}")))
 }
 

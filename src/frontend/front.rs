@@ -52,7 +52,12 @@ impl Front {
     }
 
     /// Answers a request that another member has passed on. See [`port::passed::answer`].
-    pub(crate) async fn answer(&self, target: &str, request: Request<Body>, address: IpAddr) -> Option<Response<Bytes>> {
+    pub(crate) async fn answer(
+        &self,
+        target: &str,
+        request: Request<Body>,
+        address: IpAddr,
+    ) -> Option<Response<Bytes>> {
         port::passed::answer(&self.0, target, request, address).await
     }
 

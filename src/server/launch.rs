@@ -166,7 +166,14 @@ impl Server {
                 retired_incarnations: takeover::retired_incarnations(&data_dir)?,
                 ..transport_config
             };
-            Transport::start(started.identity, listeners, Arc::new(started.inbox), routes, questions, transport_config)
+            Transport::start(
+                started.identity,
+                listeners,
+                Arc::new(started.inbox),
+                routes,
+                questions,
+                transport_config,
+            )
         };
         started.peers.start(transport);
         started.peers.set_hints(addresses::initial_cluster(&config, &handle.summary().members));
@@ -269,7 +276,8 @@ impl Ports {
         kept.begin_start();
         let (urls, client_tls) = (config.client_sockets(), tls.clients.as_ref());
         let like_etcd = config.is_etcd3;
-        let mut clients = listen(&urls, config.client_listen_fallback, like_etcd, client_tls, "clients", kept).await?;
+        let mut clients =
+            listen(&urls, config.client_listen_fallback, like_etcd, client_tls, "clients", kept).await?;
         let client_sockets =
             listen_on_sockets(&config.listen_client_sockets, client_tls, !urls.is_empty(), kept).await?;
         let bound = addresses_of(&clients).into_iter().zip(&urls);
@@ -286,7 +294,8 @@ impl Ports {
         if let Some(first) = config.listen_client_urls.first() {
             clients.extend(listen_on_bridges(&config.container_bridges, first, client_tls, kept).await?);
         }
-        let metrics = listen(&config.listen_metrics_urls, false, like_etcd, client_tls, "metrics", kept).await?;
+        let metrics =
+            listen(&config.listen_metrics_urls, false, like_etcd, client_tls, "metrics", kept).await?;
         let metrics_addresses = addresses_of(&metrics);
         clients.extend(metrics);
         Ok(Self { clients, client_sockets, peers, metrics_addresses, optional_tls_addresses })

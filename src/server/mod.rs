@@ -22,9 +22,9 @@ mod wiring;
 #[cfg(feature = "server")]
 pub use crate::logging::print_problem;
 pub use crate::member::{ServerError, StopCause};
+pub use error::{LeaveError, StartError};
 #[cfg(feature = "server")]
 pub(crate) use fleet::newcomer::NO_MEMBER_YET;
-pub use error::{LeaveError, StartError};
 #[cfg(feature = "server")]
 pub use preflight::dry_run;
 #[cfg(feature = "server")]

@@ -35,7 +35,8 @@ pub(crate) fn routes(handle: Handle) -> Router {
 pub(super) fn questions(front: Front, clients: runtime::Handle) -> Router {
     let own = front.clone();
     let answer = async move |ConnectInfo(address): ConnectInfo<SocketAddr>, request: Request| {
-        let target = request.uri().path_and_query().and_then(|target| target.as_str().strip_prefix(REQUEST_PREFIX));
+        let target =
+            request.uri().path_and_query().and_then(|target| target.as_str().strip_prefix(REQUEST_PREFIX));
         let target = target.unwrap_or_default().to_owned();
         // The thread of the consensus must not do this work. A `JoinSet` aborts it if the caller gives up.
         let mut task = JoinSet::new();

@@ -95,7 +95,12 @@ impl<'a> ClusterSecret<'a> {
             _ if *line == NO_SECRET => NO_SECRET.to_owned(),
             [a, b, c, ..] => format!("{a:02x}{b:02x}{c:02x}"),
         };
-        secret.map_or(&[NO_SECRET][..], |secret| &secret.lines).iter().map(fingerprint).collect::<Vec<_>>().join(",")
+        secret
+            .map_or(&[NO_SECRET][..], |secret| &secret.lines)
+            .iter()
+            .map(fingerprint)
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// Issues a certificate for this process.
@@ -228,7 +233,10 @@ mod tests {
         let of = |text| ClusterSecret::fingerprints(ClusterSecret::parse(&expand(text)).ok().as_ref());
         let (a, b) = (of("A"), of("B"));
         assert!(a != b && a.len() == 6, "{a} {b}");
-        assert_eq!([of("B\nA"), of("none\nA"), of("")], [format!("{b},{a}"), format!("none,{a}"), "none".to_owned()]);
+        assert_eq!(
+            [of("B\nA"), of("none\nA"), of("")],
+            [format!("{b},{a}"), format!("none,{a}"), "none".to_owned()]
+        );
     }
 
     /// The value is from another implementation of HKDF.

@@ -3,8 +3,8 @@
 use super::launchers::{self, Program};
 use super::tool::{self, Tool, usage, with_text};
 use super::{
-    archive, backup, cert, changes, check, cli, demo, etcdctl, gateway, healing, health, import, limit, manual,
-    member, recover, restore, status, swap, undo, utl, v2,
+    archive, backup, cert, changes, check, cli, demo, etcdctl, gateway, healing, health, import, limit,
+    manual, member, recover, restore, status, swap, undo, utl, v2,
 };
 #[cfg(feature = "v3")]
 use super::{ctl, dns, follow, services};

@@ -91,7 +91,9 @@ impl Args {
                         .into());
                 }
                 Some(Answer::Taken) if began.elapsed() < self.timeout => {}
-                None | Some(Answer::Taken) => return Err("the member has not finished in time: read its log".into()),
+                None | Some(Answer::Taken) => {
+                    return Err("the member has not finished in time: read its log".into());
+                }
                 Some(Answer::Failed(reason)) => return Err(reason.into()),
                 Some(answer) => return Ok(answer),
             }

@@ -194,7 +194,9 @@ pub(super) async fn dial(url: &str, config: &TransportConfig) -> Result<Channel,
     };
     let connected = match (scheme, tls) {
         (Some("http"), None) => {
-            endpoint.connect_with_connector(service_fn(move |url| place.clone().open(url).map_ok(TokioIo::new))).await
+            endpoint
+                .connect_with_connector(service_fn(move |url| place.clone().open(url).map_ok(TokioIo::new)))
+                .await
         }
         (Some("http" | "https"), Some(tls)) => {
             let tls = tls.clone();

@@ -70,7 +70,11 @@ impl Questions {
     }
 
     /// Passes the request of a client on. The peer may take long, but must answer the pings of the connection.
-    pub(super) async fn pass(&self, peer: &Verifier, request: Request<Bytes>) -> Result<Response<Bytes>, String> {
+    pub(super) async fn pass(
+        &self,
+        peer: &Verifier,
+        request: Request<Bytes>,
+    ) -> Result<Response<Bytes>, String> {
         {
             let mut passed_at = self.passed_at.lock().await;
             if let Some(passed_at) = *passed_at {
@@ -84,16 +88,21 @@ impl Questions {
         let response = send(peer, Request::from_parts(head, body)).await?;
         match addressee::named_in(response.headers()) {
             Some(_) => Ok(response),
-            None if response.status() == StatusCode::NOT_FOUND => Err("it runs a release before 0.7.0".to_owned()),
+            None if response.status() == StatusCode::NOT_FOUND => {
+                Err("it runs a release before 0.7.0".to_owned())
+            }
             None => Err(refusal(&response)),
         }
     }
 }
 
 async fn fetch_status(peer: &Verifier) -> StatusAnswer {
-    let response = send(peer, Request::get(STATUS_PATH).body(Bytes::new()).expect("the path is valid")).await?;
+    let response =
+        send(peer, Request::get(STATUS_PATH).body(Bytes::new()).expect("the path is valid")).await?;
     match response.status() {
-        StatusCode::OK if Status::from_header_map(response.headers()).is_none() => Ok(Some(response.into_body())),
+        StatusCode::OK if Status::from_header_map(response.headers()).is_none() => {
+            Ok(Some(response.into_body()))
+        }
         StatusCode::NOT_FOUND => Ok(None),
         _ => Err(refusal(&response)),
     }
@@ -113,5 +122,8 @@ async fn send(peer: &Verifier, request: Request<Bytes>) -> Result<Response<Bytes
 /// Says why the peer port has not let a request through.
 fn refusal(response: &Response<Bytes>) -> String {
     let status = Status::from_header_map(response.headers());
-    status.map_or_else(|| format!("its peer port responds with {}", response.status()), |status| status_text(&status))
+    status.map_or_else(
+        || format!("its peer port responds with {}", response.status()),
+        |status| status_text(&status),
+    )
 }

@@ -277,7 +277,8 @@ impl Transport {
             return Ok(Err(failure));
         }
         if let Some(addressee) = self.settings.addressee
-            && let Some(failure) = EndpointError::from_other_member(endpoint, addressee, status, &headers, &body)
+            && let Some(failure) =
+                EndpointError::from_other_member(endpoint, addressee, status, &headers, &body)
         {
             return Ok(Err(failure));
         }

@@ -3,8 +3,8 @@
 //! It uses hyper, because a channel of tonic reconnects by itself, and so hides whether a write was sent.
 
 use super::call::{Call, Kind, Responses};
-use crate::{addressee, names};
 use crate::tls::ClientTls;
+use crate::{addressee, names};
 use bytes::{Buf as _, Bytes};
 use futures_util::{StreamExt as _, TryStreamExt as _};
 use http_body_util::{BodyExt as _, StreamBody};
@@ -199,7 +199,8 @@ async fn connect(
         return secure(Box::new(UnixStream::connect(&*path).await?), host, tls).await;
     }
     let host = endpoint.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    let addresses = names::resolve(host, endpoint.port_or_known_default().unwrap_or_default(), timeout).await?;
+    let addresses =
+        names::resolve(host, endpoint.port_or_known_default().unwrap_or_default(), timeout).await?;
     let socket = tokio::time::timeout(timeout, TcpStream::connect(&addresses[..])).await??;
     socket.set_nodelay(true)?;
     secure(Box::new(socket), host, tls).await

@@ -13,20 +13,26 @@ pub(crate) struct Advice {
 
 /// An operator has probably removed one of three voters.
 pub(crate) const TWO_VOTERS: Advice = Advice {
-    meaning: Cow::Borrowed("the cluster keeps only two voters and survives no failure, although a standby could vote"),
+    meaning: Cow::Borrowed(
+        "the cluster keeps only two voters and survives no failure, although a standby could vote",
+    ),
     remedy: "Run `quorate healing --size 3`.",
 };
 
 /// The machine has probably started before it got its settings.
 pub(crate) const TOKEN_IGNORED: Advice = Advice {
-    meaning: Cow::Borrowed("this member is a cluster of its own, and ignores its discovery token because it already had data"),
+    meaning: Cow::Borrowed(
+        "this member is a cluster of its own, and ignores its discovery token because it already had data",
+    ),
     remedy: "If other machines should join it, run `quorate healing on --size 3`. If it should \
              join the others, stop it and move its data directory away (healing.md).",
 };
 
 /// An operator has forgotten the last step of a runbook for etcd.
 pub(crate) const FLAG_LEFT_OVER: Advice = Advice {
-    meaning: Cow::Borrowed("a member still has -force-new-cluster, which it ignores because its last start had it too"),
+    meaning: Cow::Borrowed(
+        "a member still has -force-new-cluster, which it ignores because its last start had it too",
+    ),
     remedy: "Remove the flag or ETCD_FORCE_NEW_CLUSTER from its settings, and restart it.",
 };
 

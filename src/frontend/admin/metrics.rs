@@ -110,7 +110,11 @@ fn member(metrics: &mut Metrics, app: &App) {
     let mut gauge = |name, help, value: u64| metrics.gauge(name, help, value as f64);
     // A machine that forwards its clients has no member yet, and only knows whether their member is well.
     let forwards_well = app.config.diversion.as_ref().and_then(|diversion| diversion.is_well());
-    gauge("etcd_server_has_leader", "Whether a leader is known.", forwards_well.unwrap_or(status.leader != 0).into());
+    gauge(
+        "etcd_server_has_leader",
+        "Whether a leader is known.",
+        forwards_well.unwrap_or(status.leader != 0).into(),
+    );
     gauge("etcd_server_is_leader", "Whether this member is the leader.", is_leader.into());
     gauge("etcd_server_is_learner", "Whether this member is a learner, without a vote.", is_learner.into());
     gauge("etcd_server_proposals_committed_total", "Highest committed log index.", status.commit);
@@ -123,7 +127,9 @@ fn member(metrics: &mut Metrics, app: &App) {
         status.can_stop.into(),
     );
     // A leader of an older release does not say.
-    if let Some(reserve) = status.reserve.or((status.leader == 0 && forwards_well.is_none()).then(Reserve::default)) {
+    if let Some(reserve) =
+        status.reserve.or((status.leader == 0 && forwards_well.is_none()).then(Reserve::default))
+    {
         gauge(
             "quorate_failures_survived",
             "How many more voters can fail at the same time without ending the quorum.",

@@ -181,7 +181,11 @@ async fn accept(
         match slots.take(address.ip()) {
             Ok(slot) => {
                 let (app, server) = (Arc::clone(app), server.clone());
-                let client = (socket, Client { uses_unix_socket, is_monitor, ..Client::plain(address.ip()) }, tls.clone());
+                let client = (
+                    socket,
+                    Client { uses_unix_socket, is_monitor, ..Client::plain(address.ip()) },
+                    tls.clone(),
+                );
                 let connection =
                     |affinity| connection::serve(client, is_tls_optional, app, slot, server, affinity);
                 match core {

@@ -63,13 +63,21 @@ impl Wanted {
                 // All members would refuse it.
                 | Err(Rejection::NotPermitted(..))
         );
-        Self::of(app, request, depends_on_member && request.method() == Method::GET && !connection.is_monitor())
+        Self::of(
+            app,
+            request,
+            depends_on_member && request.method() == Method::GET && !connection.is_monitor(),
+        )
     }
 
     /// The same for a call of gRPC.
     pub(super) fn of_call(app: &App, request: &Request<Body>, connection: &ConnectionState) -> Option<Self> {
         let names_member = request.headers().contains_key(addressee::MEMBER);
-        Self::of(app, request, names_member && CALLS.contains(&request.uri().path()) && !connection.is_monitor())
+        Self::of(
+            app,
+            request,
+            names_member && CALLS.contains(&request.uri().path()) && !connection.is_monitor(),
+        )
     }
 
     fn of<T>(app: &App, request: &Request<T>, may_pass: bool) -> Option<Self> {
@@ -85,7 +93,12 @@ impl Wanted {
     }
 
     /// Returns the response of the other member, or status 502. The rights for the route must have been checked.
-    pub(super) async fn respond(self, app: &App, request: &Request<Incoming>, connection: &ConnectionState) -> Response {
+    pub(super) async fn respond(
+        self,
+        app: &App,
+        request: &Request<Incoming>,
+        connection: &ConnectionState,
+    ) -> Response {
         let user = Caller::of(request, connection).known_user(app);
         match self.pass(app, Method::GET, request.uri(), user.as_deref(), Bytes::new()).await {
             Ok(answer) => {
@@ -110,7 +123,9 @@ impl Wanted {
         let user = gate::permit(app, &Caller::of_v3(&head.headers, connection), |_| true).await?.user;
         let body = timeout(app.config.body_timeout, Limited::new(body, REQUEST_BYTES_MAX).collect()).await;
         let Ok(Ok(body)) = body else {
-            return Err(Status::invalid_argument("the request for another member is incomplete, or too large"));
+            return Err(Status::invalid_argument(
+                "the request for another member is incomplete, or too large",
+            ));
         };
 
         // After `Unavailable`, clients would repeat the call until their time has ended, and lose the reason.
@@ -120,8 +135,10 @@ impl Wanted {
         if let Some(error) = Status::from_header_map(answer.headers()) {
             return Err(Status::new(error.code(), error.message()));
         }
-        let frames = [Frame::data(answer.into_body()), Frame::trailers(grpc_status::trailers(&Status::ok("")))];
-        let mut response = hyper::Response::new(Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, Status>)))));
+        let frames =
+            [Frame::data(answer.into_body()), Frame::trailers(grpc_status::trailers(&Status::ok("")))];
+        let mut response =
+            hyper::Response::new(Body::new(StreamBody::new(stream::iter(frames.map(Ok::<_, Status>)))));
         response.headers_mut().insert(CONTENT_TYPE, GRPC_CONTENT_TYPE);
         Ok(response)
     }

@@ -22,7 +22,12 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 /// `target` is its path and query on the client port.
 ///
 /// Returns `None` if the request or the response is too large.
-pub(crate) async fn answer(app: &Arc<App>, target: &str, request: Request<Body>, address: IpAddr) -> Option<Response<Bytes>> {
+pub(crate) async fn answer(
+    app: &Arc<App>,
+    target: &str,
+    request: Request<Body>,
+    address: IpAddr,
+) -> Option<Response<Bytes>> {
     let (head, body) = request.into_parts();
     let user = head.headers.get(USER).map(|name| percent_decode(name.as_bytes()).decode_utf8_lossy().into());
     let client = Client { certified_user: user, ..Client::plain(address) };

@@ -28,9 +28,13 @@ impl Origin {
     /// `None` if a request names no host with a port, or has come through a Unix socket.
     pub(crate) fn of(headers: &HeaderMap, connection: &ConnectionState) -> Option<Self> {
         let host = headers.get(HOST).filter(|_| !connection.uses_unix_socket())?.to_str().ok()?;
-        let uses_tls = connection.is_encrypted() || headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https");
+        let uses_tls =
+            connection.is_encrypted() || headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme == "https");
         let url = format!("{}://{host}", if uses_tls { "https" } else { "http" }).parse().ok();
-        Some(Self { url: url.filter(HttpUrl::is_dialable)?, is_local: connection.client_address().is_loopback() })
+        Some(Self {
+            url: url.filter(HttpUrl::is_dialable)?,
+            is_local: connection.client_address().is_loopback(),
+        })
     }
 }
 
@@ -40,7 +44,8 @@ pub(crate) fn for_client(app: &App, origin: Option<&Origin>) -> Vec<Member> {
     let mut members = status.members_for_clients(&app.member.summary());
     if let Some(origin) = origin {
         let is_silent = |id| status.outlook.as_ref().is_some_and(|outlook| !outlook.silence_of(id).is_zero());
-        let machine = Machine { own: status.id, urls: &app.config.client_urls, has_address: crate::tcp::has_address };
+        let machine =
+            Machine { own: status.id, urls: &app.config.client_urls, has_address: crate::tcp::has_address };
         machine.replace_loopback_urls(&mut members, origin, is_silent);
     }
     members
@@ -56,12 +61,19 @@ struct Machine<'a> {
 }
 
 impl Machine<'_> {
-    fn replace_loopback_urls(&self, members: &mut [Member], origin: &Origin, is_silent: impl Fn(u64) -> bool) {
+    fn replace_loopback_urls(
+        &self,
+        members: &mut [Member],
+        origin: &Origin,
+        is_silent: impl Fn(u64) -> bool,
+    ) {
         // Any other port on this machine is that of a tunnel, a container or a forwarder.
-        let mut known = parsed(self.urls).chain(members.iter().flat_map(|member| parsed(&member.client_urls)));
+        let mut known =
+            parsed(self.urls).chain(members.iter().flat_map(|member| parsed(&member.client_urls)));
         let is_direct = origin.is_local
             && origin.url.is_loopback()
-            && known.any(|url| url.port() == origin.url.port() && (url.is_loopback() || url.is_unspecified()));
+            && known
+                .any(|url| url.port() == origin.url.port() && (url.is_loopback() || url.is_unspecified()));
         drop(known);
 
         let own = members.iter().find(|member| member.id == self.own).cloned();
@@ -119,10 +131,20 @@ fn a_loopback_url_is_only_listed_where_it_is_valid() {
     ] {
         let member = |(id, text): (u64, &str)| {
             let urls: Vec<_> = text.split('/').map(|address| vec![format!("http://{address}")]).collect();
-            Member { id, name: String::new(), client_urls: urls[0].clone(), peer_urls: urls[1].clone(), learner: false }
+            Member {
+                id,
+                name: String::new(),
+                client_urls: urls[0].clone(),
+                peer_urls: urls[1].clone(),
+                learner: false,
+            }
         };
         let mut listed: Vec<Member> = (1..).zip(members.split(' ')).map(member).collect();
-        let machine = Machine { own: 1, urls: &[], has_address: |ip| ["10.0.0.1", "10.0.0.2"].contains(&&*ip.to_string()) };
+        let machine = Machine {
+            own: 1,
+            urls: &[],
+            has_address: |ip| ["10.0.0.1", "10.0.0.2"].contains(&&*ip.to_string()),
+        };
         let url = format!("http://{origin}").parse().unwrap();
         machine.replace_loopback_urls(&mut listed, &Origin { url, is_local }, |id| id == 4);
         let urls: Vec<_> = listed.into_iter().flat_map(|member| member.client_urls).collect();

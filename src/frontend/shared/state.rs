@@ -51,7 +51,13 @@ pub(crate) struct Client {
 impl Client {
     /// A client without TLS.
     pub(crate) fn plain(address: IpAddr) -> Self {
-        Self { address, is_encrypted: false, uses_unix_socket: false, is_monitor: false, certified_user: None }
+        Self {
+            address,
+            is_encrypted: false,
+            uses_unix_socket: false,
+            is_monitor: false,
+            certified_user: None,
+        }
     }
 }
 

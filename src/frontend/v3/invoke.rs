@@ -85,7 +85,15 @@ pub(super) async fn begin(
         return Err(Status::resource_exhausted(refusal.await.to_string()));
     }
     let origin = method.lists_members().then(|| Origin::of(headers, connection)).flatten().map(Arc::new);
-    Ok(Call { app: Arc::clone(app), caller, connection: connection.clone(), observed, format, interruptions, origin })
+    Ok(Call {
+        app: Arc::clone(app),
+        caller,
+        connection: connection.clone(),
+        observed,
+        format,
+        interruptions,
+        origin,
+    })
 }
 
 /// Delays the messages of a stream that exceed the rate of its user.

@@ -106,7 +106,9 @@ impl JoinClient {
             let resolve = |url| names::resolve(HttpUrl::host(url), HttpUrl::port(url), NEXT_AFTER);
             for (url, found) in self.peers.iter().zip(join_all(self.peers.iter().map(resolve)).await) {
                 match found {
-                    Ok(found) => contacts.extend(found.into_iter().map(|address| (url.to_string(), Some(address)))),
+                    Ok(found) => {
+                        contacts.extend(found.into_iter().map(|address| (url.to_string(), Some(address))))
+                    }
                     Err(error) => {
                         answers.failures.reasons.push(format!("{url}: {error}"));
                         if error.kind() == io::ErrorKind::TimedOut {

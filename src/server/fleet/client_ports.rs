@@ -106,13 +106,12 @@ impl ClientPorts {
     ///
     /// The member at `peer_url` has just answered, and has a usable path only if that accepts connections. Its
     /// answer does not show this, because it came from another port.
-    pub(super) async fn paths(
-        &self,
-        peer_url: &str,
-        answer: &JoinAnswer,
-    ) -> BTreeMap<u64, ClientPath> {
+    pub(super) async fn paths(&self, peer_url: &str, answer: &JoinAnswer) -> BTreeMap<u64, ClientPath> {
         // The other members probably have the same settings. Each says so itself before it gets clients.
-        let tunnels = self.tunnels.as_ref().map(|_| if answer.accepts_tunnels { Tunnels::Accepted } else { Tunnels::Unknown });
+        let tunnels = self
+            .tunnels
+            .as_ref()
+            .map(|_| if answer.accepts_tunnels { Tunnels::Accepted } else { Tunnels::Unknown });
         let members = &answer.members;
         let paths = members.iter().map(|member| (member.id, path_to(member, &self.own_urls, tunnels)));
         let mut paths = keep_best_schemes(paths.collect(), &self.schemes);
@@ -172,7 +171,10 @@ impl ClientPorts {
             }
             let connect = |url| {
                 Box::pin(async move {
-                    io::Result::Ok((names::connect(HttpUrl::host(url), HttpUrl::port(url), limit).await?, url))
+                    io::Result::Ok((
+                        names::connect(HttpUrl::host(url), HttpUrl::port(url), limit).await?,
+                        url,
+                    ))
                 })
             };
             select_ok(urls.iter().map(connect)).await.map(|(connected, _)| connected)

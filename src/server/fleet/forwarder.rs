@@ -113,7 +113,9 @@ impl Forwarder {
                 sleep(RETRY_PAUSE).await;
             }
         };
-        let Some((mut member, number)) = self.while_others_progress(uses_tls, connected).await else { return };
+        let Some((mut member, number)) = self.while_others_progress(uses_tls, connected).await else {
+            return;
+        };
         // A Unix socket has none of these options.
         _ = tune(&client);
         tokio::select! {
@@ -123,7 +125,11 @@ impl Forwarder {
     }
 
     /// Waits for a connection. After a burst, it may stand in line for longer than its patience.
-    async fn while_others_progress<T>(&self, uses_tls: bool, connected: impl Future<Output = T>) -> Option<T> {
+    async fn while_others_progress<T>(
+        &self,
+        uses_tls: bool,
+        connected: impl Future<Output = T>,
+    ) -> Option<T> {
         let (reached, mut connected) = (&self.reached[usize::from(uses_tls)], Box::pin(connected));
         loop {
             let before = reached.load(Ordering::Relaxed);

@@ -118,7 +118,11 @@ pub(crate) async fn listen_on_bridges(
         let address = SocketAddr::new(bridge.addr(), like.port());
         let bound = kept.open(&address.to_string(), async { tcp::listen_in_advance(address) }).await;
         let socket = bound.and_then(|socket| TcpListener::from_std(socket.into()));
-        let socket = socket.map_err(|source| StartError::Listen { address: address.to_string(), what: "containers", source })?;
+        let socket = socket.map_err(|source| StartError::Listen {
+            address: address.to_string(),
+            what: "containers",
+            source,
+        })?;
         listeners.push(Listener { tls: tls.filter(|_| like.is_https()).cloned(), ..Listener::from(socket) });
     }
     Ok(listeners)

@@ -222,7 +222,9 @@ async fn forwarded_writes(cluster: &Cluster<'_>, seconds: u64) -> Result<BTreeSe
     for (member, ways) in cluster.client.members_with_ways().await? {
         let mut status = Err(Error::NoEndpoints.into());
         for way in &ways {
-            status = Cluster { client: cluster.client.on_way(way)?, security: cluster.security }.status_now(&query).await;
+            status = Cluster { client: cluster.client.on_way(way)?, security: cluster.security }
+                .status_now(&query)
+                .await;
             if status.is_ok() {
                 break;
             }

@@ -102,7 +102,10 @@ fn abandoned(events: &[Event], ends: &BTreeMap<Instance, Vec<Change>>) -> Vec<Ev
 }
 
 /// Reads each reason as it was before its end. A reason is left out if the history has dropped it meanwhile.
-async fn last_reasons(client: &Client, ends: &BTreeMap<Instance, Vec<Change>>) -> BTreeMap<Instance, Vec<u8>> {
+async fn last_reasons(
+    client: &Client,
+    ends: &BTreeMap<Instance, Vec<Change>>,
+) -> BTreeMap<Instance, Vec<u8>> {
     let read = async |(instance, changes): (&Instance, &Vec<Change>)| {
         let end = changes.first()?;
         let before = client.range(end.first_key.as_str()).at_revision(end.revision - 1).await.ok()?;

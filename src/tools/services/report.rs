@@ -132,7 +132,8 @@ impl<'a> Report<'a> {
             };
             row.since_ms = Some(event.time_ms);
             if matches!(event.transition, Transition::Expired | Transition::Removed) {
-                let given = history.and_then(|history| Sickness::parse(history.reasons.get(&event.instance)?).reason);
+                let given =
+                    history.and_then(|history| Sickness::parse(history.reasons.get(&event.instance)?).reason);
                 let reason = given.unwrap_or_else(|| row.state.name().to_owned());
                 row.losses += 1;
                 row.last_loss = Some(Loss { time_ms: event.time_ms, reason });
@@ -204,7 +205,9 @@ impl<'a> Report<'a> {
             let flapping =
                 (row.losses >= FLAPPING_LOSSES).then(|| format!("flapping: gone {} times", row.losses));
             let omission = row.omission.map(|omission| format!("in DNS, it is {omission}"));
-            let loss = row.earlier_loss().map(|loss| format!("last lost {} ago: {}", age(loss.time_ms), loss.reason));
+            let loss = row
+                .earlier_loss()
+                .map(|loss| format!("last lost {} ago: {}", age(loss.time_ms), loss.reason));
             let cells = [
                 Some(instance.service().to_owned()),
                 Some(instance.name().to_owned()).filter(|name| !name.is_empty()),
@@ -287,7 +290,8 @@ mod tests {
             transition,
             time_ms: NOW_MS - age * 1000,
         };
-        let reasons = [(prefix.instance(b"/s/web/2").unwrap(), br#"{"reason":"status 500"}"#.to_vec())].into();
+        let reasons =
+            [(prefix.instance(b"/s/web/2").unwrap(), br#"{"reason":"status 500"}"#.to_vec())].into();
         History { begins_ms: NOW_MS - 3_600_000, events: events.map(event).into(), reasons }
     }
 

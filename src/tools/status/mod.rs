@@ -79,9 +79,7 @@ impl Asker {
         let own = member.client_urls.iter().filter(|url| url.starts_with("https://") || !needs_tls);
         let direct = self.ask_any(own.filter(|_| !member.is_private()).map(String::as_str), None);
         let passed = self.ask_any(reached.iter().copied(), Some(&member.id));
-        let is_enough = |direct: &Found| {
-            matches!(direct, Some(Ok(answer)) if answer.id == member.id || !member.has_only_local_urls())
-        };
+        let is_enough = |direct: &Found| matches!(direct, Some(Ok(answer)) if answer.id == member.id || !member.has_only_local_urls());
 
         // Both run at once, so that a silent member takes the timeout only once.
         let (direct, passed) = match select(pin!(direct), pin!(passed)).await {
@@ -102,11 +100,7 @@ impl Asker {
     }
 
     /// Returns the first answer from these URLs, or `None` if there are no URLs.
-    async fn ask_any(
-        &self,
-        urls: impl Iterator<Item = &str>,
-        other: Option<&str>,
-    ) -> Found {
+    async fn ask_any(&self, urls: impl Iterator<Item = &str>, other: Option<&str>) -> Found {
         let attempts: Vec<_> = urls.map(|url| Box::pin(self.ask(url, other))).collect();
         if attempts.is_empty() {
             return None;

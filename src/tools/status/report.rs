@@ -156,7 +156,8 @@ impl Listed {
     ///
     /// If its peer URL is on loopback too, the whole cluster runs on the machine of this command.
     pub(super) fn is_private(&self) -> bool {
-        self.client_urls.is_empty() || self.has_only_local_urls() && !self.peer_urls.iter().all(|url| is_loopback(url))
+        self.client_urls.is_empty()
+            || self.has_only_local_urls() && !self.peer_urls.iter().all(|url| is_loopback(url))
     }
 
     /// Whether its client URLs may lead to another member, or to another cluster, on the machine of this command.
@@ -254,7 +255,8 @@ impl Report {
     fn add_missing_leader(&mut self, answers: &[Answer]) {
         const NO_LEADER: &str = "there is no leader, so all writes fail";
         // The missing members run, and may have a leader. A recovery would split the cluster.
-        let mut errors = answers.iter().flat_map(|answer| &answer.members).flat_map(|link| &link.connection_error);
+        let mut errors =
+            answers.iter().flat_map(|answer| &answer.members).flat_map(|link| &link.connection_error);
         if let Some(error) = errors.find(|error| is_about_secret(error)) {
             self.lacks_quorum = true;
             return self.add(format!("{NO_LEADER}: {error}"), COMPARE_SECRETS);
@@ -293,7 +295,8 @@ impl Report {
         let is_older = silence.is_some_and(|silence| silence.is_older);
         let is_replaced = self.ready_standbys.is_some_and(|count| count > 0)
             || answers.iter().any(|answer| answer.repairing);
-        let errors: Vec<&str> = connection_errors(answers, id).chain(silence.map(|it| it.reason.as_str())).collect();
+        let errors: Vec<&str> =
+            connection_errors(answers, id).chain(silence.map(|it| it.reason.as_str())).collect();
         let is_missing = answer.is_none() && !is_connected;
         if is_missing && !name.is_empty() {
             self.note_cause(name, &errors);
@@ -380,7 +383,9 @@ impl Report {
             self.add(mistake.meaning.clone(), &mistake.remedy);
         }
         if let Some(reason) = &answer.detour {
-            self.notices.push(format!("{name} was asked through another member, because its client URL fails: {reason}"));
+            self.notices.push(format!(
+                "{name} was asked through another member, because its client URL fails: {reason}"
+            ));
         }
         self.notices.extend(answer.notices.iter().map(|notice| format!("on {name}, {notice}")));
         for (check, problem) in &answer.problems {
@@ -406,7 +411,8 @@ impl Report {
         }
         for other in answers {
             if let Some(link) = answer.link_to(&other.id).filter(|link| link.connected == Some(false)) {
-                let reason = link.connection_error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
+                let reason =
+                    link.connection_error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
                 let remedy = if is_about_secret(&reason) || answer.is_refused_by(other) {
                     COMPARE_SECRETS
                 } else if answer.has_just_started() || other.has_just_started() {

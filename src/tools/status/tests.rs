@@ -30,7 +30,8 @@ fn each_problem_is_named_once() {
         (all[0].awaited_voters, all[0].survivor) = (vec!["b".to_owned()], survivor.map(str::to_owned));
     }
     fn fail_link(all: &mut [Answer], error: &str) {
-        (all[0].members[1].connected, all[0].members[1].connection_error) = (Some(false), Some(error.to_owned()));
+        (all[0].members[1].connected, all[0].members[1].connection_error) =
+            (Some(false), Some(error.to_owned()));
     }
     const ANOTHER: &str = "the other side has another cluster secret; give all machines the same one";
     let cases: [(Fault, &str); 27] = [

@@ -78,7 +78,9 @@ async fn call(
 
 /// Copies the authority and the scheme of a call to the headers in which HTTP/1.1 has them.
 fn add_origin(head: &mut Parts) {
-    for (name, value) in [(HOST, head.uri.authority().map(Authority::as_str)), (FORWARDED_PROTO, head.uri.scheme_str())] {
+    for (name, value) in
+        [(HOST, head.uri.authority().map(Authority::as_str)), (FORWARDED_PROTO, head.uri.scheme_str())]
+    {
         if let Some(value) = value.and_then(|value| HeaderValue::from_str(value).ok()) {
             head.headers.entry(name).or_insert(value);
         }

@@ -157,7 +157,8 @@ impl Inputs<'_> {
         match settings.iter().find(|setting| setting.flag.name == secret::FLAG && !setting.value.is_empty()) {
             Some(setting) => {
                 let text = (self.read_file)(Path::new(&setting.value));
-                draft.config.cluster_secret = Some(text.map_err(|error| secret::unreadable(setting, &error))?);
+                draft.config.cluster_secret =
+                    Some(text.map_err(|error| secret::unreadable(setting, &error))?);
             }
             None => secret::check_missing(&settings, &self.env, &mut draft.warnings)?,
         }
@@ -272,7 +273,8 @@ fn command_line(
             arg.strip_prefix("--").or_else(|| arg.strip_prefix('-')).filter(|name| !name.is_empty())
         else {
             let may_be_secret = settings.last().is_some_and(|before| before.flag.name == secret::FLAG);
-            let word = if may_be_secret { format!("the word after -{}", secret::FLAG) } else { format!("{arg:?}") };
+            let word =
+                if may_be_secret { format!("the word after -{}", secret::FLAG) } else { format!("{arg:?}") };
             return Err(format!("{word} is not a flag{}", boolean_hint(arg, settings.last())));
         };
         let (name, inline) = match name.split_once('=') {

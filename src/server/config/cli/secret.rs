@@ -22,14 +22,20 @@ fn resembles(name: &str, known: &[&str]) -> bool {
 
 /// The error for a name that [`is_meant`].
 pub(super) fn unknown(name: &str, right: &str) -> String {
-    format!("{name} is no setting, so this member would have no cluster secret: put the secret into a file, and name that in {right}")
+    format!(
+        "{name} is no setting, so this member would have no cluster secret: put the secret into a file, and name that in {right}"
+    )
 }
 
 /// Looks for a slip, if the `settings` name no file.
 ///
 /// # Errors
 /// A variable was certainly meant to give this member a secret.
-pub(super) fn check_missing(settings: &[Setting], env: &BTreeMap<String, String>, warnings: &mut Vec<String>) -> Result<(), String> {
+pub(super) fn check_missing(
+    settings: &[Setting],
+    env: &BTreeMap<String, String>,
+    warnings: &mut Vec<String>,
+) -> Result<(), String> {
     if settings.iter().any(|setting| setting.flag.name == FLAG) || env.contains_key(VARIABLE) {
         warnings.push(EMPTY.to_owned());
     }
@@ -38,9 +44,12 @@ pub(super) fn check_missing(settings: &[Setting], env: &BTreeMap<String, String>
         match ["ETCD_", "QUORATE_"].iter().find_map(|prefix| upper.strip_prefix(prefix)) {
             Some(rest) if is_meant(rest) && name != VARIABLE => return Err(unknown(name, VARIABLE)),
             // Other programs have variables with these names.
-            Some(rest) if !resembles(rest, &["secret", "secret-file", "peer-secret", "peer-secret-file"]) => {}
+            Some(rest) if !resembles(rest, &["secret", "secret-file", "peer-secret", "peer-secret-file"]) => {
+            }
             None if !is_meant(name) => {}
-            _ => warnings.push(format!("{name} is ignored, so this member has no cluster secret: use {VARIABLE}, or unset it")),
+            _ => warnings.push(format!(
+                "{name} is ignored, so this member has no cluster secret: use {VARIABLE}, or unset it"
+            )),
         }
     }
     Ok(())
@@ -48,7 +57,10 @@ pub(super) fn check_missing(settings: &[Setting], env: &BTreeMap<String, String>
 
 /// The error for a file that cannot be read.
 pub(super) fn unreadable(setting: &Setting, error: &std::io::Error) -> String {
-    format!("cannot read the file that {} names: {error}. The value must be a path, not the secret itself", setting.described())
+    format!(
+        "cannot read the file that {} names: {error}. The value must be a path, not the secret itself",
+        setting.described()
+    )
 }
 
 #[cfg(test)]
@@ -73,7 +85,11 @@ mod tests {
             ("", "CLUSTER_SECRET=X", "started: CLUSTER_SECRET is ignored"),
             ("", "ETCD_SECRET_FILE=X", "ETCD_SECRET_FILE is ignored"),
             ("", "AWS_SECRET_ACCESS_KEY=X", "started:"),
-            ("", "ETCD_CLUSTER_SECRET_FILE=X", "refused: cannot read the file that ETCD_CLUSTER_SECRET_FILE names"),
+            (
+                "",
+                "ETCD_CLUSTER_SECRET_FILE=X",
+                "refused: cannot read the file that ETCD_CLUSTER_SECRET_FILE names",
+            ),
             ("-cluster-secret-file X", "", "refused: cannot read the file that -cluster-secret-file names"),
             ("-cluster-secret-file= X", "", "refused: the word after -cluster-secret-file is not a flag"),
             ("-cluster-secret=X", "", "refused: unknown flag"),
@@ -85,12 +101,14 @@ mod tests {
                 _ => Err(std::io::ErrorKind::NotFound.into()),
             };
             let words = args.split_whitespace().map(|word| word.replace('X', SECRET));
-            let env = variable.split_once('=').map(|(name, value)| (name.to_owned(), value.replace('X', SECRET)));
+            let env =
+                variable.split_once('=').map(|(name, value)| (name.to_owned(), value.replace('X', SECRET)));
             let outcome = match parse(words, env, &read) {
                 Ok(Invocation::Serve(_, warnings)) => format!("started: {}", warnings.join(" ")),
                 other => format!("refused: {}", other.unwrap_err()),
             };
-            let is_expected = if expected == "started:" { outcome.trim() == expected } else { outcome.contains(expected) };
+            let is_expected =
+                if expected == "started:" { outcome.trim() == expected } else { outcome.contains(expected) };
             assert!(is_expected && !outcome.contains(SECRET), "{args} {variable}: {outcome}");
         }
     }

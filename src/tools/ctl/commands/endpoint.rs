@@ -56,7 +56,11 @@ pub(super) async fn each(context: &Context<'_>) -> Result<Vec<(String, Cluster)>
         let ways = ways_to_members(&cluster).await?;
         return ways.into_iter().map(|(label, way)| Ok((label, cluster.on_way(&way)?))).collect();
     }
-    cluster.endpoints.iter().map(|endpoint| Ok((endpoint.name.clone(), cluster.only(&endpoint.name)?))).collect()
+    cluster
+        .endpoints
+        .iter()
+        .map(|endpoint| Ok((endpoint.name.clone(), cluster.only(&endpoint.name)?)))
+        .collect()
 }
 
 /// Returns the ways to all members, each with its label.
@@ -68,11 +72,17 @@ pub(super) async fn ways_to_members(cluster: &Cluster) -> Result<Vec<(String, Wa
     })?;
     let pb::MemberListResponse { header, members } = reply.decode()?;
     let answering = members.iter().find(|member| Some(member.id) == header.map(|header| header.member_id));
-    let endpoint = answering.and_then(|member| member.client_ur_ls.first()).unwrap_or(&cluster.endpoints[0].name);
+    let endpoint =
+        answering.and_then(|member| member.client_ur_ls.first()).unwrap_or(&cluster.endpoints[0].name);
 
     let listed: Vec<_> = members
         .iter()
-        .map(|it| Listed { id: it.id, name: &it.name, is_learner: it.is_learner, client_urls: &it.client_ur_ls })
+        .map(|it| Listed {
+            id: it.id,
+            name: &it.name,
+            is_learner: it.is_learner,
+            client_urls: &it.client_ur_ls,
+        })
         .collect();
     let ways = members.iter().zip(addressee::ways(&listed, endpoint));
     Ok(ways.flat_map(|(member, ways)| ways.into_iter().map(|way| (way.label(&member.name), way))).collect())

@@ -116,7 +116,9 @@ async fn move_leader(context: &Context<'_>) -> Result {
     // A leader without a URL of its own cannot be one of the endpoints.
     if known_leader != 0 {
         let (cluster, wanted) = (context.cluster().await?, Addressee { id: known_leader, shares_url: true });
-        if let Some((_, way)) = endpoint::ways_to_members(&cluster).await?.iter().find(|(_, way)| way.addressee == wanted) {
+        if let Some((_, way)) =
+            endpoint::ways_to_members(&cluster).await?.iter().find(|(_, way)| way.addressee == wanted)
+        {
             return order(&cluster.on_way(way)?, known_leader).await;
         }
     }

@@ -7,8 +7,13 @@ use ipnet::IpNet;
 use std::time::Duration;
 
 fn bridge(text: &str) -> Result<IpNet, String> {
-    let bridge = text.parse::<IpNet>().ok().filter(|bridge| bridge.addr() != bridge.network() && bridge.prefix_len() > 0);
-    bridge.ok_or_else(|| "use the address of each bridge as `ip address` shows it, such as 172.17.0.1/16".to_owned())
+    let bridge = text
+        .parse::<IpNet>()
+        .ok()
+        .filter(|bridge| bridge.addr() != bridge.network() && bridge.prefix_len() > 0);
+    bridge.ok_or_else(|| {
+        "use the address of each bridge as `ip address` shows it, such as 172.17.0.1/16".to_owned()
+    })
 }
 
 pub(super) static CLIENT_FLAGS: &[Flag] = &[
