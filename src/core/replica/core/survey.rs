@@ -81,7 +81,9 @@ impl Replica {
         if matches!(self.participation(), Participation::Ended(_)) {
             return Err(Obstacle::NoData);
         }
-        let (own, mut reports) = (self.report(), self.by_member(reports));
+        let (mut own, mut reports) = (self.report(), self.by_member(reports));
+        // The only member has nobody to ask, so no survey finds it stranded. Once suspended, it cannot lead.
+        own.is_stranded |= self.state().members.len() == 1 && !self.participant.takes_part();
         reports.insert(self.node.id(), &own);
         survivors::assess(&self.node, &reports)
     }

@@ -111,6 +111,17 @@ fn only_the_newest_survivor_without_a_quorum_may_continue_alone() {
 }
 
 #[test]
+fn the_only_member_may_continue_alone_if_strangers_have_suspended_it() {
+    let mut state = state_at(10);
+    std::sync::Arc::make_mut(&mut state.members).retain(|id, _| *id == 1);
+    state.membership = ConfState::from((vec![1], vec![]));
+    let mut member = member_with(1, state);
+    member.suspend_for(NOW, [4].into());
+    member.flush(NOW).unwrap();
+    assert_eq!(member.assess_recovery(&[]).map(|survivors| survivors.missing.len()), Ok(0));
+}
+
+#[test]
 fn a_member_gives_way_only_if_nobody_expects_a_leader() {
     let abstaining = (2, Report { abstains: true, ..electing(2).1 });
     for (case, reports, complete, gives_way, disputes) in [
