@@ -77,6 +77,8 @@ excuses! {
         [Errors 17];
     OnlyVoterIsFaster: "The only voter starts after a recovery, and its election timeout ends before its first survey.",
         [Errors 2];
+    WriteBeforeFounding: "A second cluster has lost a write that it acknowledged before it had the value of its founding.",
+        [Errors 1];
     ClustersNeverMeet: "Two clusters raise no alarm, because neither lists a member of the other, or finds it by its list.",
         [Errors 1];
 

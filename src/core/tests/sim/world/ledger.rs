@@ -3,6 +3,7 @@
 
 use super::World;
 use crate::disk::Disk;
+use crate::excuses::Excuse;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_core::proto::command::{Entry, request::Body};
@@ -103,13 +104,15 @@ impl World {
         }
     }
 
-    pub(super) fn check_copies(&self) {
-        let copies = self.copies();
-        for number in self.ledger.acknowledged.keys() {
-            assert!(
-                copies.contains(number) || self.ledger.destroyed.contains(number),
-                "the last copy of the acknowledged write {number} is gone"
-            );
+    pub(super) fn check_copies(&mut self) {
+        let (copies, ledger) = (self.copies(), &self.ledger);
+        let is_gone = |number: &u64| !copies.contains(number) && !ledger.destroyed.contains(number);
+        let gone: Vec<_> = ledger.acknowledged.iter().filter(|(number, _)| is_gone(number)).collect();
+        for (number, founding) in &gone {
+            assert!(founding.is_none(), "the last copy of the acknowledged write {number} is gone");
+        }
+        if !gone.is_empty() {
+            self.excuse(Excuse::WriteBeforeFounding);
         }
     }
 }
