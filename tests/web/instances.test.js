@@ -66,14 +66,20 @@ test("each instance has its state, and the time since when", () => {
   const report = JSON.stringify({ since: "2030-05-01T14:00:00Z", reason: "refused" });
   const instances = instancesOf({ [A]: "a:80", "/services/web/_down/b": report, "/services/web/e": "e:80" }, history);
   assert.deepEqual(instances.map(({ key, state, since, reason }) => [key.at(-1), state, since && (NOW - since) / 1000, reason]), [
-    ["a", "up", 90, undefined],
     ["b", "down", 1800, "refused"],
     ["c", "expired", 60, undefined],
+    ["a", "up", 90, undefined],
     ["d", "removed", 50, undefined],
     ["e", "up", null, undefined],
   ]);
   assert.deepEqual(summarize(instances), { level: "bad", text: "2 up, 1 down, 1 expired" });
   assert.deepEqual(summarize(instancesOf({ [A]: "a:80" }, history, NOW + RECENT)), { level: "good", text: "1 up" });
+});
+
+test("sick services come first", () => {
+  const keys = { "/services/a/1": "a:80", "/services/b/1": "b:80", "/services/c/_down/1": "refused", "/services/d/1": "d:80" };
+  const instances = instancesOf(keys, historyOf(change(40, "expire", "/services/d/2")));
+  assert.deepEqual(instances.map(({ key }) => key.slice(-3)), ["c/1", "d/2", "d/1", "a/1", "b/1"]);
 });
 
 test("a report of any form marks its instance as down, unless the key exists", () => {

@@ -34,8 +34,24 @@ test("two leaders or the alarm SPLIT mean two clusters, but an election does not
 });
 
 test("without a quorum, the page names the recovery", () => {
-  const [{ remedy }] = problems(cluster({ healthy: false, leader: null }, null, null), 2);
-  assert.match(remedy, /quorate recover.*quorate status.*Recover after a lost quorum/);
+  const [{ remedy }, ...others] = problems(cluster({ healthy: false, leader: null }, null, null), 2);
+  assert.match(remedy, /n2, n3.*quorate recover.*quorate status.*Recover after a lost quorum/);
+  assert.deepEqual(others, []);
+});
+
+test("a standby that only remembers a leader is not believed", () => {
+  const members = cluster({ id: "n1", healthy: false, leader: null }, null, null, { id: "n4", healthy: false });
+  members[3].listed = { isLearner: true };
+  assert.match(headline(members).text, /^No leader/);
+});
+
+test("another secret is no reason for a recovery or a replacement", () => {
+  const connectionError = "the other side has another cluster secret; give all machines the same one";
+  const links = { members: ["n2", "n3"].map((id) => ({ id, connected: false, connectionError })) };
+  for (const members of [cluster({ ...links, healthy: false, leader: null }, null, null), cluster(links, null, {})]) {
+    const [{ text, remedy }] = problems(members, 2);
+    assert.match(`${text} ${remedy}`, /cut off.*another cluster secret.*Compare the column SECRET/);
+  }
 });
 
 test("a dead standby of a cluster that heals itself is no problem", () => {

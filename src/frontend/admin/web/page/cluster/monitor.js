@@ -121,10 +121,12 @@ export class Monitor extends Store {
     return response.json();
   }
 
-  /** Lets the own member ask one that serves only its own machine. */
-  async #readPrivate({ id }) {
-    const status = await this.#read(this.origin, `?member=${id}`);
-    if (status.id !== id) throw new Error("an older release ignores the query");
+  /** The own member asks one that serves only its own machine. */
+  async #readMember({ id, url }) {
+    const status = await (url ? this.#read(url) : this.#read(this.origin, `?member=${id}`));
+    // An older release ignores the query, and a URL may lead to another machine. A member that still starts lists nobody.
+    const isOther = url !== this.origin && status.id !== id && (!url || status.members.length > 0);
+    if (isOther) throw new Error("another member has answered");
     return status;
   }
 
@@ -146,7 +148,7 @@ export class Monitor extends Store {
       }
       const late = setTimeout(() => this.#onFailure(member), PATIENCE);
       try {
-        this.#onResponse(member, await (member.url ? this.#read(member.url) : this.#readPrivate(member)));
+        this.#onResponse(member, await this.#readMember(member));
         this.#sortUrls();
         this.changed();
       } catch (error) {

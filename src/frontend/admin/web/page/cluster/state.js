@@ -11,6 +11,8 @@ const ELECTION = 3;
 const RECOVERY = "If a majority is lost for good, run “quorate recover” on the machine that “quorate status” names. " +
   "See “Recover after a lost quorum” in deploy/repair.md.";
 
+const COMPARE_SECRETS = "Compare the column SECRET of “quorate status” on both machines. Correct the file, and restart its daemon (secret.md).";
+
 function statusesOf(members) {
   return members.filter((member) => member.responds).map((member) => member.status);
 }
@@ -25,6 +27,16 @@ export function isPrivate({ name, clientURLs = [], peerURLs = [] }) {
 /** For each member that responds, whether it has a connection to this one. It is `null` between two standbys. */
 export function linksTo(member, members) {
   return statusesOf(members).map((status) => status.members.find(({ id }) => id === member.id)?.connected);
+}
+
+/** Why the members that respond have no connection to this one. */
+function connectionErrors(member, members) {
+  return statusesOf(members).flatMap((status) => status.members.find(({ id }) => id === member.id)?.connectionError ?? []);
+}
+
+/** The error that shows that a member runs, but with another secret or none. */
+function secretError(member, members) {
+  return connectionErrors(member, members).find((error) => /other side has (another|no) cluster secret/.test(error));
 }
 
 /** Whether a member runs. The browser may not reach a member that the others reach. */
@@ -44,7 +56,8 @@ function isBlocked(member, members) {
 
 /** Whether a member is a standby that has died. The cluster drops it by itself, and is healthy without it. */
 function isGone(member, members) {
-  return Boolean(member.listed.isSpare) && Boolean(member.failingSince || isAwaited(member)) && !isRunning(member, members);
+  const isDown = Boolean(member.failingSince || isAwaited(member)) && !isRunning(member, members);
+  return Boolean(member.listed.isSpare) && isDown && !secretError(member, members);
 }
 
 /** What to do about a dead voter in a cluster that heals itself, in the words of `quorate status`. */
@@ -60,7 +73,9 @@ function healingAdvice(members) {
 export function leaderOf(members) {
   const statuses = statusesOf(members);
   const term = Math.max(...statuses.map((status) => status.term));
-  const id = statuses.find((status) => status.term === term && status.leader)?.leader;
+  // A standby of an older release remembers a leader that has lost its quorum.
+  const isSure = (status) => status.leader === status.id || status.healthy || Number.isInteger(status.failuresSurvived);
+  const id = statuses.find((status) => status.term === term && status.leader && isSure(status))?.leader;
   return members.find((member) => member.id === id && isRunning(member, members));
 }
 
@@ -130,7 +145,9 @@ export function problems(members, now) {
   }
   const mistakes = new Map(statusesOf(members).flatMap((status) => status.mistakes ?? []).map(({ meaning, remedy }) => [meaning, remedy]));
   for (const [meaning, remedy] of mistakes) found.push({ level: "warning", text: `Check the set-up: ${meaning}.`, remedy });
-  for (const member of members.filter((member) => !isGone(member, members))) found.push(...memberProblems(member, members, now));
+  // Without a quorum, no remedy for a single missing member would work.
+  const needsAdvice = (member) => !isGone(member, members) && (hasQuorum(members) || isRunning(member, members));
+  for (const member of members.filter(needsAdvice)) found.push(...memberProblems(member, members, now));
   const versions = [...new Set(statusesOf(members).map((status) => status.version))];
   if (versions.length > 1) {
     found.push({
@@ -142,15 +159,28 @@ export function problems(members, now) {
   return found.sort((a, b) => (a.level === "bad" ? 0 : 1) - (b.level === "bad" ? 0 : 1));
 }
 
-function* quorumProblems(members) {
+function countVoters(members) {
   const voters = members.filter((member) => !member.listed.isLearner);
-  const running = voters.filter((member) => isRunning(member, members)).length;
-  const quorum = Math.floor(voters.length / 2) + 1;
-  if (running < quorum) {
+  const missing = voters.filter((member) => !isRunning(member, members));
+  return { voters, missing, running: voters.length - missing.length, quorum: Math.floor(voters.length / 2) + 1 };
+}
+
+function hasQuorum(members) {
+  const { running, quorum } = countVoters(members);
+  return running >= quorum;
+}
+
+function* quorumProblems(members) {
+  const { voters, missing, running, quorum } = countVoters(members);
+  const otherSecret = missing.map((member) => secretError(member, members)).find(Boolean);
+  if (running < quorum && otherSecret) {
+    // The missing voters may have a leader. A recovery would split the cluster.
+    yield { level: "bad", text: `This machine is cut off from the voters: ${otherSecret}.`, remedy: COMPARE_SECRETS };
+  } else if (running < quorum) {
     yield {
       level: "bad",
-      text: `Only ${running} of ${voters.length} members run, so the cluster accepts no writes.`,
-      remedy: `Start at least ${plural(quorum - running, "more member")}. ${RECOVERY}`,
+      text: `Only ${running} of ${voters.length} voters run, so the cluster accepts no writes.`,
+      remedy: `Start at least ${quorum - running} of these: ${missing.map(({ name }) => name).join(", ")}. ${RECOVERY}`,
     };
   } else if (!leaderOf(members)) {
     yield {
@@ -209,10 +239,13 @@ function unreachable(member, members, now) {
       remedy: `Open ${url} to see why. Check the firewall${certificate} and whether you opened this page at the address of a member.`,
     };
   }
+  const otherSecret = secretError(member, members);
+  if (otherSecret) return { level: "bad", text: `${name} runs, but is cut off: ${otherSecret}.`, remedy: COMPARE_SECRETS };
   const advice = member.listed.isLearner ? undefined : healingAdvice(members);
+  const [error] = connectionErrors(member, members);
   return {
     level: "bad",
-    text: `${name} has not responded for ${duration((now - member.failingSince) / 1000)}.`,
+    text: `${name} has not responded for ${duration((now - member.failingSince) / 1000)}${error ? `: ${error}` : ""}.`,
     remedy: advice ?? `Check whether its machine and the server run (${url ?? member.listed.peerURLs[0]}). “Replace a machine” in Help shows what to do if it is lost.`,
   };
 }

@@ -77,8 +77,13 @@ function MemberRow({ member, members, rates, now }) {
     ${cell("Free disk", () => (status.freeDiskBytes === null ? "–" : bytes(status.freeDiskBytes)))}
     ${cell("Running for", () => duration(status.uptime))}
     <td data-label="Version">${member.responds ? status.version : "–"}</td>
-    <td data-label="Address">${member.url ? html`<a href=${member.url}>${member.url}</a>` : "–"}</td>
+    <td data-label="Address">${member.url ? html`<a href=${member.url}>${member.url}</a>` : peerHost(member)}</td>
   </tr>`;
+}
+
+/** The machine of a member that serves no other one. */
+function peerHost({ listed }) {
+  return listed.peerURLs?.[0]?.replace(/^\w+:\/\/|:\d+$/g, "") ?? "–";
 }
 
 function roleOf(member, members) {

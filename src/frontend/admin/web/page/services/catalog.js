@@ -64,7 +64,8 @@ export class Catalog extends Store {
   }
 
   get services() {
-    return groupServices(this.prefix, this.entries ?? [], this.#history.changes, Date.now());
+    // The history alone would show a service without its living instances.
+    return this.entries ? groupServices(this.prefix, this.entries, this.#history.changes, Date.now()) : [];
   }
 
   /** Reads until the returned function is called. The history needs a quorum, so it must not delay the keys. */

@@ -49,7 +49,7 @@ export function reasonKey(key) {
 }
 
 /**
- * The services, sorted by name.
+ * The services. The sickest services and instances come first, and the others in the order of their names.
  * @param {string} prefix
  * @param {Entry[]} entries The keys below the prefix, with those in `_down`.
  * @param {Map<string, Change[]>} history The changes of each key, the oldest first.
@@ -90,7 +90,19 @@ export function groupServices(prefix, entries, history, now) {
     if (!services.has(name)) services.set(name, []);
     services.get(name)?.push({ key, ...state, losses: history.get(key)?.filter(isRecentLoss).length ?? 0 });
   }
-  return [...services].sort(([a], [b]) => compare(a, b)).map(([name, instances]) => ({ name, instances }));
+  const named = [...services].sort(([a], [b]) => compare(a, b));
+  const listed = named.map(([name, instances]) => ({ name, instances: sickFirst(instances, (instance) => [instance]) }));
+  return sickFirst(listed, ({ instances }) => instances);
+}
+
+/**
+ * @template Item
+ * @param {Item[]} items
+ * @param {(item: Item) => Instance[]} instancesOf
+ */
+function sickFirst(items, instancesOf) {
+  const levels = items.map((item) => summarize(instancesOf(item)).level);
+  return [["bad"], ["warning"], ["good", "neutral"]].flatMap((group) => items.filter((_, at) => group.includes(levels[at])));
 }
 
 /** @param {string} a @param {string} b */
