@@ -10,13 +10,13 @@ x-member: &member
   restart: unless-stopped
   mem_limit: 512m
   environment:
-    ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:4001
-    ETCD_LISTEN_PEER_URLS: http://0.0.0.0:7001
+    ETCD_LISTEN_CLIENT_URLS: http://[::]:4001
+    ETCD_LISTEN_PEER_URLS: http://[::]:7001
     ETCD_INITIAL_CLUSTER: n1=http://n1:7001,n2=http://n2:7001,n3=http://n3:7001
     ETCD_CLUSTER_SECRET_FILE: /run/secrets/cluster
   secrets: [cluster]
   healthcheck:
-    test: [CMD, quorate, ctl, endpoint, health]
+    test: [CMD, quorate, health]
     interval: 5s
     start_period: 1m
 

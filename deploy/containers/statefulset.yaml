@@ -73,8 +73,8 @@ spec:
             - name: ETCD_DATA_DIR
               value: /var/lib/quorate/data
           args:
-            - -listen-client-urls=http://0.0.0.0:4001
-            - -listen-peer-urls=http://0.0.0.0:7001
+            - -listen-client-urls=http://[::]:4001
+            - -listen-peer-urls=http://[::]:7001
             - -advertise-client-urls=http://$(ETCD_NAME).quorate.$(NAMESPACE).svc:4001
             - -initial-advertise-peer-urls=http://$(ETCD_NAME).quorate:7001
             - -initial-cluster=quorate-0=http://quorate-0.quorate:7001,quorate-1=http://quorate-1.quorate:7001,quorate-2=http://quorate-2.quorate:7001
@@ -99,7 +99,7 @@ spec:
             - {name: data, mountPath: /var/lib/quorate}
             - {name: secret, mountPath: /etc/quorate, readOnly: true}
       volumes:
-        - {name: secret, secret: {secretName: quorate}}
+        - {name: secret, secret: {secretName: quorate, defaultMode: 0440}}
   volumeClaimTemplates:
     - metadata:
         name: data

@@ -16,6 +16,7 @@ use axum::routing::get;
 use quorate::v3::{Client, Keys};
 use quorate::{Config, Error, LeaveError, Server};
 use std::env;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -41,7 +42,10 @@ async fn main() -> Result<(), Failure> {
 
     // The start may wait for the other founders, so the probes must be answered before it.
     let member = Member::default();
-    let listener = TcpListener::bind(("0.0.0.0", 8080)).await?;
+    // The first address covers IPv4 too. The second one is for a machine without IPv6.
+    let everywhere: [SocketAddr; 2] =
+        [(Ipv6Addr::UNSPECIFIED, 8080).into(), (Ipv4Addr::UNSPECIFIED, 8080).into()];
+    let listener = TcpListener::bind(&everywhere[..]).await?;
     tokio::spawn(axum::serve(listener, routes(member.clone())).into_future());
 
     let ended = tokio::select! {
@@ -69,7 +73,7 @@ fn config() -> Result<Config, Failure> {
         .cluster_secret(secret)
         .keep_voters(3, Duration::from_secs(30 * 60))
         .memory_bytes(512 << 20);
-    config.listen_peer_urls = vec![("0.0.0.0", PEER_PORT).into()];
+    config.listen_peer_urls = vec![("::", PEER_PORT).into()];
     if let Ok(name) = env::var("ALL_REPLICAS") {
         config.peers = vec![(name, PEER_PORT).into()];
     }
