@@ -95,12 +95,7 @@ impl Forwarder {
         }
     }
 
-    async fn forward(
-        self: Arc<Self>,
-        mut route: watch::Receiver<Route>,
-        mut client: TcpStream,
-        uses_tls: bool,
-    ) {
+    async fn forward(self: Arc<Self>, route: watch::Receiver<Route>, mut client: TcpStream, uses_tls: bool) {
         let connected = async {
             loop {
                 let chosen = route.borrow().clone();
@@ -108,7 +103,7 @@ impl Forwarder {
                     member = self.connect(&chosen, uses_tls) => if let Some(member) = member {
                         return (member, chosen.number);
                     },
-                    () = left(&mut route, chosen.number) => {}
+                    () = self.shared.left(chosen.number) => {}
                 }
                 sleep(RETRY_PAUSE).await;
             }
@@ -120,7 +115,7 @@ impl Forwarder {
         _ = tune(&client);
         tokio::select! {
             _ = tokio::io::copy_bidirectional(&mut client, &mut member) => {}
-            () = left(&mut route, number) => {}
+            () = self.shared.left(number) => {}
         }
     }
 
@@ -173,9 +168,4 @@ impl Diversion for Forwarder {
     fn is_well(&self) -> Option<bool> {
         (!self.retired.is_cancelled()).then(|| self.shared.route.borrow().is_well)
     }
-}
-
-/// Returns when the machine has left the route with this number.
-async fn left(route: &mut watch::Receiver<Route>, number: u64) {
-    _ = route.wait_for(|route| route.number != number).await;
 }

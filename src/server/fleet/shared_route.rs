@@ -14,16 +14,24 @@ pub(super) struct SharedRoute {
     pub(super) ports: ClientPorts,
     /// Each connection has a receiver.
     pub(super) route: watch::Sender<Route>,
+    /// The number of the route. Each proof changes `route`, and must not wake thousands of connections.
+    number: watch::Sender<u64>,
     /// Says that a connection waits for a proof.
     pub(super) demand: Notify,
 }
 
 impl SharedRoute {
     pub(super) fn new(ports: ClientPorts) -> Self {
-        Self { ports, route: watch::Sender::default(), demand: Notify::new() }
+        Self {
+            ports,
+            route: watch::Sender::default(),
+            number: watch::Sender::default(),
+            demand: Notify::new(),
+        }
     }
 
     pub(super) fn set(&self, newest: &Route) {
+        self.number.send_if_modified(|known| std::mem::replace(known, newest.number) != newest.number);
         self.route.send_if_modified(|known| {
             let old = std::mem::replace(known, newest.clone());
             if old.path != newest.path {
@@ -35,6 +43,11 @@ impl SharedRoute {
             }
             old != *newest
         });
+    }
+
+    /// Returns when the machine has left the route with this number.
+    pub(super) async fn left(&self, number: u64) {
+        _ = self.number.subscribe().wait_for(|newest| *newest != number).await;
     }
 
     /// Waits for the next check of the member, at most for this time.
