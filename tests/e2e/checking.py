@@ -84,7 +84,7 @@ class Check:
     targets: tuple = ("quorate",)
     # In seconds.
     timeout: int = 120
-    # With "tls" or "users", it also runs with the option of that name. CI runs only the first mode.
+    # With "tls", "users" or "fleet", it also runs with the option of that name. CI runs only the first mode.
     modes: tuple = ("plain",)
     needs: tuple = ()
     # Whether only `tests/run release` runs it, and CI does not.
@@ -104,4 +104,4 @@ def check(name, **fields):
 
 
 BOTH = ("quorate", "etcd")
-ALL_MODES = ("plain", "tls", "users")
+ALL_MODES = ("plain", "tls", "users", "fleet")

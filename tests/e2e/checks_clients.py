@@ -26,8 +26,8 @@ ETCDCTL = (
     (["rm", "/ctl/a"], 0, r"PrevNode.Value: three\n", ""),
     (["rm", "/ctl/dir"], 4, "", r"Error:  102: Not a file \(/ctl/dir\) \[\d+\]\n"),
     (["rm", "--recursive", "/ctl"], 0, "", ""),
-    (["member", "list"], 0, r"([0-9a-f]+: name=m[123] peerURLs=https?://127.0.0.1:\d+ clientURLs=https?://127.0.0.1:\d+ isLeader=(true|false)\n){3}", ""),
-    (["cluster-health"], 0, r"(member [0-9a-f]+ is healthy: got healthy result from https?://127.0.0.1:\d+\n){3}cluster is healthy\n", ""),
+    (["member", "list"], 0, r"([0-9a-f]+: name=m[123] peerURLs=https?://[\d.:]+ clientURLs=https?://[\d.:]+ isLeader=(true|false)\n){3}", ""),
+    (["cluster-health"], 0, r"(member [0-9a-f]+ is healthy: got healthy result from (m[123] via )?https?://[\d.:]+\n){3}cluster is healthy\n", ""),
 )  # fmt: skip
 
 

@@ -19,7 +19,6 @@ NOT_RUN = {
     "etcdctl --endpoints https://127.0.0.1:2379 --cacert /etc/kubernetes": "tests/node/run saves a snapshot like this.",
     "cargo install": ".ci/run runs this command.",
     "openssl pkcs12": "It asks for a password at the terminal.",
-    "rule_files:": "The check `alerts` uses the rules with Prometheus.",
     "curl http://127.0.0.1:4001/v3/maintenance/alarm": "The checks `alarms-*` raise and disarm alarms.",
     "quorate ctl --endpoints http://HOST:2379 put /_etcd": "The checks `discovery-v3-*` form clusters like this.",
     "quorate v2 announce": "The check `announce` runs this command.",
@@ -140,9 +139,8 @@ def run_cluster(ctx, packages):
     endpoints = members.splitlines()[0].partition("=")[2]
     network.env["ETCDCTL_ENDPOINTS"] = endpoints
     network.run("quorate v2 set /before 1")
-    [look, look_at_member] = blocks("Operating Quorate")
-    network.run(look)
-    n1.run(look_at_member)
+    [look] = blocks("Operating Quorate")
+    n1.run(look)
     [both_apis] = blocks("The v3 API beside v2")
     printed = network.run(both_apis).split()
     expect_equal([printed.count(f"/greetings/{api}") for api in ("v2", "v3")], [2, 2], "how many tools list the keys")
@@ -236,7 +234,7 @@ def completely(ctx):
     """Each block of commands or settings is run by a check, or listed in `NOT_RUN`."""
     names = ("checks_documented.py", "checks_package.py", "checks_runbooks.py", "checks_tenants.py", "checks_undo.py")
     names += ("checks_changes.py", "checks_copies.py", "checks_swap.py", "checks_small_revisions.py", "checks_healing_settings.py")
-    names += ("checks_tutorial.py", "lookups.py", "checks_recipes.py", "checks_secret.py", "../hosts/recipes.py")
+    names += ("checks_tutorial.py", "lookups.py", "checks_recipes.py", "checks_secret.py", "checks_fleet_clients.py", "../hosts/recipes.py")
     source = "".join((pathlib.Path(__file__).parent / name).read_text() for name in names)
     # `cargo test` compiles and runs the blocks of Rust.
     manual = re.sub(r"^```rust\n.*?^```", "", MANUAL, flags=re.MULTILINE | re.DOTALL)

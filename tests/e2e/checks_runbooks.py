@@ -183,7 +183,7 @@ def recovery(ctx):
     replace_dead_machine(site, data)
     lose_quorum(site, data)
     [backup, snapshot, _] = blocks("Back up")
-    site.network.run(backup)
+    site.ask(1, backup)
     restore(site, data, "keys.gz")
     site.network.run(snapshot)
     restore(site, data, "keys.db")

@@ -6,6 +6,7 @@ import glob
 import gzip
 import itertools
 import json
+import pathlib
 import shutil
 import socket
 import ssl
@@ -218,6 +219,15 @@ def file_of_the_secret(ctx):
         ctx.expect_refusal(member, problem, PATIENCE)
         expect(secret[:8] not in member.output(), f"the error shows the secret: {member.output()}")
     ctx.expect_refusal(ctx.member("missing", *ctx.urls(), env={FILE: str(ctx.dir / "missing")}).start(), "cannot read", PATIENCE)
+
+    for env in ({FILE: secret}, {"ETCD_CLUSTER_SECRET": secret}):
+        member = ctx.member("slip", *ctx.urls(), env=env).start()
+        ctx.expect_refusal(member, FILE, PATIENCE)
+        expect(secret[:8] not in member.output(), f"the error shows the secret: {member.output()}")
+    open_file = pathlib.Path(secret_file(ctx))
+    open_file.chmod(0o666)
+    for value, warning in (("", "is empty"), (str(open_file), "all users can")):
+        ctx.expect_refusal(ctx.member("slip", *ctx.urls(), "-strict-config", env={FILE: value}).start(), warning, PATIENCE, one_line=False)
 
     fleet = Fleet(ctx, size=1)
     fleet.join(env={FILE: secret_file(ctx, secret)})

@@ -70,7 +70,7 @@ def compose_file(ctx):
     image = "quorate:" + ctx.run(ctx.programs["quorate"], "version").stdout.split()[1]
     expect(f"image: {image}\n" in (DEPLOY / "containers/statefulset.yaml").read_text(), "the StatefulSet has another version")
     for service in services.values():
-        flags = [*service["command"], "-strict-config", "-data-dir", ctx.dir / "data"]
+        flags = [*service["command"], "-data-dir", ctx.dir / "data"]
         # With `on-failure`, a container stays down after a restart of Docker.
         expect_equal(service["restart"], "unless-stopped", "the policy for restarts")
         [secret] = service["secrets"]
@@ -78,3 +78,6 @@ def compose_file(ctx):
         env = service["environment"] | {"ETCD_CLUSTER_SECRET_FILE": secret_file(ctx)}
         done = ctx.run(ctx.programs["quorate"], "config", *flags, env=env)
         expect_equal((done.returncode, service["image"]), (0, image), f"the settings and the image: {done.stderr}")
+        # Other containers must reach the client port.
+        warnings = done.stderr.splitlines()
+        expect(len(warnings) == 1 and "every host can connect" in warnings[0], f"the warnings: {warnings}")

@@ -401,7 +401,18 @@ class Context:
         )  # fmt: skip
 
     def static_cluster(self, size=3, token="e2e", start=True, extra=(), **options):
-        """Creates a cluster with the flags of 2.x. The options are those of `member`."""
+        """Creates a cluster from a list. The options are those of `member`."""
+        members = self.listed_members(size, token, extra, **options)
+        if start:
+            for member in members:
+                member.start()
+            self.wait_healthy(members)
+            if _user:
+                self.enable_authentication(members[0])
+        return members
+
+    def listed_members(self, size, token, extra, **options):
+        """Creates members on this machine, with the flags of 2.x."""
         ports = [(free_port(), free_port()) for _ in range(size)]
         initial = ",".join(f"m{number}={scheme()}://127.0.0.1:{peer}" for number, (_, peer) in enumerate(ports, 1))
         members = []
@@ -412,12 +423,6 @@ class Context:
                 members.append(self.etcd(name, *cluster, ports=pair, **options))
             else:
                 members.append(self.member(name, "--name", name, *self.urls(), *cluster, ports=pair, **options))
-        if start:
-            for member in members:
-                member.start()
-            self.wait_healthy(members)
-            if _user:
-                self.enable_authentication(members[0])
         return members
 
     def enable_authentication(self, member):

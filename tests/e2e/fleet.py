@@ -54,7 +54,9 @@ def new_secret(ctx):
 def secret_file(ctx, *lines):
     """Returns the path of a further file with these lines, or with a new secret."""
     name = f"secret{len(list(ctx.dir.glob('secret*')))}"
-    return str(write(ctx, name, "".join(f"{line}\n" for line in lines or [new_secret(ctx)])))
+    file = write(ctx, name, "".join(f"{line}\n" for line in lines or [new_secret(ctx)]))
+    file.chmod(0o600)
+    return str(file)
 
 
 def wipe(machine):

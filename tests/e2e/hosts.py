@@ -1,4 +1,4 @@
-"""Hosts with addresses of their own. A check that uses them needs `BRIDGE`."""
+"""Hosts with addresses of their own. A check that uses them needs `BRIDGE`, or the mode "fleet"."""
 
 import subprocess
 

@@ -23,6 +23,7 @@ import traceback
 from checking import ALL_MODES, CHECKS, FAILED_ATTEMPTS, CheckFailed
 from cluster import Context, use_ports, use_tls, use_users
 from jobs import Job, run_all
+from recommended import FleetContext
 from tls import Certificates
 
 
@@ -38,7 +39,8 @@ def parse_arguments():
     parser.add_argument("--target", choices=("quorate", "etcd"), default="quorate", help="the server to check")
     parser.add_argument("--tls", action="store_true", help="run the checks for clients over TLS, with client certificates")
     parser.add_argument("--users", action="store_true", help="run the checks for clients with authentication enabled")
-    parser.add_argument("--all-modes", action="store_true", help="run the plain checks, those of --tls, and those of --users")
+    parser.add_argument("--fleet", action="store_true", help="run the checks for the recommended fleet: a secret, and one open port")
+    parser.add_argument("--all-modes", action="store_true", help="run the plain checks, and those of --tls, --users and --fleet")
     parser.add_argument("--short", action="store_true", help="run each check in its first mode only, and leave out the slow ones")
     parser.add_argument("--jobs", metavar="N", type=int, default=1, help="run up to N checks at the same time")
     parser.add_argument("--only", metavar="NAME", action="append", help="run only checks whose name starts with NAME; may be repeated")
@@ -75,10 +77,10 @@ def too_long(_signal, _frame):
     raise CheckFailed("timeout of the check")
 
 
-def run_one(name, check, programs, arguments):
+def run_one(name, check, context, programs, arguments):
     """Runs a check with its own members. Returns whether it passed."""
     started = time.monotonic()
-    ctx = Context(programs | {"older": older_program(check, arguments)}, arguments.target, arguments.scratch)
+    ctx = context(programs | {"older": older_program(check, arguments)}, arguments.target, arguments.scratch)
     signal.alarm(check.timeout)
     try:
         check.function(ctx)
@@ -111,17 +113,19 @@ def run_in_slot(name, check, modes, programs, arguments, slot):
             use_tls(Certificates(programs["quorate"], directory))
         if "users" in modes:
             use_users()
-        return run_one(name, check, programs, arguments)
+        return run_one(name, check, FleetContext if "fleet" in modes else Context, programs, arguments)
 
 
 def rounds_of(check, arguments):
     """The modes of each run of a check."""
+    # etcd has no cluster secret.
+    modes = [mode for mode in check.modes if mode != "fleet" or arguments.target != "etcd"]
     if arguments.short:
-        return [{check.modes[0]}]
+        return [{mode} for mode in modes[:1]]
     if arguments.all_modes:
-        return [{mode} for mode in check.modes]
+        return [{mode} for mode in modes]
     chosen = {mode for mode in ALL_MODES if vars(arguments).get(mode)} or {"plain"}
-    return [chosen] if chosen.issubset(check.modes) else []
+    return [chosen] if chosen.issubset(modes) else []
 
 
 def select(arguments):

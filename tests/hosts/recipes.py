@@ -106,7 +106,7 @@ def refused_login(site):
     # By default, systemd gives up after five starts.
     wait_for(lambda: int(host.show("quorate-follow@web", "NRestarts")) > 6, "systemd starts the unit again and again")
     [users] = blocks("Users and roles")
-    users = re.sub(r".*(ENDPOINTS|add root).*\n", "", users)
+    users = re.sub(r".*add root.*\n", "", users)
     host.run("export ETCDCTL_USERNAME=root:PASSWORD\n" + users)
     wait_for_instances(host, [host])
     host.wait_until(f"{DIG} n1.web.quorate.internal", [host.address])
@@ -221,7 +221,7 @@ def secure(site):
     expect_working_clients(hosts, TLS)
 
     operator = certificate + move.splitlines()[0] + "\n"
-    site.run(operator + blocks("Users and roles")[0].partition("\n")[2])
+    site.run(operator + blocks("Users and roles")[0])
     for host in hosts:
         host.run(*blocks("Give the clients their passwords"))
     expect_working_clients(hosts, TLS)

@@ -27,8 +27,9 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-func connect(rejectOld bool) *clientv3.Client {
+func connect(rejectOld bool, sync time.Duration) *clientv3.Client {
 	config := clientv3.Config{Endpoints: flag.Args(), DialTimeout: 30 * time.Second, RejectOldCluster: rejectOld}
+	config.AutoSyncInterval = sync
 	config.Username, config.Password, _ = strings.Cut(os.Getenv("ETCDCTL_USERNAME"), ":")
 	if ca := os.Getenv("ETCDCTL_CA_FILE"); ca != "" {
 		files := transport.TLSInfo{
@@ -110,8 +111,9 @@ func main() {
 	resolved := flag.String("resolve", "", "only print the addresses that the gRPC resolver finds for this service")
 	watched := flag.String("watch", "", "only print the events of this key")
 	rejectOld := flag.Bool("reject-old", false, "only connect with RejectOldCluster, and read one key")
+	sync := flag.Duration("sync", 0, "take the endpoints from the list of members this often")
 	flag.Parse()
-	client := connect(*rejectOld)
+	client := connect(*rejectOld, *sync)
 	switch {
 	case *rejectOld:
 		fmt.Println("read", must(client.Get(ctx, "a")).Count)

@@ -1,0 +1,133 @@
+"""Slow name servers, and networks with only IPv6."""
+
+import pathlib
+import re
+import shutil
+import socket
+
+from checking import check, expect, expect_equal
+from edition import enable_users, launchers
+from fleet import secret_file, wait_for, wait_for_log
+from hosts import Hosts
+from name_server import NameServer
+
+FLEET = ("fleet",)
+CONTAINERS = pathlib.Path(__file__).resolve().parents[2] / "deploy/containers"
+SILENT = "10.77.0.253"
+
+
+def give_file(ctx, hosts, name, text):
+    """`ip netns exec` shows this file in /etc on all hosts."""
+    for namespace in hosts.names:
+        directory = pathlib.Path("/etc/netns") / namespace
+        ctx.cleanups.append(lambda d=directory: shutil.rmtree(d, ignore_errors=True))
+        directory.mkdir(parents=True, exist_ok=True)
+        (directory / name).write_text(text)
+
+
+def with_silent_name_server(ctx):
+    hosts = Hosts(ctx, 3)
+    hosts.ip("address", "add", f"{SILENT}/24", "dev", hosts.bridge)
+    silent = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
+    ctx.cleanups.append(silent.close)
+    silent.bind((SILENT, 53))
+    return hosts
+
+
+def start_list(ctx, hosts, host_of, *flags):
+    listed = ",".join(f"n{number}=http://{host_of(number)}:7001" for number in (1, 2, 3))
+    flags = ("-initial-cluster", listed, "-cluster-secret-file", secret_file(ctx), *flags)
+    return [
+        ctx.member(f"n{number}", "-name", f"n{number}", "-peer-addr", f"{host_of(number)}:7001", *flags, prefix=hosts.prefix(number)).start()
+        for number in (1, 2, 3)
+    ]
+
+
+def wait_until_healthy(ctx, machines):
+    for machine in machines:
+        wait_for(lambda m=machine: ctx.shell(m.prefix, "quorate health")[0] == 0, f"{machine.name} is healthy")
+    wait_for(lambda: ctx.shell(machines[0].prefix, "quorate status")[0] == 0, "the cluster is healthy")
+
+
+@check("name-server-takes-five-seconds", timeout=300, modes=FLEET)
+def slow_name_server(ctx):
+    """The C library waits this long for the first server, before it asks the second one."""
+    hosts = with_silent_name_server(ctx)
+    records = {f"n{number}.example": hosts.address(number) for number in (1, 2, 3)}
+    ctx.cleanups.append(NameServer(hosts.bridge_address, records, {}).close)
+    give_file(ctx, hosts, "resolv.conf", f"nameserver {SILENT}\nnameserver {hosts.bridge_address}\n")
+    machines = start_list(ctx, hosts, lambda number: f"n{number}.example")
+    wait_until_healthy(ctx, machines)
+    for restarted in (machines[:1], machines):
+        for machine in restarted:
+            machine.kill()
+        wait_until_healthy(ctx, [machine.start() for machine in restarted])
+
+
+@check("name-that-gets-no-answer", timeout=200, modes=FLEET)
+def unanswered_name(ctx):
+    hosts = with_silent_name_server(ctx)
+    give_file(ctx, hosts, "resolv.conf", f"nameserver {SILENT}\n")
+    machines = start_list(ctx, hosts, hosts.address, "-peers", "others.example:7001")
+    wait_until_healthy(ctx, machines)
+    wait_for_log(machines, "others.example")
+
+
+def with_only_ipv6(ctx, name_of):
+    hosts = Hosts(ctx, 3)
+    hosts.ip("address", "add", "fd77::ff/64", "dev", hosts.bridge, "nodad")
+    for number in (1, 2, 3):
+        ctx.succeed(hosts.prefix(number), f"ip -4 address flush dev eth0; ip address add fd77::{number}/64 dev eth0 nodad")
+    give_file(ctx, hosts, "hosts", "".join(f"fd77::{number} {name_of(number)}\n" for number in (1, 2, 3)))
+    return hosts
+
+
+def answers(ctx, prefix, url):
+    return ctx.shell(prefix, f"curl --silent --fail --noproxy '*' --max-time 5 '{url}'")[0] == 0
+
+
+@check("ipv6-statefulset", timeout=200, modes=FLEET)
+def statefulset(ctx):
+    """Three hosts have the arguments of the Pods. The check asks them as the kubelet does."""
+    hosts = with_only_ipv6(ctx, lambda number: f"quorate-{number - 1}.quorate quorate-{number - 1}.quorate.test.svc quorate")
+    arguments = " ".join(re.findall(r"^ +- (-\S+)$", (CONTAINERS / "statefulset.yaml").read_text(), re.MULTILINE))
+    arguments = arguments.replace("$(NAMESPACE)", "test").replace("/etc/quorate/secret", secret_file(ctx))
+    pods = [
+        ctx.member(name, "-name", name, *arguments.replace("$(ETCD_NAME)", name).split(), prefix=hosts.prefix(number)).start()
+        for number, name in enumerate(("quorate-0", "quorate-1", "quorate-2"), 1)
+    ]
+    for number in (1, 2, 3):
+        wait_for(lambda n=number: answers(ctx, (), f"http://[fd77::{n}]:4001/readyz"), f"Pod {number} is ready")
+    wait_until_healthy(ctx, pods)
+
+
+@check("ipv6-compose-with-users", timeout=200, modes=FLEET)
+def compose(ctx):
+    hosts, text = with_only_ipv6(ctx, lambda number: f"n{number}"), (CONTAINERS / "compose.yaml").read_text()
+    env = dict(re.findall(r"^ +(ETCD_\w+): (\S+)$", text, re.MULTILINE)) | {"ETCD_CLUSTER_SECRET_FILE": secret_file(ctx)}
+    services = [
+        ctx.member(f"n{number}", *command.split(), env=env, prefix=hosts.prefix(number), host=f"[fd77::{number}]", ports=(4001, 7001))
+        for number, command in enumerate(re.findall(r"command: (.*)", text), 1)
+    ]
+    ctx.wait_healthy([service.start() for service in services])
+    enable_users(services[0])
+    health_check = re.search(r"test: \[CMD, (.*)\]", text)[1].replace(",", "")
+    ctx.succeed(services[0].prefix, health_check)
+    for service in services[1:]:
+        service.kill()
+    wait_for(lambda: ctx.shell(services[0].prefix, health_check)[0] == 1, "the health check fails without a quorum")
+
+
+@check("ipv6-and-a-listener-for-ipv4", modes=FLEET)
+def unspecified_address(ctx):
+    """The edition serves both families, as etcd does. `quorate` opens no further port, but warns."""
+    hosts, edition = with_only_ipv6(ctx, lambda number: f"n{number}"), launchers(ctx) / "etcd"
+    for number, program, serves_ipv6 in ((1, edition, True), (2, ctx.programs["quorate"], False)):
+        flags = ("--listen-client-urls", "http://0.0.0.0:4001", "--advertise-client-urls", f"http://n{number}:4001")
+        member = ctx.member(f"n{number}", *flags, program=program, prefix=hosts.prefix(number)).start()
+        wait_for(lambda m=member: answers(ctx, m.prefix, "http://127.0.0.1:4001/health"), f"{member.name} is healthy")
+        expect_equal(answers(ctx, (), f"http://[fd77::{number}]:4001/health"), serves_ipv6, f"whether {program} serves IPv6")
+        if serves_ipv6:
+            expect("does not listen" not in member.output(), f"the edition logs {member.output()}")
+        else:
+            wait_for_log([member], "but does not listen on fd77::2")
