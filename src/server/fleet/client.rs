@@ -107,7 +107,7 @@ impl JoinClient {
             for (url, found) in self.peers.iter().zip(join_all(self.peers.iter().map(resolve)).await) {
                 match found {
                     Ok(found) => {
-                        contacts.extend(found.into_iter().map(|address| (url.to_string(), Some(address))))
+                        contacts.extend(found.into_iter().map(|address| (url.to_string(), Some(address))));
                     }
                     Err(error) => {
                         answers.failures.reasons.push(format!("{url}: {error}"));
