@@ -110,6 +110,7 @@
 mod crash;
 
 mod addressee;
+mod backoff;
 mod discovery;
 mod embed;
 mod frontend;

@@ -5,6 +5,7 @@ use super::error::Error;
 use super::keeper::{Keeper, Stop};
 use super::lease::Lease;
 use super::operations::{Depth, renewable};
+use crate::backoff::Backoff;
 use futures_util::future::BoxFuture;
 use std::convert::Infallible;
 use std::time::Duration;
@@ -12,8 +13,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Time until the next attempt after an error.
-const RETRY: Duration = Duration::from_millis(100);
 /// Time between two attempts if no event tells when the key is free.
 const POLL: Duration = Duration::from_secs(1);
 
@@ -76,8 +75,9 @@ impl Client {
         ttl: Duration,
     ) -> BoxFuture<'_, Result<Leadership, Error>> {
         Box::pin(async move {
-            let retry = |error| match error {
-                Error::NoQuorum(_) | Error::MaybeApplied(_) => Ok(RETRY),
+            let mut backoff = Backoff::SHORT;
+            let retry = move |error| match error {
+                Error::NoQuorum(_) | Error::MaybeApplied(_) => Ok(backoff.pause()),
                 error => Err(error),
             };
             let client = self.clone();
@@ -105,7 +105,7 @@ impl Client {
         key: &str,
         name: &str,
         ttl: Duration,
-        retry: impl Fn(Error) -> Result<Duration, Error>,
+        mut retry: impl FnMut(Error) -> Result<Duration, Error>,
         give_up: &CancellationToken,
     ) -> Result<Option<Lease>, Error> {
         while !give_up.is_cancelled() {

@@ -5,13 +5,11 @@ use super::error::Error;
 use super::keeper::Keeper;
 use super::operations::renewable;
 use super::registration::Registration;
+use crate::backoff::RenewalSchedule;
 use futures_util::future::BoxFuture;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-/// The longest time until the next attempt after an error.
-pub(super) const RETRY: Duration = Duration::from_secs(1);
 
 /// The warning of a registration that has found another value in its key.
 pub(super) const REPLACED: &str =
@@ -100,20 +98,21 @@ impl KeepAlive {
 }
 
 /// Renews the key at `next` and later, until `stop`. Then deletes it.
-async fn keep(
-    mut registration: Registration,
-    mut next: Instant,
-    stop: &CancellationToken,
-) -> Result<(), Error> {
+async fn keep(mut registration: Registration, next: Instant, stop: &CancellationToken) -> Result<(), Error> {
+    let mut schedule = RenewalSchedule::new(registration.ttl());
+    let mut next = schedule.after_success(next);
     loop {
         tokio::select! {
             () = tokio::time::sleep_until(next) => {}
             () = stop.cancelled() => return registration.give_up().await,
         }
-        next = registration.register().await.unwrap_or_else(|error| {
-            tracing::warn!(key = registration.key(), %error, "could not renew the key, trying again");
-            Instant::now() + RETRY.min(registration.interval())
-        });
+        next = match registration.register().await {
+            Ok(due) => schedule.after_success(due),
+            Err(error) => {
+                tracing::warn!(key = registration.key(), %error, "could not renew the key, trying again");
+                schedule.after_failure()
+            }
+        };
         if registration.replaced.is_some() {
             tracing::warn!(key = registration.key(), "{REPLACED}");
         }

@@ -5,11 +5,9 @@ use super::error::Error;
 use super::operations::{Condition, Write};
 use super::release::release;
 use super::types::Node;
+use crate::backoff::Backoff;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until, timeout_at};
-
-/// Time until a renewal is repeated after an error.
-const RETRY: Duration = Duration::from_millis(100);
 
 /// Why a lease has ended.
 #[derive(Debug, thiserror::Error)]
@@ -98,6 +96,7 @@ impl Lease {
     async fn renew_in_time(&mut self) -> Result<(), Lost> {
         let give_up = self.valid_until() - self.interval();
         let mut reason = "no response".to_owned();
+        let mut backoff = Backoff::SHORT;
         while Instant::now() < give_up {
             match timeout_at(give_up, self.renew()).await {
                 // The process may have been suspended while the response arrived.
@@ -108,7 +107,7 @@ impl Lease {
                 Ok(Err(error)) => reason = error.to_string(),
                 Ok(Ok(())) | Err(_) => break,
             }
-            sleep_until(give_up.min(Instant::now() + RETRY)).await;
+            sleep_until(give_up.min(backoff.next_attempt(give_up))).await;
         }
         Err(Lost::Unreachable(reason))
     }

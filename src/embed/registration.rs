@@ -50,9 +50,8 @@ impl Registration {
         Some(lease.modified_index)
     }
 
-    /// Time between two calls of [`Registration::register`].
-    pub(crate) fn interval(&self) -> Duration {
-        self.ttl / 3
+    pub(crate) fn ttl(&self) -> Duration {
+        self.ttl
     }
 
     /// Renews the key. Writes it if it does not exist or has another value. Returns when to call this again.

@@ -2,10 +2,11 @@
 
 use super::error::Error;
 use super::local::{Local, until_stopped};
+use crate::backoff::Backoff;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
-/// The first and the longest pause between two attempts. It doubles after each failure.
+/// The first and the longest pause between two attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -34,11 +35,11 @@ where
         let delays_shutdown = member.as_ref().map(|member| member.releases.subscribe());
         let retry = async move {
             let _delays_shutdown = delays_shutdown;
-            let mut pause = PAUSE_MIN;
+            let mut backoff = Backoff::new(PAUSE_MIN, PAUSE_MAX);
             loop {
-                sleep(pause).await;
+                sleep(backoff.pause()).await;
                 match attempt().await {
-                    Err(error) if error.is_transient() => pause = PAUSE_MAX.min(pause * 2),
+                    Err(error) if error.is_transient() => {}
                     released => return released,
                 }
             }

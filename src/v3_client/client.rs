@@ -7,7 +7,8 @@ use super::call::{Call, Kind, Responses, decode};
 use super::link::{Failure, Link};
 use super::members::Members;
 use super::session::Session;
-use super::settings::{Endpoint, PAUSE, RetryPolicy, Settings};
+use super::settings::{Endpoint, RetryPolicy, Settings};
+use crate::backoff::Backoff;
 use crate::proto::v3::etcdserverpb as pb;
 use crate::v2_client::{Endpoints, FOLLOW_INTERVAL};
 use futures_util::future::BoxFuture;
@@ -101,12 +102,12 @@ impl Client {
 
     /// Repeats the call for as long as that is safe, and reports only the failure that ends this.
     async fn send_until_served(self: &Arc<Self>, call: &Call) -> Result<Served, Failures> {
-        let started = Instant::now();
+        let (started, mut backoff) = (Instant::now(), Backoff::SHORT);
         loop {
             match self.attempt(call, started).await {
                 Attempt::Served(served) => return Ok(served),
                 Attempt::Late => return Err(Failures::new()),
-                Attempt::Failed { may_repeat: true, .. } => sleep(PAUSE).await,
+                Attempt::Failed { may_repeat: true, .. } => sleep(backoff.pause()).await,
                 // An endless search for a member ends only if waiting cannot help.
                 Attempt::Failed { endpoint, failure, .. } | Attempt::Unconnected(endpoint, failure) => {
                     return Err(vec![(endpoint, failure)]);

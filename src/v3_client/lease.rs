@@ -1,7 +1,7 @@
 //! Leases that this process renews, and the keys of services.
 
 use super::call::Kind;
-use super::settings::PAUSE;
+use crate::backoff::Backoff;
 use crate::proto::v3::etcdserverpb as pb;
 use bytes::Bytes;
 use prost::Message;
@@ -94,7 +94,7 @@ impl Lease {
         margin: Duration,
     ) -> Result<pb::LeaseKeepAliveResponse, Lost<C::Error>> {
         let deadline = self.sent + self.ttl.saturating_sub(margin);
-        let mut lost = Lost::Late;
+        let (mut lost, mut backoff) = (Lost::Late, Backoff::SHORT);
         while Instant::now() < deadline {
             match timeout_at(deadline, self.renew(caller)).await {
                 Ok(Ok(renewed)) => return renewed.ok_or(Lost::Ended),
@@ -102,7 +102,7 @@ impl Lease {
                 Ok(Err(error)) => return Err(Lost::Failed(error)),
                 Err(_) => break,
             }
-            sleep_until(deadline.min(Instant::now() + PAUSE)).await;
+            sleep_until(deadline.min(backoff.next_attempt(deadline))).await;
         }
         Err(lost)
     }

@@ -2,7 +2,8 @@
 
 use super::call::Kind;
 use super::link::{Failure, Link, Unreachable, connector, origin, uses_tls};
-use super::settings::{Endpoint, PAUSE, RetryPolicy, Settings};
+use super::settings::{Endpoint, RetryPolicy, Settings};
+use crate::backoff::Backoff;
 use crate::v2_client::Endpoints;
 use futures_util::future::select_ok;
 use reqwest::Url;
@@ -186,6 +187,7 @@ impl Members {
         }
         let name = self.name(endpoint);
         self.problems().entry(name.clone()).or_insert(format!("{name} does not respond"));
+        let mut backoff = Backoff::SHORT;
         loop {
             let unreachable = match self.open(endpoint).await {
                 Ok(link) => return Ok(link),
@@ -197,7 +199,7 @@ impl Members {
             if self.connections() == 0 && crate::tls::is_explained(&unreachable.0) {
                 return Err((endpoint.clone(), Failure::NotSent(unreachable)));
             }
-            sleep(PAUSE * 2).await;
+            sleep(backoff.pause()).await;
         }
     }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 
-/// Time until a renewal is repeated after an error.
+/// Time until a watch is opened again after an error.
 pub(super) const RETRY: Duration = Duration::from_millis(100);
 
 impl Client {

@@ -1,10 +1,10 @@
 //! Locks and elections: a key in a `queue`, and the lease that keeps it.
 
 use super::client::Client;
-use super::lease::RETRY;
 use super::queue::{IfTaken, Queue, QueueKey};
 use super::txn::Compare;
 use super::types::{KeyValue, Lease};
+use crate::backoff::Backoff;
 use crate::embed::election::Leadership;
 use crate::embed::error::Error;
 use crate::embed::keeper::Keeper;
@@ -227,6 +227,7 @@ impl Candidate {
 
     /// Also returns when the request was sent.
     async fn grant(&mut self) -> Result<(Lease, Instant), Error> {
+        let mut backoff = Backoff::SHORT;
         loop {
             let sent = Instant::now();
             match self.queue.client.grant(self.ttl).await {
@@ -236,7 +237,7 @@ impl Candidate {
                 {
                     return Err(error);
                 }
-                Err(error) if error.is_transient() => sleep(RETRY).await,
+                Err(error) if error.is_transient() => sleep(backoff.pause()).await,
                 granted => return Ok((*self.lease.insert(granted?), sent)),
             }
         }
@@ -250,16 +251,17 @@ async fn renew(
     granted: Instant,
     valid_until: &watch::Sender<Option<Instant>>,
 ) -> Result<Infallible, Error> {
-    let mut next = granted + lease.ttl / 3;
+    let (mut next, mut renewed, mut backoff) = (granted + lease.ttl / 3, granted, Backoff::SHORT);
     loop {
         sleep_until(next).await;
         let sent = Instant::now();
         next = match client.renew(lease.id).await {
             Ok(ttl) => {
                 valid_until.send_replace(Some(sent + ttl.min(lease.ttl)));
+                (renewed, backoff) = (sent, Backoff::SHORT);
                 sent + lease.ttl / 3
             }
-            Err(error) if error.is_transient() => sent + RETRY,
+            Err(error) if error.is_transient() => backoff.next_attempt(renewed + lease.ttl * 2 / 3),
             Err(error) => return Err(error),
         };
     }

@@ -12,6 +12,7 @@ use super::lease::RETRY;
 use super::requests::Range;
 use super::txn::{Compare, Is};
 use super::types::{KeyValue, Lease, LeaseId, OpResult, TxnResult};
+use crate::backoff::Backoff;
 use crate::embed::error::Error;
 use crate::proto::v3::etcdserverpb::range_request::{SortOrder, SortTarget};
 use crate::store::is_clean_path;
@@ -193,9 +194,10 @@ fn found(txn: &TxnResult) -> Option<&KeyValue> {
 
 /// Repeats a request through an outage.
 async fn insist<T, R: IntoFuture<Output = Result<T, Error>>>(request: impl Fn() -> R) -> Result<T, Error> {
+    let mut backoff = Backoff::SHORT;
     loop {
         match request().await {
-            Err(error) if error.is_transient() => sleep(RETRY).await,
+            Err(error) if error.is_transient() => sleep(backoff.pause()).await,
             result => return result,
         }
     }

@@ -2,15 +2,16 @@
 
 use super::client::Client;
 use super::types::Lease;
+use crate::backoff::RenewalSchedule;
 use crate::embed::error::Error;
-use crate::embed::keep_alive::{KeepAlive, REPLACED, RETRY};
+use crate::embed::keep_alive::{KeepAlive, REPLACED};
 use crate::embed::keeper::Keeper;
 use crate::embed::operations::renewable;
 use crate::v3_client::Registration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::sleep_until;
 
 impl Client {
     /// Writes a key and keeps it alive until the returned [`KeepAlive`] is dropped. If the program
@@ -42,14 +43,18 @@ impl Client {
             let mut registration = Registration::new(key.clone(), value, ttl);
             let keeper = Keeper::start(self.local(), |registered, stop| async move {
                 let keep = async {
-                    let mut next = registration.keep(&client).await?;
+                    let mut schedule = RenewalSchedule::new(ttl);
+                    let mut next = schedule.after_success(registration.keep(&client).await?);
                     _ = registered.send(());
                     loop {
                         sleep_until(next).await;
-                        next = registration.keep(&client).await.unwrap_or_else(|error| {
-                            tracing::warn!(?key, %error, "could not renew the key, trying again");
-                            Instant::now() + RETRY.min(ttl / 3)
-                        });
+                        next = match registration.keep(&client).await {
+                            Ok(due) => schedule.after_success(due),
+                            Err(error) => {
+                                tracing::warn!(?key, %error, "could not renew the key, trying again");
+                                schedule.after_failure()
+                            }
+                        };
                         if registration.replaced.is_some() {
                             tracing::warn!(?key, "{REPLACED}");
                         }

@@ -16,18 +16,15 @@ mod settings;
 
 use super::descendants::reap_orphans;
 use super::failure::{print_stderr, print_warning};
+use crate::backoff::RenewalSchedule;
 use crate::text::printable;
 use crate::transfer::point::now_ms;
 use health::{Health, Tally, reason_key, reason_value};
 use settings::Check;
 pub(crate) use settings::{FLAGS, Settings};
 use std::future::pending;
-use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
-
-/// Time until the next attempt after an error.
-const RETRY: Duration = Duration::from_secs(1);
 
 /// How much of the value of another writer is shown, in characters.
 const VALUE_CHARS_MAX: usize = 100;
@@ -133,6 +130,7 @@ impl<R: Registry> Announcer<'_, R> {
     /// Keeps the key until the health changes. Returns whether the announcer goes on.
     async fn stay_up(&mut self, health: &mut watch::Receiver<Health>) -> bool {
         let mut may_have_reason = self.settings.stores_reason;
+        let mut schedule = RenewalSchedule::new(self.settings.ttl);
         loop {
             let kept = self.service.keep().await;
             match &kept {
@@ -145,7 +143,10 @@ impl<R: Registry> Announcer<'_, R> {
             }
 
             // Another announcer of this key deletes it when it stops.
-            let next = *kept.as_ref().unwrap_or(&self.next_attempt());
+            let next = match kept {
+                Ok(due) => schedule.after_success(due),
+                Err(_) => schedule.after_failure(),
+            };
             tokio::select! {
                 biased;
                 changed = health.changed() => return changed.is_ok(),
@@ -157,11 +158,12 @@ impl<R: Registry> Announcer<'_, R> {
 
     /// Deletes the key, and keeps the reason until the health changes. Returns whether the announcer goes on.
     async fn stay_down(&mut self, since_ms: u64, reason: &str, health: &mut watch::Receiver<Health>) -> bool {
+        let mut schedule = RenewalSchedule::new(self.settings.ttl);
         while let Err(error) = self.withdraw().await {
             self.report(&format!("cannot be deleted, trying again: {error}"));
             tokio::select! {
                 changed = health.changed() => return changed.is_ok(),
-                () = sleep_until(self.next_attempt()) => {}
+                () = sleep_until(schedule.after_failure()) => {}
             }
         }
         self.report(&format!("is not registered, because the check fails: {reason}"));
@@ -212,10 +214,6 @@ impl<R: Registry> Announcer<'_, R> {
             ));
             self.rival = Some(value);
         }
-    }
-
-    fn next_attempt(&self) -> Instant {
-        Instant::now() + RETRY.min(self.settings.ttl / 3)
     }
 
     fn report(&mut self, text: &str) {

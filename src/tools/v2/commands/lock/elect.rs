@@ -33,10 +33,11 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
     let mut signals = Signals::new()?;
     let ttl = Duration::from_secs(ttl(context)?);
     let client = Client::over_http(connect(context).await?);
+    let mut backoff = RETRY;
     let retry = |error| match error {
         Error::NoQuorum(_) | Error::MaybeApplied(_) | Error::Unavailable(_) | Error::NoSpace(_) => {
             report_retry(key, &error);
-            Ok(RETRY)
+            Ok(backoff.pause())
         }
         error => Err(error),
     };

@@ -3,7 +3,8 @@
 //! The lock is a directory with in-order keys, one for each waiting process. The oldest key has the lock.
 
 use super::hold::{hold, release, warn_of_rival};
-use super::retry::{KEY_NOT_FOUND, TTL, connect, retry, ttl};
+use super::retry::{KEY_NOT_FOUND, RETRY, TTL, connect, retry, ttl};
+use crate::backoff::Backoff;
 use crate::embed::{self, Lease};
 use crate::store::is_clean_path;
 use crate::text::printable;
@@ -117,6 +118,7 @@ impl Queue<'_> {
     async fn enter(&self) -> Result<Lease, Failure> {
         let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let owner = format!("{host}:{}", std::process::id());
+        let mut backoff = RETRY;
         loop {
             let sent = Instant::now();
             match self.client.create_in_order(self.dir, &owner, Some(self.ttl)).await {
@@ -124,7 +126,7 @@ impl Queue<'_> {
                     let ttl = Duration::from_secs(self.ttl);
                     return Ok(Lease::new(self.library(), node.into(), ttl, sent.into()));
                 }
-                Err(error) => self.retry(error).await?,
+                Err(error) => self.retry(error, &mut backoff).await?,
             }
         }
     }
@@ -132,12 +134,13 @@ impl Queue<'_> {
     /// Waits until no key in the directory is older. Returns `false` if the own key does not exist any more.
     async fn wait_for_turn(&self, created_index: u64) -> Result<bool, Failure> {
         let options = GetOptions { quorum: Some(true), ..GetOptions::default() };
+        let mut backoff = RETRY;
         loop {
             let listing = match self.client.get(self.dir, &options).await {
                 Ok(listing) => listing,
                 Err(Error::Api(error)) if error.code == KEY_NOT_FOUND => return Ok(false),
                 Err(error) => {
-                    self.retry(error).await?;
+                    self.retry(error, &mut backoff).await?;
                     continue;
                 }
             };
@@ -166,11 +169,11 @@ impl Queue<'_> {
         self.deadline.is_some_and(|deadline| Instant::now() >= deadline)
     }
 
-    async fn retry(&self, error: Error) -> Result<(), Failure> {
+    async fn retry(&self, error: Error, backoff: &mut Backoff) -> Result<(), Failure> {
         if self.is_too_late() {
             return Err(error.into());
         }
-        let paused = self.give_up.run_until_cancelled(retry(self.dir, error)).await;
+        let paused = self.give_up.run_until_cancelled(retry(self.dir, error, backoff)).await;
         paused.unwrap_or_else(|| Err(Failure::silent(SIGNALED)))
     }
 }

@@ -1,5 +1,6 @@
 //! The connection to the cluster, and repeated attempts.
 
+use crate::backoff::Backoff;
 use crate::text::printable;
 use crate::tools::cli::failure::{BAD_ARGS, BAD_CONNECTION, Failure, print_stderr};
 use crate::tools::cli::flags::Flag;
@@ -13,8 +14,8 @@ const TTL_MIN: u64 = 3;
 
 pub(super) const TTL: Flag = Flag::ttl("seconds until others take over if this process dies").or("10");
 
-/// Time until the next attempt after an error.
-pub(super) const RETRY: Duration = Duration::from_secs(1);
+/// The pauses after errors.
+pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
 
 /// Error codes of the keys API.
 pub(super) const KEY_NOT_FOUND: u16 = 100;
@@ -41,12 +42,12 @@ pub(super) async fn connect(context: &Context<'_>) -> Result<Client, Failure> {
 }
 
 /// Waits before the next attempt. Fails if the server has refused the request.
-pub(super) async fn retry(key: &str, error: Error) -> Result<(), Failure> {
+pub(super) async fn retry(key: &str, error: Error, backoff: &mut Backoff) -> Result<(), Failure> {
     if matches!(&error, Error::Api(error) if error.code < SERVER_ERRORS) {
         return Err(error.into());
     }
     report_retry(key, &error);
-    tokio::time::sleep(RETRY).await;
+    tokio::time::sleep(backoff.pause()).await;
     Ok(())
 }
 
