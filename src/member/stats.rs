@@ -18,6 +18,9 @@ pub(crate) struct ServerStats {
     pub leader_changes: AtomicU64,
     /// Writes of this member's clients that are not applied yet.
     pending_writes: AtomicU64,
+    /// The backlog of keep-alives: their number, and their delay.
+    keep_alives_waiting: AtomicU64,
+    keep_alive_delay_ms: AtomicU64,
     /// Memory that the keys need, as the quota counts it.
     memory_bytes: AtomicU64,
     /// Memory of the v3 history, and the cluster time that it covers.
@@ -41,7 +44,7 @@ impl ServerStats {
     }
 
     /// Reads the statistics of the replica. Called with each tick.
-    pub(crate) fn update(&self, replica: &Replica) {
+    pub(crate) fn update(&self, replica: &Replica, now: Duration) {
         let commit = replica.status().commit;
         let progress = replica.progress().into_iter();
         let lag = progress.map(|(id, matched)| (id, commit.saturating_sub(matched))).collect();
@@ -53,6 +56,9 @@ impl ServerStats {
         self.v3_history_ms
             .store(oldest.map_or(0, |oldest| time.0.saturating_sub(oldest.time.0)), Ordering::Relaxed);
         self.pending_writes.store(replica.pending_writes() as u64, Ordering::Relaxed);
+        let backlog = replica.backlog(now);
+        self.keep_alives_waiting.store(backlog.waiting as u64, Ordering::Relaxed);
+        self.keep_alive_delay_ms.store(backlog.delay.as_millis() as u64, Ordering::Relaxed);
     }
 
     /// Counts new revisions. A later look at the history would miss those that it has dropped.
@@ -101,6 +107,16 @@ impl ServerStats {
             "etcd_server_proposals_pending",
             "Writes of clients of this member that are not applied yet.",
             load(&self.pending_writes),
+        );
+        metrics.gauge(
+            "quorate_keep_alives_waiting",
+            "Keep-alives that wait because the cluster is overloaded.",
+            load(&self.keep_alives_waiting),
+        );
+        metrics.gauge(
+            "quorate_keep_alive_delay_seconds",
+            "Longest wait of a keep-alive since a third of its TTL has passed.",
+            load(&self.keep_alive_delay_ms) / 1000.0,
         );
     }
 

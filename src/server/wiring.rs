@@ -391,7 +391,6 @@ fn driver_settings(config: &Config, identity: &Identity, storage: &Storage, new_
     let history_bytes = bootstrap::history_limits(config).v3_bytes as u64;
     Settings {
         tick: config.heartbeat_interval,
-        election_timeout: config.election_timeout,
         checkpoints: checkpoint_plan(config, identity, storage, new_log_bytes),
         memory: memory::budget(memory::available(config), history_bytes),
         retention: config.retention,

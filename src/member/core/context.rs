@@ -69,7 +69,6 @@ pub(crate) struct DriverContext {
 pub(crate) struct Settings {
     /// The heartbeat interval.
     pub tick: Duration,
-    pub election_timeout: Duration,
     pub checkpoints: CheckpointPlan,
     pub memory: MemoryBudget,
     pub retention: Option<super::short_history::Retention>,

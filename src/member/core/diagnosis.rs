@@ -1,4 +1,4 @@
-//! Logs problems of other members: once when one has lasted for a while, and once when it has ended.
+//! Logs problems of other members, and an overload: once when one has lasted for a while, and once when it has ended.
 
 use crate::member::PeerTraffic;
 use crate::member::peers::connections::Peers;
@@ -44,13 +44,14 @@ impl Problem {
     }
 }
 
-/// The known problems of other members.
+/// The known problems.
 #[derive(Debug, Default)]
 pub(crate) struct Diagnosis {
     checked_at: Duration,
     lagging: BTreeMap<u64, Problem>,
     slow: BTreeMap<u64, Problem>,
     one_way: BTreeMap<u64, Problem>,
+    backlog: Problem,
 }
 
 impl Diagnosis {
@@ -61,6 +62,7 @@ impl Diagnosis {
         }
         self.checked_at = now;
         self.check_lag(now, replica);
+        self.check_backlog(now, replica);
 
         let traffic = peers.traffic().peers;
         self.slow.retain(|id, _| traffic.contains_key(id));
@@ -95,6 +97,21 @@ impl Diagnosis {
             } else if changed {
                 tracing::info!(member, "the member has caught up with the log");
             }
+        }
+    }
+
+    fn check_backlog(&mut self, now: Duration, replica: &Replica) {
+        let backlog = replica.backlog(now);
+        let changed = self.backlog.observe(now, backlog.is_long);
+        if changed && backlog.is_long {
+            tracing::warn!(
+                waiting = backlog.waiting,
+                delay_ms = backlog.delay.as_millis() as u64,
+                "this member gets more keep-alives than the cluster can apply, and refuses new leases: add \
+                 processor time, check the disks, or use longer TTLs"
+            );
+        } else if changed {
+            tracing::info!("the cluster keeps up with the keep-alives again");
         }
     }
 

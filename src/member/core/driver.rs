@@ -11,7 +11,6 @@ use super::context::{DriverContext, Settings};
 use super::diagnosis::Diagnosis;
 use super::input::DriverInput;
 use super::publisher::{self, Publisher};
-use super::renewal_backlog::{Load, RenewalBacklog};
 use super::request_queue::Request;
 use super::short_history::ShortHistory;
 use super::waiters::{Waiter, Waiters};
@@ -31,7 +30,7 @@ use crate::replica::{
     DroppedKeys, Effect, Effects, Input, LogWrite, Replica, SnapshotToSend, State, WakeThresholds,
 };
 use crate::setting::Remedy;
-use crate::store::v3::{Command, Revision, Write};
+use crate::store::v3::{Command, Revision};
 use crate::store::{Action, ClusterTime, Outcome};
 use futures_util::FutureExt as _;
 use raft::eraftpb::Message;
@@ -51,7 +50,6 @@ pub(crate) struct Driver {
     /// The heartbeat interval.
     tick: Duration,
     waiters: Waiters,
-    renewals: RenewalBacklog<Request>,
     checkpoint_plan: CheckpointPlan,
     checkpoint_thread: BackgroundThread,
     /// Dropping this ends the pauses of the running checkpoint.
@@ -79,12 +77,11 @@ pub(crate) struct Driver {
 
 impl Driver {
     pub(crate) fn new(replica: Replica, context: DriverContext, settings: Settings) -> Self {
-        let Settings { tick, election_timeout, checkpoints: checkpoint_plan, memory, retention } = settings;
+        let Settings { tick, checkpoints: checkpoint_plan, memory, retention } = settings;
         Self {
             short_history: ShortHistory::new(&replica.state().store, retention),
             replica,
             waiters: Waiters::new(Arc::clone(&context.stats)),
-            renewals: RenewalBacklog::new(election_timeout),
             context,
             tick,
             checkpoint_plan,
@@ -159,9 +156,8 @@ impl Driver {
     /// Returns the next input. Returns `None` at the time `until`, or at once if enough requests wait.
     async fn wait_for_input(&mut self, until: Duration) -> Option<DriverInput> {
         let now = self.context.clock.now();
-        let can_sleep = self.context.inputs.is_empty()
-            && !self.renewals.has_next(self.load(now))
-            && self.context.requests.try_park(self.wake_thresholds);
+        let can_sleep =
+            self.context.inputs.is_empty() && self.context.requests.try_park(self.wake_thresholds);
         if can_sleep {
             // The channel cannot be closed: the driver holds a sender too.
             timeout(until.saturating_sub(now), self.context.inputs.recv()).await.ok().flatten()
@@ -178,13 +174,13 @@ impl Driver {
         self.replica.step(now, Input::Tick);
         self.save_cluster_time(now);
 
-        self.context.stats.update(&self.replica);
+        self.context.stats.update(&self.replica, now);
         if self.replica.has_keys() {
             self.short_history.check(&self.replica.state().store, self.replica.state().time);
         }
         self.diagnosis.check(now, self.tick, &self.replica, &self.context.peers);
 
-        self.context.alarms.set_renewals_wait(self.renewals.is_long(now));
+        self.context.alarms.set_renewals_wait(self.replica.backlog(now).is_long);
         if self.replica.has_lost_leader() {
             self.waiters.fail_impatient_reads();
         }
@@ -215,32 +211,10 @@ impl Driver {
         let mut requests = self.context.requests.take_all();
         let taken = Instant::now();
         for request in requests.drain(..) {
-            match request {
-                Request::WriteV3 { write: Write { command: Command::KeepAlive(id), .. }, .. }
-                    if !self.renewals.is_open(self.load(now)) =>
-                {
-                    self.renewals.push(request, self.time_left(id, now), now);
-                }
-                _ => self.take_request(now, taken, request),
-            }
-        }
-        self.context.requests.recycle(requests);
-        while let Some(request) = self.renewals.pop(self.load(now)) {
             self.take_request(now, taken, request);
         }
+        self.context.requests.recycle(requests);
         Ok(stop)
-    }
-
-    fn load(&self, now: Duration) -> Load {
-        // Nearly all lasting requests are keep-alives.
-        Load { now, running: self.waiters.lasting_count(), leases: self.replica.state().store.lease_count() }
-    }
-
-    /// The time until a lease ends, by the applied state. Zero if that state lacks the lease.
-    fn time_left(&self, lease: i64, now: Duration) -> Duration {
-        let deadline = self.replica.state().store.lease(lease).map_or(0, |lease| lease.deadline.0);
-        let (_, ClusterTime(time)) = self.replica.known_time(now);
-        Duration::from_millis(deadline.saturating_sub(time))
     }
 
     /// Steps the replica with a request. The client waits under a token, which the reply repeats.
@@ -405,7 +379,6 @@ impl Driver {
             .flush(now)
             .map_err(|error| ServerError::new(StopCause::Internal, error.to_string()))?;
 
-        self.renewals.on_applied(self.replica.state().applied.index, now);
         let revisions = std::mem::take(&mut effects.revisions);
         self.context.stats.count_changes(&revisions);
         let wake_at = effects.wake_at.into_iter().chain(held_until).min();

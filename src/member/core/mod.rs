@@ -2,7 +2,6 @@
 //!
 //! The core runs on one thread, together with the connections to the other members (`thread`). The
 //! driver takes inputs from two queues: `input`, and `request_queue` for the requests of clients.
-//! Under overload, keep-alives then wait in `renewal_backlog`.
 //! After each batch it publishes the applied state (`published`), then answers clients (`waiters`).
 
 mod barrier;
@@ -14,7 +13,6 @@ pub(crate) mod driver;
 pub(crate) mod input;
 pub(crate) mod published;
 pub(crate) mod publisher;
-mod renewal_backlog;
 pub(crate) mod request_queue;
 pub(crate) mod short_history;
 pub(crate) mod slow_requests;

@@ -76,11 +76,6 @@ impl Waiters {
         self.map_of(token).remove(&token)
     }
 
-    /// Number of requests from [`Self::add_lasting`] that have no reply yet.
-    pub(crate) fn lasting_count(&self) -> usize {
-        self.lasting.len()
-    }
-
     /// Removes the changes whose clients have given up, and returns their tokens.
     pub(crate) fn take_abandoned(&mut self) -> BTreeSet<Token> {
         let abandoned = self.by_token.extract_if(|_, waiter| waiter.is_abandoned());

@@ -36,7 +36,7 @@ use crate::replica::membership::Reconfiguration;
 use crate::replica::node::RaftNode;
 use crate::replica::participation::Participant;
 use crate::replica::peers::Peers;
-use crate::replica::requests::Requests;
+use crate::replica::requests::{BacklogStatus, Requests};
 use crate::replica::state::State;
 use crate::replica::ttl::Ttl;
 use crate::replica::ttl::lessor::Lessor;
@@ -196,6 +196,11 @@ impl Replica {
     /// Number of writes and other changes of local clients that are not applied yet.
     pub fn pending_writes(&self) -> usize {
         self.requests.write_count()
+    }
+
+    /// The keep-alives of local clients that wait, and are not among the pending writes yet.
+    pub fn backlog(&self, now: Duration) -> BacklogStatus {
+        self.requests.backlog(&self.node, now)
     }
 
     /// The last log index that this leader knows to be on the disk of each member. Empty on

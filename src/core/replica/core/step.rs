@@ -174,6 +174,10 @@ impl Replica {
     fn add_request(&mut self, now: Duration, token: Token, body: Body) {
         match self.admission.refusal(&self.node, &body) {
             Some(reason) => self.effects.fail(token, reason),
+            None if self.requests.must_wait(&self.node, now, &body) => {
+                let (_, time) = self.known_time(now);
+                self.requests.add_to_backlog(&self.node, now, time, token, body);
+            }
             None => self.requests.add_write(&self.node, &mut self.effects, now, token, body),
         }
     }

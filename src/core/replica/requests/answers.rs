@@ -13,7 +13,15 @@ use crate::store::v3::Applied;
 impl Requests {
     /// Removes a write, if it is one of this member and its client still waits.
     fn take_own(&mut self, session: u64, number: u64) -> Option<Token> {
-        if session == self.session() { self.pending.remove(number) } else { None }
+        if session != self.session() {
+            return None;
+        }
+        let running = self.pending.keep_alives();
+        let token = self.pending.remove(number);
+        if self.pending.keep_alives() < running {
+            self.load.on_answered();
+        }
+        token
     }
 
     /// Passes the changes of an applied entry to the watchers, and its results to the clients.

@@ -13,14 +13,15 @@ use crate::replica::requests::pending::Pending;
 use crate::replica::ttl::renewals::{is_urgent_request, renewed_lease};
 use std::time::Duration;
 
-/// Asks the leader about the writes that are late. Returns the keep-alives among them, which the leader
-/// can answer itself (`ttl::early_acks`).
+/// Asks the leader about the writes that are unanswered after `patience`. Returns the keep-alives among them,
+/// which the leader can answer itself (`ttl::early_acks`).
 pub(super) fn ask_about_late_writes(
     pending: &mut Pending,
     node: &RaftNode,
     peers: &Peers,
     effects: &mut Effects,
     now: Duration,
+    patience: Duration,
 ) -> Option<Batch> {
     let (status, session, timeout) = (node.status(), pending.session(), node.config().election_timeout());
     if status.leader == 0 {
@@ -36,7 +37,7 @@ pub(super) fn ask_about_late_writes(
     }
 
     // Urgent writes use another connection, and each inquiry must follow its writes.
-    let mut late = pending.take_late(now, timeout / 2);
+    let mut late = pending.take_late(now, patience);
     if !status.leads {
         for urgent in [true, false] {
             let same_way = late.iter().filter(|request| is_urgent_request(request) == urgent);

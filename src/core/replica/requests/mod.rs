@@ -2,11 +2,13 @@
 //!
 //! `pending` keeps the writes and decides when they go to the leader, within a `window`. `inquiry`
 //! finds lost ones, and `answers` ends them. `reads` and `read_index` implement the ReadIndex protocol.
-//! `batcher` groups both kinds.
+//! `batcher` groups both kinds. Keep-alives beyond the limit of `load` wait in the `backlog`.
 
 mod answers;
+mod backlog;
 pub(crate) mod batcher;
 mod inquiry;
+mod load;
 mod pending;
 pub(crate) mod read_index;
 mod reads;
@@ -20,10 +22,14 @@ use crate::replica::effects::{Effects, Reply, Token, WakeThresholds};
 use crate::replica::failure::Failure;
 use crate::replica::node::RaftNode;
 use crate::replica::peers::Peers;
+use crate::replica::requests::backlog::Backlog;
 use crate::replica::requests::batcher::RENEWAL_INTERVAL;
+use crate::replica::requests::load::{Load, Sample};
 use crate::replica::requests::pending::{PENDING_MAX, Pending};
 use crate::replica::requests::reads::Reads;
 use crate::replica::requests::window::Window;
+use crate::replica::ttl::renewals::renewed_lease;
+use crate::store::ClusterTime;
 use prost::Message as _;
 use raft::ReadState;
 use std::collections::BTreeSet;
@@ -32,10 +38,24 @@ use std::time::Duration;
 /// Size at which a forwarded batch ends, in bytes. The leader replicates one while the next one travels.
 pub(crate) const FORWARDED_BYTES: usize = 64 << 10;
 
+/// The keep-alives that wait because the cluster is overloaded.
+#[derive(Clone, Copy, Debug)]
+pub struct BacklogStatus {
+    /// Their number.
+    pub waiting: usize,
+    /// The longest wait. The wait of a keep-alive counts when a third of the TTL of its lease has passed, and
+    /// only while there is a leader.
+    pub delay: Duration,
+    /// Whether the backlog is more than a burst, so that the cluster should get no further leases.
+    pub is_long: bool,
+}
+
 /// The unanswered requests of this member.
 #[derive(Debug)]
 pub(crate) struct Requests {
     pending: Pending,
+    backlog: Backlog,
+    load: Load,
     reads: Reads,
     /// Limits the uncommitted entries while this member leads. A follower measures it too, so that a new
     /// leader begins with the right limit.
@@ -48,6 +68,8 @@ impl Requests {
     pub(crate) fn new(config: &ReplicaConfig) -> Self {
         Self {
             pending: Pending::new(config.session),
+            backlog: Backlog::new(config.election_timeout()),
+            load: Load::new(),
             reads: Reads::new(config.session, config.tick),
             commit_window: Window::default(),
             next_own_number: 0,
@@ -64,6 +86,43 @@ impl Requests {
 
     pub(crate) fn read_count(&self) -> usize {
         self.reads.len()
+    }
+
+    pub(crate) fn backlog(&self, node: &RaftNode, now: Duration) -> BacklogStatus {
+        // Without a leader, clients must learn that, and not that there are too many requests.
+        let delay = if node.status().leader == 0 { Duration::ZERO } else { self.backlog.delay(now) };
+        let is_long = delay >= node.config().election_timeout() / 4;
+        BacklogStatus { waiting: self.backlog.len(), delay, is_long }
+    }
+
+    /// Whether a write is a keep-alive that belongs into the backlog.
+    pub(crate) fn must_wait(&self, node: &RaftNode, now: Duration, body: &Body) -> bool {
+        renewed_lease(body).is_some() && (self.backlog.len() > 0 || !self.has_room_for_keep_alive(node, now))
+    }
+
+    fn has_room_for_keep_alive(&self, node: &RaftNode, now: Duration) -> bool {
+        self.pending.keep_alives() < self.load.limit(node.config(), now)
+    }
+
+    pub(crate) fn add_to_backlog(
+        &mut self,
+        node: &RaftNode,
+        now: Duration,
+        time: ClusterTime,
+        token: Token,
+        body: Body,
+    ) {
+        let lease = renewed_lease(&body).and_then(|id| node.state().store.lease(id));
+        self.backlog.push(token, body, lease, time, now);
+    }
+
+    /// Lets the keep-alives of the backlog run that have room, or cannot wait any longer.
+    fn release_backlog(&mut self, node: &RaftNode, effects: &mut Effects, now: Duration) {
+        let leases = node.state().store.lease_count();
+        while let Some((token, body)) = self.backlog.pop(self.has_room_for_keep_alive(node, now), leases, now)
+        {
+            self.add_write(node, effects, now, token, body);
+        }
     }
 
     pub(crate) fn add_write(
@@ -101,6 +160,7 @@ impl Requests {
 
     /// Sends the writes that are due to the leader. Returns them instead if this member leads.
     pub(crate) fn route(&mut self, node: &RaftNode, effects: &mut Effects, now: Duration) -> Option<Batch> {
+        self.release_backlog(node, effects, now);
         let status = node.status();
         if status.leader == 0 {
             return None;
@@ -228,11 +288,24 @@ impl Requests {
         let reason = |may_have_arrived| if may_have_arrived { Failure::Timeout } else { Failure::NoLeader };
         self.pending.tick(now, |token, was_sent| effects.fail(token, reason(was_sent)));
         self.reads.tick(now, |token| effects.fail(token, reason(node.status().leader != 0)));
-        inquiry::ask_about_late_writes(&mut self.pending, node, peers, effects, now)
+        let patience = self.tick_load(node, peers, now);
+        inquiry::ask_about_late_writes(&mut self.pending, node, peers, effects, now, patience)
+    }
+
+    /// See [`Load::tick`].
+    fn tick_load(&mut self, node: &RaftNode, peers: &Peers, now: Duration) -> Duration {
+        let round_trip = if node.status().leads {
+            peers.links().standing(node.id(), node.voters()).map(|standing| standing.round_trip)
+        } else {
+            peers.links().round_trip(node.id(), node.status().leader)
+        };
+        let sample = Sample { now, round_trip, applied: node.applied(), running: self.pending.keep_alives() };
+        self.load.tick(node.config(), sample)
     }
 
     pub(crate) fn fail_all(&mut self, effects: &mut Effects, reason: Failure) {
         self.pending.drain(|token| effects.fail(token, reason));
+        self.backlog.drain(|token| effects.fail(token, reason));
         self.reads.drain(|token| effects.fail(token, reason));
     }
 

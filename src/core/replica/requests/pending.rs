@@ -12,7 +12,7 @@ use crate::replica::effects::Token;
 use crate::replica::requests::batcher::{Batcher, until_next_batch};
 use crate::replica::requests::window::Window;
 use crate::replica::state::sessions::WINDOW;
-use crate::replica::ttl::renewals::{is_renewal_write, is_urgent};
+use crate::replica::ttl::renewals::{is_renewal_write, is_urgent, renewed_lease};
 use crate::store::COMMAND_BYTES_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -73,7 +73,7 @@ enum LaneId {
     Ordinary,
     /// Urgent writes with a value. Without a limit, they would fill the urgent connection.
     Announcements,
-    /// Refreshes and keep-alives, which have no limit.
+    /// Refreshes and keep-alives, which have no window. `backlog` limits the keep-alives.
     Renewals,
 }
 
@@ -94,6 +94,8 @@ pub(crate) struct Pending {
     next_number: u64,
     writes: BTreeMap<u64, PendingWrite>,
     bytes: usize,
+    /// How many of the writes are keep-alives.
+    keep_alives: usize,
     /// Writes from this number on must still be sent to the current leader.
     unsent_from: u64,
     /// Earlier writes that must be sent again, because they were lost.
@@ -118,6 +120,7 @@ impl Pending {
             next_number: 0,
             writes: BTreeMap::new(),
             bytes: 0,
+            keep_alives: 0,
             unsent_from: 0,
             to_resend: BTreeSet::new(),
             lanes: Default::default(),
@@ -135,6 +138,10 @@ impl Pending {
 
     pub(crate) fn len(&self) -> usize {
         self.writes.len()
+    }
+
+    pub(crate) fn keep_alives(&self) -> usize {
+        self.keep_alives
     }
 
     pub(crate) fn groups_renewals(&self) -> bool {
@@ -160,6 +167,7 @@ impl Pending {
             return Err(token);
         }
         self.bytes += bytes;
+        self.keep_alives += usize::from(renewed_lease(&body).is_some());
         let max_wait = if self.groups_renewals && is_renewal_write(&body) {
             until_next_batch(self.entry_received, self.last_sent, now)
         } else {
@@ -307,6 +315,7 @@ impl Pending {
     fn take(&mut self, number: u64) -> Option<PendingWrite> {
         let write = self.writes.remove(&number)?;
         self.bytes -= write.bytes;
+        self.keep_alives -= usize::from(renewed_lease(&write.body).is_some());
         assert!(
             !self.writes.is_empty() || self.bytes == 0,
             "no write is pending, but {} bytes are",
@@ -357,7 +366,7 @@ impl Pending {
         }
         self.to_resend.clear();
         self.lanes.iter_mut().for_each(Lane::clear);
-        self.bytes = 0;
+        (self.bytes, self.keep_alives) = (0, 0);
     }
 
     /// Restarts the timeouts of the writes behind one that was answered since the last call, if they wait

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 /// The limit after an idle time, in bytes. A link of 2 Mbit/s needs a second for it.
-const BYTES_MIN: u64 = 256 << 10;
+const BYTES_MIN: usize = 256 << 10;
 
 /// Without a period, there is no limit.
 #[derive(Debug, Default)]
@@ -38,10 +38,14 @@ impl Window {
         }
     }
 
+    /// What was completed in the period.
+    pub(crate) fn recent(&self) -> Option<usize> {
+        self.ticks.front().map(|(_, before)| (self.completed_bytes - before) as usize)
+    }
+
     /// How many more bytes may be sent. If there is any room, a write of any size may use it.
     pub(crate) fn room(&self, under_way: usize) -> usize {
-        let Some((_, before)) = self.ticks.front() else { return usize::MAX };
-        ((self.completed_bytes - before).max(BYTES_MIN) as usize).saturating_sub(under_way)
+        self.recent().map_or(usize::MAX, |recent| recent.max(BYTES_MIN).saturating_sub(under_way))
     }
 }
 

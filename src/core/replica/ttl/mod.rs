@@ -23,7 +23,8 @@
 //! election does not prolong the lease of a dead client.
 //!
 //! 1. The member of the client keeps the keep-alive with its other writes (`requests::pending`). It may
-//!    wait up to 10 ms to share an entry with other renewals (`requests::batcher`).
+//!    wait up to 10 ms to share an entry with other renewals (`requests::batcher`), and longer under
+//!    overload (`requests::backlog`).
 //! 2. A renewal is *urgent*: it overtakes the writes that wait for a full link, at the follower and at the
 //!    leader.
 //! 3. The leader proposes it in an entry with the present cluster time (`leader::propose`).

@@ -1,0 +1,166 @@
+//! Keeps a member useful while it gets more keep-alives than the cluster can apply.
+//!
+//! In the log, a backlog of keep-alives would delay all other writes, the expiry of dead leases, and the
+//! heartbeats. So only a limited number are *running* (`load` sets the limit), and the others wait here. Each
+//! lease is then renewed less often.
+//!
+//! Keep-alives leave in the order of their *turns*. The turn is the time of arrival, but not before a third of
+//! the TTL has passed, when clients usually renew. So repeated keep-alives, and those of a client that renews
+//! without a pause, use only the room that the others leave. Their stream gets no answers meanwhile, and
+//! stops reading.
+//!
+//! Only the leader can keep a lease alive while its keep-alive waits. So a keep-alive passes the limit before
+//! its lease is in danger.
+
+use crate::proto::command::request::Body;
+use crate::replica::effects::Token;
+use crate::replica::requests::pending::PENDING_MAX;
+use crate::store::ClusterTime;
+use crate::store::v3::Lease;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+/// A keep-alive passes the limit this many election timeouts before its lease ends.
+const MARGIN_TIMEOUTS: u32 = 2;
+
+/// The turn of a keep-alive, and a number that follows its arrival.
+type Place = (Duration, u64);
+
+#[derive(Debug)]
+struct Waiting {
+    /// When it passes the limit.
+    due: Duration,
+    token: Token,
+    body: Body,
+}
+
+/// The keep-alives that are not pending yet.
+#[derive(Debug)]
+pub(super) struct Backlog {
+    margin: Duration,
+    /// Boxed, because the map moves its values.
+    waiting: BTreeMap<Place, Box<Waiting>>,
+    by_due: BTreeSet<(Duration, Place)>,
+    next_number: u64,
+}
+
+impl Backlog {
+    pub(super) fn new(election_timeout: Duration) -> Self {
+        let (waiting, by_due) = Default::default();
+        Self { margin: election_timeout * MARGIN_TIMEOUTS, waiting, by_due, next_number: 0 }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// Adds a keep-alive at the cluster time `time`. Without a lease, it does not wait: this member may not
+    /// have applied the grant yet.
+    pub(super) fn push(
+        &mut self,
+        token: Token,
+        body: Body,
+        lease: Option<Lease>,
+        time: ClusterTime,
+        now: Duration,
+    ) {
+        let (left, ttl) = lease.map_or_else(Default::default, |lease| {
+            let left = Duration::from_millis(lease.deadline.0.saturating_sub(time.0));
+            (left, Duration::from_secs(lease.ttl.unsigned_abs()))
+        });
+        let turn = now + left.saturating_sub(ttl / 3 * 2);
+        let due = turn.max(now + left.saturating_sub(self.margin));
+        let place = (turn, self.next_number);
+        self.next_number += 1;
+        self.waiting.insert(place, Box::new(Waiting { due, token, body }));
+        self.by_due.insert((due, place));
+    }
+
+    /// Removes a keep-alive that should run now. The cluster has this number of `leases`.
+    pub(super) fn pop(&mut self, has_room: bool, leases: usize, now: Duration) -> Option<(Token, Body)> {
+        let &(due, most_urgent) = self.by_due.first()?;
+        // Streams that have ended leave their keep-alives here, so the memory needs a bound.
+        let is_full = self.len() > leases.max(PENDING_MAX);
+        let (place, waiting) = if due <= now {
+            self.waiting.remove_entry(&most_urgent)?
+        } else if has_room || is_full {
+            self.waiting.pop_first()?
+        } else {
+            return None;
+        };
+        self.by_due.remove(&(waiting.due, place));
+        Some((waiting.token, waiting.body))
+    }
+
+    /// How long ago the turn of the first keep-alive was.
+    pub(super) fn delay(&self, now: Duration) -> Duration {
+        self.waiting.keys().next().map_or(Duration::ZERO, |(turn, _)| now.saturating_sub(*turn))
+    }
+
+    /// Fails all keep-alives.
+    pub(super) fn drain(&mut self, failed: impl FnMut(Token)) {
+        self.by_due.clear();
+        std::mem::take(&mut self.waiting).into_values().map(|waiting| waiting.token).for_each(failed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::proto::command::WriteV3;
+
+    const fn ms(millis: u64) -> Duration {
+        Duration::from_millis(millis)
+    }
+
+    /// Each lease has a TTL and a time left, in seconds. That time is the token of its keep-alive.
+    fn backlog(leases: &[(i64, u64)]) -> Backlog {
+        let mut backlog = Backlog::new(ms(1000));
+        for &(ttl, left) in leases {
+            let lease = Lease { id: 1, ttl, deadline: ClusterTime(left * 1000), restarts: 0 };
+            let body = Body::WriteV3(WriteV3::default());
+            backlog.push(Token(left), body, (ttl > 0).then_some(lease), ClusterTime(0), ms(0));
+        }
+        backlog
+    }
+
+    fn take(backlog: &mut Backlog, room: usize, now: Duration) -> Vec<u64> {
+        (0..).map_while(|taken| backlog.pop(taken < room, 0, now)).map(|(token, _)| token.0).collect()
+    }
+
+    #[test]
+    fn keep_alives_wait_until_there_is_room_or_their_lease_is_in_danger() {
+        let cases: [(&str, usize, u64, &[u64]); 5] = [
+            ("no room", 0, 0, &[]),
+            ("room for two", 2, 0, &[60, 7]),
+            ("no lease is in danger", 0, 999, &[]),
+            ("a lease is in danger", 0, 1000, &[3]),
+            ("two leases are in danger", 0, 5000, &[3, 7]),
+        ];
+        for (case, room, now, expected) in cases {
+            let mut backlog = backlog(&[(90, 60), (15, 7), (9, 3), (15, 10)]);
+            assert_eq!(take(&mut backlog, room, ms(now)), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn short_and_unknown_leases_do_not_wait() {
+        assert_eq!(take(&mut backlog(&[(90, 60), (3, 2), (0, 0)]), 0, ms(0)), [2, 0]);
+    }
+
+    #[test]
+    fn keep_alives_of_fresh_leases_go_last_and_are_no_delay() {
+        let mut backlog = backlog(&[(600, 599), (3, 3), (9, 9), (9, 6)]);
+        assert_eq!(backlog.delay(ms(900)), ms(900));
+        assert_eq!(take(&mut backlog, 1, ms(900)), [6]);
+        assert_eq!(backlog.delay(ms(900)), ms(0));
+        assert_eq!(take(&mut backlog, 3, ms(900)), [3, 9, 599]);
+    }
+
+    #[test]
+    fn the_size_is_limited() {
+        let mut backlog = backlog(&vec![(90, 60); PENDING_MAX + 2]);
+        assert!(backlog.pop(false, PENDING_MAX + 2, ms(0)).is_none(), "each lease may have one");
+        assert_eq!(take(&mut backlog, 0, ms(0)).len(), 2);
+    }
+}
