@@ -17,7 +17,7 @@
 //! `SIM_SICK=1` uses those of the test with sick members, and `SIM_MEMORY=1` those of the test with short memory.
 //! `SIM_NETWORK=1` uses those of the test with a slow network, and `SIM_FLEET=1` those of the test with a fleet.
 //! `SIM_GROUP=1` uses those of the test with a scaling group, and `SIM_ERRORS=1` those of the test with an operator
-//! who errs. With `SIM_ACCIDENTS=1`, every seed has accidents.
+//! who errs. `SIM_OVERLOAD=1` uses those of the test with an overload. With `SIM_ACCIDENTS=1`, every seed has accidents.
 //! `SIM_HASHES=1` prints the hash of each trace.
 #![allow(unreachable_pub, clippy::struct_field_names)] // modules of one test
 
@@ -69,7 +69,7 @@ fn options_of(seed: u64) -> Options {
 }
 
 fn run(seed: u64, options: Options) -> (u64, Coverage, Excuses) {
-    let Options { sicknesses, network, group, errors, .. } = options;
+    let Options { sicknesses, network, group, errors, overload, .. } = options;
     let mut world = World::new(seed, options);
     if let Some(errors) = errors {
         world.run_errors(errors);
@@ -77,6 +77,8 @@ fn run(seed: u64, options: Options) -> (u64, Coverage, Excuses) {
         world.run_slow_network(scenario);
     } else if let Some(group) = group {
         world.run_scaling_group(group);
+    } else if overload {
+        world.run_overload(seed);
     } else if sicknesses {
         world.run_sicknesses();
     } else {
@@ -224,6 +226,11 @@ fn a_slow_or_partly_broken_network_stops_no_client() {
 }
 
 #[test]
+fn an_overload_ends_with_its_cause() {
+    run_seeds(4, Scenario::Overload, |seed| Options::from_seed(seed).with_overload());
+}
+
+#[test]
 fn each_known_bug_is_found() {
     let rows = Mutex::new(vec![String::new(); KNOWN_BUGS.len()]);
     let missed = Mutex::new(Vec::new());
@@ -298,6 +305,7 @@ fn one_seed() {
     let options = if number("SIM_FLEET").is_some() { options.with_fleet(seed) } else { options };
     let options = if number("SIM_GROUP").is_some() { options.with_scaling_group(seed) } else { options };
     let options = if number("SIM_ERRORS").is_some() { options.with_errors(seed) } else { options };
+    let options = if number("SIM_OVERLOAD").is_some() { options.with_overload() } else { options };
     let bug = std::env::var("SIM_BUG").ok().map(|name| {
         let known = KNOWN_BUGS.iter().find(|bug| format!("{bug:?}") == name);
         *known.unwrap_or_else(|| panic!("unknown bug {name}"))

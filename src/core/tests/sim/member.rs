@@ -31,6 +31,8 @@ pub struct Member {
     pub next_tick: Duration,
     pub wake_at: Option<Duration>,
     pub paused_until: u64,
+    /// The work that has not paused the member yet, see `world::overload`.
+    pub work_micros: u64,
     pub down_until: u64,
     pub crash_at: Option<u64>,
     /// Requests of clients that arrived while the process was paused.
@@ -95,6 +97,7 @@ impl Member {
             next_tick: Duration::ZERO,
             wake_at: None,
             paused_until: 0,
+            work_micros: 0,
             down_until: 0,
             crash_at: None,
             inputs: vec![],

@@ -96,6 +96,10 @@ pub struct Options {
     pub sicknesses: bool,
     /// The number of the scenario of `world::slow_network` that replaces the sicknesses.
     pub network: Option<u64>,
+    /// `world::overload` replaces the sicknesses.
+    pub overload: bool,
+    /// The processor time for one unit of its work.
+    pub work_micros: u64,
     pub bug: Option<Bug>,
     /// Check only the answers to clients, not the internal state of the members. Shows which bugs
     /// only the other checks find.
@@ -113,6 +117,7 @@ pub enum Scenario {
     Errors,
     Sick,
     Network,
+    Overload,
 }
 
 impl Scenario {
@@ -127,6 +132,7 @@ impl Scenario {
             Self::Errors => "SIM_ERRORS=1 ",
             Self::Sick => "SIM_SICK=1 ",
             Self::Network => "SIM_NETWORK=1 ",
+            Self::Overload => "SIM_OVERLOAD=1 ",
         }
     }
 }
@@ -233,6 +239,8 @@ impl Options {
             errors: None,
             sicknesses: false,
             network: None,
+            overload: false,
+            work_micros: 0,
             bug: None,
             black_box: false,
         }
@@ -374,6 +382,11 @@ impl Options {
             checkpoint_every: 100_000,
             ..self.with_sicknesses()
         }
+    }
+
+    /// Three such members, for `world::overload`.
+    pub fn with_overload(self) -> Self {
+        Self { members: 3, overload: true, network: None, ..self.with_slow_network(0) }
     }
 
     /// Lets accidents happen in each run.

@@ -22,6 +22,7 @@ mod many_leases;
 mod memory;
 mod operator;
 mod outages;
+mod overload;
 mod phases;
 mod recovery;
 mod scaling_group;
@@ -229,6 +230,7 @@ impl World {
             let is_due = member.wake_at.is_some_and(|wake| member.clock.when(wake) <= self.now);
             if member.runs(self.now) && (member.dirty || is_due) {
                 self.flush(at);
+                self.spend_work(at);
             }
         }
         self.reconnect_watchers();
@@ -244,6 +246,7 @@ impl World {
         if let Some(replica) = &mut member.replica {
             note_input(&mut self.trace, self.now, at, &input);
             member.dirty = true;
+            member.work_micros += overload::work_of_input(&input) * self.options.work_micros;
             if let Input::Abandoned { tokens } = &input {
                 self.invariants.abandoned.noticed(tokens);
                 self.coverage.note("writes abandoned");
@@ -257,7 +260,10 @@ impl World {
             let at = (packet.to - 1) as usize;
             let member = &self.members[at];
             if member.replica.is_some() && member.paused_until > self.now {
-                let until = member.paused_until + self.rng.random_range(0..RESUME_MS);
+                // A member that only works reads its connections in order.
+                let is_busy = self.options.work_micros > 0;
+                let until =
+                    member.paused_until + if is_busy { 0 } else { self.rng.random_range(0..RESUME_MS) };
                 self.network.deliver_at(packet, until);
                 continue;
             }

@@ -1,7 +1,7 @@
 //! Executes the effects of a core in the same order as the server. The member can crash between any
 //! two effects.
 
-use super::World;
+use super::{World, overload};
 use crate::bugs::Bug;
 use crate::clients::Outcome;
 use crate::disk::Job;
@@ -159,6 +159,7 @@ impl World {
     }
 
     fn execute(&mut self, at: usize, effect: Effect) {
+        self.members[at].work_micros += overload::work_of_effect(&effect) * self.options.work_micros;
         match effect {
             Effect::Send { to, mut outgoing } => {
                 self.invariants.abandoned.sent(&outgoing.forwarded);

@@ -1,0 +1,255 @@
+//! A run in which work takes time. A fleet of services needs most of the processor time of the members.
+//!
+//! The members must carry that load again after a stall. Meanwhile, no living service may lose its lease, and
+//! the lease of a dead one must expire.
+
+use super::World;
+use super::sickness::write_v3;
+use quorate_core::proto::peer::signal::Kind;
+use quorate_core::replica::{BacklogStatus, Effect, Input, Token};
+use quorate_core::store::v3::Command;
+use rand::RngExt as _;
+use std::collections::HashMap;
+
+const FIRST_LEASE: i64 = 1 << 44;
+const DEAD_LEASE: i64 = FIRST_LEASE - 1;
+const SERVICES: u64 = 12_000;
+const TTL_MS: u64 = 10_000;
+
+/// The leases of a client that renews without a pause, and their TTL.
+const FLOODERS: u64 = 6_000;
+const FLOOD_TTL_MS: u64 = 30_000;
+
+/// etcd's client for Go repeats an unanswered keep-alive after this time.
+const REPEAT_MS: u64 = 500;
+
+const STEP_MS: u64 = 50;
+const RECOVERY_MS: u64 = 60_000;
+
+/// The bytes of log entries that are one unit of work. A keep-alive has about twice as many.
+const BYTES_PER_UNIT: usize = 10;
+
+/// The units of work that an input causes. Only the work that grows with the load counts.
+pub(super) fn work_of_input(input: &Input) -> u64 {
+    let units = match input {
+        Input::WriteV3 { .. } => 2,
+        Input::Frame { forwarded, .. } => forwarded.iter().map(|batch| batch.requests.len()).sum(),
+        Input::Signals { signals, .. } => (signals.iter())
+            .map(
+                |signal| {
+                    if let Some(Kind::SlowRenewals(late)) = &signal.kind { late.requests.len() } else { 0 }
+                },
+            )
+            .sum(),
+        _ => 0,
+    };
+    units as u64
+}
+
+/// The same for an effect. The write of an entry includes the work of applying it.
+pub(super) fn work_of_effect(effect: &Effect) -> u64 {
+    let units = match effect {
+        Effect::Write(write) => write.entries.iter().map(|entry| entry.data.len() / BYTES_PER_UNIT).sum(),
+        Effect::Reply(_) => 1,
+        _ => 0,
+    };
+    units as u64
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Habit {
+    /// It sends a keep-alive after each third of the TTL.
+    Regular,
+    /// It waits that long after each answer, and repeats unanswered keep-alives.
+    Repeats,
+    Floods,
+}
+
+/// A lease on a stream. As in `RenewalQueue`, it has one running renewal, and later keep-alives share the next one.
+struct Service {
+    at: usize,
+    habit: Habit,
+    ttl_ms: u64,
+    next_at: u64,
+    /// `None` until the lease is granted.
+    answered_at: Option<u64>,
+    is_running: bool,
+    has_next: bool,
+}
+
+#[derive(Default)]
+struct Fleet {
+    services: Vec<Service>,
+    /// The service of each unanswered request.
+    running: HashMap<Token, usize>,
+    /// The longest time that a service of the fleet has waited from one answer to the next.
+    longest_gap_ms: u64,
+}
+
+impl World {
+    /// A member does nothing else until it has had the time for its work.
+    pub(super) fn spend_work(&mut self, at: usize) {
+        let member = &mut self.members[at];
+        if member.work_micros >= 1_000 {
+            member.paused_until = self.now + member.work_micros / 1_000;
+            member.work_micros %= 1_000;
+        }
+    }
+
+    /// Any four seeds in a row have both habits and both kinds of stalls.
+    pub fn run_overload(&mut self, seed: u64) {
+        self.clients.stop();
+        self.v3.stop();
+        self.live_for(3_000);
+        let (mut fleet, habit) = (Fleet::default(), [Habit::Regular, Habit::Repeats][(seed % 2) as usize]);
+        for number in 0..SERVICES {
+            let first_at = self.now + number * TTL_MS / 3 / SERVICES;
+            fleet.add(number as usize % self.members.len(), habit, TTL_MS, first_at);
+        }
+
+        // The fleet needs 65 to 80 % of the leader's time.
+        let micros = self.rng.random_range(50..=60);
+        self.options.work_micros = micros;
+        self.serve(&mut fleet, TTL_MS / 3);
+        self.expect_calm(&mut fleet);
+
+        let at = self.leader();
+        self.request(at, |token| write_v3(token, Command::Grant { id: DEAD_LEASE, ttl: 10 }));
+        self.serve(&mut fleet, 1_000);
+        assert!(self.has_lease(DEAD_LEASE));
+        if (seed / 2).is_multiple_of(2) {
+            self.options.work_micros = 7 * micros;
+            self.serve(&mut fleet, 10_000);
+            self.options.work_micros = micros;
+        } else {
+            for member in &mut self.members {
+                member.paused_until = self.now + 4_000;
+            }
+            self.serve(&mut fleet, 4_000);
+        }
+        self.expect_recovery(&mut fleet);
+
+        if seed.is_multiple_of(3) {
+            self.flood(&mut fleet);
+        } else {
+            self.hang_under_load(&mut fleet);
+        }
+        self.options.work_micros = 0;
+    }
+
+    fn expect_recovery(&mut self, fleet: &mut Fleet) {
+        let begun = self.now;
+        let is_behind = |world: &Self, at: usize| {
+            let replica = world.members[at].replica.as_ref().expect("the member runs");
+            world.backlog_of(at).waiting + replica.pending_writes() > 500 || !replica.status().healthy
+        };
+        // The members must first get the keep-alives that have waited for them.
+        self.serve(fleet, 2_000);
+        while (0..self.members.len()).any(|at| is_behind(self, at)) || self.has_lease(DEAD_LEASE) {
+            assert!(self.now < begun + RECOVERY_MS, "the overload has not ended");
+            self.serve(fleet, STEP_MS);
+        }
+        self.coverage.note_max("max ms until an overload ended", self.now - begun);
+        self.expect_calm(fleet);
+    }
+
+    /// Writes succeed within a second, and the leader stays.
+    fn expect_calm(&mut self, fleet: &mut Fleet) {
+        let term = self.status_of(0).term;
+        for at in 0..self.members.len() {
+            let token = self.write_sized(at, 100, None);
+            self.serve(fleet, 1_000);
+            assert_eq!(self.patients.answers.remove(&token), Some(true), "a write at member {}", at + 1);
+        }
+        assert_eq!(self.status_of(0).term, term, "there was an election");
+    }
+
+    /// The flooding client gets only what the others leave.
+    fn flood(&mut self, fleet: &mut Fleet) {
+        let at = self.rng.random_range(0..self.members.len());
+        for number in 0..FLOODERS {
+            fleet.add(at, Habit::Floods, FLOOD_TTL_MS, self.now + number);
+        }
+        self.serve(fleet, FLOODERS);
+        let mut has_room = false;
+        for _ in 0..3_000 / STEP_MS {
+            self.serve(fleet, STEP_MS);
+            has_room |= !self.backlog_of(at).is_long;
+        }
+        assert!(self.backlog_of(at).waiting > 1_000, "the flood has no backlog");
+        assert!(has_room, "the member refuses new leases");
+        self.expect_calm(fleet);
+    }
+
+    /// The members have time for a second renewal of each lease. No client may give up.
+    fn hang_under_load(&mut self, fleet: &mut Fleet) {
+        self.options.work_micros /= 4;
+        self.serve(fleet, TTL_MS / 3);
+        for member in &mut self.members {
+            member.disk.hangs_until = self.now + TTL_MS;
+        }
+        fleet.longest_gap_ms = 0;
+        self.serve(fleet, TTL_MS + TTL_MS / 3);
+        let gap = fleet.longest_gap_ms;
+        assert!(gap < TTL_MS * 2 / 3, "a service had no answer for {gap} ms while the disks hung");
+    }
+
+    fn backlog_of(&self, at: usize) -> BacklogStatus {
+        let member = &self.members[at];
+        member.replica.as_ref().expect("the member runs").backlog(member.clock.read(self.now))
+    }
+
+    /// `Patients::answer` fails if a lease has expired.
+    fn serve(&mut self, fleet: &mut Fleet, ms: u64) {
+        let end = self.now + ms;
+        while self.now < end {
+            self.patients.answers.retain(|token, succeeded| !fleet.on_answer(*token, *succeeded, self.now));
+            for (number, service) in fleet.services.iter_mut().enumerate() {
+                if let Some(command) =
+                    service.next_command(FIRST_LEASE + (number as u64).cast_signed(), self.now)
+                {
+                    fleet.running.insert(self.request(service.at, |token| write_v3(token, command)), number);
+                }
+            }
+            self.live_for(STEP_MS);
+        }
+    }
+}
+
+impl Fleet {
+    fn add(&mut self, at: usize, habit: Habit, ttl_ms: u64, next_at: u64) {
+        let (answered_at, is_running, has_next) = Default::default();
+        self.services.push(Service { at, habit, ttl_ms, next_at, answered_at, is_running, has_next });
+    }
+
+    /// Returns whether a service has waited for this answer.
+    fn on_answer(&mut self, token: Token, succeeded: bool, now: u64) -> bool {
+        let Some(number) = self.running.remove(&token) else { return false };
+        let service = &mut self.services[number];
+        service.is_running = false;
+        service.has_next |= !succeeded || service.habit == Habit::Floods;
+        if succeeded {
+            let last = service.answered_at.replace(now).unwrap_or(now);
+            self.longest_gap_ms = self.longest_gap_ms.max(now - last);
+            if service.habit == Habit::Repeats {
+                service.next_at = now + service.ttl_ms / 3;
+            }
+        }
+        true
+    }
+}
+
+impl Service {
+    fn next_command(&mut self, id: i64, now: u64) -> Option<Command> {
+        if self.next_at <= now {
+            self.next_at += if self.habit == Habit::Repeats { REPEAT_MS } else { self.ttl_ms / 3 };
+            self.has_next = true;
+        }
+        if self.is_running || !self.has_next {
+            return None;
+        }
+        (self.is_running, self.has_next) = (true, false);
+        let grant = Command::Grant { id, ttl: self.ttl_ms.cast_signed() / 1_000 };
+        Some(if self.answered_at.is_some() { Command::KeepAlive(id) } else { grant })
+    }
+}
