@@ -100,6 +100,14 @@ groups:
           summary: "Member {{ $labels.To }} lacks {{ $value }} log entries"
           description: It is down, or its disk or network is too slow. It does not help to form a quorum.
 
+      - alert: QuorateKeepAlivesWait
+        expr: max_over_time(quorate_keep_alive_delay_seconds{job="quorate"}[2m]) > 0.25
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Keep-alives wait for up to {{ $value }} s at {{ $labels.instance }}, which delays or refuses new leases"
+          description: Give the members more processor time (deploy/sizing.md), check their disks, or use longer TTLs.
+
       - alert: QuorateRequestsFail
         expr: >-
           sum by (instance) (rate(etcd_http_failed_total{job="quorate",code=~"5.."}[5m]))

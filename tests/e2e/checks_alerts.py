@@ -1,5 +1,6 @@
 """The alert rules and the dashboard in deploy/monitoring, with a real Prometheus."""
 
+import itertools
 import json
 import pathlib
 import re
@@ -10,6 +11,7 @@ from checking import check, eventually, expect, expect_equal
 from cluster import Member, can_write, connect, free_port, request
 from disks import FaultyDisk
 from fleet import Fleet, wipe
+from keep_alives import Leases
 from operating import Archiver, endpoints, quorate
 
 DEPLOY = pathlib.Path(__file__).parents[2] / "deploy"
@@ -118,6 +120,26 @@ def with_lost_token(ctx):
     return first
 
 
+def overload_until_alert(ctx, prometheus, others):
+    """A member with a slow disk gets too many keep-alives."""
+    member = standalone(ctx, "overloaded", "-election-timeout", 3000)
+    disk = FaultyDisk(ctx, member)
+    ctx.wait_healthy([member.start()])
+    prometheus.set_targets([*others, member])
+    deadline = time.monotonic() + 60
+    for first in itertools.count(1, 500):
+        leases = Leases(member, range(first, first + 500), ttl=15)
+        leases.wait_for_a_third_of_the_ttl()
+        disk.delay("sync", 1000)
+        leases.renew(ctx, streams=40)
+        leases.expect_renewed()
+        disk.heal()
+        if ("QuorateKeepAlivesWait", member.address) in prometheus.firing():
+            break
+        expect(time.monotonic() < deadline, "the alert QuorateKeepAlivesWait does not fire")
+    member.kill()
+
+
 class TlsMember:
     """The address of a member with TLS, for Prometheus."""
 
@@ -187,6 +209,9 @@ def alerts(ctx):
     for expression in dashboard_expressions():
         answer = prometheus.ask("/query?query=" + urllib.parse.quote(expression))
         expect(answer is not None and "result" in answer, f"Prometheus rejects {expression}")
+
+    overload_until_alert(ctx, prometheus, members)
+    prometheus.set_targets(members)
 
     disk.delay("sync", 700)
     deadline = time.monotonic() + 45

@@ -1,8 +1,6 @@
 """One member with a slow or hanging disk, a long absence, or a late start harms no client."""
 
 import contextlib
-import json
-import socket
 import threading
 import time
 
@@ -10,7 +8,9 @@ import gateway
 from checking import PROCESSOR, QUIET, check, eventually, expect, expect_equal, expect_unless_busy, retry
 from cluster import request
 from disks import HANGS, FaultyDisk, faulty_cluster
+from keep_alives import Leases
 from membership import followers
+from operating import metric
 from websocket import WebSocket
 
 
@@ -175,48 +175,39 @@ def one_stream(ctx):
     expect_equal({answer(), answer()}, {(long, "600"), (revoked, None)}, "the answers afterwards")
 
 
-def grant_many(member, leases):
-    """Sends all requests before it reads a response, which needs little processor time."""
-    with contextlib.ExitStack() as stack:
-        connections = [stack.enter_context(socket.create_connection((member.host, member.client_port), 60)) for _ in range(64)]
-        for at, connection in enumerate(connections):
-            bodies = [json.dumps({"ID": lease, "TTL": 600}) for lease in leases[at :: len(connections)]]
-            head = f"POST /v3/lease/grant HTTP/1.1\r\nHost: {member.address}\r\nContent-Length:"
-            requests = [f"{head} {len(body)}\r\n\r\n{body}" for body in bodies]
-            requests[-1] = requests[-1].replace("\r\n", "\r\nConnection: close\r\n", 1)
-            connection.sendall("".join(requests).encode())
-        granted = sum(stack.enter_context(connection.makefile("rb")).read().count(b"HTTP/1.1 200") for connection in connections)
-    expect_equal(granted, len(leases), "the number of granted leases")
-
-
 @check("sick-backlog-of-keep-alives", timeout=400, needs=[PROCESSOR])
 def backlog_of_keep_alives(ctx):
-    """A slow disk gets more keep-alives than it can store. A put passes them, and a new lease waits for them."""
-    running_max = 4096
+    """A slow disk gets more keep-alives than it can store. A new lease passes those that come too early, but not the others."""
     [member] = ctx.static_cluster(1, start=False, extra=["--election-timeout", "5000"])
     disk = FaultyDisk(ctx, member)
     ctx.wait_healthy([member.start()])
-    leases = range(1, 8 * running_max)
-    grant_many(member, leases)
-    stream = WebSocket(ctx, member, "lease/keepalive")
+    fresh, fleet = Leases(member, range(1, 1001), ttl=600), Leases(member, range(2001, 3001), ttl=75)
 
-    def revision(response):
-        return int(response["header"]["revision"])
+    def waiting():
+        return metric(member.url, "quorate_keep_alives_waiting") or 0
 
-    disk.delay("sync", 1000)
-    for lease in leases:
-        stream.send({"ID": lease})
-    answers = [stream.receive()["result"] for _ in range(running_max + 1)]
-    after_put = revision(gateway.put(member, "/other", "v"))
-    grant = gateway.attempt(member, "lease/grant", {"TTL": 600}, timeout=60)
-    expect(grant.status == 200 or "too many requests" in grant.text, f"the grant has failed with {grant.text}")
-    after_grant = revision(gateway.put(member, "/other", "v"))
+    disk.delay("sync", 2000)
+    fresh.renew(ctx, streams=40)
+    eventually(lambda: waiting() > 10_000, 30, "the flood waits")
+    time.sleep(2)
+    gateway.call(member, "lease/grant", {"TTL": 600}, timeout=60)
+    expect(waiting() > 0, "the new lease has waited for the flood")
     disk.heal()
-    answers += [stream.receive()["result"] for _ in leases[len(answers) :]]
+    fresh.expect_renewed()
 
-    expect_equal({int(answer["ID"]) for answer in answers if answer.get("TTL") == "600"}, set(leases), "the renewed leases")
-    expect(revision(answers[-1]) >= after_put, "the put has waited for all keep-alives")
-    expect(grant.status != 200 or revision(answers[-1]) < after_grant, "the new lease has passed keep-alives")
+    # The disk needs 30 s for these. A new lease waits for 15 s, and their leases are in danger after 40 s.
+    fleet.wait_for_a_third_of_the_ttl()
+    disk.delay("sync", 2000)
+    fleet.renew(ctx, streams=64)
+    eventually(lambda: (metric(member.url, "quorate_keep_alive_delay_seconds") or 0) > 1.5, 30, "the keep-alives wait")
+    grant = gateway.attempt(member, "lease/grant", {"TTL": 600}, timeout=60)
+    expect("too many requests" in grant.text, f"the answer to a grant is {grant.text}")
+    gateway.call(member, "kv/put", {"key": gateway.b64("/other")}, timeout=60)
+    expect(waiting() > 0, "the put has waited for all keep-alives")
+    expect("gets more keep-alives than the cluster can apply" in member.output(), "there is no warning")
+    disk.heal()
+    fleet.expect_renewed()
+    gateway.call(member, "lease/grant", {"TTL": 600}, timeout=60)
 
 
 @check("sick-member-catches-up-from-the-log", needs=[PROCESSOR])

@@ -10,6 +10,13 @@ from cluster import REQUEST_TIMEOUT
 CONTINUATION, TEXT, CLOSE, PING, PONG = 0, 1, 8, 9, 10
 
 
+def frame(kind, data, is_last=True, length=None):
+    """The mask is 0, so the data stays as it is."""
+    length = length or len(data)
+    size = bytes([0x80 | length]) if length < 126 else struct.pack("!BQ", 0xFF, length)
+    return bytes([kind | is_last << 7]) + size + bytes(4) + data
+
+
 class WebSocket:
     def __init__(self, ctx, member, path, *headers):
         self.socket = socket.create_connection((member.host, member.client_port), REQUEST_TIMEOUT)
@@ -30,10 +37,10 @@ class WebSocket:
         self.socket.close()
 
     def send_frame(self, kind, data=b"", is_last=True, length=None):
-        """The mask is 0, so the data stays as it is."""
-        length = length or len(data)
-        size = bytes([0x80 | length]) if length < 126 else struct.pack("!BQ", 0xFF, length)
-        self.socket.sendall(bytes([kind | is_last << 7]) + size + bytes(4) + data)
+        self.socket.sendall(frame(kind, data, is_last, length))
+
+    def send_all(self, messages):
+        self.socket.sendall(b"".join(frame(TEXT, json.dumps(message).encode()) for message in messages))
 
     def send(self, message):
         self.send_frame(TEXT, json.dumps(message).encode())
