@@ -33,14 +33,17 @@ class Leases:
         time.sleep(max(0, self.granted + self.ttl / 3 - time.monotonic()))
 
     def renew(self, ctx, streams):
-        """Sends a keep-alive for each lease on each of the streams."""
-        self.streams = [WebSocket(ctx, self.member, "lease/keepalive") for _ in range(streams)]
-        for stream in self.streams:
-            stream.socket.settimeout(60)
-            stream.send_all({"ID": lease} for lease in self.ids)
+        """Each thousand of the leases gets this number of streams, and a keep-alive for each lease on each of them."""
+        for first in range(0, len(self.ids), 1000):
+            ids = self.ids[first : first + 1000]
+            for _ in range(streams):
+                stream = WebSocket(ctx, self.member, "lease/keepalive")
+                stream.socket.settimeout(60)
+                stream.send_all({"ID": lease} for lease in ids)
+                self.streams.append((stream, ids))
 
     def expect_renewed(self):
-        for stream in self.streams:
-            answers = [stream.receive()["result"] for _ in self.ids]
+        for stream, ids in self.streams:
+            answers = [stream.receive()["result"] for _ in ids]
             renewed = {int(answer["ID"]) for answer in answers if answer.get("TTL") == str(self.ttl)}
-            expect_equal(set(self.ids) - renewed, set(), "the leases that were not renewed")
+            expect_equal(set(ids) - renewed, set(), "the leases that were not renewed")
