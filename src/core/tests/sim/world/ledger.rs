@@ -2,6 +2,7 @@
 //! histories. The writes of the ledger have keys of their own, which nothing changes or deletes.
 
 use super::World;
+use crate::bugs::Bug;
 use crate::disk::Disk;
 use crate::excuses::Excuse;
 use bytes::Bytes;
@@ -108,8 +109,13 @@ impl World {
         let (copies, ledger) = (self.copies(), &self.ledger);
         let is_gone = |number: &u64| !copies.contains(number) && !ledger.destroyed.contains(number);
         let gone: Vec<_> = ledger.acknowledged.iter().filter(|(number, _)| is_gone(number)).collect();
+        // A program without such values has no excuse, because it would need one forever.
+        let has_values = !self.has_bug(Bug::FoundingsAlike);
         for (number, founding) in &gone {
-            assert!(founding.is_none(), "the last copy of the acknowledged write {number} is gone");
+            assert!(
+                has_values && founding.is_none(),
+                "the last copy of the acknowledged write {number} is gone"
+            );
         }
         if !gone.is_empty() {
             self.excuse(Excuse::WriteBeforeFounding);
