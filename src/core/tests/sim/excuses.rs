@@ -3,7 +3,7 @@
 //! A check calls `World::excuse` only if it would otherwise fail. The first three excuses skip a
 //! check, so they count whenever they apply.
 
-use crate::options::Scenario::{self, Errors, Faults, Fleet, Group, Restored, ShortMemory, Sick};
+use crate::options::Scenario::{self, Errors, Faults, Fleet, Group, Overload, Restored, ShortMemory, Sick};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -111,6 +111,8 @@ excuses! {
     // Time limits.
     SplitVote: "Four voters split two against two, so the next leader needs a second election.",
         [Sick 15];
+    LastingBacklog: "Near their limit, the members carry the load again, but keep-alives still wait after a minute.",
+        [Overload 20];
     LongElection: "An election takes so long that it counts as an outage, which prolongs the TTLs.",
         [Sick 5];
     LateExpiry: "A key expires late, in a run with pauses, jumping clocks, failing disks or held entries.",

@@ -5,6 +5,7 @@
 
 use super::World;
 use super::sickness::write_v3;
+use crate::excuses::Excuse;
 use quorate_core::proto::peer::signal::Kind;
 use quorate_core::replica::{BacklogStatus, Effect, Input, Token};
 use quorate_core::store::v3::Command;
@@ -25,6 +26,9 @@ const REPEAT_MS: u64 = 500;
 
 const STEP_MS: u64 = 50;
 const RECOVERY_MS: u64 = 60_000;
+
+/// From this time for a unit of work on, the members have almost no room to work a backlog off.
+const NO_ROOM_MICROS: u64 = 58;
 
 /// The bytes of log entries that are one unit of work. A keep-alive has about twice as many.
 const BYTES_PER_UNIT: usize = 10;
@@ -127,9 +131,10 @@ impl World {
             }
             self.serve(&mut fleet, 4_000);
         }
-        self.expect_recovery(&mut fleet);
-
-        if seed.is_multiple_of(3) {
+        if !self.expect_recovery(&mut fleet) {
+            assert!(micros >= NO_ROOM_MICROS, "the overload has not ended");
+            self.excuse(Excuse::LastingBacklog);
+        } else if seed.is_multiple_of(3) {
             self.flood(&mut fleet);
         } else {
             self.hang_under_load(&mut fleet);
@@ -137,7 +142,8 @@ impl World {
         self.options.work_micros = 0;
     }
 
-    fn expect_recovery(&mut self, fleet: &mut Fleet) {
+    /// Returns whether the backlog has ended too.
+    fn expect_recovery(&mut self, fleet: &mut Fleet) -> bool {
         let begun = self.now;
         let is_behind = |world: &Self, at: usize| {
             let replica = world.members[at].replica.as_ref().expect("the member runs");
@@ -146,11 +152,18 @@ impl World {
         // The members must first get the keep-alives that have waited for them.
         self.serve(fleet, 2_000);
         while (0..self.members.len()).any(|at| is_behind(self, at)) || self.has_lease(DEAD_LEASE) {
-            assert!(self.now < begun + RECOVERY_MS, "the overload has not ended");
+            if self.now >= begun + RECOVERY_MS {
+                assert!(!self.has_lease(DEAD_LEASE), "the lease of a dead service has not expired");
+                fleet.longest_gap_ms = 0;
+                self.expect_calm(fleet);
+                assert!(fleet.longest_gap_ms < TTL_MS / 2, "the services get too few answers");
+                return false;
+            }
             self.serve(fleet, STEP_MS);
         }
         self.coverage.note_max("max ms until an overload ended", self.now - begun);
         self.expect_calm(fleet);
+        true
     }
 
     /// Writes succeed within a second, and the leader stays.
