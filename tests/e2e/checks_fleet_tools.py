@@ -111,6 +111,23 @@ def commands_and_page(ctx):
     expect("same settings" in help_text and "member remove" not in help_text, f"the help is {help_text}")
 
 
+@check("fleet-imports-from-an-etcd", timeout=200, modes=FLEET)
+def imports(ctx):
+    """Before the cut-over, the command asks each member about its writes."""
+    members = ctx.static_cluster()
+    etcd = ctx.etcd("etcd", "--initial-cluster", "etcd=http://{peer}", host=ctx.fleet.hosts.bridge_address).start()
+    ctx.wait_healthy([etcd])
+    ctx.put(etcd, "/old", "1")
+    run(ctx, members[0], f"quorate import --from {etcd.url} --to http://127.0.0.1:4001", env={})
+
+    def cuts_over():
+        ctx.put(members[1], "/new", "2")
+        return ctx.shell(members[0].prefix, "quorate import --to http://127.0.0.1:4001 --cut-over --observe 5")[0] == 0
+
+    wait_for(cuts_over, "the write to the etcd is old, and those through another member do not count")
+    expect_equal([ctx.get(members[2], key).node["value"] for key in ("/old", "/new")], ["1", "2"], "the values")
+
+
 def wait_for_status(ctx, machine, *texts):
     """Waits until `quorate status` on a machine has all texts. Returns its exit code and its output."""
 

@@ -97,3 +97,17 @@ def short_history(ctx):
 def look_ups(ctx):
     """A short run of lookups.py. The outage is still longer than the TTL."""
     ctx.note(lookups.run(ctx, outage=lookups.TTL, is_strict=False))
+
+
+@check("services-keep-the-last-reason")
+def last_reason(ctx):
+    """The instance was down, and is back."""
+    [member] = ctx.static_cluster(size=1)
+    ctx.put(member, "/services/web/1", "10.0.0.1:80")
+    ctx.http("DELETE", member.key("/services/web/1"))
+    ctx.put(member, "/services/web/_down/1", '{"reason":"status 500"}')
+    ctx.put(member, "/services/web/1", "10.0.0.1:80")
+    ctx.http("DELETE", member.key("/services/web/_down/1"))
+    row = instances(services(ctx, member, "--json"))["web/1"]
+    expect_equal((row["state"], row["lastLoss"]["reason"]), ("up", "status 500"), "the state and the last reason")
+    expect("ago: status 500" in services(ctx, member).stdout, "the table lacks the reason")
