@@ -13,7 +13,7 @@ pub(crate) const MEMBER: HeaderName = HeaderName::from_static("x-quorate-member"
 
 /// Why a response is discarded.
 pub(crate) const NOT_ASKED: &str =
-    "not asked, because this server passes no request on: run the command on the machine of that member";
+    "not asked, because several members have this URL, and its server passes no request on to them";
 
 /// Returns the member that a request or a response names.
 pub(crate) fn named_in(headers: &HeaderMap) -> Option<u64> {
