@@ -126,8 +126,8 @@ test("a page that is opened later shows who has expired, also with a shared leas
 
   const page = await open();
   await expectInstances(page, [
-    "db /services/db/1 expired", "mail /services/mail/1 expired", "web /services/web/1 expired", "web /services/web/2 removed",
-    "web /services/web/3 expired",
+    "db /services/db/1 expired", "mail /services/mail/1 expired", "web /services/web/1 expired", "web /services/web/3 expired",
+    "web /services/web/2 removed",
   ]);
   await summary(page, "bad").getByText("3 services: 0 up, 4 expired").waitFor();
   assert.deepEqual(await accessibilityProblems(page), []);
