@@ -378,7 +378,7 @@ pub(crate) const FAKE_SERVERS: &[(&[Reply], &[&str])] = &[
                 200,
                 r#"{"members":[{"id":"1","name":"a","peerURLs":["http://p:1"],"clientURLs":["{S}"]},
                     {"id":"2","name":"b","peerURLs":["http://p:2"],"clientURLs":["http://127.0.0.1:1","{S}/ill"]},
-                    {"id":"3","name":"c","peerURLs":["http://p:3"],"clientURLs":["http://127.0.0.1:1"]},
+                    {"id":"3","name":"c","peerURLs":["http://p:3"],"clientURLs":["http://127.0.0.1:2"]},
                     {"id":"4","name":"","peerURLs":["http://p:4"],"clientURLs":[]}]}"#,
             ),
             ("/v2/members/leader", 503, r#"{"message":"During election"}"#),
