@@ -11,7 +11,7 @@
 //! SIM_SEED=n cargo test --test sim one_seed -- --nocapture
 //! ```
 //!
-//! Only CI runs all seeds, with `SIM_ALL_SEEDS=1`, and so checks that each rare event occurs.
+//! Only `tests/run release` runs all seeds, with `SIM_ALL_SEEDS=1`, and so checks that each rare event occurs.
 //! `SIM_SEEDS=n` sets the number of seeds, and `SIM_FROM=n` the first one. `SIM_BUG=Name` adds a
 //! known bug to `one_seed`, and `SIM_RESTORE=1` uses the options of the test with restored machines.
 //! `SIM_SICK=1` uses those of the test with sick members, and `SIM_MEMORY=1` those of the test with short memory.
@@ -53,10 +53,10 @@ use world::World;
 /// Length of the fault phase.
 const RUN_MS: u64 = 30_000;
 
-/// Number of seeds in CI.
+/// Number of seeds with `SIM_ALL_SEEDS`.
 const SEEDS: u64 = 1_000;
 
-/// Number of seeds with short memory in CI.
+/// The same with short memory.
 const MEMORY_SEEDS: u64 = SEEDS / 10;
 
 fn number(name: &str) -> Option<u64> {
