@@ -12,7 +12,7 @@ use hyper::HeaderMap;
 use hyper::header::{HOST, HeaderName};
 use std::net::IpAddr;
 
-/// A proxy that ends the TLS of its clients says so in this header.
+/// A proxy sets this header to `https` if the client has connected to it with TLS.
 pub(crate) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 
 /// How a client has reached this member.

@@ -71,7 +71,7 @@ impl Config {
         }
     }
 
-    /// An operator who has set a secret may believe that it keeps other hosts away from the keys.
+    /// Warns of a plain client port on all interfaces. An operator may expect the secret to protect that port too.
     pub(super) fn open_port_warning(&self) -> Option<String> {
         let is_open = |url: &&HttpUrl| url.is_unspecified() && !url.is_https();
         let url = self.listen_client_urls.iter().find(is_open).filter(|_| self.cluster_secret.is_some())?;

@@ -107,7 +107,8 @@ impl ClientPorts {
     /// The member at `peer_url` has just answered, and has a usable path only if that accepts connections. Its
     /// answer does not show this, because it came from another port.
     pub(super) async fn paths(&self, peer_url: &str, answer: &JoinAnswer) -> BTreeMap<u64, ClientPath> {
-        // The other members probably have the same settings. Each says so itself before it gets clients.
+        // The answer says only whether its sender accepts tunnels. We assume the same of the other members,
+        // because a member gets clients only after it has answered itself.
         let tunnels = self
             .tunnels
             .as_ref()

@@ -30,7 +30,7 @@ const RECOVERY_MS: u64 = 60_000;
 /// From this time for a unit of work on, the members have almost no room to work a backlog off.
 const NO_ROOM_MICROS: u64 = 58;
 
-/// The bytes of log entries that are one unit of work. A keep-alive has about twice as many.
+/// This many bytes of log entries count as one unit of work. So a keep-alive costs about two units.
 const BYTES_PER_UNIT: usize = 10;
 
 /// The units of work that an input causes. Only the work that grows with the load counts.
