@@ -104,4 +104,5 @@ def check(name, **fields):
 
 
 BOTH = ("quorate", "etcd")
+FLEET = ("fleet",)
 ALL_MODES = ("plain", "tls", "users", "fleet")

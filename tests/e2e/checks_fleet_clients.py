@@ -8,7 +8,8 @@ import re
 import shlex
 import socket
 
-from checking import PROCESSOR, allow_open_files, check, expect, expect_equal
+from checking import FLEET, PROCESSOR, allow_open_files, check, expect, expect_equal
+from checks_secret import FORWARDS
 from cluster import request, use_users
 from fleet import Fleet, secret_file, wait_for, wait_for_log
 from manual import blocks
@@ -18,9 +19,7 @@ from recommended import open_tunnel
 from v3_clients import printed
 from watching import Waiter
 
-FLEET = ("fleet",)
 DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
-FORWARDS = "forwarding clients to its members"
 
 
 def here(text):

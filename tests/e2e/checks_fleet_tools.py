@@ -5,14 +5,13 @@ import json
 import pathlib
 import re
 
-from checking import check, expect, expect_equal
+from checking import FLEET, check, expect, expect_equal
 from cluster import ROOT, can_write, use_users
 from fleet import NEVER, secret_file, wait_for, wait_for_log, wait_for_reserve, wipe
 from operating import PATIENCE, metric
 from programs import v3_directory
 from recommended import open_tunnel
 
-FLEET = ("fleet",)
 AS_ROOT = {"ETCDCTL_USERNAME": ROOT, "ETCDCTL_USER": ROOT}
 LOOK = pathlib.Path(__file__).resolve().parents[1] / "web/look.js"
 COMPARE_SECRETS = "Compare the column SECRET"

@@ -5,13 +5,12 @@ import re
 import shutil
 import socket
 
-from checking import check, expect, expect_equal
+from checking import FLEET, check, expect, expect_equal
 from edition import enable_users, launchers
 from fleet import secret_file, wait_for, wait_for_log
 from hosts import Hosts
 from name_server import NameServer
 
-FLEET = ("fleet",)
 CONTAINERS = pathlib.Path(__file__).resolve().parents[2] / "deploy/containers"
 SILENT = "10.77.0.253"
 
