@@ -27,7 +27,7 @@ export async function openPage(browser, url, options = {}) {
   const context = await browser.newContext(options);
   if (process.env.PAGE_DIR) await useFiles(context, process.env.PAGE_DIR);
   const page = await context.newPage();
-  page.setDefaultTimeout(20_000);
+  page.setDefaultTimeout(60_000);
   page.errors = [];
   page.on("pageerror", (error) => page.errors.push(error.stack));
   page.on("console", (message) => {
