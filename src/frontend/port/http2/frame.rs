@@ -17,12 +17,14 @@ pub(super) struct Head {
     pub(super) length: usize,
     pub(super) kind: u8,
     pub(super) flags: u8,
+    pub(super) stream: u32,
 }
 
 impl Head {
     /// The head at the beginning of `bytes`, if it is complete.
     pub(super) fn of(bytes: &[u8]) -> Option<Self> {
-        let [high, middle, low, kind, flags, ..] = *bytes.first_chunk::<HEAD_BYTES>()?;
-        Some(Self { length: u32::from_be_bytes([0, high, middle, low]) as usize, kind, flags })
+        let [high, middle, low, kind, flags, stream @ ..] = *bytes.first_chunk::<HEAD_BYTES>()?;
+        let length = u32::from_be_bytes([0, high, middle, low]) as usize;
+        Some(Self { length, kind, flags, stream: u32::from_be_bytes(stream) })
     }
 }

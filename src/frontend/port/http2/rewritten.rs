@@ -5,6 +5,9 @@
 //! The library reads until the socket is empty, and needs over 200 bytes for each DATA frame that
 //! waits. So it gets only a few small ones in each turn. `request` takes them between the turns.
 //! The same holds for new streams, which the connection accepts at the end of each turn.
+//!
+//! Clients send each keep-alive in a frame of its own, and repeat the unanswered ones. A frame costs the
+//! library more than the member needs for a repetition, so small frames that arrive together are joined.
 
 use super::authority;
 use super::frame::{CONTINUATION, DATA, END_HEADERS, END_STREAM, HEAD_BYTES, HEADERS, Head, PADDED};
@@ -25,6 +28,9 @@ const SMALL_BYTES: usize = 256;
 /// Small frames in one turn. The library keeps the memory for its longest queue, rounded up to a
 /// power of two. With the head of their call, these frames need 8 places.
 const SMALL_FRAMES_MAX: usize = 7;
+
+/// Small frames are joined up to this size, in bytes. tonic keeps a buffer for the largest frame of a stream.
+const JOINED_BYTES_MAX: usize = 1 << 10;
 
 /// New streams in one turn. The limit on open streams does not count those that the client has reset.
 const STREAMS_MAX: usize = 128;
@@ -108,11 +114,38 @@ impl<'a, S> Rewritten<'a, S> {
                 // This frame means nothing, but the library closes a connection after 100 of them.
                 self.input.drain(self.checked..self.checked + size);
                 size = 0;
+            } else if can_be_joined(&head) {
+                size = join_frames(&mut self.input, self.checked, &head);
             }
             self.turn.count(&head);
             self.checked += size;
         }
     }
+}
+
+fn can_be_joined(head: &Head) -> bool {
+    (head.kind, head.flags) == (DATA, 0) && head.length < SMALL_BYTES
+}
+
+/// Adds the payloads of the following small frames of its stream to the frame at `start`. Returns its new size.
+fn join_frames(input: &mut Vec<u8>, start: usize, first: &Head) -> usize {
+    let payload = start + HEAD_BYTES;
+    let (mut length, mut next) = (first.length, payload + first.length);
+    while let Some(head) = input.get(next..).and_then(Head::of)
+        && can_be_joined(&head)
+        && head.stream == first.stream
+        && length + head.length <= JOINED_BYTES_MAX
+        && next + HEAD_BYTES + head.length <= input.len()
+    {
+        next += HEAD_BYTES;
+        input.copy_within(next..next + head.length, payload + length);
+        (length, next) = (length + head.length, next + head.length);
+    }
+    if next > payload + length {
+        input.drain(payload + length..next);
+        input[start..start + 3].copy_from_slice(&(length as u32).to_be_bytes()[1..]);
+    }
+    HEAD_BYTES + length
 }
 
 impl<S: AsyncRead + Unpin> AsyncRead for Rewritten<'_, S> {
@@ -181,6 +214,58 @@ mod tests {
     use futures_util::FutureExt as _;
     use tokio::io::AsyncReadExt as _;
 
+    fn frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
+        [&(payload.len() as u32).to_be_bytes()[1..], &[kind, flags, 0, 0, 0, stream], payload].concat()
+    }
+
+    /// What the library gets if the socket has these bytes, and returns at most `read_bytes` at a time.
+    fn rewrite(frames: &[u8], read_bytes: usize) -> Vec<u8> {
+        let input = [&[0; PREFACE_BYTES], frames].concat();
+        let (turn, mut buffer, mut output) = (Turn::default(), vec![0; read_bytes], Vec::new());
+        let mut socket = Rewritten::new(&input[..], &turn);
+        loop {
+            match socket.read(&mut buffer).now_or_never().map(Result::unwrap) {
+                None => turn.begin(),
+                Some(0) => return output.split_off(PREFACE_BYTES),
+                Some(count) => output.extend_from_slice(&buffer[..count]),
+            }
+        }
+    }
+
+    #[test]
+    fn only_whole_small_frames_of_one_stream_are_joined() {
+        let data = |payload: &[u8]| frame(DATA, 0, 1, payload);
+        for (what, other) in [
+            ("another stream", frame(DATA, 0, 3, b"x")),
+            ("the last frame", frame(DATA, END_STREAM, 1, b"x")),
+            ("padding", frame(DATA, PADDED, 1, b"\0x")),
+            ("a large frame", data(&[7; SMALL_BYTES])),
+            ("a ping", frame(6, 0, 1, &[0; 8])),
+            ("an incomplete frame", data(b"xy")[..HEAD_BYTES + 1].to_vec()),
+        ] {
+            let input = [data(b"a"), data(b""), data(b"bc"), other.clone()].concat();
+            assert_eq!(rewrite(&input, 1 << 20), [data(b"abc"), other].concat(), "{what}");
+        }
+        let joined = [data(&[7; JOINED_BYTES_MAX]), data(&[7; 32])].concat();
+        assert_eq!(rewrite(&data(&[7; 16]).repeat(JOINED_BYTES_MAX / 16 + 2), 1 << 20), joined);
+    }
+
+    #[test]
+    fn joined_frames_keep_their_bytes_wherever_a_read_ends() {
+        let payload: Vec<u8> = (0..=u8::MAX).cycle().take(3_000).collect();
+        let input: Vec<u8> = payload.chunks(15).flat_map(|message| frame(DATA, 0, 1, message)).collect();
+        for read_bytes in 1..200 {
+            let output = rewrite(&input, read_bytes);
+            let (mut rest, mut received) = (&output[..], Vec::new());
+            while let Some(head) = Head::of(rest) {
+                assert_eq!((head.kind, head.flags, head.stream), (DATA, 0, 1));
+                received.extend_from_slice(&rest[HEAD_BYTES..][..head.length]);
+                rest = &rest[HEAD_BYTES + head.length..];
+            }
+            assert_eq!(received, payload, "{read_bytes}");
+        }
+    }
+
     #[test]
     fn a_turn_has_few_small_frames_and_any_number_of_others() {
         const FRAMES: usize = 30;
@@ -191,9 +276,9 @@ mod tests {
             ("last", DATA, END_STREAM, 1, FRAMES),
             ("ping", 6, 0, 8, FRAMES),
         ] {
-            let head = [&(length as u32).to_be_bytes()[1..], &[kind, flags, 0, 0, 0, 1]].concat();
-            let frame = [head, vec![7; length]].concat();
-            let input = [vec![0; PREFACE_BYTES], frame.repeat(FRAMES)].concat();
+            // Frames of different streams are not joined.
+            let frames = (0..FRAMES as u8).flat_map(|stream| frame(kind, flags, stream, &vec![7; length]));
+            let input: Vec<u8> = [0; PREFACE_BYTES].into_iter().chain(frames).collect();
             for read_bytes in [1, 100, 1 << 20] {
                 let (turn, mut buffer, mut output) = (Turn::default(), vec![0; read_bytes], Vec::new());
                 let mut socket = Rewritten::new(&input[..], &turn);
@@ -205,7 +290,7 @@ mod tests {
                             output.extend_from_slice(&buffer[..count]);
                         }
                     }
-                    let frames = (output.len() - PREFACE_BYTES).div_ceil(frame.len());
+                    let frames = (output.len() - PREFACE_BYTES).div_ceil(HEAD_BYTES + length);
                     assert_eq!(frames, FRAMES.min(turns * per_turn), "{what}, {read_bytes}");
                 }
                 assert_eq!(output, input, "{what}, {read_bytes}");
