@@ -4,10 +4,10 @@
 //! heartbeats. So only a limited number are *running* (`load` sets the limit), and the others wait here. Each
 //! lease is then renewed less often.
 //!
-//! Keep-alives leave in the order of their *turns*. The turn is the time of arrival, but not before a third of
-//! the TTL has passed, when clients usually renew. So repeated keep-alives, and those of a client that renews
-//! without a pause, use only the room that the others leave. Their stream gets no answers meanwhile, and
-//! stops reading.
+//! Keep-alives leave in the order of their *turns*. The turn is when a third of the TTL has passed, and clients
+//! usually renew. So repeated keep-alives, and those of a client that renews without a pause, use only the room
+//! that the others leave. Their stream gets no answers meanwhile, and stops reading. After a stall, the leases
+//! that clients would give up first go first, whichever stream was read first.
 //!
 //! Only the leader can keep a lease alive while its keep-alive waits. So a keep-alive passes the limit before
 //! its lease is in danger.
@@ -28,6 +28,7 @@ type Place = (Duration, u64);
 
 #[derive(Debug)]
 struct Waiting {
+    arrived: Duration,
     /// When it passes the limit.
     due: Duration,
     token: Token,
@@ -68,11 +69,11 @@ impl Backlog {
             let left = Duration::from_millis(lease.deadline.0.saturating_sub(time.0));
             (left, Duration::from_secs(lease.ttl.unsigned_abs()))
         });
-        let turn = now + left.saturating_sub(ttl / 3 * 2);
+        let turn = (now + left).saturating_sub(ttl / 3 * 2);
         let due = turn.max(now + left.saturating_sub(self.margin));
         let place = (turn, self.next_number);
         self.next_number += 1;
-        self.waiting.insert(place, Box::new(Waiting { due, token, body }));
+        self.waiting.insert(place, Box::new(Waiting { arrived: now, due, token, body }));
         self.by_due.insert((due, place));
     }
 
@@ -92,9 +93,10 @@ impl Backlog {
         Some((waiting.token, waiting.body))
     }
 
-    /// How long ago the turn of the first keep-alive was.
+    /// How long the first keep-alive has waited since its turn. A client that was late is no delay.
     pub(super) fn delay(&self, now: Duration) -> Duration {
-        self.waiting.keys().next().map_or(Duration::ZERO, |(turn, _)| now.saturating_sub(*turn))
+        let since = self.waiting.first_key_value().map(|((turn, _), first)| first.arrived.max(*turn));
+        since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
     }
 
     /// Fails all keep-alives.
@@ -155,6 +157,17 @@ mod tests {
         assert_eq!(take(&mut backlog, 1, ms(900)), [6]);
         assert_eq!(backlog.delay(ms(900)), ms(0));
         assert_eq!(take(&mut backlog, 3, ms(900)), [3, 9, 599]);
+    }
+
+    #[test]
+    fn the_latest_keep_alive_goes_first_but_only_its_wait_is_a_delay() {
+        let (mut backlog, now) = (Backlog::new(ms(1000)), ms(60_000));
+        for left in [6, 3, 5] {
+            let lease = Lease { id: 1, ttl: 9, deadline: ClusterTime(left * 1000), restarts: 0 };
+            backlog.push(Token(left), Body::WriteV3(WriteV3::default()), Some(lease), ClusterTime(0), now);
+        }
+        assert_eq!(backlog.delay(now + ms(100)), ms(100));
+        assert_eq!(take(&mut backlog, 3, now), [3, 5, 6]);
     }
 
     #[test]
