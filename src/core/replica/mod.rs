@@ -101,5 +101,5 @@ pub use state::version::{
     AUTH_CHANGES_VERSION, COMMAND_VERSION, CommandVersions, ORIGINS_VERSION, Unreadable,
 };
 pub use survivors::{Obstacle, Survivor, Survivors};
-pub use ttl::renewal_queue::RenewalQueue;
+pub use ttl::renewal_queue::{RenewalQueue, pause_after_renewal};
 pub use ttl::renewals::is_renewal;

@@ -9,14 +9,28 @@
 //! while the disks hang, or that of a revoked lease at a member that is far behind. The answers behind it
 //! must not wait for long, or their client gives up leases that are alive. So the caller lets them overtake.
 
+use slab::Slab;
 use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
+
+/// etcd's client repeats an unanswered keep-alive after this time.
+const REPEATED_AFTER: Duration = Duration::from_millis(500);
+
+/// The pause between a renewal that `took` this long, and the one for the keep-alives that have arrived meanwhile.
+///
+/// After a slow renewal, these are repetitions, and the client has its answer now. Their renewal would take the time
+/// from leases that still wait, also at other members. It begins while at least half of the `ttl` is left.
+pub fn pause_after_renewal(took: Duration, ttl: Duration) -> Duration {
+    if took < REPEATED_AFTER { Duration::ZERO } else { (took * 4).min((ttl / 2).saturating_sub(took)) }
+}
 
 /// Keep-alives in the order of their answers `A`.
 #[derive(Debug)]
 pub struct RenewalQueue<A> {
-    /// The lease of each keep-alive.
-    order: VecDeque<i64>,
-    leases: HashMap<i64, Waiting<A>>,
+    /// For each keep-alive, the place of its lease. A backlog is reordered often, which must need no hashes.
+    order: VecDeque<usize>,
+    leases: Slab<Waiting<A>>,
+    places: HashMap<i64, usize>,
     /// Number of keep-alives whose answers are ready.
     answered: usize,
 }
@@ -24,6 +38,7 @@ pub struct RenewalQueue<A> {
 /// The number of keep-alives of one lease, by their state.
 #[derive(Debug)]
 struct Waiting<A> {
+    lease: i64,
     answered: usize,
     running: usize,
     next: usize,
@@ -33,7 +48,7 @@ struct Waiting<A> {
 
 impl<A> Default for RenewalQueue<A> {
     fn default() -> Self {
-        Self { order: VecDeque::new(), leases: HashMap::new(), answered: 0 }
+        Self { order: VecDeque::new(), leases: Slab::new(), places: HashMap::new(), answered: 0 }
     }
 }
 
@@ -45,9 +60,10 @@ impl<A: Clone> RenewalQueue<A> {
 
     /// Adds a keep-alive. Returns whether the caller must start a renewal of this lease.
     pub fn push(&mut self, lease: i64) -> bool {
-        self.order.push_back(lease);
-        let waiting =
-            self.leases.entry(lease).or_insert(Waiting { answered: 0, running: 0, next: 0, answer: None });
+        let add = || self.leases.insert(Waiting { lease, answered: 0, running: 0, next: 0, answer: None });
+        let place = *self.places.entry(lease).or_insert_with(add);
+        self.order.push_back(place);
+        let waiting = &mut self.leases[place];
         if waiting.running > 0 {
             waiting.next += 1;
             return false;
@@ -58,7 +74,7 @@ impl<A: Clone> RenewalQueue<A> {
 
     /// Records the end of a renewal. Returns whether the caller must start another one.
     pub fn finish(&mut self, lease: i64, answer: A) -> bool {
-        let waiting = self.leases.get_mut(&lease).expect("a running renewal has a keep-alive");
+        let waiting = &mut self.leases[*self.places.get(&lease).expect("a running renewal has a keep-alive")];
         waiting.answer = Some(answer);
         waiting.answered += waiting.running;
         self.answered += waiting.running;
@@ -68,15 +84,16 @@ impl<A: Clone> RenewalQueue<A> {
 
     /// Takes the answer to the oldest keep-alive, if it has one.
     pub fn pop(&mut self) -> Option<A> {
-        let lease = *self.order.front()?;
-        let waiting = self.leases.get_mut(&lease).filter(|waiting| waiting.answered > 0)?;
+        let place = *self.order.front()?;
+        let waiting = self.leases.get_mut(place).filter(|waiting| waiting.answered > 0)?;
         self.order.pop_front();
         waiting.answered -= 1;
         self.answered -= 1;
         if waiting.answered + waiting.running > 0 {
             return waiting.answer.clone();
         }
-        self.leases.remove(&lease)?.answer
+        self.places.remove(&waiting.lease);
+        self.leases.remove(place).answer
     }
 
     /// Whether answers are ready. If [`Self::pop`] returns none, they wait behind a running renewal.
@@ -87,24 +104,35 @@ impl<A: Clone> RenewalQueue<A> {
     /// Moves the keep-alives whose answers are ready before all others.
     pub fn let_answers_overtake(&mut self) {
         // The answered keep-alives of a lease are its oldest ones.
-        let mut ready: HashMap<i64, usize> =
-            self.leases.iter().map(|(id, waiting)| (*id, waiting.answered)).collect();
-        let is_answered = |lease: &i64| {
-            let left = ready.entry(*lease).or_default();
-            let is_answered = *left > 0;
-            *left -= usize::from(is_answered);
-            is_answered
-        };
-        let (mut answered, mut others): (VecDeque<i64>, VecDeque<i64>) =
-            self.order.drain(..).partition(is_answered);
-        answered.append(&mut others);
-        self.order = answered;
+        let mut ready = vec![0; self.leases.capacity()];
+        for (place, waiting) in &self.leases {
+            ready[place] = waiting.answered;
+        }
+        let mut answered = Vec::with_capacity(self.answered);
+        self.order.retain(|&place| {
+            let is_answered = ready[place] > 0;
+            if is_answered {
+                ready[place] -= 1;
+                answered.push(place);
+            }
+            !is_answered
+        });
+        answered.into_iter().rev().for_each(|place| self.order.push_front(place));
     }
 
     /// Frees the memory that a larger backlog has needed.
     pub fn shrink_to(&mut self, keep_alives: usize) {
         self.order.shrink_to(keep_alives);
-        self.leases.shrink_to(keep_alives);
+        self.places.shrink_to(keep_alives);
+        if self.leases.capacity() > 2 * keep_alives {
+            let mut old = std::mem::replace(&mut self.leases, Slab::with_capacity(keep_alives));
+            let mut moved = vec![0; old.capacity()];
+            for place in self.places.values_mut() {
+                moved[*place] = self.leases.insert(old.remove(*place));
+                *place = moved[*place];
+            }
+            self.order.iter_mut().for_each(|place| *place = moved[*place]);
+        }
     }
 }
 
@@ -132,4 +160,30 @@ fn answers_can_overtake_a_renewal_that_takes_long() {
     assert_eq!((&*answers(&mut queue), queue.has_answers()), ("bc", false));
     assert_eq!((queue.finish(2, 'd'), queue.finish(1, 'a')), (false, false));
     assert_eq!((&*answers(&mut queue), queue.unanswered()), ("ad", 0));
+}
+
+#[cfg(test)]
+#[test]
+fn a_queue_that_shrinks_keeps_its_keep_alives() {
+    let mut queue = RenewalQueue::default();
+    (0..100).chain([99]).for_each(|lease| _ = queue.push(lease));
+    for lease in 0..98 {
+        queue.finish(lease, lease);
+        assert_eq!(queue.pop(), Some(lease));
+    }
+    queue.shrink_to(4);
+    assert_eq!(queue.leases.capacity(), 4);
+    assert_eq!([99, 98, 99].map(|lease| queue.finish(lease, lease)), [true, false, false]);
+    assert_eq!(std::iter::from_fn(|| queue.pop()).collect::<Vec<_>>(), [98, 99, 99]);
+}
+
+#[cfg(test)]
+#[test]
+fn only_a_slow_renewal_is_followed_by_a_pause_which_ends_within_half_of_the_ttl() {
+    let cases =
+        [(499, 10, 0), (500, 10, 2_000), (2_000, 10, 3_000), (6_000, 10, 0), (600, 2, 400), (600, 0, 0)];
+    for (took_ms, ttl, pause_ms) in cases {
+        let pause = pause_after_renewal(Duration::from_millis(took_ms), Duration::from_secs(ttl));
+        assert_eq!(pause.as_millis(), pause_ms, "{took_ms} ms, TTL {ttl}");
+    }
 }

@@ -9,7 +9,7 @@ use crate::frontend::v3::call::Call;
 use crate::frontend::v3::error::Result;
 use crate::frontend::v3::messages::{Encoded, Messages};
 use crate::proto::v3::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
-use crate::replica::RenewalQueue;
+use crate::replica::{RenewalQueue, pause_after_renewal};
 use futures_util::future::BoxFuture;
 use futures_util::stream::{Fuse, FuturesUnordered};
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
@@ -17,7 +17,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::task::coop::unconstrained;
-use tokio::time::{Sleep, sleep};
+use tokio::time::{Instant, Sleep, sleep};
 use tonic::{Code, Status};
 
 /// Memory is reserved for this many keep-alives at a time. The first ones need no reservation.
@@ -28,6 +28,9 @@ const RENEWAL_BYTES: usize = 4 << 10;
 
 /// Keeps one stream to a quarter of the requests that the core accepts.
 const UNANSWERED_MAX: usize = 1 << 15;
+
+/// After a stall, the first keep-alives of each stream are the most urgent ones. So the streams take turns.
+const STARTS_PER_TURN: usize = 64;
 
 /// Answers that are ready together share a buffer of about this size, in bytes.
 const BUFFER_BYTES: usize = 8 << 10;
@@ -40,6 +43,7 @@ struct Renewal {
     id: i64,
     /// [`KeepAlives::successes`] when it began.
     successes_before: u64,
+    took: Duration,
     answer: Result<LeaseKeepAliveResponse>,
 }
 
@@ -79,22 +83,28 @@ impl KeepAlives {
         blocks <= self.reserved.len()
     }
 
-    fn start(&mut self, id: i64) {
+    fn start(&mut self, id: i64, pause: Duration) {
         let (call, successes_before) = (self.call.clone(), self.successes);
         // With tokio's budget, only 128 renewals would end in each turn, and all others would be polled in vain.
         self.running.push(Box::pin(unconstrained(async move {
-            Renewal { id, successes_before, answer: lease::renew(&call, id).await }
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
+            let began = Instant::now();
+            let answer = lease::renew(&call, id).await;
+            Renewal { id, successes_before, took: began.elapsed(), answer }
         })));
     }
 
-    fn finish(&mut self, Renewal { id, successes_before, answer }: Renewal) {
+    fn finish(&mut self, Renewal { id, successes_before, took, answer }: Renewal) {
         // An error ends the stream, so that the client tries another member. That would only harm the other
         // leases if this member has renewed some of them meanwhile.
         let is_unavailable = answer.as_ref().is_err_and(|status| status.code() == Code::Unavailable);
         let tries_again = is_unavailable && self.successes > successes_before;
         self.successes += u64::from(answer.is_ok());
+        let ttl = Duration::from_secs(answer.as_ref().map_or(0, |answer| answer.ttl.unsigned_abs()));
         if tries_again || self.queue.finish(id, answer) {
-            self.start(id);
+            self.start(id, pause_after_renewal(took, ttl));
         }
     }
 
@@ -135,12 +145,18 @@ impl Stream for KeepAlives {
         if let Some(answer) = self.failure.take().map(Err).or_else(|| self.queue.pop()) {
             return Poll::Ready(Some(self.fill_buffer(answer)));
         }
-        while self.make_room()
+        let mut started = 0;
+        while started < STARTS_PER_TURN
+            && self.make_room()
             && let Poll::Ready(Some(request)) = self.requests.poll_next_unpin(context)?
         {
             if self.queue.push(request.id) {
-                self.start(request.id);
+                self.start(request.id, Duration::ZERO);
+                started += 1;
             }
+        }
+        if started == STARTS_PER_TURN {
+            context.waker().wake_by_ref();
         }
         while let Poll::Ready(Some(renewal)) = self.running.poll_next_unpin(context) {
             self.finish(renewal);

@@ -7,10 +7,11 @@ use super::World;
 use super::sickness::write_v3;
 use crate::excuses::Excuse;
 use quorate_core::proto::peer::signal::Kind;
-use quorate_core::replica::{BacklogStatus, Effect, Input, Token};
+use quorate_core::replica::{BacklogStatus, Effect, Input, Token, pause_after_renewal};
 use quorate_core::store::v3::Command;
 use rand::RngExt as _;
 use std::collections::HashMap;
+use std::time::Duration;
 
 const FIRST_LEASE: i64 = 1 << 44;
 const DEAD_LEASE: i64 = FIRST_LEASE - 1;
@@ -77,8 +78,9 @@ struct Service {
     next_at: u64,
     /// `None` until the lease is granted.
     answered_at: Option<u64>,
-    is_running: bool,
+    running_since: Option<u64>,
     has_next: bool,
+    pauses_until: u64,
 }
 
 #[derive(Default)]
@@ -231,15 +233,28 @@ impl World {
 
 impl Fleet {
     fn add(&mut self, at: usize, habit: Habit, ttl_ms: u64, next_at: u64) {
-        let (answered_at, is_running, has_next) = Default::default();
-        self.services.push(Service { at, habit, ttl_ms, next_at, answered_at, is_running, has_next });
+        let (answered_at, running_since, has_next, pauses_until) = Default::default();
+        self.services.push(Service {
+            at,
+            habit,
+            ttl_ms,
+            next_at,
+            answered_at,
+            running_since,
+            has_next,
+            pauses_until,
+        });
     }
 
     /// Returns whether a service has waited for this answer.
     fn on_answer(&mut self, token: Token, succeeded: bool, now: u64) -> bool {
         let Some(number) = self.running.remove(&token) else { return false };
         let service = &mut self.services[number];
-        service.is_running = false;
+        let took = Duration::from_millis(now - service.running_since.take().expect("a renewal runs"));
+        if succeeded && service.has_next && service.answered_at.is_some() {
+            let pause = pause_after_renewal(took, Duration::from_millis(service.ttl_ms));
+            service.pauses_until = now + pause.as_millis() as u64;
+        }
         service.has_next |= !succeeded || service.habit == Habit::Floods;
         if succeeded {
             let last = service.answered_at.replace(now).unwrap_or(now);
@@ -258,10 +273,10 @@ impl Service {
             self.next_at += if self.habit == Habit::Repeats { REPEAT_MS } else { self.ttl_ms / 3 };
             self.has_next = true;
         }
-        if self.is_running || !self.has_next {
+        if self.running_since.is_some() || !self.has_next || now < self.pauses_until {
             return None;
         }
-        (self.is_running, self.has_next) = (true, false);
+        (self.running_since, self.has_next) = (Some(now), false);
         let grant = Command::Grant { id, ttl: self.ttl_ms.cast_signed() / 1_000 };
         Some(if self.answered_at.is_some() { Command::KeepAlive(id) } else { grant })
     }
