@@ -7,6 +7,7 @@ name: quorate
 
 x-member: &member
   image: quorate:0.7.0
+  pull_policy: never
   restart: unless-stopped
   mem_limit: 512m
   environment:

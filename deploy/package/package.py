@@ -245,8 +245,9 @@ def image(programs, tree, arch, version, epoch, level, is_etcd3=False):
     }))  # fmt: skip
     manifest = blob(MANIFEST, encoded({"schemaVersion": 2, "mediaType": MANIFEST, "config": config, "layers": [packed]}))
     tag = f"{version}-etcd3" if is_etcd3 else version
-    name = f"quorate:{tag}"
-    manifest["annotations"] = {"org.opencontainers.image.ref.name": tag, "io.containerd.image.name": f"docker.io/library/{name}"}
+    # This is what engines mean by `quorate`. Podman would load the short name under another one, which Compose does not find.
+    name = f"docker.io/library/quorate:{tag}"
+    manifest["annotations"] = {"org.opencontainers.image.ref.name": tag, "io.containerd.image.name": name}
     archive.add("index.json", encoded({"schemaVersion": 2, "manifests": [manifest]}), 0o644)
     archive.add("oci-layout", encoded({"imageLayoutVersion": "1.0.0"}), 0o644)
     # For `docker load` of older versions.

@@ -5,6 +5,7 @@ import re
 from pathlib import Path
 
 from checking import expect, expect_equal
+from compose import compose
 from embedded import embedded
 from images import REPOSITORY, etcd_tag
 from node import MANIFESTS, PKI, TIMEOUT, attempt, ctr, fetch, get, is_ready, processes, replace_in_manifest, run, say, start, wait
@@ -218,4 +219,4 @@ def upgrade(node, edition, old_tag):
     say("with Quorate's image in its configuration, kubeadm upgrade apply succeeds")
 
 
-SCENARIOS = {function.__name__: function for function in (external, restore, swap, statefulset, embedded)}
+SCENARIOS = {function.__name__: function for function in (external, restore, swap, statefulset, embedded, compose)}
