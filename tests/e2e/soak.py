@@ -1,7 +1,11 @@
 #!/usr/bin/env python3
-"""Runs a cluster of three members for hours under a small, mixed load, and checks that it does not grow or slow down.
+"""Runs the recommended fleet for hours under a small, mixed load, and checks that it does not grow or slow down.
 
-    target/e2e-venv/bin/python tests/e2e/soak.py --quorate target/release/quorate --hours 4
+    tests/e2e/soak.py --quorate target/release/quorate
+
+Five machines vote. They have a cluster secret and the default settings, and only their peer ports are open to each other. Three of them
+stay, serve the load and are measured. The other two are replaced again and again, also while they lead. The services of each machine
+must keep their keys. Needs root, and the environment of run.py.
 
 Half of the requests use v2, and half use v3 over gRPC, on the same keys. Clients register services, renew and overwrite keys, let
 them expire, run queues and transactions, keep leases alive, list directories, compact, and start and abandon watches.
@@ -12,6 +16,7 @@ Prints a Markdown table, and exits with status 1 if something grew.
 
 import contextlib
 import csv
+import itertools
 import os
 import pathlib
 import statistics
@@ -21,6 +26,9 @@ import time
 
 import standalone
 from cluster import request
+from driver import Driver, Loop, Services, expect_alive
+from fleet import SecretFleet
+from operating import endpoints, quorate
 from soak_load import ImpatientWatcher, LeaseHolder, V2Client, V2Watcher, V3Client, V3Watcher, compact
 
 MIB = 1 << 20
@@ -29,6 +37,11 @@ CLIENTS = 2
 KINDS = ("v2 write", "v2 read", "v3 write", "v3 read")
 # Rows between two compactions. With the default interval, this is the rhythm of Kubernetes.
 COMPACTION_ROWS = 5
+# Rows between two replacements.
+REPLACEMENT_ROWS = 4
+MACHINES, STAYING = 5, 3
+# Of the services on each machine, in seconds.
+TTL = 10
 # Seconds between two counts of files and threads. A checkpoint needs more of both, and one count per row would often miss it.
 COUNT_INTERVAL = 0.2
 
@@ -116,9 +129,20 @@ def summarize(rows):
     return grown
 
 
+def replace(driver, number):
+    """Replaces the older one of the machines that do not stay. Two signals and three turns, so the leader meets both signals."""
+    fleet = driver.fleet
+    old = fleet.running[STAYING]
+    if number % 3 == 0 and (leader := fleet.leader()) is not old:
+        quorate(fleet.ctx, "ctl", "move-leader", *fleet.ids(old), *endpoints([leader]))
+    driver.replace(old, kills=number % 2 == 0, starts_first=False)
+    fleet.wait_for_voters()
+    driver.verify_after_ttl()
+
+
 def main():
     parser = standalone.parser(__doc__)
-    parser.add_argument("--hours", type=float, default=4, help="default: %(default)s")
+    parser.add_argument("--hours", type=float, default=2, help="default: %(default)s")
     parser.add_argument("--rate", type=float, default=200, help="requests per second (default: %(default)s)")
     parser.add_argument("--interval", type=float, default=60, metavar="SECONDS", help="between two rows (default: %(default)s)")
     parser.add_argument("--out", metavar="FILE", help="write all rows to a CSV file")
@@ -129,7 +153,10 @@ def main():
     stopped, rows = threading.Event(), []
     with standalone.context(arguments) as ctx, contextlib.ExitStack() as first_cleanups:
         first_cleanups.callback(stopped.set)
-        members = ctx.static_cluster()
+        fleet = SecretFleet(ctx, size=MACHINES, vote_delay=None)
+        driver = Driver(fleet, [Services.etcd_watch, Services.etcd_lease, Services.our_announce], TTL)
+        driver.found(MACHINES)
+        members, numbers = fleet.machines[:STAYING], itertools.count()
         kinds = [V2Client, V3Client] * CLIENTS
         clients = [kind(number, members, arguments.rate / len(kinds), stopped) for number, kind in enumerate(kinds)]
         watchers = [kind(member, stopped) for kind in (V2Watcher, V3Watcher, ImpatientWatcher) for member in members]
@@ -137,12 +164,14 @@ def main():
         threads, started, revision = clients + watchers + holders, time.monotonic(), 0
         for thread in threads:
             thread.start()
+        replacer = Loop(ctx, "the replacement of machines", REPLACEMENT_ROWS * arguments.interval, lambda: replace(driver, next(numbers)))
         while time.monotonic() - started < arguments.hours * 3600:
             values = measure(members, clients, arguments.interval)
             row = {"minutes": (time.monotonic() - started) / 60} | values
             rows.append(row)
             if not all(thread.is_alive() for thread in threads):
                 sys.exit("soak: failed: a client has ended")
+            expect_alive([replacer])
             if len(rows) % COMPACTION_ROWS == 0:
                 revision = compact(members[0], revision)
             print(", ".join(f"{name} {value:.1f}" for name, value in row.items()), flush=True)
@@ -151,10 +180,15 @@ def main():
                     writer = csv.DictWriter(file, row)
                     writer.writeheader()
                     writer.writerows({name: f"{value:.2f}" for name, value in row.items()} for row in rows)
+        replacer.kill()
+        replacer.join()
+        expect_alive([replacer])
+        driver.verify()
         grown = summarize(rows)
         requests, errors = sum(client.sent for client in clients), sum(thread.errors for thread in threads)
         events = sum(watcher.events for watcher in watchers)
-        print(f"\n{(time.monotonic() - started) / 3600:.1f} hours, {requests} requests, {events} events, {errors} errors")
+        hours, replaced = (time.monotonic() - started) / 3600, len(fleet.machines) - MACHINES
+        print(f"\n{hours:.1f} hours, {replaced} replacements, {requests} requests, {events} events, {errors} errors")
     if grown or errors:
         sys.exit(f"soak: failed: {', '.join(grown) or 'errors'}")
 
