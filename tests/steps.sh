@@ -53,3 +53,9 @@ finish() {
     cat "$target/$1.log"
     return $code
 }
+
+# cannot_run REASON: ends a step that lacks a program or a privilege. The suite for releases records the reason.
+cannot_run() {
+    echo "not run: $1"
+    exit 77
+}

@@ -28,7 +28,8 @@ target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 
 if [ -e .git ]; then
     QUORATE_EXACT_COMMIT=$(git rev-parse --short=12 HEAD)
-    if [ -n "$(git status --porcelain --untracked-files=no)" ]; then QUORATE_EXACT_COMMIT+=+; fi
+    # The suite for releases changes its record while it tests the packages.
+    if [ -n "$(git status --porcelain --untracked-files=no -- . :!benches/results/release.md)" ]; then QUORATE_EXACT_COMMIT+=+; fi
     export QUORATE_EXACT_COMMIT
 fi
 
