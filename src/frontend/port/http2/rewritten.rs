@@ -241,7 +241,7 @@ mod tests {
             ("padding", frame(DATA, PADDED, 1, b"\0x")),
             ("a large frame", data(&[7; SMALL_BYTES])),
             ("a ping", frame(6, 0, 1, &[0; 8])),
-            ("an incomplete frame", data(b"xy")[..HEAD_BYTES + 1].to_vec()),
+            ("an incomplete frame", data(b"xy")[..=HEAD_BYTES].to_vec()),
         ] {
             let input = [data(b"a"), data(b""), data(b"bc"), other.clone()].concat();
             assert_eq!(rewrite(&input, 1 << 20), [data(b"abc"), other].concat(), "{what}");
