@@ -78,7 +78,7 @@ impl<'a> Source<'a> {
         &self,
         mut write: impl FnMut(&[u8]) -> Result<(), BackupError>,
     ) -> Result<String, BackupError> {
-        let mut failure: Option<BackupError> = None;
+        let (mut failure, mut without_quorum): (Option<BackupError>, _) = (None, None);
         for endpoint in &self.endpoints {
             if let Some(earlier) = &failure {
                 (self.warn)(&earlier.to_string());
@@ -92,10 +92,15 @@ impl<'a> Source<'a> {
                     }
                     return Ok(endpoint.clone());
                 }
+                Err(reason) if reason.ends_with(Remedy::LocalBackup.text(self.audience)) => {
+                    without_quorum = Some(broken(reason.clone()));
+                    failure = Some(broken(reason));
+                }
                 Err(reason) => failure = Some(broken(reason)),
             }
         }
-        Err(failure.expect("there is at least one endpoint"))
+        // Without a quorum, the other members are usually down, and only this error has the remedy.
+        Err(without_quorum.or(failure).expect("there is at least one endpoint"))
     }
 
     /// Receives a backup until its head shows the cluster. Returns these bytes, and the rest.

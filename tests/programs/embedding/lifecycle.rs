@@ -193,7 +193,8 @@ async fn the_causes_of_a_failed_start_name_fields_and_calls() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_without_a_quorum_names_the_field_that_recovers_the_cluster() {
     let (mut cluster, dir) = (Cluster::start(3).await, tempfile::tempdir().unwrap());
-    let client = Client::new(cluster.members[0].server.as_ref().unwrap().client_urls()).unwrap();
+    let urls = cluster.members.iter().flat_map(|member| member.server.as_ref().unwrap().client_urls());
+    let client = Client::new(urls).unwrap();
     cluster.stop(1).await;
     cluster.stop(2).await;
     let names_field = |error: Error| error.to_string().contains("see `Config::force_new_cluster`");
