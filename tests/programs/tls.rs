@@ -134,8 +134,9 @@ fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     if output.status.success() { Ok(text(output.stdout)) } else { Err(text(output.stderr)) }
 }
 
+/// The default timeout is shorter than [`OUTAGE_MAX`].
 fn etcdctl(arguments: &[&str]) -> Result<String, String> {
-    run(env!("CARGO_BIN_EXE_etcdctl"), arguments)
+    run(env!("CARGO_BIN_EXE_etcdctl"), &[&["--total-timeout", "20s"], arguments].concat())
 }
 
 /// Runs `quorate cert`. The certificates are in the folder `certs` of `dir`.
