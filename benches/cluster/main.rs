@@ -128,7 +128,6 @@ async fn compare_v3(
                 let mut cluster = options.start(product, &[], data_root).await?;
                 let done = v3::run(work, product, cluster.members(), sizes, &mut report.figures).await;
                 done.map_err(|error| format!("{work:?}, {}: {error}\n{}", product.name(), cluster.logs()))?;
-                cluster.kill();
             }
         }
         products.reverse();

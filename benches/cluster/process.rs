@@ -100,6 +100,7 @@ pub(crate) async fn wait_until_idle(members: &[Member]) -> Result<(), Failure> {
 /// Dropping it, for example after Ctrl-C or a panic, stops the members and deletes their data.
 #[derive(Debug)]
 pub(crate) struct Cluster {
+    product: Product,
     members: Vec<Member>,
     dir: PathBuf,
 }
@@ -152,7 +153,7 @@ impl Cluster {
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
         let dir = root.join(format!("cluster-bench-{}-{number}", std::process::id()));
         fs::create_dir_all(&dir)?;
-        let mut cluster = Self { members: Vec::new(), dir };
+        let mut cluster = Self { product, members: Vec::new(), dir };
         let peer_urls: Vec<_> = (0..size).map(|_| format!("http://127.0.0.1:{}", free_port())).collect();
         let initial: Vec<_> =
             peer_urls.iter().zip(1..).map(|(url, number)| format!("m{number}={url}")).collect();
@@ -193,11 +194,6 @@ impl Cluster {
         text
     }
 
-    /// Ends the members at once. The leader of etcd would wait for seconds for a successor.
-    pub(crate) fn kill(mut self) {
-        self.members.iter_mut().for_each(|member| member.process.kill());
-    }
-
     async fn wait_until_ready(&mut self) -> Result<(), Failure> {
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
@@ -234,10 +230,12 @@ impl Cluster {
 }
 
 /// Stops members with SIGTERM, because an instrumented program writes its profile only then (see
-/// `deploy/package/build.sh --pgo`). Kills those that do not stop.
+/// `deploy/package/build.sh`). Kills those that do not stop.
 fn stop(members: &mut [Member]) {
     for member in &*members {
         member.process.signal(Signal::TERM);
+        // A fault may have frozen it.
+        member.process.signal(Signal::CONT);
     }
     let deadline = Instant::now() + STOP_TIMEOUT;
     for member in members {
@@ -253,7 +251,11 @@ fn stop(members: &mut [Member]) {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        stop(&mut self.members);
+        match self.product {
+            // Its leader would wait for seconds for a successor.
+            Product::Etcd => self.members.iter_mut().for_each(|member| member.process.kill()),
+            Product::Quorate => stop(&mut self.members),
+        }
         if let Err(error) = fs::remove_dir_all(&self.dir) {
             eprintln!("cluster: cannot delete {}: {error}", self.dir.display());
         }

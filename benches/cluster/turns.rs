@@ -202,9 +202,8 @@ async fn measure_round(
         }
         running.shuffle(&mut rand::rng());
     }
-    for (cluster, _, totals) in running {
+    for (cluster, _, totals) in &mut running {
         totals.cpu_seconds += cpu_time(cluster.members());
-        cluster.kill();
     }
     Ok(())
 }

@@ -60,8 +60,5 @@ async fn measure(
         Fault::CatchUp => catch_up::measure(&mut cluster, if options.quick { 32 } else { 1024 }).await,
         Fault::Removal => removal::measure(&cluster, &options.etcd).await,
     };
-    let measured =
-        measured.map_err(|error| format!("{fault:?}, {}: {error}\n{}", product.name(), cluster.logs()));
-    cluster.kill();
-    Ok(measured?)
+    measured.map_err(|error| format!("{fault:?}, {}: {error}\n{}", product.name(), cluster.logs()).into())
 }
