@@ -39,15 +39,15 @@ fail() {
 }
 
 # Runs cargo for programs that are shipped. Their version names the commit.
-cargo_with_commit() { env "${commit[@]}" cargo "$@" --locked --target-dir "$target"; }
+cargo_with_commit() { env "${commit[@]}" cargo "$1" --locked --target-dir "$target" "${@:2}"; }
 
-# build_with_flag FLAG ARGUMENT...: because of --target, the compiler flag does not apply to build scripts.
-build_with_flag() {
+# cargo_with_flag FLAG COMMAND ARGUMENT...: because of --target, the compiler flag does not apply to build scripts.
+cargo_with_flag() {
     local flags
     read -r -a flags <<< "${RUSTFLAGS-}"
     flags+=("$1")
     # Unlike RUSTFLAGS, this variable allows spaces in a flag, which contains a path.
-    CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${flags[*]}") cargo_with_commit build --profile dist --target "$host" "${@:2}"
+    CARGO_ENCODED_RUSTFLAGS=$(IFS=$'\x1f' && echo "${flags[*]}") cargo_with_commit "$2" --profile dist --target "$host" "${@:3}"
 }
 
 # train SERVER: the compiler makes code that has not run small instead of fast. So this covers both APIs, a secret and a restart.
@@ -71,9 +71,11 @@ build_with_profile() {
     merge=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
     [ -x "$merge" ] || rustup component add llvm-tools || fail "needs rustup's component llvm-tools, or PROFILE=dist"
     # Old profiles do not match the new build.
-    rm -rf "$profiles" "$optimized"
+    rm -rf "$profiles"
     mkdir -p "$profiles"
-    build_with_flag "-Cprofile-generate=$profiles" --bin quorate
+    # The counters are already in the libraries, so the last step needs no optimization. With counters, rustc keeps unused functions,
+    # and some of them call algorithms that our OpenSSL lacks.
+    cargo_with_flag "-Cprofile-generate=$profiles" rustc --bin quorate -- -Copt-level=0 -Clink-arg=-Wl,--gc-sections
     mv "$optimized/quorate" "$profiles/quorate"
     train "$profiles/quorate"
 
@@ -81,7 +83,7 @@ build_with_profile() {
     # The name contains a checksum, because cargo only rebuilds when the flag changes, not when the file does.
     profile=$profiles/$(sha256sum "$profiles/merged" | cut -c 1-16).profdata
     mv "$profiles/merged" "$profile"
-    build_with_flag "-Cprofile-use=$profile" --bins
+    cargo_with_flag "-Cprofile-use=$profile" build --bins
 }
 
 # build_packages TRIPLE
