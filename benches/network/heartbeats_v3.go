@@ -18,8 +18,8 @@ import (
 // etcd's client sends the keep-alives that are due in this interval.
 const keepAliveInterval = 500 * time.Millisecond
 
-// This many services of a machine register at the same time.
-const callers = 8
+// This many services of the fleet register at the same time.
+const callers = 720
 
 type v3Fleet struct {
 	counters
@@ -58,7 +58,7 @@ func (f *v3Fleet) grow(ctx context.Context, size int) int {
 	for at, machine := range f.machines {
 		var next atomic.Int64
 		next.Store(int64(machine.count()))
-		for range callers {
+		for range max(callers/len(f.machines), 1) {
 			group.Go(func() {
 				for service := int(next.Add(1)); service <= share(size, at, len(f.machines)) && ctx.Err() == nil; {
 					if f.register(machine, serviceKey(at, service)) == nil {
