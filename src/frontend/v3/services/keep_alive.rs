@@ -167,3 +167,42 @@ impl Stream for KeepAlives {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frontend::ServeConfig;
+    use crate::frontend::v3::in_process::InProcess;
+    use futures_util::stream;
+    use prost::Message as _;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    #[tokio::test]
+    async fn a_stream_with_many_keep_alives_takes_turns() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = crate::Config::new("m", dir.path()).peer_url(("127.0.0.1", 0)).without_client_port();
+        let server = crate::Server::start(config).await.unwrap();
+        server.ready().await.unwrap();
+        let read = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&read);
+        let requests = stream::iter(1..).map(move |id| {
+            counter.fetch_add(1, Ordering::Relaxed);
+            Ok(LeaseKeepAliveRequest { id }.encode_to_vec().into())
+        });
+        let services = InProcess::new(server.handle(), &ServeConfig::default());
+        let mut answers = services.call("/etcdserverpb.Lease/LeaseKeepAlive", requests.boxed());
+
+        let mut turns = Vec::new();
+        while turns.len() < 5 {
+            if let Some(answer) = answers.next().now_or_never() {
+                answer.unwrap().unwrap();
+            }
+            turns.extend(Some(read.swap(0, Ordering::Relaxed)).filter(|count| *count > 0));
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(turns, [STARTS_PER_TURN; 5]);
+        drop(answers);
+        server.shutdown().await.unwrap();
+    }
+}
