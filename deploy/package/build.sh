@@ -4,11 +4,11 @@
 #
 #   deploy/package/build.sh
 #
-# It uses link-time and profile-guided optimization: it builds a server that records a profile, runs the benchmarks on it, and builds
-# again. This takes several times as long as a normal build, and uses compiler flags from RUSTFLAGS, but not those in cargo's
-# configuration. With PROFILE=release or PROFILE=dist, it builds only once, with that profile of cargo.
+# PROFILE=dist adds link-time optimization, which takes much longer. PROFILE=pgo also adds profile-guided optimization: it builds a server
+# that records a profile, runs the benchmarks on it, and builds again. This needs rustup, and uses compiler flags from RUSTFLAGS, but not
+# those in cargo's configuration.
 #
-# To build only the programs, and print their paths:
+# To build only the programs in that way, and print their paths:
 #
 #   deploy/package/build.sh --pgo
 #
@@ -16,7 +16,7 @@
 #
 #   deploy/package/build.sh --target aarch64-unknown-linux-musl
 #
-# The benchmarks cannot run those programs, so they get only link-time optimization.
+# The benchmarks cannot run those programs, so PROFILE=pgo does not work for them.
 # Other targets use musl, because their programs must be static. With a static glibc, they would crash when they look
 # up a name on a host with another glibc. musl's slow allocator does not matter: src/bin/quorate.rs sets another one.
 set -euo pipefail
@@ -88,7 +88,7 @@ build_with_profile() {
 
 # build_packages TRIPLE
 build_packages() {
-    local triple=$1 arch programs native=$optimized
+    local triple=$1 profile=${PROFILE:-release} arch programs native
     case $triple in
         x86_64-*) arch=amd64 ;;
         aarch64-*) arch=arm64 ;;
@@ -100,14 +100,15 @@ build_packages() {
         command -v cargo-zigbuild > /dev/null || fail "needs cargo-zigbuild, see install.md"
         # Every target needs the programs of this machine, because they print the manual pages.
         cargo_with_commit build --release --bins
-        cargo_with_commit zigbuild --profile "${PROFILE:-dist}" --bins --target "$triple"
-        native=$target/release programs=$target/$triple/${PROFILE:-dist}
+        cargo_with_commit zigbuild --profile "$profile" --bins --target "$triple"
+        native=$target/release programs=$target/$triple/$profile
     else
-        if [ -n "${PROFILE:-}" ]; then
-            cargo_with_commit build --profile "$PROFILE" --bins
-            native=$target/$PROFILE
-        else
+        if [ "$profile" = pgo ]; then
             build_with_profile
+            native=$optimized
+        else
+            cargo_with_commit build --profile "$profile" --bins
+            native=$target/$profile
         fi
         # Without names of functions, a program has a tenth of the size. The message of a crash still names the line.
         programs=$target/stripped
