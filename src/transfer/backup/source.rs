@@ -99,8 +99,13 @@ impl<'a> Source<'a> {
                 Err(reason) => failure = Some(broken(reason)),
             }
         }
+        let failure = failure.expect("there is at least one endpoint");
         // Without a quorum, the other members are usually down, and only this error has the remedy.
-        Err(without_quorum.or(failure).expect("there is at least one endpoint"))
+        let Some(without_quorum) = without_quorum else { return Err(failure) };
+        if failure.to_string() != without_quorum.to_string() {
+            (self.warn)(&failure.to_string());
+        }
+        Err(without_quorum)
     }
 
     /// Receives a backup until its head shows the cluster. Returns these bytes, and the rest.
