@@ -186,6 +186,9 @@ def without_quorum(ctx):
     expect("the last writes may be missing" in last.output(), "the member warns")
     done = run(ctx, ctx.programs["etcdctl"], "backup", "--data-dir", last.data, "--backup-dir", files[1])
     expect("no quorum" in done.stderr, f"the backup warns: {done.stderr}")
+    urls = [member.url for member in (last, *lost)]
+    failed = ctx.run(ctx.programs["quorate"], "backup", "--endpoints", ",".join(urls), "--out", ctx.dir / "none.gz")
+    expect(failed.returncode and all(url in failed.stderr for url in urls), f"the backup names each member: {failed.stderr}")
     last.stop()
     etcdctl(ctx, [last.start()], "snapshot", "save", files[2])
     for file in files:
