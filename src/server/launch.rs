@@ -499,6 +499,7 @@ fn serve_config(config: &Config, tls: &TlsPorts) -> frontend::ServeConfig {
         secret_fingerprints: config.secret_fingerprints(),
         max_connections_per_address: config.max_connections_per_address,
         client_urls: texts(&[&config.listen_client_urls[..], &config.advertise_client_urls[..]].concat()),
+        announcement: Some((config.name.clone(), config.announced_client_urls())),
         request_timeout: config.request_timeout(),
         shutdown_grace: DRAIN_TIMEOUT,
         ..frontend::ServeConfig::default()

@@ -338,6 +338,24 @@ def write_with_slow_disk(ctx, members, disks, role, limit):
     ctx.note(f"writes took {usual:.2f} s (median of {len(seconds)}) with the slow disk of the {role}")
 
 
+@check("disk-slow-under-a-renamed-member", timeout=120)
+def renamed_member(ctx):
+    """As with etcd, a healthy member is listed with its present name and client URLs, however long that write takes."""
+    member = ctx.old_style("old")
+    disk = FaultyDisk(ctx, member)
+    ctx.wait_healthy([member.start()])
+    disk.delay("sync", 200)
+    for flag, value, field, expected in (
+        ("-name", "new", "name", "new"),
+        ("-addr", member.url.replace("http://127.0.0.1", "localhost"), "clientURLs", [member.url.replace("127.0.0.1", "localhost")]),
+    ):
+        member.stop()
+        member.argv[member.argv.index(flag) + 1] = value
+        ctx.wait_healthy([member.start()])
+        [listed] = ctx.http("GET", f"{member.url}/v2/members").json["members"]
+        expect_equal(listed[field], expected, f"the member after a change of {flag}")
+
+
 @check("disk-read-only", timeout=120)
 def read_only(ctx):
     """On a read-only file system, a member stops with an error, and does not start."""

@@ -69,6 +69,8 @@ pub struct ServeConfig {
     pub host_whitelist: Vec<String>,
     /// The client URLs in the configuration of this member.
     pub client_urls: Vec<String>,
+    /// The name and the client URLs that this member announces. It is not healthy while the cluster lists others.
+    pub announcement: Option<(String, Vec<String>)>,
     /// Whether the web page offers to change keys.
     pub web_editing: bool,
     /// Whether reads without `quorum` fail if there is no leader. Otherwise, they return the state of
@@ -154,6 +156,7 @@ impl Default for ServeConfig {
             cors: Vec::new(),
             host_whitelist: Vec::new(),
             client_urls: Vec::new(),
+            announcement: None,
             web_editing: false,
             strict_reads: false,
             auth_guest: false,

@@ -34,6 +34,8 @@ pub(crate) fn readiness_for(app: &App, status: &Status, audience: Audience) -> V
     };
     let behind = "this member has not caught up with the leader, has no vote yet, cannot reach a majority, gets no \
                   answer to its reads, or loses large packets";
+    let outdated = "the cluster does not list the present name and client URLs of this member yet";
+    let lag = if status.healthy { is_listed_wrongly(app, status).then_some(outdated) } else { Some(behind) };
     let has_started = status.id != 0;
     let is_stalled = status.disk == DiskHealth::Stalled;
     let has_leader = status.leader != 0;
@@ -42,10 +44,17 @@ pub(crate) fn readiness_for(app: &App, status: &Status, audience: Audience) -> V
         ("membership", app.member.refusal().map(|refusal| refusal.to_string())),
         ("leader", (has_started && !has_leader).then_some(leader)),
         ("disk", is_stalled.then(|| "the disk of this member does not finish its writes".to_owned())),
-        ("caught-up", (has_leader && !status.healthy && !is_stalled).then(|| behind.to_owned())),
+        ("caught-up", lag.filter(|_| has_leader && !is_stalled).map(str::to_owned)),
         ("probation", status.probation(&app.member.summary()).filter(|_| status.healthy)),
         ("writes", why_writes_fail(app, status, audience)),
     ]
+}
+
+/// Clients take their endpoints from the list of members, and etcd is only healthy once its entry there is current.
+fn is_listed_wrongly(app: &App, status: &Status) -> bool {
+    let summary = app.member.summary();
+    let both = app.config.announcement.as_ref().zip(summary.members.get(&status.id));
+    both.is_some_and(|((name, urls), listed)| listed.name != *name || listed.client_urls != *urls)
 }
 
 fn why_writes_fail(app: &App, status: &Status, audience: Audience) -> Option<String> {
