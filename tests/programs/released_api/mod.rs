@@ -4,6 +4,7 @@ mod additions_0_2_0;
 mod additions_0_3_0;
 mod additions_0_4_0;
 mod additions_0_6_0;
+mod additions_0_7_0;
 mod examples_0_3_0;
 mod examples_2e5577c;
 mod examples_8871b12;
