@@ -99,7 +99,7 @@ def read_reports() -> dict[str, list[Row]]:
     """The rows below each heading, in the order of the README."""
     services = limit_of_services("etcd 3.7"), limit_of_services("Quorate")
     keep_alives = compared("network.md", "`cloud`: 2 ms, fsync 5 ms, 64 callers", "keep-alives per second there")
-    catch_up = "a member catches up with 1 GiB, beside 8 MiB/s of writes; four runs of etcd and five of Quorate"
+    catch_up = "a member catches up with 1 GiB, beside 8 MiB/s of writes"
     return {
         "Longer is better": [
             Row("writes per second", "embedded, 63 tasks", *compared("embedded.md", "put", "63")),
