@@ -8,7 +8,8 @@ every second round, that member is the leader. The first member is never killed,
 
 The run fails unless a watcher gets exactly the acknowledged changes, each list has exactly the objects of its resource version,
 and the peaks of memory and disk space in the last third of the time are those of the second third, within `TOLERANCE`.
-A checkpoint briefly adds the size of the state to the disk space. So a run can fail if it is too short for one in each third.
+A checkpoint briefly adds the size of the state to the disk space. So each third must have one, and the log of the load must be
+gone before the last third. With the defaults, a checkpoint is due about every 17 minutes.
 Needs root, kubeadm, kube-apiserver and ETCD_V3_DIR: see tests/README.md.
 """
 
@@ -222,7 +223,7 @@ def main():
     store.add_argument("--etcd", action="store_true", help="use the etcd in ETCD_V3_DIR, for a comparison")
     parser.add_argument("--objects", type=int, default=50_000, help="number of ConfigMaps (default: %(default)s)")
     parser.add_argument("--size", type=int, default=2048, metavar="BYTES", help="of the data of each (default: %(default)s)")
-    parser.add_argument("--minutes", type=float, default=30, help="after the load (default: %(default)s)")
+    parser.add_argument("--minutes", type=float, default=75, help="after the load (default: %(default)s)")
     parser.add_argument("--rate", type=float, default=50, help="changes per second (default: %(default)s)")
     parser.add_argument("--interval", type=float, default=60, metavar="SECONDS", help="between two kills (default: %(default)s)")
     parser.add_argument("--watch-cache", action="store_true", help="let the API server's cache serve the lists and the watch")
