@@ -7,9 +7,9 @@ Each round lists all objects in pages. It kills a member after a third of the pa
 every second round, that member is the leader. The first member is never killed, because a restart would hide a leak.
 
 The run fails unless a watcher gets exactly the acknowledged changes, each list has exactly the objects of its resource version,
-and the peaks of memory and disk space in the last third of the time are those of the second third, within `TOLERANCE`.
-A checkpoint briefly adds the size of the state to the disk space. So each third must have one, and the log of the load must be
-gone before the last third. With the defaults, a checkpoint is due about every 17 minutes.
+and the peaks of memory and disk space in the last third of the changes are those of the second third, within `TOLERANCE`.
+A member keeps two checkpoints and the log since the older one, so the disk space has its first full peak at the third checkpoint
+after the load. With the defaults, one is due about every 50,000 changes. A machine that is too slow for the rate takes longer.
 Needs root, kubeadm, kube-apiserver and ETCD_V3_DIR: see tests/README.md.
 """
 
@@ -121,8 +121,8 @@ class Observer:
 class Meter:
     """Measures the highest memory and disk space of a member, and the processor time of all."""
 
-    def __init__(self, members):
-        self.members, self.seconds, self.samples = members, {}, []
+    def __init__(self, members, writer):
+        self.members, self.writer, self.seconds, self.samples = members, writer, {}, []
 
     def sample(self):
         memory = 0
@@ -134,7 +134,8 @@ class Meter:
                 self.seconds[pid] = (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
                 memory = max(memory, int(fields[21]) * os.sysconf("SC_PAGE_SIZE"))
         disk = max(disk_use(member.data) for member in self.members)
-        self.samples.append({"memory": memory / MIB, "disk": disk / MIB, "processor": sum(self.seconds.values())})
+        changes = len(self.writer.events)
+        self.samples.append({"changes": changes, "memory": memory / MIB, "disk": disk / MIB, "processor": sum(self.seconds.values())})
 
     def run(self, stopped):
         while not stopped.wait(1):
@@ -142,8 +143,8 @@ class Meter:
 
     def summarize(self):
         """Prints the peaks. Returns the names of those that grew."""
-        third, (factor, increase), grown = len(self.samples) // 3, TOLERANCE, []
-        thirds = self.samples[:third], self.samples[third : 2 * third], self.samples[2 * third :]
+        end, (factor, increase), grown = self.samples[-1]["changes"] + 1, TOLERANCE, []
+        thirds = [[sample for sample in self.samples if 3 * sample["changes"] // end == number] for number in range(3)]
         print("\n| peak of a member, MiB | first third | second | last | allowed |\n| --- | ---: | ---: | ---: | ---: |")
         for name in ("memory", "disk"):
             peaks = [max(sample[name] for sample in part) for part in thirds]
@@ -178,7 +179,8 @@ def run(ctx, arguments, stopped):
     members = kubeadm.create_nodes(ctx, v3_directory() / "etcd" if arguments.etcd else os.path.abspath(arguments.quorate))
     kubeadm.form(ctx, members)
     plane = ControlPlane(ctx, members, *([] if arguments.watch_cache else ["--watch-cache-sizes=configmaps#0"]))
-    writer, meter, started = Writer(plane, arguments.size), Meter(members), time.monotonic()
+    writer = Writer(plane, arguments.size)
+    meter, started = Meter(members, writer), time.monotonic()
     writer.load(arguments.objects)
     meter.sample()
     loaded = meter.samples[0]["processor"]
@@ -186,8 +188,8 @@ def run(ctx, arguments, stopped):
 
     observer, threads, started = Observer(plane, writer), ThreadPoolExecutor(), time.monotonic()
     writing, measuring = threads.submit(writer.run, arguments.rate, stopped), threads.submit(meter.run, stopped)
-    end, rounds, leaders = started + arguments.minutes * 60, 0, 0
-    while time.monotonic() < end:
+    rounds, leaders = 0, 0
+    while len(writer.events) < arguments.minutes * 60 * arguments.rate:
         victim = choose_victim(ctx, members, rounds)
         leaders += victim.leads()
         version, listed = list_during_restart(ctx, plane, members, victim, arguments.objects)
@@ -200,8 +202,8 @@ def run(ctx, arguments, stopped):
         observer.expect_list(version, listed)
         rounds += 1
         now = ", ".join(f"{name} {value:.0f}" for name, value in meter.samples[-1].items())
-        print(f"minute {(time.monotonic() - started) / 60:.1f}: changes {len(writer.events)}, {now}", flush=True)
-        time.sleep(max(0, min(started + rounds * arguments.interval, end) - time.monotonic()))
+        print(f"minute {(time.monotonic() - started) / 60:.1f}: {now}", flush=True)
+        time.sleep(max(0, started + rounds * arguments.interval - time.monotonic()))
     stopped.set()
     writing.result()
     measuring.result()
@@ -223,7 +225,7 @@ def main():
     store.add_argument("--etcd", action="store_true", help="use the etcd in ETCD_V3_DIR, for a comparison")
     parser.add_argument("--objects", type=int, default=50_000, help="number of ConfigMaps (default: %(default)s)")
     parser.add_argument("--size", type=int, default=2048, metavar="BYTES", help="of the data of each (default: %(default)s)")
-    parser.add_argument("--minutes", type=float, default=75, help="after the load (default: %(default)s)")
+    parser.add_argument("--minutes", type=float, default=75, help="after the load, at the full rate (default: %(default)s)")
     parser.add_argument("--rate", type=float, default=50, help="changes per second (default: %(default)s)")
     parser.add_argument("--interval", type=float, default=60, metavar="SECONDS", help="between two kills (default: %(default)s)")
     parser.add_argument("--watch-cache", action="store_true", help="let the API server's cache serve the lists and the watch")
