@@ -52,5 +52,11 @@ libfuzzer_sys::fuzz_target!(|data: &[u8]| {
     if let Err(error) = stream.read_to_end(&mut response) {
         assert_ne!(error.kind(), std::io::ErrorKind::WouldBlock, "the server neither answers nor closes");
     }
-    assert!(response.is_empty() || response.starts_with(b"HTTP/1."), "an invalid response");
+    let valid = if data.starts_with(b"PRI * HTTP/2.0\r\n") {
+        // After its length, the first frame has the type SETTINGS, no flags and the stream 0 (RFC 9113, 3.4).
+        response.get(3..9) == Some(&[4, 0, 0, 0, 0, 0])
+    } else {
+        response.starts_with(b"HTTP/1.")
+    };
+    assert!(valid || response.is_empty(), "an invalid response: {}", response.escape_ascii());
 });
