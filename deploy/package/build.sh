@@ -4,11 +4,11 @@
 #
 #   deploy/package/build.sh
 #
-# PROFILE=dist adds link-time optimization, which takes much longer. PROFILE=pgo also adds profile-guided optimization: it builds a server
-# that records a profile, runs the benchmarks on it, and builds again. This needs rustup, and uses compiler flags from RUSTFLAGS, but not
-# those in cargo's configuration.
+# The default, PROFILE=pgo, makes the fastest programs: it builds a server that records a profile, runs the benchmarks on it, and builds
+# again. It uses compiler flags from RUSTFLAGS, but not those in cargo's configuration. It needs rustup's component llvm-tools, and without
+# that the default is PROFILE=dist, which has only link-time optimization. PROFILE=release has neither, and ends much sooner.
 #
-# To build only the programs in that way, and print their paths:
+# To build only the programs with a profile, and print their paths:
 #
 #   deploy/package/build.sh --pgo
 #
@@ -16,7 +16,7 @@
 #
 #   deploy/package/build.sh --target aarch64-unknown-linux-musl
 #
-# The benchmarks cannot run those programs, so PROFILE=pgo does not work for them.
+# The benchmarks cannot run those programs, so their default is PROFILE=dist, and PROFILE=pgo does not work.
 # Other targets use musl, because their programs must be static. With a static glibc, they would crash when they look
 # up a name on a host with another glibc. musl's slow allocator does not matter: src/bin/quorate.rs sets another one.
 set -euo pipefail
@@ -25,6 +25,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 host=$(rustc -vV | sed -n 's/^host: //p')
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 optimized=$target/$host/dist
+profdata=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
 
 commit=()
 if [ -e .git ]; then
@@ -65,21 +66,35 @@ END
     "${benchmark[@]}" --quorate "$1-with-secret" --rounds 1 --seconds 1 --v3 put1,put64,swap64,range64,put64-watched,pages,watchers,leases
 }
 
+# The compiler in the PATH need not be rustup's.
+install_profdata() { [ -x "$profdata" ] || { rustup component add llvm-tools >&2 && [ -x "$profdata" ]; }; }
+
+# best_profile TRIPLE
+best_profile() {
+    if [ "$1" != "$host" ]; then
+        echo dist
+    elif install_profdata; then
+        echo pgo
+    else
+        echo "build.sh: warning: without rustup's component llvm-tools, the programs will be slower" >&2
+        echo dist
+    fi
+}
+
 # Builds both programs into `optimized`.
 build_with_profile() {
-    local profiles=$target/profiles merge profile
-    merge=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
-    [ -x "$merge" ] || rustup component add llvm-tools || fail "needs rustup's component llvm-tools, or PROFILE=dist"
+    local profiles=$target/profiles profile
+    install_profdata || fail "needs rustup's component llvm-tools, or PROFILE=dist"
     # Old profiles do not match the new build.
     rm -rf "$profiles"
     mkdir -p "$profiles"
     # The counters are already in the libraries, so the last step needs no optimization. With counters, rustc keeps unused functions,
-    # and some of them call algorithms that our OpenSSL lacks.
+    # and some of them call algorithms that our OpenSSL lacks. The second build warns that the profile of `main` does not match.
     cargo_with_flag "-Cprofile-generate=$profiles" rustc --bin quorate -- -Copt-level=0 -Clink-arg=-Wl,--gc-sections
     mv "$optimized/quorate" "$profiles/quorate"
     train "$profiles/quorate"
 
-    "$merge" merge --output "$profiles/merged" "$profiles"/*.profraw
+    "$profdata" merge --output "$profiles/merged" "$profiles"/*.profraw
     # The name contains a checksum, because cargo only rebuilds when the flag changes, not when the file does.
     profile=$profiles/$(sha256sum "$profiles/merged" | cut -c 1-16).profdata
     mv "$profiles/merged" "$profile"
@@ -88,7 +103,7 @@ build_with_profile() {
 
 # build_packages TRIPLE
 build_packages() {
-    local triple=$1 profile=${PROFILE:-release} arch programs native
+    local triple=$1 profile=${PROFILE:-$(best_profile "$1")} arch programs native
     case $triple in
         x86_64-*) arch=amd64 ;;
         aarch64-*) arch=arm64 ;;
