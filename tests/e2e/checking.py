@@ -74,6 +74,8 @@ BRIDGE = "bridge"  # the addresses of `Hosts`
 MOUNTS = "mounts"  # it mounts a disk, or copies all mounts into a namespace and so keeps them alive
 # A check that measures a short time runs only beside others of this kind.
 QUIET = "quiet"
+# A check that takes nearly all processor time runs beside no other.
+ALONE = "alone"
 
 
 @dataclass(frozen=True)

@@ -3,7 +3,7 @@
 import time
 
 import gateway
-from checking import PROCESSOR, check, expect, expect_equal
+from checking import ALONE, check, expect, expect_equal
 from cluster import free_port
 from fleet import Fleet, wait_for
 from programs import start, v3_directory
@@ -29,20 +29,20 @@ def start_at_once(ctx, members, flags=()):
     expect_equal(len(fleet.listed()), members, "the number of members")
 
 
-@check("large-fleet-starts-at-once", timeout=500, needs=[PROCESSOR], slow=True)
+@check("large-fleet-starts-at-once", timeout=500, needs=[ALONE], slow=True)
 def with_default_settings(ctx):
     """The machines beyond the limit forward their clients."""
     start_at_once(ctx, members=16)
 
 
-@check("large-fleet-with-data-on-each-machine", timeout=500, needs=[PROCESSOR], slow=True)
+@check("large-fleet-with-data-on-each-machine", timeout=500, needs=[ALONE], slow=True)
 def with_data_everywhere(ctx):
     """Each member shakes hands with all others. They share one processor here, so they get ten times the usual timeouts."""
     timeouts = ("-election-timeout", 10_000, "-heartbeat-interval", 1000)
     start_at_once(ctx, members=MACHINES, flags=("-cluster-max-members", MACHINES, *timeouts))
 
 
-@check("large-load-and-a-distant-standby", timeout=300, needs=[PROCESSOR], slow=True)
+@check("large-load-and-a-distant-standby", timeout=300, needs=[ALONE], slow=True)
 def distant_standby(ctx):
     """The standby always lacks the entries of a round trip of 150 ms. It still gets the vote of a dead machine."""
     fleet = Fleet(ctx, vote_delay=None)

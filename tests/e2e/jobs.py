@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from checking import QUIET
+from checking import ALONE, QUIET
 
 
 @dataclass
@@ -20,6 +20,8 @@ class Job:
 
 
 def may_start(job, running):
+    if any(ALONE in job.needs | other.needs for other in running):
+        return False
     if any((QUIET in other.needs) != (QUIET in job.needs) for other in running):
         return False
     return not any((job.needs & other.needs) - {QUIET} for other in running)
