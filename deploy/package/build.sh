@@ -8,7 +8,7 @@
 # again. It uses compiler flags from RUSTFLAGS, but not those in cargo's configuration. It needs rustup's component llvm-tools, and without
 # that the default is PROFILE=dist, which has only link-time optimization. PROFILE=release has neither, and ends much sooner.
 #
-# To build only the programs with a profile, and print their paths:
+# To build only the programs, as PROFILE=pgo does, and print their paths:
 #
 #   deploy/package/build.sh --pgo
 #
