@@ -192,8 +192,9 @@ impl Verifier {
     /// # Errors
     /// The reason why it does not answer.
     pub(super) async fn report(&self) -> Result<MemberConnection, String> {
-        let (listed, all) = (self.addresses.borrow().listed.clone(), self.urls());
-        let others: Vec<_> = all.into_iter().filter(|url| !listed.contains(url)).collect();
+        // A statement of its own releases the lock, which `urls` takes again.
+        let listed = self.addresses.borrow().listed.clone();
+        let others: Vec<_> = self.urls().into_iter().filter(|url| !listed.contains(url)).collect();
         let reason = match self.ask(&listed, true).await {
             Ok(found) => return Ok(found),
             Err(reason) => reason,

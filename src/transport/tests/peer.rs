@@ -91,3 +91,22 @@ async fn urgent_messages_pass_data_with_one_stream_and_with_two() {
     send_both();
     assert_eq!([Lane::Data, Lane::Urgent].map(sent_on), [["data"], ["urgent"]]);
 }
+
+/// A second read lock in one thread would wait behind a writer, which waits for the first.
+#[test]
+fn new_hints_from_another_thread_do_not_block_a_survey() {
+    let peer = peer();
+    let (done, ended) = std::sync::mpsc::channel();
+    let verifier = peer.verifier.clone();
+    std::thread::spawn(move || {
+        for _ in 0..100_000 {
+            assert!(verifier.report().now_or_never().is_some_and(|report| report.is_err()));
+        }
+        done.send(()).unwrap();
+    });
+    let verifier = Arc::downgrade(&peer.verifier);
+    std::thread::spawn(move || {
+        while verifier.upgrade().map(|it| it.set_addresses(|addresses| addresses.hints.clear())).is_some() {}
+    });
+    ended.recv_timeout(Duration::from_secs(60)).expect("the surveys end");
+}
