@@ -251,8 +251,10 @@ async fn report_start(
     machine: SharedMachine,
 ) -> Systemd {
     loop {
+        // The agent sets the phase while it has locked the machine, so this task must not hold both locks.
+        let text = phase.borrow_and_update().clone();
+        let readiness = machine.lock().readiness();
         // The phase is empty until the member listens for clients.
-        let (text, readiness) = (phase.borrow_and_update().clone(), machine.lock().readiness());
         if !text.is_empty() {
             systemd.update(&text, readiness, Duration::ZERO);
         }
