@@ -116,6 +116,8 @@ impl Clients {
         self.servers.stop.store(true, Ordering::Relaxed);
         let mut summary = String::new();
         let counters: Vec<u64> = self.writers.into_iter().map(|writer| writer.join().unwrap()).collect();
+        // A producer may still be adding its last item, so the queue is read after its end.
+        let products: Vec<_> = self.producers.into_iter().map(|producer| producer.join().unwrap()).collect();
         let mut client = Client::new(&self.servers);
 
         let queue = client.read("/v2/keys/load/queue?sorted=true&quorum=true").json();
@@ -126,13 +128,13 @@ impl Clients {
             .map(|node| (text(&node["key"]), text(&node["value"])))
             .collect();
         let mut produced = 0;
-        for producer in self.producers {
-            let acknowledged = producer.join().unwrap();
+        for acknowledged in products {
             assert!(acknowledged.is_sorted(), "the keys of a queue increase");
             produced += acknowledged.len();
-            for (key, value) in acknowledged {
-                let found: Vec<_> = items.iter().filter(|(_, found)| *found == value).collect();
-                assert_eq!(found, [&(key.as_str(), value.as_str())], "an item was lost or repeated");
+            for (key, value) in &acknowledged {
+                let found: Vec<_> = items.iter().filter(|(_, found)| found == value).collect();
+                let (item, last) = ((key.as_str(), value.as_str()), acknowledged.last());
+                assert_eq!(found, [&item], "an item was lost or repeated; the last one is {last:?}");
             }
         }
         let heartbeats: u64 = self.services.into_iter().map(|service| service.join().unwrap()).sum();
