@@ -38,8 +38,6 @@ pub struct Status {
     pub has_lost_token: bool,
     /// The names and peer URLs of the voters that this member waits for, if it has found no quorum.
     pub awaited_voters: Vec<String>,
-    /// The name of the member with the newest log, if the cluster could only continue with a recovery.
-    pub survivor: Option<String>,
     /// The state of the disk that holds the log.
     pub disk: DiskHealth,
     /// Time since the thread that runs Raft last did anything. It runs at least with each heartbeat.
@@ -157,8 +155,6 @@ pub struct Traffic {
     pub received: Appends,
     /// Messages with log entries that this member has sent as the leader.
     pub sent: Appends,
-    /// By how much the wall clock of this member was ahead of that of its last leader. 0 if they agreed.
-    pub clock_ahead_seconds: i64,
 }
 
 /// Statistics of the messages exchanged with one other member since it was added.

@@ -1,7 +1,7 @@
 //! The parameters of reads and watches, and the state that they read.
 
 use crate::auth::{Auth, Tokens};
-use crate::replica::{Founding, Healing, Lineage, LogPosition, Migration, RaisedAlarm, TenantLimits};
+use crate::replica::{Healing, Migration, RaisedAlarm, TenantLimits};
 use crate::store::{ClusterTime, Event, Key, Store};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -95,21 +95,11 @@ pub struct Summary {
     pub healing: Option<Healing>,
     /// The revision before and after the last recovery.
     pub skipped: (i64, i64),
-    /// The term of the last applied entry.
-    pub applied_term: u64,
-    /// See [`Self::lineage`].
-    pub foundings: Arc<Vec<Founding>>,
     /// The members as the state has them, with their incarnations.
     pub member_infos: Arc<BTreeMap<u64, crate::replica::MemberInfo>>,
 }
 
 impl Summary {
-    /// Returns what tells the history of this state from others.
-    #[must_use]
-    pub fn lineage(&self) -> Lineage {
-        Lineage::new(&self.foundings, LogPosition { index: self.raft_index, term: self.applied_term })
-    }
-
     /// Creates the summary of a store, without users and roles.
     #[must_use]
     pub fn of(store: &Store, raft_index: u64, raft_term: u64, members: Arc<BTreeMap<u64, Member>>) -> Self {
@@ -132,8 +122,6 @@ impl Summary {
             pairs: store.pair_count(),
             raft_index,
             raft_term,
-            applied_term: 0,
-            foundings: Arc::default(),
             members,
             auth: Arc::default(),
             tokens: None,

@@ -182,9 +182,11 @@ pub(crate) fn document(app: &App) -> Bytes {
     let ready_standbys = status.reserve.filter(|_| heals).map(|reserve| reserve.standbys);
     let wastes_a_standby = healing.size == 2 && ready_standbys.is_some_and(|count| count > 0);
     let leftovers = app.member.leftovers();
-    let has_wrong_clock = traffic.clock_ahead_seconds != 0 && ![0, status.id].contains(&status.leader);
+    let survivor = app.member.survivor(&status);
+    let clock_ahead_seconds = app.member.clock_ahead_seconds();
+    let has_wrong_clock = clock_ahead_seconds != 0 && ![0, status.id].contains(&status.leader);
     let mistakes = [
-        has_wrong_clock.then(|| advice::of_clock(&status.name, traffic.clock_ahead_seconds)),
+        has_wrong_clock.then(|| advice::of_clock(&status.name, clock_ahead_seconds)),
         leftovers.has_flag.then_some(advice::FLAG_LEFT_OVER),
         wastes_a_standby.then_some(advice::TWO_VOTERS),
         app.member.ignores_token().then_some(advice::TOKEN_IGNORED),
@@ -220,7 +222,7 @@ pub(crate) fn document(app: &App) -> Bytes {
             .and_then(|outlook| outlook.safety)
             .is_some_and(|safety| safety.is_repairing),
         awaited_voters: &status.awaited_voters,
-        survivor: status.survivor.as_deref(),
+        survivor: survivor.as_deref(),
         token_lost: status.has_lost_token,
         index: state.index,
         keys: state.nodes,

@@ -11,14 +11,18 @@
 use super::input::DriverInput;
 use crate::auth::Auth;
 use crate::member::{BackendError, Summary, View};
+use crate::replica::{Founding, Lineage, LogPosition, State};
 use arc_swap::{ArcSwap, ArcSwapOption};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::mpsc::{self, error::TrySendError};
 use tokio::sync::oneshot;
 
 pub(crate) struct Published {
     summary: ArcSwap<Summary>,
+    /// The foundings and the applied position, which are never older than the summary. Programs may build a
+    /// [`Summary`] from its fields, so it cannot get further ones.
+    lineage: Mutex<(Arc<Vec<Founding>>, LogPosition)>,
     /// `None` if the driver has withdrawn it for a batch.
     view: ArcSwapOption<View>,
     /// Whether there was a reader since the last call of [`Self::take_was_read`].
@@ -30,6 +34,7 @@ impl Published {
     pub(crate) fn new(view: View, driver: mpsc::Sender<DriverInput>) -> Arc<Self> {
         Arc::new(Self {
             summary: ArcSwap::new(Arc::clone(&view.summary)),
+            lineage: Mutex::default(),
             view: ArcSwapOption::from_pointee(view),
             was_read: AtomicBool::new(false),
             driver,
@@ -38,6 +43,11 @@ impl Published {
 
     pub(crate) fn summary(&self) -> Arc<Summary> {
         self.summary.load_full()
+    }
+
+    pub(crate) fn lineage(&self) -> Lineage {
+        let (foundings, applied) = self.lineage.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        Lineage::new(&foundings, applied)
     }
 
     /// Returns the users and roles if this revision is not the published one.
@@ -113,6 +123,12 @@ impl Published {
     /// For the driver: returns whether there was a reader since the last call.
     pub(crate) fn take_was_read(&self) -> bool {
         self.was_read.load(Ordering::Relaxed) && self.was_read.swap(false, Ordering::Relaxed)
+    }
+
+    /// For the driver: publishes the lineage of a state, before the state itself.
+    pub(crate) fn set_lineage(&self, state: &State) {
+        *self.lineage.lock().unwrap_or_else(PoisonError::into_inner) =
+            (Arc::clone(&state.foundings), state.applied);
     }
 
     /// For the driver: publishes a state and its summary.

@@ -25,8 +25,6 @@ pub(crate) fn summary_of(state: &State, term: u64, members: Arc<BTreeMap<u64, Me
         is_founding: state.enabled_version == 0,
         healing: state.healing,
         skipped: state.skipped,
-        applied_term: state.applied.term,
-        foundings: Arc::clone(&state.foundings),
         ..summary
     }
 }

@@ -7,6 +7,7 @@ use crate::member::metrics::Metrics;
 use crate::member::stats::{write_alarms, write_disk_state, write_v3_metrics};
 use crate::member::status::{Alarm, Status, Traffic};
 use crate::member::view::{ClockReading, Summary};
+use crate::replica::Lineage;
 use crate::store::ClusterTime;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,6 +17,11 @@ impl Handle {
     /// Returns statistics of the state that this member has applied.
     pub fn summary(&self) -> Arc<Summary> {
         self.running().map(|running| running.published.summary()).unwrap_or_default()
+    }
+
+    /// Returns what tells the history of the applied state from others.
+    pub fn lineage(&self) -> Lineage {
+        self.running().map(|running| running.published.lineage()).unwrap_or_default()
     }
 
     /// Like [`Self::summary`], but only if some user has a rate.
@@ -61,14 +67,23 @@ impl Handle {
             has_lost_token: self.0.has_lost_token.load(Ordering::Relaxed),
             ..known.status.clone()
         };
-        if status.reserve.is_none() && !status.healthy {
-            let lost = running.alarms.lost_quorum.load();
-            status.awaited_voters.clone_from(&lost.awaited_voters);
-            status.survivor.clone_from(&lost.survivor);
+        if may_lack_quorum(&status) {
+            status.awaited_voters.clone_from(&running.alarms.lost_quorum.load().awaited_voters);
         }
         status.alarms.extend(running.alarms.all().filter_map(|(alarm, active)| active.then_some(alarm)));
         status.alarms.extend((!status.raised.is_empty()).then_some(Alarm::Raised));
         status
+    }
+
+    /// The name of the member with the newest log, if a member with this status could only continue with a recovery.
+    pub(crate) fn survivor(&self, status: &Status) -> Option<String> {
+        let running = self.running().ok().filter(|_| may_lack_quorum(status))?;
+        running.alarms.lost_quorum.load().survivor.clone()
+    }
+
+    /// By how much the wall clock of this member was ahead of that of its last leader. 0 if they agreed.
+    pub(crate) fn clock_ahead_seconds(&self) -> i64 {
+        self.running().map_or(0, |running| running.peers.clocks().seconds_ahead())
     }
 
     pub(crate) fn set_token_lost(&self, is_lost: bool) {
@@ -151,4 +166,9 @@ impl Handle {
         let of_cluster = [(Alarm::WritesRefused, refused), (Alarm::Raised, raised)];
         write_alarms(metrics, running.alarms.all().chain(of_cluster));
     }
+}
+
+/// Whether the last survey without a leader still describes the cluster.
+fn may_lack_quorum(status: &Status) -> bool {
+    status.reserve.is_none() && !status.healthy
 }

@@ -172,7 +172,6 @@ impl Peers {
             peers: stats.into_iter().map(|(id, stats)| (id, traffic_of(&stats))).collect(),
             received: self.received.appends(),
             sent: self.sent.appends(),
-            clock_ahead_seconds: self.clocks.seconds_ahead(),
         }
     }
 

@@ -257,7 +257,7 @@ impl Agent {
             followers.flat_map(|member| member.peer_urls.clone()).collect()
         });
         Event::Woke(Some(OwnState {
-            lineage: summary.lineage(),
+            lineage: handle.lineage(),
             followers,
             leader_contact: status.leader_contact,
             is_on_probation: status.is_on_probation,

@@ -159,7 +159,7 @@ impl Doorway {
         decide(&Door {
             cluster: status.cluster_id,
             id: status.id,
-            lineage: summary.lineage(),
+            lineage: self.handle.lineage(),
             members: &summary.member_infos,
             healing: summary.healing,
             enabled_version: summary.enabled_version,

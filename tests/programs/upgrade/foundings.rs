@@ -61,7 +61,9 @@ async fn start(data_dir: &Path) -> Server {
 
 /// For each founding of a member: whether it is a recovery.
 fn foundings(server: &Server) -> Vec<bool> {
-    server.handle().summary().foundings.iter().map(|founding| founding.is_recovery).collect()
+    let lineage = serde_json::to_value(server.handle().lineage()).unwrap();
+    let foundings = lineage["foundings"].as_array().unwrap();
+    foundings.iter().map(|founding| founding["is_recovery"].as_bool().unwrap()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]
