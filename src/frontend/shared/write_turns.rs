@@ -17,9 +17,10 @@ pub(crate) const SMALL_WRITE_BYTES: usize = 2048;
 const VISITS: Limits = Limits { connection: 200_000, address: 300_000, all: 400_000 };
 const SMALL_WRITE_VISITS: usize = 1000;
 
-/// Bounds of the pause after a write that takes the whole share of its connection.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// The least time that a write needs to visit the whole share of its connection.
+const SHARE_TIME: Duration = Duration::from_millis(10);
+/// The longest pause after such a write.
+const PAUSE_MAX: Duration = Duration::from_secs(3);
 
 /// A write that gets no turn in this time is refused.
 const WAIT_MAX: Duration = Duration::from_secs(30);
@@ -62,16 +63,23 @@ impl WriteTurns {
     }
 }
 
+/// How long the next slow write waits after one with this number of `visits`, whose client waited for `elapsed`.
+///
+/// A slow write stops all commits twice: the leader applies it and answers, and only then do the followers apply it.
+/// The pause covers their part, and then leaves half of the time to other writes. If it were shorter, the leader
+/// would measure nothing but long round trips, and hand over.
+fn pause_after(visits: usize, elapsed: Duration) -> Duration {
+    // The client may have given up while the core still has its write.
+    let expected = SHARE_TIME.saturating_mul(u32::try_from(visits / VISITS.connection).unwrap_or(u32::MAX));
+    elapsed.max(expected).saturating_mul(3).min(PAUSE_MAX)
+}
+
 impl Drop for Turn {
-    /// After a slow write, the next one waits for as long again. So they get half of the core's time.
     fn drop(&mut self) {
         let Some(share) = self.visits.take().filter(|share| share.amount() >= VISITS.connection) else {
             return;
         };
-        // The client may have given up while the core still has its write.
-        let expected =
-            PAUSE_MIN.saturating_mul(u32::try_from(share.amount() / VISITS.connection).unwrap_or(u32::MAX));
-        let pause = self.since.elapsed().max(expected).min(PAUSE_MAX);
+        let pause = pause_after(share.amount(), self.since.elapsed());
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
                 tokio::time::sleep(pause).await;
@@ -93,4 +101,17 @@ async fn slow_writes_run_one_at_a_time_with_pauses_and_delay_no_others() {
     drop(slow);
     assert!(turns.take(client(2), 100, 2_000_000).now_or_never().is_none(), "a pause follows");
     turns.take(client(2), 100, 2_000_000).await.unwrap();
+}
+
+#[cfg(test)]
+#[test]
+fn a_pause_covers_the_work_of_the_followers_and_as_much_time_as_all_members_took() {
+    for (case, visits, elapsed_ms, pause_ms) in [
+        ("a slow processor", 2_000_000, 250, 750),
+        ("a client that gives up", 2_000_000, 1, 300),
+        ("one share", 200_000, 1, 30),
+        ("an outage", 200_000, 7_000, 3_000),
+    ] {
+        assert_eq!(pause_after(visits, Duration::from_millis(elapsed_ms)).as_millis(), pause_ms, "{case}");
+    }
 }
