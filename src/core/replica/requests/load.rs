@@ -19,7 +19,7 @@ use std::time::Duration;
 const RUNNING_MAX: usize = 4096;
 
 /// The lowest limit. So few keep-alives are too little work to cause a lag.
-const RUNNING_MIN: usize = 512;
+pub(crate) const RUNNING_MIN: usize = 512;
 
 /// For how many election timeouts a lag lowers the limit.
 const BUSY_TIMEOUTS: u32 = 5;

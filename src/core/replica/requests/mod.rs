@@ -8,7 +8,7 @@ mod answers;
 mod backlog;
 pub(crate) mod batcher;
 mod inquiry;
-mod load;
+pub(crate) mod load;
 mod pending;
 pub(crate) mod read_index;
 mod reads;

@@ -9,6 +9,7 @@
 //! while the disks hang, or that of a revoked lease at a member that is far behind. The answers behind it
 //! must not wait for long, or their client gives up leases that are alive. So the caller lets them overtake.
 
+use crate::replica::requests::load::RUNNING_MIN;
 use slab::Slab;
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -20,8 +21,13 @@ const REPEATED_AFTER: Duration = Duration::from_millis(500);
 ///
 /// After a slow renewal, these are repetitions, and the client has its answer now. Their renewal would take the time
 /// from leases that still wait, also at other members. It begins while at least half of the `ttl` is left.
-pub fn pause_after_renewal(took: Duration, ttl: Duration) -> Duration {
-    if took < REPEATED_AFTER { Duration::ZERO } else { (took * 4).min((ttl / 2).saturating_sub(took)) }
+///
+/// No lease waits for another one if the cluster has so few `leases` that all can be renewed at once.
+pub fn pause_after_renewal(took: Duration, ttl: Duration, leases: usize) -> Duration {
+    if took < REPEATED_AFTER || leases < RUNNING_MIN {
+        return Duration::ZERO;
+    }
+    (took * 4).min((ttl / 2).saturating_sub(took))
 }
 
 /// Keep-alives in the order of their answers `A`.
@@ -183,7 +189,15 @@ fn only_a_slow_renewal_is_followed_by_a_pause_which_ends_within_half_of_the_ttl(
     let cases =
         [(499, 10, 0), (500, 10, 2_000), (2_000, 10, 3_000), (6_000, 10, 0), (600, 2, 400), (600, 0, 0)];
     for (took_ms, ttl, pause_ms) in cases {
-        let pause = pause_after_renewal(Duration::from_millis(took_ms), Duration::from_secs(ttl));
+        let pause =
+            pause_after_renewal(Duration::from_millis(took_ms), Duration::from_secs(ttl), RUNNING_MIN);
         assert_eq!(pause.as_millis(), pause_ms, "{took_ms} ms, TTL {ttl}");
     }
+}
+
+#[cfg(test)]
+#[test]
+fn a_few_leases_are_renewed_without_a_pause() {
+    let pause = pause_after_renewal(Duration::from_secs(1), Duration::from_secs(600), RUNNING_MIN - 1);
+    assert_eq!(pause, Duration::ZERO);
 }

@@ -249,10 +249,11 @@ impl Fleet {
     /// Returns whether a service has waited for this answer.
     fn on_answer(&mut self, token: Token, succeeded: bool, now: u64) -> bool {
         let Some(number) = self.running.remove(&token) else { return false };
+        let leases = self.services.len();
         let service = &mut self.services[number];
         let took = Duration::from_millis(now - service.running_since.take().expect("a renewal runs"));
         if succeeded && service.has_next && service.answered_at.is_some() {
-            let pause = pause_after_renewal(took, Duration::from_millis(service.ttl_ms));
+            let pause = pause_after_renewal(took, Duration::from_millis(service.ttl_ms), leases);
             service.pauses_until = now + pause.as_millis() as u64;
         }
         service.has_next |= !succeeded || service.habit == Habit::Floods;
