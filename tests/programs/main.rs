@@ -14,6 +14,7 @@ mod embedding;
 mod etcdctl_compare;
 mod health;
 mod import;
+mod locks;
 mod memory;
 mod migration;
 mod proxies;

@@ -74,9 +74,17 @@ async fn run(context: &Context<'_>) -> Result<(), Failure> {
         }
         (acquired, None) => acquired,
     };
-    // Fails if others are waiting.
-    let _ = client.delete(dir, &DeleteOptions { dir: true, ..DeleteOptions::default() }).await;
+    remove_empty_directory(&client, dir).await;
     outcome
+}
+
+/// Reads the key first, because a v2 delete with `dir=true` also deletes a value.
+async fn remove_empty_directory(client: &Client, dir: &str) {
+    let found = client.get(dir, &GetOptions { quorum: Some(true), ..GetOptions::default() }).await;
+    if found.is_ok_and(|found| found.node.dir && found.node.nodes.is_empty()) {
+        // Fails if another process has begun to wait.
+        let _ = client.delete(dir, &DeleteOptions { dir: true, ..DeleteOptions::default() }).await;
+    }
 }
 
 struct Queue<'a> {
