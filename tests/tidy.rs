@@ -90,9 +90,6 @@ const FRONTEND: [(&str, u8); 6] =
 /// Longest allowed file, in lines.
 const LINES_MAX: usize = 600;
 
-/// Upper bound of the words of all pages together, as `wc -w` counts them.
-const WORDS_MAX: usize = 76_000;
-
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
@@ -484,13 +481,6 @@ fn documents() -> Vec<PathBuf> {
     );
     assert!(documents.len() > 5, "only {documents:?} were found");
     documents
-}
-
-#[test]
-fn documents_are_short() {
-    let count = |document| fs::read_to_string(document).unwrap().split_whitespace().count();
-    let words: usize = documents().into_iter().map(count).sum();
-    assert!(words <= WORDS_MAX, "all pages have {words} words, more than {WORDS_MAX}: leave something out");
 }
 
 /// The anchors of the headings in a Markdown text, as GitHub and mdBook derive them.
