@@ -139,6 +139,10 @@ mod url;
 mod v2_client;
 #[cfg(feature = "v3")]
 mod v3_client;
+#[cfg(test)]
+#[path = "../tests/support/wait.rs"]
+#[allow(dead_code, unreachable_pub, reason = "shared with the integration tests")]
+mod wait;
 
 use quorate_core::{auth, fleet, replica, store, strict};
 

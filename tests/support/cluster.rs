@@ -1,14 +1,11 @@
 //! A cluster whose members run inside the test's process.
 
-use super::process::free_port;
+use super::process::{LONG_ELECTION_TIMEOUT, free_port};
+use super::wait::{eventually, wait_for};
 use quorate::internals::member::Handle;
 use quorate::{Config, Server, StartError};
 use std::path::Path;
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
-
-/// Limits every wait for a cluster without faults.
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct Member {
     pub id: u64,
@@ -29,10 +26,12 @@ pub fn configs(dir: &Path, size: usize) -> Vec<Config> {
     let name = |at: usize| format!("m{at}");
     let config = |at: usize| {
         let (client, peer) = ports[at];
-        Config::new(name(at), dir.join(name(at)))
+        let mut config = Config::new(name(at), dir.join(name(at)))
             .client_url(("127.0.0.1", client))
             .peer_url(("127.0.0.1", peer))
-            .initial_cluster((0..size).map(|at| (name(at), ("127.0.0.1", ports[at].1))))
+            .initial_cluster((0..size).map(|at| (name(at), ("127.0.0.1", ports[at].1))));
+        config.election_timeout = LONG_ELECTION_TIMEOUT;
+        config
     };
     (0..size).map(config).collect()
 }
@@ -40,9 +39,15 @@ pub fn configs(dir: &Path, size: usize) -> Vec<Config> {
 impl Cluster {
     /// Starts the members and waits until all of them accept writes.
     pub async fn start(size: usize) -> Self {
+        Self::start_with(size, |_| {}).await
+    }
+
+    /// Like [`Self::start`]. First, `adjust` can change the configuration of each member.
+    pub async fn start_with(size: usize, adjust: impl FnMut(&mut Config)) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let configs = configs(dir.path(), size).into_iter();
-        let members = configs.map(|config| Member { id: 0, config, server: None }).collect();
+        let mut configs = configs(dir.path(), size);
+        configs.iter_mut().for_each(adjust);
+        let members = configs.into_iter().map(|config| Member { id: 0, config, server: None }).collect();
         let mut cluster = Self { members, id: 0, _dir: dir };
         cluster.start_all().await;
         cluster.check("start").await;
@@ -76,11 +81,8 @@ impl Cluster {
 
     /// Waits until a member raises any alarm.
     pub async fn wait_for_alarm(&self, at: usize) {
-        let started = Instant::now();
-        while self.handle(at).status().alarms.is_empty() {
-            assert!(started.elapsed() < TIMEOUT, "member {at} has no alarm");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let has_alarm = async || !self.handle(at).status().alarms.is_empty();
+        eventually(&format!("an alarm of member {at}"), has_alarm).await;
     }
 
     pub fn handle(&self, at: usize) -> Handle {
@@ -89,18 +91,11 @@ impl Cluster {
 
     /// Waits until there is a leader, and returns its position in `members`.
     pub async fn leader(&self) -> usize {
-        let started = Instant::now();
-        loop {
-            let is_leader = |at: &usize| {
-                let status = self.members[*at].server.as_ref().map(|server| server.handle().status());
-                status.is_some_and(|status| status.leader == status.id)
-            };
-            if let Some(at) = (0..self.members.len()).find(is_leader) {
-                return at;
-            }
-            assert!(started.elapsed() < TIMEOUT, "there is no leader");
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
+        let is_leader = |at: &usize| {
+            let status = self.members[*at].server.as_ref().map(|server| server.handle().status());
+            status.is_some_and(|status| status.leader == status.id)
+        };
+        eventually("a leader", async || (0..self.members.len()).find(is_leader)).await
     }
 
     /// The highest commit index and the highest term of all members.
@@ -116,11 +111,8 @@ impl Cluster {
             (0..self.members.len()).filter(|at| self.members[*at].server.is_some()).collect();
         for at in running.iter().copied() {
             let (handle, key) = (self.handle(at), format!("/check/{at}"));
-            let started = Instant::now();
-            while let Err(error) = handle.set(&key, after.to_owned(), None).await {
-                assert!(started.elapsed() < TIMEOUT, "member {at} refuses writes after {after}: {error}");
-                tokio::time::sleep(Duration::from_millis(50)).await;
-            }
+            let write = async || handle.set(&key, after.to_owned(), None).await;
+            eventually(&format!("a write on member {at} after {after}"), write).await;
             let alarms = handle.status().alarms;
             assert!(alarms.is_empty(), "member {at} has alarms after {after}: {alarms:?}");
         }
@@ -154,12 +146,12 @@ impl Member {
     }
 
     pub async fn start(&mut self) -> Result<(), StartError> {
-        self.server = Some(Server::start(self.config.clone()).await?);
+        self.server = Some(wait_for("the start of a member", Server::start(self.config.clone())).await?);
         Ok(())
     }
 
     pub async fn stop(&mut self) {
         let server = self.server.take().expect("the member is running");
-        server.shutdown().await.expect("the member stops without an error");
+        wait_for("a shutdown", server.shutdown()).await.expect("the member stops without an error");
     }
 }

@@ -3,11 +3,10 @@
 //! An HTTP library would refuse to send many of the requests that the tests need, and would
 //! normalize the responses.
 
+use super::wait::{HANG, wait_until};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
-
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A request. `Host` and `Content-Length` are added when it is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -199,7 +198,7 @@ pub struct Connection {
 
 impl Connection {
     pub fn new(server: SocketAddr) -> Self {
-        Self::with_timeout(server, DEFAULT_TIMEOUT)
+        Self::with_timeout(server, HANG)
     }
 
     /// `timeout` limits connecting, and the time without any received bytes. Large responses may take
@@ -238,24 +237,15 @@ impl Connection {
 
     /// Removes a member from the cluster.
     ///
-    /// Retries for 10 seconds if the remaining voters are no quorum: a voter does not count if a busy
+    /// Retries while the remaining voters are no quorum: a voter does not count if a busy
     /// machine delayed its messages for an election timeout.
     pub fn remove_member(&mut self, id: &str) {
-        let started = Instant::now();
-        loop {
+        wait_until("a quorum of the remaining voters", || {
             let removed = self.request(&Request::new("DELETE", format!("/v2/members/{id}"))).unwrap();
-            if removed.status == 204 {
-                return;
-            }
-            let text = removed.text();
-            let may_retry = text.contains("not enough started members");
-            assert!(
-                may_retry && started.elapsed() < Duration::from_secs(10),
-                "status {}: {text}",
-                removed.status
-            );
-            std::thread::sleep(Duration::from_millis(100));
-        }
+            let (status, text) = (removed.status, removed.text());
+            assert!(status == 204 || text.contains("not enough started members"), "status {status}: {text}");
+            status == 204
+        });
     }
 
     pub fn send(&mut self, request: &Request) -> io::Result<()> {

@@ -6,16 +6,14 @@
 //! acknowledged number, and at most the last requested one.
 
 use super::http::Connection;
+use super::wait::{HANG, wait_until};
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
-
-/// Short, so that a client soon tries another member.
-const TIMEOUT: Duration = Duration::from_millis(400);
+use std::time::Duration;
 
 /// Number of keys that one client writes in turn.
 const KEYS: u64 = 24;
@@ -30,20 +28,26 @@ struct Known {
 struct Shared {
     stop: AtomicBool,
     paused: AtomicBool,
+    acknowledged: AtomicU64,
     known: Mutex<BTreeMap<String, Known>>,
 }
 
 pub struct Load {
     shared: Arc<Shared>,
-    clients: Vec<JoinHandle<u64>>,
+    clients: Vec<JoinHandle<()>>,
 }
 
 impl Load {
     pub fn start(members: &[SocketAddr], clients: u64) -> Load {
+        Self::start_with_timeout(members, clients, HANG)
+    }
+
+    /// For members that freeze: a client tries the next member after `timeout`.
+    pub fn start_with_timeout(members: &[SocketAddr], clients: u64, timeout: Duration) -> Load {
         let shared = Arc::new(Shared::default());
         let client = |number| {
             let (shared, members) = (Arc::clone(&shared), members.to_vec());
-            std::thread::spawn(move || client(&shared, &members, number))
+            std::thread::spawn(move || client(&shared, &members, number, timeout))
         };
         let clients = (0..clients).map(client).collect();
         Load { shared, clients }
@@ -57,7 +61,15 @@ impl Load {
     /// Stops the clients and returns the number of acknowledged writes.
     pub fn stop(self) -> u64 {
         self.shared.stop.store(true, Ordering::Relaxed);
-        self.clients.into_iter().map(|client| client.join().unwrap()).sum()
+        for client in self.clients {
+            client.join().unwrap();
+        }
+        self.shared.acknowledged.load(Ordering::Relaxed)
+    }
+
+    /// The number of acknowledged writes so far.
+    pub fn acknowledged(&self) -> u64 {
+        self.shared.acknowledged.load(Ordering::Relaxed)
     }
 
     fn known(&self) -> BTreeMap<String, Known> {
@@ -67,15 +79,13 @@ impl Load {
     /// Checks the values on one member, while the clients continue to write.
     pub fn check(&self, member: SocketAddr) -> Result<(), String> {
         let before = self.known();
-        let deadline = Instant::now() + Duration::from_secs(60);
-        let mut connection = Connection::with_timeout(member, Duration::from_secs(10));
-        let listed = loop {
+        let mut connection = Connection::new(member);
+        let listed = wait_until("a listing of the written keys", || {
             match connection.get("/v2/keys/load?recursive=true") {
-                Ok(response) if matches!(response.status, 200 | 404) => break response.json(),
-                _ if Instant::now() > deadline => return Err("no listing".to_owned()),
-                _ => std::thread::sleep(Duration::from_millis(20)),
+                Ok(response) if matches!(response.status, 200 | 404) => Ok(response.json()),
+                other => Err(other.map(|response| response.text())),
             }
-        };
+        });
         let after = self.known();
         let mut values = BTreeMap::new();
         collect(&listed["node"], &mut values);
@@ -105,11 +115,11 @@ fn collect(node: &serde_json::Value, values: &mut BTreeMap<String, u64>) {
     }
 }
 
-fn client(shared: &Shared, members: &[SocketAddr], client: u64) -> u64 {
+fn client(shared: &Shared, members: &[SocketAddr], client: u64, timeout: Duration) {
     let mut at = client as usize;
-    let mut connection = Connection::with_timeout(members[at % members.len()], TIMEOUT);
+    let mut connection = Connection::with_timeout(members[at % members.len()], timeout);
     let mut generation = vec![0; KEYS as usize];
-    let (mut number, mut acknowledged) = (0, 0);
+    let mut number = 0;
     while !shared.stop.load(Ordering::Relaxed) {
         if shared.paused.load(Ordering::Relaxed) {
             std::thread::sleep(Duration::from_millis(2));
@@ -128,17 +138,16 @@ fn client(shared: &Shared, members: &[SocketAddr], client: u64) -> u64 {
         match connection.put(&format!("/v2/keys{key}"), &form) {
             Ok(response) if response.is_written() => {
                 update(&|known| known.acknowledged = number);
-                acknowledged += 1;
+                shared.acknowledged.fetch_add(1, Ordering::Relaxed);
             }
             failed => {
                 if !failed.is_err_and(|error| error.kind() == ErrorKind::NotConnected) {
                     generation[slot as usize] += 1;
                 }
                 at += 1;
-                connection = Connection::with_timeout(members[at % members.len()], TIMEOUT);
+                connection = Connection::with_timeout(members[at % members.len()], timeout);
                 std::thread::sleep(Duration::from_millis(10));
             }
         }
     }
-    acknowledged
 }

@@ -1,16 +1,13 @@
 //! A member of Quorate or etcd as a process, with free ports and its files in a directory of the test.
 
 use super::http::Connection;
-use super::process::{Process, flags, free_port};
+use super::process::{LONG_ELECTION_FLAG, Process, flags, free_port};
+use super::wait::wait_until;
 use rustix::process::Signal;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 pub const QUORATE: &str = env!("CARGO_BIN_EXE_quorate");
-
-/// Limits every wait for a member.
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A test can change the URLs before [`Member::start`].
 pub struct Member {
@@ -38,8 +35,11 @@ impl Member {
 
     /// Sets the flags for the following starts. [`flags`] describes `cluster`.
     pub fn configure(&mut self, cluster: &str, extra: &[&str]) {
-        let flags = flags(&self.name, &self.data_dir, &self.client_url, &self.peer_url, cluster);
+        let mut flags = flags(&self.name, &self.data_dir, &self.client_url, &self.peer_url, cluster);
         self.process.command.truncate(1);
+        if self.process.command[0] == QUORATE {
+            flags.push(LONG_ELECTION_FLAG.to_owned());
+        }
         self.process.command.extend(flags.iter().map(Into::into).chain(extra.iter().map(Into::into)));
     }
 
@@ -64,7 +64,7 @@ impl Member {
     /// Stops the member with SIGTERM, and waits for that.
     pub fn stop(&mut self) {
         self.process.signal(Signal::TERM);
-        super::wait::wait_until("the end of the process", || !self.process.is_running());
+        wait_until("the end of the process", || !self.process.is_running());
     }
 
     pub fn connect(&self) -> Connection {
@@ -78,16 +78,9 @@ impl Member {
     /// Waits for a condition. A failure shows the log of this member.
     #[track_caller]
     pub fn wait_until(&self, what: &str, mut is_done: impl FnMut() -> bool) {
-        let deadline = Instant::now() + TIMEOUT;
-        while !is_done() {
-            assert!(
-                Instant::now() < deadline,
-                "{}: waiting for {what}\n{}",
-                self.name,
-                self.process.log_tail()
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        wait_until(&format!("{what} on {}", self.name), || {
+            is_done().then_some(()).ok_or_else(|| self.process.log_tail())
+        });
     }
 
     pub fn wait_until_healthy(&self) {

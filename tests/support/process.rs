@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::Duration;
 use tokio::net::TcpSocket;
 
 /// A [`Process::prefix`]: the kernel kills the process when the thread that started it ends.
@@ -14,6 +15,13 @@ pub const KILL_WITH_THREAD: [&str; 4] = ["setpriv", "--pdeathsig", "KILL", "--"]
 
 /// Flags of etcd only: the v2 API, and a log with errors only.
 pub const ETCD_FLAGS: [&str; 3] = ["--enable-v2=true", "--logger=zap", "--log-level=error"];
+
+/// The election timeout of tests that are not about it. A slow machine then causes no election, and
+/// requests may take a minute. A start and the death of a leader do not wait for this timeout.
+pub const LONG_ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// [`LONG_ELECTION_TIMEOUT`] as a flag. It is not for etcd, whose start would wait for it.
+pub const LONG_ELECTION_FLAG: &str = "--election-timeout=30000";
 
 /// The flags of a member of a new cluster.
 ///

@@ -1,14 +1,12 @@
 //! A cluster with a single member, which runs Quorate or etcd.
 
 use super::http::Connection;
-use super::process::{ETCD_FLAGS, Process, flags, free_port};
+use super::process::{ETCD_FLAGS, LONG_ELECTION_FLAG, Process, flags, free_port};
+use super::wait::wait_until;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
-
-const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Product {
@@ -53,8 +51,9 @@ impl Single {
         let mut command = vec![program];
         let data_dir = dir.path().join("data");
         command.extend(flags("m1", &data_dir, &client_url, &peer_url, &format!("m1={peer_url}")));
-        if product == Product::Etcd {
-            command.extend(ETCD_FLAGS.map(str::to_owned));
+        match product {
+            Product::Etcd => command.extend(ETCD_FLAGS.map(str::to_owned)),
+            Product::Quorate => command.push(LONG_ELECTION_FLAG.to_owned()),
         }
         command.extend(extra.iter().map(ToString::to_string));
         let process = Process::new(command, dir.path().join("log"));
@@ -67,12 +66,10 @@ impl Single {
     pub fn restart(&mut self) {
         self.process.kill();
         self.process.start().expect("the program starts");
-        let deadline = Instant::now() + START_TIMEOUT;
-        while !self.is_ready() {
-            let running = self.process.is_running() && Instant::now() < deadline;
-            assert!(running, "the member does not start: {}", self.process.log_tail());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        wait_until("the start of the member", || {
+            assert!(self.process.is_running(), "the member has ended: {}", self.process.log_tail());
+            self.is_ready().then_some(()).ok_or_else(|| self.process.log_tail())
+        });
     }
 
     /// Whether the member has finished its own writes, which would change the index.
