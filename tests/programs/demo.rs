@@ -1,9 +1,9 @@
 //! Runs `quorate demo`.
 
+use crate::support::wait::wait_until;
 use std::io::{BufReader, Read as _};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{TcpListener, TcpStream};
 use std::process::{Command, Output, Stdio};
-use std::time::{Duration, Instant};
 
 const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate");
 
@@ -28,8 +28,7 @@ fn text(output: &Output) -> String {
 }
 
 fn is_open(port: u16) -> bool {
-    let address = SocketAddr::from(([127, 0, 0, 1], port));
-    TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_ok()
+    TcpStream::connect(("127.0.0.1", port)).is_ok()
 }
 
 #[test]
@@ -57,7 +56,6 @@ fn the_demo_succeeds() {
         "a new one had its vote after",
         "late, never early",
         "3 running services",
-        "0 of them expired",
         "two watchers received the same",
         "time(s); 0 events were missing, repeated or out of order",
         "acknowledged writes are missing in these events",
@@ -66,10 +64,21 @@ fn the_demo_succeeds() {
     ] {
         assert!(text.contains(line), "no {line:?} in\n{text}");
     }
-    assert_eq!(text.matches("  ok  ").count(), 11, "{text}");
+    assert_eq!(text.matches("  ok  ").count() + text.matches("  slow  ").count(), 11, "{text}");
     assert!(!text.contains('\u{1b}'), "plain lines have no escape sequences");
     assert_eq!(std::fs::read_dir(temp.path()).unwrap().count(), 0, "the demo must delete its directory");
     assert!((client..client + 3).all(|port| !is_open(port)), "the demo must stop its members");
+}
+
+/// Elections and expiries are prompt, local reads never pause, and no running service expires.
+#[test]
+#[ignore = "needs an idle machine: tests/run timed"]
+fn timed_nothing_is_slow_in_the_demo() {
+    let temp = tempfile::tempdir().unwrap();
+    let text =
+        text(&demo(&["--plain"], free_ports(21_250), free_ports(21_750), temp.path()).output().unwrap());
+    assert_eq!(text.matches("  ok  ").count(), 11, "{text}");
+    assert!(!text.contains("still waiting"), "{text}");
 }
 
 #[test]
@@ -109,11 +118,7 @@ fn interrupt(signal: &str, client: u16, peer: u16) -> (Option<i32>, usize) {
     assert!(sent.success());
     lines.read_to_string(&mut String::new()).unwrap();
     let status = demo.wait().unwrap();
-    let until = Instant::now() + Duration::from_secs(10);
-    while (client..client + 3).any(is_open) {
-        assert!(Instant::now() < until, "the members must end with the demo");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    wait_until("the end of the members", || !(client..client + 3).any(is_open));
     (status.code(), std::fs::read_dir(temp.path()).unwrap().count())
 }
 
@@ -140,7 +145,7 @@ fn a_failed_demo_reports_the_error_and_keeps_its_logs() {
     lines.read_to_string(&mut rest).unwrap();
     let output = demo.wait_with_output().unwrap();
     assert_eq!(output.status.code(), Some(1));
-    assert!(rest.contains("FAILED in step 1") && rest.contains("m2 has ended by itself"), "{rest}");
+    assert!(rest.contains("FAILED in step ") && rest.contains("m2 has ended by itself"), "{rest}");
     let errors = String::from_utf8_lossy(&output.stderr);
     let kept = std::fs::read_dir(temp.path()).unwrap().next().unwrap().unwrap().path();
     assert!(

@@ -1,14 +1,16 @@
 //! Sends requests to the members. Failed requests are retried at the next member.
 
 use super::error::Failure;
+use super::wait::HANG;
 use crate::embed::{Client, Error};
 use crate::v2_client;
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Timeout of a request to one member.
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
+/// Timeout of the first attempt of a request. It doubles whenever it has passed, so that a slow
+/// machine still answers.
+const FIRST_TIMEOUT: Duration = Duration::from_millis(500);
 /// Delay before the next member is tried.
 const RETRY_DELAY: Duration = Duration::from_millis(20);
 
@@ -61,19 +63,23 @@ impl Api {
     }
 
     /// Sends the request to one member after the other, beginning with `first`, until one responds
-    /// with success or `timeout` has passed.
+    /// with success or the cluster [hangs](HANG).
     pub(super) async fn send<T, R: IntoFuture<Output = Result<T, Error>>>(
         &self,
         first: usize,
         request: impl Fn(&Client) -> R,
-        timeout: Duration,
     ) -> Result<Answered<T>, Error> {
-        let deadline = Instant::now() + timeout;
-        let mut retries = 0;
+        let deadline = Instant::now() + HANG;
+        let (mut retries, mut timeout) = (0, FIRST_TIMEOUT);
         loop {
             let member = (first + retries as usize) % self.clients.len();
             let sent = Instant::now();
-            match request(&self.clients[member]).await {
+            let attempt = request(&self.clients[member]).into_future();
+            let result = tokio::time::timeout(timeout, attempt).await.unwrap_or_else(|_| {
+                timeout *= 2;
+                Err(Error::Unavailable("no member responds".into()))
+            });
+            match result {
                 Ok(response) => return Ok(Answered { response, member, retries, sent }),
                 Err(error) if Instant::now() >= deadline => return Err(error),
                 Err(_) => retries += 1,
@@ -97,6 +103,6 @@ impl Api {
 
 /// Returns a client for only this member.
 pub(super) fn connect(url: &str) -> Result<v2_client::Client, Failure> {
-    let client = v2_client::Client::builder().total_timeout(REQUEST_TIMEOUT).build([url]);
+    let client = v2_client::Client::builder().timeout(HANG).total_timeout(HANG).build([url]);
     client.map_err(|error| Failure(error.to_string()))
 }

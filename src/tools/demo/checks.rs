@@ -1,32 +1,57 @@
 //! Checks the recorded results against the guarantees of the store.
+//!
+//! No guarantee is an upper bound of time. A result that only comes late is [`Verdict::Slow`].
 
-use super::clients::{SERVICES, TTL};
+use super::clients::{TTL, service_key};
 use super::scenario::{Measurements, STOPPED_SERVICE, seconds};
 use super::state::{ServiceState, State};
-use super::watch_log::{V3Change, WatchLog};
-use std::collections::{BTreeMap, HashSet};
+use super::watch_log::{Change, V3Change, WatchLog};
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// Maximum time without writes or linearizable reads. An election takes one to two seconds, and
-/// twice as long after a split vote.
-const MAX_PAUSE: Duration = Duration::from_secs(8);
-/// Maximum time without local reads, which need no leader. Long, because the machine may be busy.
-const MAX_LOCAL_PAUSE: Duration = Duration::from_secs(2);
-/// Maximum time between the end of a TTL and the notification of the watchers.
-const MAX_EXPIRY_DELAY: Duration = Duration::from_secs(1);
+/// A longer time without writes or linearizable reads is slow. An election takes one to two seconds,
+/// and twice as long after a split vote.
+const SLOW_PAUSE: Duration = Duration::from_secs(8);
+/// The same for local reads, which need no leader.
+const SLOW_LOCAL_PAUSE: Duration = Duration::from_secs(2);
+/// The same for the time between the end of a TTL and the notification of the watchers.
+const SLOW_EXPIRY: Duration = Duration::from_secs(1);
+
+/// Ordered from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Verdict {
+    Ok,
+    /// The guarantee holds, but an idle machine is faster.
+    Slow,
+    Failed,
+}
+
+impl Verdict {
+    fn required(holds: bool) -> Self {
+        if holds { Self::Ok } else { Self::Failed }
+    }
+
+    fn slow_if(self, is_slow: bool) -> Self {
+        if is_slow { self.max(Self::Slow) } else { self }
+    }
+}
 
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Check {
-    pub(super) passed: bool,
+    pub(super) verdict: Verdict,
     pub(super) text: String,
+}
+
+pub(super) fn worst(checks: &[Check]) -> Verdict {
+    checks.iter().map(|check| check.verdict).max().unwrap_or(Verdict::Failed)
 }
 
 pub(super) fn check_all(state: &State, measured: &Measurements) -> Vec<Check> {
     let [old_leader, new_leader] = &measured.leaders;
     let mut checks = vec![
         Check {
-            passed: true,
+            verdict: Verdict::Ok,
             text: format!(
                 "three members formed a cluster from a discovery URL in {}",
                 seconds(measured.formed)
@@ -34,7 +59,7 @@ pub(super) fn check_all(state: &State, measured: &Measurements) -> Vec<Check> {
         },
         check_expiry(measured),
         Check {
-            passed: measured.write_pause <= MAX_PAUSE,
+            verdict: Verdict::Ok.slow_if(measured.write_pause > SLOW_PAUSE),
             text: format!(
                 "leader {old_leader} killed: {new_leader} was elected after {}, writes paused for {}",
                 seconds(measured.elected),
@@ -47,7 +72,7 @@ pub(super) fn check_all(state: &State, measured: &Measurements) -> Vec<Check> {
         check_watchers(&state.watchers),
         check_acknowledged(&state.watchers, &state.acknowledged),
         Check {
-            passed: true,
+            verdict: Verdict::Ok,
             text: format!(
                 "{old_leader} started again: caught up to log position {} in {}",
                 measured.caught_up_to,
@@ -55,45 +80,51 @@ pub(super) fn check_all(state: &State, measured: &Measurements) -> Vec<Check> {
             ),
         },
         Check {
-            passed: true,
+            verdict: Verdict::Ok,
             text: format!(
                 "a machine was lost for good: a new one had its vote after {}",
                 seconds(measured.healed)
             ),
         },
     ];
-    checks.extend(state.v3_changes.as_deref().map(|changes| check_v3(&state.services, changes)));
+    checks.extend(state.v3_changes.as_deref().map(|changes| check_v3(state, changes)));
     checks
 }
 
-/// Checks that the v3 client saw each write of v2 once, and only the stopped service expire, not early.
-fn check_v3(services: &BTreeMap<&'static str, ServiceState>, changes: &[V3Change]) -> Check {
+/// Whether this is a removal that arrived within the TTL of an earlier acknowledged refresh.
+fn is_early_expiry(service: &ServiceState, change: &Change) -> bool {
+    let refresh = service.refreshes.iter().rfind(|refresh| refresh.index < change.index);
+    change.is_removal
+        && refresh.is_some_and(|refresh| change.received < refresh.sent + Duration::from_secs(TTL))
+}
+
+/// Checks that the v3 client saw each event of the first v2 watcher once, and no early expiry.
+fn check_v3(state: &State, changes: &[V3Change]) -> Check {
     let is_complete = |name: &str, service: &ServiceState| {
-        let mut own: Vec<&V3Change> = changes.iter().filter(|change| change.service == name).collect();
-        let expiry = own.pop_if(|change| change.address.is_none());
-        let is_due = |expiry: &V3Change| {
-            service.last_refresh.is_some_and(|last| expiry.received >= last + Duration::from_secs(TTL))
-        };
-        let is_next = |(version, put): (i64, &&V3Change)| {
-            put.version == version && put.address.as_deref() == Some(service.address)
-        };
-        let ends_right = if service.stopped { expiry.is_some_and(is_due) } else { expiry.is_none() };
-        // A refresh that was sent again can be applied twice.
-        ends_right && own.len() as u64 >= service.refreshes && (1..).zip(&own).all(is_next)
+        let mut own = changes.iter().filter(|change| change.service == name);
+        let mut version = 0;
+        state.watchers[0].changes(&service_key(name)).iter().all(|v2| {
+            version = if v2.is_removal { 0 } else { version + 1 };
+            own.next().is_some_and(|v3| {
+                v3.version == version
+                    && v3.address.as_deref() == (!v2.is_removal).then_some(service.address)
+                    && !is_early_expiry(service, &Change { received: v3.received, ..*v2 })
+            })
+        })
     };
-    let wrong = services.iter().filter(|(name, service)| !is_complete(name, service));
+    let wrong = state.services.iter().filter(|(name, service)| !is_complete(name, service));
     let wrong: Vec<&str> = wrong.map(|(name, _)| *name).collect();
     let text = if wrong.is_empty() {
         format!(
             "a v3 client saw the v2 announcements of {} services and the expiry of {STOPPED_SERVICE}: {} events, \
              none missing or repeated",
-            services.len(),
+            state.services.len(),
             changes.len()
         )
     } else {
         format!("a v3 client saw WRONG events of {}", wrong.join(", "))
     };
-    Check { passed: wrong.is_empty(), text }
+    Check { verdict: Verdict::required(wrong.is_empty()), text }
 }
 
 fn check_expiry(measured: &Measurements) -> Check {
@@ -104,7 +135,7 @@ fn check_expiry(measured: &Measurements) -> Check {
     let result =
         if early { "EARLY".to_owned() } else { format!("at most {} late, never early", seconds(delay)) };
     Check {
-        passed: !early && delay <= MAX_EXPIRY_DELAY,
+        verdict: Verdict::required(!early).slow_if(delay > SLOW_EXPIRY),
         text: format!(
             "the stopped service {STOPPED_SERVICE} expired {} after its last refresh ({result})",
             seconds(latest)
@@ -114,12 +145,11 @@ fn check_expiry(measured: &Measurements) -> Check {
 
 fn check_reads(state: &State) -> Check {
     let gap = state.reads.longest_gap(Instant::now());
-    let passed =
-        state.reads.ok > 0 && state.reads.failed == 0 && state.missing_services == 0 && gap <= MAX_PAUSE;
+    let passed = state.reads.ok > 0 && state.reads.failed == 0 && state.missing_services == 0;
     Check {
-        passed,
+        verdict: Verdict::required(passed).slow_if(gap > SLOW_PAUSE),
         text: format!(
-            "linearizable reads: {} ok, {} failed, {} running services missing; longest pause {}, for the election",
+            "linearizable reads: {} ok, {} failed, {} running services missing; longest pause {}",
             state.reads.ok,
             state.reads.failed,
             state.missing_services,
@@ -131,7 +161,8 @@ fn check_reads(state: &State) -> Check {
 fn check_local_reads(state: &State) -> Check {
     let gap = state.local_reads.longest_gap(Instant::now());
     Check {
-        passed: state.local_reads.ok > 0 && state.local_reads.failed == 0 && gap <= MAX_LOCAL_PAUSE,
+        verdict: Verdict::required(state.local_reads.ok > 0 && state.local_reads.failed == 0)
+            .slow_if(gap > SLOW_LOCAL_PAUSE),
         text: format!(
             "local reads (quorum=false): {} ok, {} failed; longest pause {}",
             state.local_reads.ok,
@@ -141,19 +172,28 @@ fn check_local_reads(state: &State) -> Check {
     }
 }
 
+/// On a slow machine, a refresh can come after the end of the TTL. The key then rightly expires.
 fn check_services(state: &State) -> Check {
-    let running: Vec<_> = state.services.iter().filter(|(_, service)| !service.stopped).collect();
-    let has_expired = |name: &str| {
-        let key = format!("{SERVICES}/{name}");
-        state.watchers.iter().any(|log| log.expired.contains_key(&key))
+    let (mut running, mut refreshes, mut expired, mut early) = (0, 0, 0, false);
+    for (name, service) in &state.services {
+        let key = service_key(name);
+        let changes = || state.watchers.iter().flat_map(|log| log.changes(&key));
+        early |= changes().any(|change| is_early_expiry(service, change));
+        if !service.stopped {
+            running += 1;
+            refreshes += service.refreshes.len();
+            expired += usize::from(changes().any(|change| change.is_removal));
+        }
+    }
+    let reason = match (early, expired) {
+        (true, _) => "; a key expired EARLY",
+        (false, 0) => "",
+        (false, _) => ", because a refresh came after the end of the TTL",
     };
-    let expired = running.iter().filter(|(name, _)| has_expired(name)).count();
-    let refreshes: u64 = running.iter().map(|(_, service)| service.refreshes).sum();
     Check {
-        passed: expired == 0,
+        verdict: Verdict::required(!early).slow_if(expired > 0),
         text: format!(
-            "{} running services, refreshed {refreshes} times: {expired} of them expired",
-            running.len()
+            "{running} running services, refreshed {refreshes} times: {expired} of them expired{reason}"
         ),
     }
 }
@@ -167,7 +207,7 @@ fn check_watchers(watchers: &[WatchLog]) -> Check {
     let reconnects: u64 = watchers.iter().map(|log| log.reconnects).sum();
     let first = errors.first().map(|first| format!("; the first: {first}")).unwrap_or_default();
     Check {
-        passed: same && errors.is_empty() && common > 0,
+        verdict: Verdict::required(same && errors.is_empty() && common > 0),
         text: format!(
             "two watchers received {} {common} events and continued at another member {reconnects} time(s); {} events \
              were missing, repeated or out of order{first}",
@@ -185,7 +225,7 @@ fn check_acknowledged(watchers: &[WatchLog], acknowledged: &[u64]) -> Check {
     };
     let missing: usize = watchers.iter().map(missing_in).sum();
     Check {
-        passed: missing == 0 && !acknowledged.is_empty(),
+        verdict: Verdict::required(missing == 0 && !acknowledged.is_empty()),
         text: format!("{missing} of {} acknowledged writes are missing in these events", acknowledged.len()),
     }
 }
@@ -193,6 +233,10 @@ fn check_acknowledged(watchers: &[WatchLog], acknowledged: &[u64]) -> Check {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::embed::Event;
+    use crate::store::Action::{self, Expire, Set};
+    use crate::tools::demo::state::{Refresh, SharedState};
+    use crate::v2_client::Node;
 
     fn log(indexes: &[u64]) -> WatchLog {
         let mut log = WatchLog::new(0);
@@ -202,61 +246,89 @@ mod tests {
 
     #[test]
     fn watchers_must_receive_the_same_events_and_all_writes() {
-        let agree = |a: &[u64], b: &[u64]| check_watchers(&[log(a), log(b)]).passed;
+        let agree = |a: &[u64], b: &[u64]| check_watchers(&[log(a), log(b)]).verdict != Verdict::Failed;
         assert!(agree(&[1, 2, 3], &[1, 2, 3]));
         assert!(agree(&[1, 2, 3, 4], &[1, 2, 3]), "one is an event ahead");
         assert!(!agree(&[1, 2, 3], &[1, 3]), "they differ");
         assert!(!agree(&[], &[]), "no events");
         let mut repeated = log(&[1, 2]);
         repeated.errors.push("event 2 came after event 2".to_owned());
-        assert!(!check_watchers(&[repeated, log(&[1, 2])]).passed);
+        assert_eq!(check_watchers(&[repeated, log(&[1, 2])]).verdict, Verdict::Failed);
 
-        assert!(check_acknowledged(&[log(&[1, 2, 3]), log(&[1, 2, 3])], &[1, 3]).passed);
-        assert!(!check_acknowledged(&[log(&[1, 2, 3]), log(&[1, 2])], &[1, 3]).passed, "one misses a write");
-        assert!(!check_acknowledged(&[log(&[1])], &[]).passed, "no writes");
+        let verdict = |second: &[u64], writes: &[u64]| {
+            check_acknowledged(&[log(&[1, 2, 3]), log(second)], writes).verdict
+        };
+        assert_eq!(verdict(&[1, 2, 3], &[1, 3]), Verdict::Ok);
+        assert_eq!(verdict(&[1, 2], &[1, 3]), Verdict::Failed, "one misses a write");
+        assert_eq!(verdict(&[1, 2, 3], &[1, 4]), Verdict::Failed, "a write is lost");
+        assert_eq!(verdict(&[1, 2, 3], &[]), Verdict::Failed, "no writes");
+    }
+
+    /// A service and its watcher after these events, each with its time in seconds.
+    fn history(start: Instant, events: &[(Action, u64)]) -> SharedState {
+        let (mut service, mut log) = (ServiceState::new("host", 0), WatchLog::new(0));
+        for (index, &(action, seconds)) in (1..).zip(events) {
+            let time = start + Duration::from_secs(seconds);
+            let node = Node { key: service_key("web"), modified_index: index, ..Node::default() };
+            log.record(&Event { action, node: node.into(), prev_node: None }, time);
+            if action == Set {
+                service.refreshes.push(Refresh { index, sent: time });
+            }
+        }
+        let shared = SharedState::new(Vec::new(), false);
+        shared.lock().services.insert("web", service);
+        shared.lock().watchers.push(log);
+        shared
     }
 
     #[test]
-    fn the_v3_client_must_see_each_refresh_once_and_then_the_expiry() {
+    fn a_running_service_may_expire_only_if_its_refresh_is_late() {
+        for (events, verdict) in [
+            (&[(Set, 0), (Set, 9)][..], Verdict::Ok),
+            (&[(Set, 0), (Expire, TTL), (Set, 1)], Verdict::Slow),
+            (&[(Set, 0), (Set, 1), (Expire, TTL)], Verdict::Failed),
+            (&[(Set, 0), (Expire, TTL - 1), (Set, 5), (Expire, 5 + TTL)], Verdict::Failed),
+        ] {
+            assert_eq!(
+                check_services(&history(Instant::now(), events).lock()).verdict,
+                verdict,
+                "{events:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_v3_client_must_see_each_refresh_and_expiry_once() {
         let start = Instant::now();
+        let state = history(start, &[(Set, 0), (Set, 0), (Expire, TTL), (Set, TTL)]);
         // The version 0 is a removal.
-        let passes = |stopped: bool, versions: &[i64], seconds: u64| {
-            let service = ServiceState {
-                last_refresh: Some(start),
-                refreshes: 2,
-                stopped,
-                ..ServiceState::new("host", 0)
-            };
+        let verdict = |versions: &[i64], seconds: u64| {
             let change = |&version: &i64| V3Change {
                 service: "web".to_owned(),
                 address: (version > 0).then(|| "host".to_owned()),
                 version,
                 received: start + Duration::from_secs(seconds),
             };
-            check_v3(&[("web", service)].into(), &versions.iter().map(change).collect::<Vec<_>>()).passed
+            check_v3(&state.lock(), &versions.iter().map(change).collect::<Vec<_>>()).verdict
         };
-        assert!(passes(true, &[1, 2, 0], TTL) && passes(false, &[1, 2, 3], 0));
-        assert!(!passes(true, &[1, 2, 0], TTL - 1), "it expired early");
-        assert!(!passes(true, &[1, 2], TTL), "it did not expire");
-        for versions in [&[1][..], &[1, 3], &[1, 1, 2], &[1, 2, 0], &[1, 0, 1]] {
-            assert!(!passes(false, versions, TTL), "{versions:?}");
+        assert_eq!(verdict(&[1, 2, 0, 1], TTL), Verdict::Ok);
+        assert_eq!(verdict(&[1, 2, 0, 1, 2], TTL), Verdict::Ok, "it is an event ahead");
+        assert_eq!(verdict(&[1, 2, 0, 1], TTL - 1), Verdict::Failed, "it expired early");
+        for versions in [&[1, 2, 0][..], &[1, 0, 1, 2], &[1, 1, 2, 0, 1], &[1, 2, 1, 2], &[1, 2, 0, 0, 1]] {
+            assert_eq!(verdict(versions, TTL), Verdict::Failed, "{versions:?}");
         }
     }
 
     #[test]
-    fn keys_must_not_expire_early_or_much_too_late() {
-        let expired = |ms: [u64; 2]| Measurements {
-            formed: Duration::ZERO,
-            expired: ms.map(Duration::from_millis).to_vec(),
-            leaders: [String::new(), String::new()],
-            elected: Duration::ZERO,
-            write_pause: Duration::ZERO,
-            caught_up: Duration::ZERO,
-            caught_up_to: 0,
-            healed: Duration::ZERO,
-        };
-        assert!(check_expiry(&expired([3001, 3040])).passed);
-        assert!(!check_expiry(&expired([3001, 2990])).passed);
-        assert!(!check_expiry(&expired([3001, 4100])).passed);
+    fn an_early_expiry_fails_and_a_late_one_is_slow() {
+        for (ms, verdict) in [
+            ([3001, 3040], Verdict::Ok),
+            ([3001, 4100], Verdict::Slow),
+            ([3001, 2990], Verdict::Failed),
+            ([2990, 4100], Verdict::Failed),
+        ] {
+            let expired = ms.map(Duration::from_millis).to_vec();
+            assert_eq!(check_expiry(&Measurements { expired, ..Measurements::default() }).verdict, verdict);
+        }
     }
 }

@@ -4,7 +4,7 @@
 //! aborted. The addresses of the services are not real.
 
 use super::api::Api;
-use super::state::{RequestStats, ServiceState, SharedState, State};
+use super::state::{Refresh, RequestStats, SharedState, State};
 use super::watch_log::WatchLog;
 use crate::embed::{Client, Event, Node};
 use crate::store::Action;
@@ -28,8 +28,10 @@ pub(super) const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay between two reads, writes or connections of a watcher.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 const STATUS_INTERVAL: Duration = Duration::from_millis(50);
-/// A request fails if no member responds within this time.
-const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(super) fn service_key(name: &str) -> String {
+    format!("{SERVICES}/{name}")
+}
 
 /// Running tasks and their names. Dropping it aborts them.
 #[derive(Debug, Default)]
@@ -74,17 +76,16 @@ pub(super) async fn register(
     stop: Arc<Notify>,
 ) {
     let Some(address) = shared.lock().services.get(name).map(|service| service.address) else { return };
-    let request =
-        |client: &Client| client.set(format!("{SERVICES}/{name}"), address).ttl(Duration::from_secs(TTL));
+    let request = |client: &Client| client.set(service_key(name), address).ttl(Duration::from_secs(TTL));
     let mut member = home;
     loop {
-        match api.send(member, request, TIMEOUT).await {
+        match api.send(member, request).await {
             Ok(answered) => {
                 let mut state = shared.lock();
                 state.acknowledged.push(answered.response.modified_index);
                 if let Some(service) = state.services.get_mut(name) {
-                    service.last_refresh = Some(answered.sent);
-                    service.refreshes += 1;
+                    let index = answered.response.modified_index;
+                    service.refreshes.push(Refresh { index, sent: answered.sent });
                     service.member = answered.member;
                     service.retried += u64::from(answered.retries > 0);
                 }
@@ -92,7 +93,7 @@ pub(super) async fn register(
             }
             Err(error) => return shared.fail(format!("{name} could not be registered: {error}")),
         }
-        // Stops only between two refreshes, so that `last_refresh` is the last one.
+        // Stops only between two refreshes, so that the last one is recorded.
         tokio::select! {
             () = tokio::time::sleep(REFRESH_INTERVAL) => {}
             () = stop.notified() => {
@@ -116,13 +117,13 @@ pub(super) async fn read(api: Api, shared: Arc<SharedState>, linearizable: bool)
     };
     let mut member = 0;
     loop {
-        let expected = registered_services(&shared);
-        match api.send(member, request, TIMEOUT).await {
+        let refreshed = last_refreshes(&shared);
+        match api.send(member, request).await {
             Ok(answered) => {
                 let mut state = shared.lock();
                 update(&mut state, &|stats| stats.record_success(Instant::now()));
                 if linearizable {
-                    compare_services(&mut state, &expected, &answered.response.nodes);
+                    compare_services(&mut state, &refreshed, &answered.response.nodes);
                 }
             }
             Err(_) => update(&mut shared.lock(), &|stats| stats.failed += 1),
@@ -132,22 +133,21 @@ pub(super) async fn read(api: Api, shared: Arc<SharedState>, linearizable: bool)
     }
 }
 
-/// The services that every later linearizable read must return.
-fn registered_services(shared: &SharedState) -> Vec<&'static str> {
+/// When the last acknowledged refresh of each service was sent.
+fn last_refreshes(shared: &SharedState) -> Vec<(&'static str, Instant)> {
     let state = shared.lock();
-    let registered = |service: &ServiceState| service.last_refresh.is_some() && !service.stopped;
-    state.services.iter().filter(|(_, service)| registered(service)).map(|(name, _)| *name).collect()
+    state.services.iter().filter_map(|(name, service)| Some((*name, service.last_refresh()?))).collect()
 }
 
-fn compare_services(state: &mut State, expected: &[&'static str], found: &[Node]) {
+/// A linearizable read must return each service whose TTL lasts until the response has arrived.
+fn compare_services(state: &mut State, refreshed: &[(&'static str, Instant)], found: &[Node]) {
     let find = |name: &str| {
         let is_service =
             |key: &str| key.strip_prefix(SERVICES).and_then(|key| key.strip_prefix('/')) == Some(name);
         found.iter().find(|node| is_service(&node.key))
     };
-    // A service that stopped during the read may be missing.
-    let running = expected.iter().filter(|name| state.services.get(*name).is_some_and(|s| !s.stopped));
-    state.missing_services += running.filter(|name| find(name).is_none()).count() as u64;
+    let live = refreshed.iter().filter(|(_, sent)| sent.elapsed() < Duration::from_secs(TTL));
+    state.missing_services += live.filter(|(name, _)| find(name).is_none()).count() as u64;
     for (name, service) in &mut state.services {
         service.ttl = find(name).and_then(|node| node.ttl);
     }
@@ -159,7 +159,7 @@ pub(super) async fn write(api: Api, shared: Arc<SharedState>) {
     let mut member = 0;
     for count in 0_u64.. {
         let request = |client: &Client| client.set(COUNTER, count.to_string());
-        match api.send(member, request, TIMEOUT).await {
+        match api.send(member, request).await {
             Ok(answered) => {
                 let mut state = shared.lock();
                 state.writes.record_success(Instant::now());

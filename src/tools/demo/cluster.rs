@@ -6,6 +6,7 @@ use super::error::Failure;
 use super::process::Process;
 use super::setup::Ports;
 use super::state::{MemberState, SharedState, State};
+use super::wait::Wait;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -67,23 +68,19 @@ impl Cluster {
         Ok(())
     }
 
-    /// Waits until `condition` returns a value. `description` completes the error text "...: not
-    /// within 30 s".
+    /// Waits until `condition` returns a value. `goal` describes that condition.
     pub(super) async fn wait_until<T>(
         &mut self,
-        description: &str,
-        timeout: Duration,
+        goal: &str,
         mut condition: impl FnMut(&State) -> Option<T>,
     ) -> Result<T, Failure> {
-        let started = Instant::now();
+        let mut wait = Wait::until(goal);
         loop {
             self.check_running()?;
             if let Some(value) = condition(&self.state.lock()) {
                 return Ok(value);
             }
-            if started.elapsed() >= timeout {
-                return Err(Failure(format!("{description}: not within {} s", timeout.as_secs())));
-            }
+            wait.not_yet(&self.state)?;
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }

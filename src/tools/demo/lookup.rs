@@ -3,6 +3,7 @@
 use super::clients::SERVICES;
 use super::cluster::Cluster;
 use super::error::Failure;
+use super::wait::Wait;
 use crate::tools::dns::{DEFAULT_DOMAIN, Responder, Sockets};
 use crate::tools::lookup::feed;
 use crate::v2_client;
@@ -11,12 +12,10 @@ use hickory_server::proto::rr::{Name, RData, RecordType};
 use std::error::Error;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::time::timeout;
 
-/// How long a look-up is repeated until it has the expected result. The machine may be busy.
-const PATIENCE: Duration = Duration::from_secs(30);
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 const QUERY_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -62,7 +61,8 @@ pub(super) async fn expect(
 ) -> Result<(), Failure> {
     let server = cluster.name_server.ok_or_else(|| Failure("there is no name server".to_owned()))?;
     let name = format!("_{service}._tcp.{DEFAULT_DOMAIN}");
-    let started = Instant::now();
+    let goal = format!("the lookup of {name} returns {}", address.unwrap_or("no such name"));
+    let mut wait = Wait::until(&goal);
     loop {
         match look_up(server, &name).await.map_err(|error| error.to_string()) {
             Ok(found) if found.as_deref() == address => {
@@ -71,11 +71,9 @@ pub(super) async fn expect(
                     .log(format!("DNS: SRV {name} -> {}", found.as_deref().unwrap_or("no such name")));
                 return Ok(());
             }
-            other if started.elapsed() > PATIENCE => {
-                return Err(Failure(format!("the look-up of {name} returns {other:?}, and not {address:?}")));
-            }
-            _ => cluster.wait(QUERY_INTERVAL).await?,
+            other => wait.not_yet(&cluster.state).map_err(|hang| Failure(format!("{hang}: {other:?}")))?,
         }
+        cluster.wait(QUERY_INTERVAL).await?;
     }
 }
 

@@ -30,11 +30,12 @@ mod state;
 #[cfg(feature = "v3")]
 mod v3_watcher;
 mod view;
+mod wait;
 mod watch_log;
 
 use crate::text::printable;
 use args::Args;
-use checks::Check;
+use checks::{Check, Verdict};
 use cluster::Cluster;
 use error::Failure;
 use interrupts::Interrupts;
@@ -108,7 +109,7 @@ async fn demonstrate(args: &Args) -> Result<ExitCode, Failure> {
     drop(view);
     let code = match outcome {
         Outcome::Completed(checks) => {
-            let passed = checks.iter().all(|check| check.passed);
+            let passed = checks::worst(&checks) != Verdict::Failed;
             if !passed {
                 keep_files(&cluster, &mut dir);
             }
@@ -149,14 +150,20 @@ fn keep_files(cluster: &Cluster, dir: &mut TempDir) {
 
 fn summary(state: &SharedState, checks: &[Check]) -> String {
     let line = |check: &Check| {
-        let result = if check.passed { "ok    " } else { "FAILED" };
+        let result = match check.verdict {
+            Verdict::Ok => "ok    ",
+            Verdict::Slow => "slow  ",
+            Verdict::Failed => "FAILED",
+        };
         format!("  {result}  {}\n", printable(&check.text))
     };
     let lines: Vec<String> = checks.iter().map(line).collect();
-    let result = if checks.iter().all(|check| check.passed) {
-        "All checks passed."
-    } else {
-        "Some checks FAILED, see above."
+    let result = match checks::worst(checks) {
+        Verdict::Ok => "All checks passed.",
+        Verdict::Slow => {
+            "All checks passed. The lines marked \"slow\" took longer than on an idle machine, which breaks no guarantee."
+        }
+        Verdict::Failed => "Some checks FAILED, see above.",
     };
     let time = state.lock().started.elapsed().as_secs_f64();
     format!("\nResults after {time:.1} s:\n{}\n{result}\n", lines.concat())

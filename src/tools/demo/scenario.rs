@@ -2,20 +2,19 @@
 //! takes.
 
 use super::api;
-use super::clients::{self, REFRESH_INTERVAL, SERVICES, TTL};
+use super::clients::{self, SERVICES, TTL, service_key};
 use super::cluster::Cluster;
 use super::error::Failure;
 use super::process::Process;
 use super::setup::free_ports;
 use super::state::{MemberState, ServiceState, State};
+use super::wait::Wait;
 use super::watch_log::WatchLog;
 use crate::embed::Client;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// Timeout of each wait. Normally, a wait takes at most two seconds, but the machine may be busy.
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// Names and addresses of the services.
 const SERVICE_LIST: [(&str, &str); 4] = [
     ("apache80", "10.0.0.11:80"),
@@ -28,7 +27,7 @@ const V3_CLIENT: &str = "the v3 client";
 /// The service that stops in step 3.
 pub(super) const STOPPED_SERVICE: &str = SERVICE_LIST[SERVICE_LIST.len() - 1].0;
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Measurements {
     /// From the start of the first member until all members knew the leader.
     pub(super) formed: Duration,
@@ -91,7 +90,7 @@ async fn form_cluster(cluster: &mut Cluster) -> Result<Duration, Failure> {
             clients::poll_status(cluster.api.clone(), Arc::clone(&state), i),
         );
     }
-    let leader = cluster.wait_until("the members form a cluster", TIMEOUT, common_leader).await?;
+    let leader = cluster.wait_until("the members form a cluster", common_leader).await?;
     let formed = started.elapsed();
     state.log(format!(
         "the cluster has a leader, m{}, {} after the first start",
@@ -110,15 +109,14 @@ async fn form_cluster(cluster: &mut Cluster) -> Result<Duration, Failure> {
 }
 
 async fn new_discovery_url(cluster: &mut Cluster, service_url: &str) -> Result<String, Failure> {
-    let (service, started) = (Client::over_http(api::connect(service_url)?), Instant::now());
+    let service = Client::over_http(api::connect(service_url)?);
+    let mut wait = Wait::until("the discovery service returns a token");
     loop {
         match service.new_discovery_url(cluster.members.len() as u32).await {
             Ok(url) => return Ok(url),
-            Err(error) if started.elapsed() > TIMEOUT => {
-                return Err(Failure(format!("the discovery service returns no token: {error}")));
-            }
-            Err(_) => cluster.wait(Duration::from_millis(50)).await?,
+            Err(error) => wait.not_yet(&cluster.state).map_err(|hang| Failure(format!("{hang}: {error}")))?,
         }
+        cluster.wait(Duration::from_millis(50)).await?;
     }
 }
 
@@ -145,7 +143,7 @@ async fn register_services(cluster: &mut Cluster) -> Result<Arc<Notify>, Failure
         "Each service sets a key with a TTL of 3 s and renews it every second (in production: 60 s and 45 s). Two \
          clients watch the keys.",
     );
-    let leader = leader(&state.lock()).ok_or_else(|| Failure("there is no leader any more".to_owned()))?;
+    let leader = cluster.wait_until("there is a leader", leader).await?;
     let members = cluster.members.len();
     let follower = (leader + 1) % members;
     for (watcher, member) in [follower, leader].into_iter().enumerate() {
@@ -177,8 +175,8 @@ async fn register_services(cluster: &mut Cluster) -> Result<Arc<Notify>, Failure
         cluster.clients.start(format!("the service {name}"), service);
     }
     let registered =
-        |state: &State| state.services.values().all(|service| service.refreshes > 0).then_some(());
-    cluster.wait_until("the services are registered", TIMEOUT, registered).await?;
+        |state: &State| state.services.values().all(|service| !service.refreshes.is_empty()).then_some(());
+    cluster.wait_until("the services are registered", registered).await?;
     for (name, linearizable) in [("the linearizable reader", true), ("the local reader", false)] {
         let reader = clients::read(cluster.api.clone(), Arc::clone(&state), linearizable);
         cluster.clients.start(name, reader);
@@ -189,10 +187,10 @@ async fn register_services(cluster: &mut Cluster) -> Result<Arc<Notify>, Failure
     );
     let refreshed_and_watched = |state: &State| {
         let watched = state.watchers.iter().all(|log| log.last() > 0);
-        (watched && state.services.values().all(|service| service.refreshes > 1)).then_some(())
+        (watched && state.services.values().all(|service| service.refreshes.len() > 1)).then_some(())
     };
-    cluster.wait_until("every service is refreshed and watched", TIMEOUT, refreshed_and_watched).await?;
-    let refreshes: u64 = state.lock().services.values().map(|service| service.refreshes).sum();
+    cluster.wait_until("every service is refreshed and watched", refreshed_and_watched).await?;
+    let refreshes: usize = state.lock().services.values().map(|service| service.refreshes.len()).sum();
     state.log(format!("{refreshes} registrations so far, and clients find all services"));
     #[cfg(feature = "v3")]
     {
@@ -211,7 +209,7 @@ async fn start_v3_client(cluster: &mut Cluster, leader: usize) -> Result<(), Fai
     urls.rotate_left(leader);
     cluster.clients.start(V3_CLIENT, super::v3_watcher::watch(urls, Arc::clone(&cluster.state)));
     let watches = |state: &State| state.v3_changes.is_some().then_some(());
-    cluster.wait_until("the v3 client watches", TIMEOUT, watches).await?;
+    cluster.wait_until("the v3 client watches", watches).await?;
     cluster
         .state
         .log(format!("a v3 client at m{} (the leader): gRPC Watch of the prefix {SERVICES}/", leader + 1));
@@ -225,15 +223,19 @@ async fn stop_service(cluster: &mut Cluster, stop: &Notify) -> Result<Vec<Durati
     stop.notify_one();
     let stopped =
         |state: &State| state.services.get(STOPPED_SERVICE).filter(|service| service.stopped).cloned();
-    let service = cluster.wait_until("the service stops", TIMEOUT, stopped).await?;
-    let last = service.last_refresh.ok_or_else(|| Failure("the service was never registered".to_owned()))?;
-    state.log(format!("{STOPPED_SERVICE} stopped; its last refresh was {} ago", seconds(last.elapsed())));
-    let key = format!("{SERVICES}/{STOPPED_SERVICE}");
-    let notified = |state: &State| -> Option<Vec<Duration>> {
-        let times = state.watchers.iter().map(|log| log.expired.get(&key));
-        times.map(|time| time.map(|time| time.duration_since(last))).collect()
+    let service = cluster.wait_until("the service stops", stopped).await?;
+    let last =
+        service.refreshes.last().ok_or_else(|| Failure("the service was never registered".to_owned()))?;
+    state
+        .log(format!("{STOPPED_SERVICE} stopped; its last refresh was {} ago", seconds(last.sent.elapsed())));
+    let key = service_key(STOPPED_SERVICE);
+    let expired_after = |log: &WatchLog| {
+        let expiry =
+            log.changes(&key).iter().find(|change| change.is_removal && change.index > last.index)?;
+        Some(expiry.received.duration_since(last.sent))
     };
-    let expired = cluster.wait_until("both watchers see the key expire", TIMEOUT, notified).await?;
+    let notified = |state: &State| state.watchers.iter().map(expired_after).collect::<Option<Vec<_>>>();
+    let expired = cluster.wait_until("both watchers see the key expire", notified).await?;
     for (i, time) in expired.iter().enumerate() {
         state.log(format!(
             "watcher {} was notified {} after the last refresh (ttl={TTL})",
@@ -241,14 +243,19 @@ async fn stop_service(cluster: &mut Cluster, stop: &Notify) -> Result<Vec<Durati
             seconds(*time)
         ));
     }
-    let v3_notified = |state: &State| {
-        let changes = state.v3_changes.as_ref();
-        changes.is_none_or(|changes| changes.iter().any(|change| change.address.is_none())).then_some(())
-    };
-    cluster.wait_until("the v3 client sees the key expire", TIMEOUT, v3_notified).await?;
+    let v3_notified = |state: &State| v3_has_caught_up(state, STOPPED_SERVICE).then_some(());
+    cluster.wait_until("the v3 client sees the key expire", v3_notified).await?;
     #[cfg(feature = "v3")]
     super::lookup::expect(cluster, STOPPED_SERVICE, None).await?;
     Ok(expired)
+}
+
+/// Whether the v3 client has at least the number of events of a service that the first watcher has.
+fn v3_has_caught_up(state: &State, service: &str) -> bool {
+    let expected = state.watchers[0].changes(&service_key(service)).len();
+    let changes = state.v3_changes.as_ref();
+    changes
+        .is_none_or(|changes| changes.iter().filter(|change| change.service == service).count() >= expected)
 }
 
 struct Failover {
@@ -266,7 +273,7 @@ async fn kill_leader(cluster: &mut Cluster) -> Result<Failover, Failure> {
         "The leader dies",
         "kill -9. The other members elect a new leader, and all clients continue at these members.",
     );
-    let killed = cluster.wait_until("there is a leader", TIMEOUT, leader).await?;
+    let killed = cluster.wait_until("there is a leader", leader).await?;
     let (term, writes_before) = {
         let mut state = state.lock();
         state.writes.reset_longest_gap();
@@ -279,11 +286,11 @@ async fn kill_leader(cluster: &mut Cluster) -> Result<Failover, Failure> {
         let found = leader(state).filter(|found| *found != killed)?;
         (state.members[found].status.as_ref()?.term > term).then_some(found)
     };
-    let next = cluster.wait_until("a new leader is elected", TIMEOUT, new_leader).await?;
+    let next = cluster.wait_until("a new leader is elected", new_leader).await?;
     let elected = killed_at.elapsed();
     state.log(format!("m{} is the leader, {} after the kill", next + 1, seconds(elected)));
     let writable = |state: &State| (state.writes.ok > writes_before + 10).then_some(());
-    cluster.wait_until("writes continue", TIMEOUT, writable).await?;
+    cluster.wait_until("writes continue", writable).await?;
     let write_pause = state.lock().writes.longest_gap(Instant::now());
     state.log(format!("writes continue; the longest time without one was {}", seconds(write_pause)));
     state.log("waiting for longer than the TTL: the running services must not expire");
@@ -292,10 +299,10 @@ async fn kill_leader(cluster: &mut Cluster) -> Result<Failover, Failure> {
     let refreshed = |state: &State| {
         let mut running = state.services.values().filter(|service| !service.stopped);
         running
-            .all(|service| service.last_refresh.is_some_and(|at| at.elapsed() < REFRESH_INTERVAL * 2))
+            .all(|service| service.last_refresh().is_some_and(|sent| sent > killed_at + elected))
             .then_some(())
     };
-    cluster.wait_until("every running service is refreshed", TIMEOUT, refreshed).await?;
+    cluster.wait_until("every running service is refreshed", refreshed).await?;
     let retried: u64 = state.lock().services.values().map(|service| service.retried).sum();
     state.log(format!("they are refreshed; {retried} refreshes were retried at another member"));
     let name = |member: usize| format!("m{}", member + 1);
@@ -322,7 +329,7 @@ async fn restart_member(cluster: &mut Cluster, member: usize) -> Result<(Duratio
         let applied = member.status.as_ref()?.applied;
         (applied >= target && member.knows_leader()).then_some(applied)
     };
-    let reached = cluster.wait_until("the member catches up", TIMEOUT, has_caught_up).await?;
+    let reached = cluster.wait_until("the member catches up", has_caught_up).await?;
     let caught_up = started.elapsed();
     state.log(format!(
         "m{} has applied log position {reached}, {} after its start",
@@ -363,13 +370,10 @@ async fn replace_machine(cluster: &mut Cluster) -> Result<Duration, Failure> {
 
 /// Waits until a member reports that the quorum survives this number of further failures.
 async fn wait_until_it_survives(cluster: &mut Cluster, member: usize, failures: u64) -> Result<(), Failure> {
-    let started = Instant::now();
+    let goal = format!("the cluster reports that it survives {failures} failure(s)");
+    let mut wait = Wait::until(&goal);
     while cluster.api.failures_survived(member).await != Some(failures) {
-        if started.elapsed() > TIMEOUT {
-            return Err(Failure(format!(
-                "the cluster does not report that it survives {failures} failure(s)"
-            )));
-        }
+        wait.not_yet(&cluster.state)?;
         cluster.wait(Duration::from_millis(50)).await?;
     }
     Ok(())
@@ -383,17 +387,14 @@ async fn stop_clients(cluster: &mut Cluster) -> Result<(), Failure> {
     }
     let all_received = |state: &State| {
         let last = state.acknowledged.iter().max().copied().unwrap_or(0);
-        state.watchers.iter().all(|log| log.last() >= last).then_some(())
+        let v3_received = state.services.keys().all(|service| v3_has_caught_up(state, service));
+        (v3_received && state.watchers.iter().all(|log| log.last() >= last)).then_some(())
     };
-    cluster.wait_until("the watchers receive the last writes", TIMEOUT, all_received).await?;
-    cluster.clients.stop("watcher 1");
-    cluster.clients.stop("watcher 2");
-    let v3_received = |state: &State| {
-        let refreshes: u64 = state.services.values().map(|service| service.refreshes).sum();
-        state.v3_changes.as_ref().is_none_or(|changes| changes.len() as u64 > refreshes).then_some(())
-    };
-    cluster.wait_until("the v3 client receives all refreshes and the expiry", TIMEOUT, v3_received).await?;
-    cluster.clients.stop(V3_CLIENT);
+    // This is the last wait before the checks, so no service can record a further write.
+    cluster.wait_until("the watchers receive the last writes", all_received).await?;
+    for name in ["watcher 1", "watcher 2", V3_CLIENT] {
+        cluster.clients.stop(name);
+    }
     Ok(())
 }
 

@@ -69,9 +69,8 @@ impl MemberState {
 #[derive(Clone, Debug)]
 pub(super) struct ServiceState {
     pub(super) address: &'static str,
-    /// When the last acknowledged registration was sent.
-    pub(super) last_refresh: Option<Instant>,
-    pub(super) refreshes: u64,
+    /// The acknowledged registrations, oldest first.
+    pub(super) refreshes: Vec<Refresh>,
     /// The member that acknowledged the last registration.
     pub(super) member: usize,
     /// The number of registrations that needed a retry at another member.
@@ -84,8 +83,20 @@ pub(super) struct ServiceState {
 
 impl ServiceState {
     pub(super) fn new(address: &'static str, member: usize) -> Self {
-        Self { address, last_refresh: None, refreshes: 0, member, retried: 0, stopped: false, ttl: None }
+        Self { address, refreshes: Vec::new(), member, retried: 0, stopped: false, ttl: None }
     }
+
+    /// When the last acknowledged registration was sent.
+    pub(super) fn last_refresh(&self) -> Option<Instant> {
+        self.refreshes.last().map(|refresh| refresh.sent)
+    }
+}
+
+/// An acknowledged write of a service's key.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Refresh {
+    pub(super) index: u64,
+    pub(super) sent: Instant,
 }
 
 /// Statistics about requests of one kind, which are sent one after the other.

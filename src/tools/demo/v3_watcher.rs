@@ -24,7 +24,7 @@ async fn record_changes(urls: &[String], shared: &SharedState) -> Result<Infalli
     let mut watch = loop {
         match request.clone().await {
             // A new cluster serves v3 when all its members have announced themselves.
-            Err(Error::Unavailable(_) | Error::NoQuorum(_)) => tokio::time::sleep(RETRY_DELAY).await,
+            Err(error) if error.is_transient() => tokio::time::sleep(RETRY_DELAY).await,
             started => break started?,
         }
     };

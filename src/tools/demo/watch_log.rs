@@ -21,6 +21,14 @@ pub(super) struct V3Change {
     pub(super) received: Instant,
 }
 
+/// An event that a watcher of the v2 API received.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Change {
+    pub(super) index: u64,
+    pub(super) is_removal: bool,
+    pub(super) received: Instant,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct WatchLog {
     /// The member that the watcher is connected to.
@@ -31,12 +39,10 @@ pub(super) struct WatchLog {
     pub(super) errors: Vec<String>,
     /// How often the watcher had to connect to another member.
     pub(super) reconnects: u64,
-    /// When the watcher received the last expiration or deletion of each key.
-    pub(super) expired: HashMap<String, Instant>,
     /// Indexes and texts of the last events, for the view.
     pub(super) recent: VecDeque<(u64, String)>,
-    /// The index of the last event of each existing key.
-    last_by_key: HashMap<String, u64>,
+    /// The events of each key.
+    changes: HashMap<String, Vec<Change>>,
 }
 
 impl WatchLog {
@@ -49,6 +55,11 @@ impl WatchLog {
         self.indexes.last().copied().unwrap_or(0)
     }
 
+    /// The events of one key, in the order of arrival.
+    pub(super) fn changes(&self, key: &str) -> &[Change] {
+        self.changes.get(key).map_or(&[], Vec::as_slice)
+    }
+
     /// Records an event. Returns whether it created its key.
     pub(super) fn record(&mut self, event: &Event, now: Instant) -> bool {
         let (key, index) = (&event.node.key, event.node.modified_index);
@@ -56,7 +67,7 @@ impl WatchLog {
             self.errors.push(format!("event {index} came after event {}", self.last()));
         }
         let previous = event.prev_node.as_ref().map(|node| node.modified_index);
-        let last_seen = self.last_by_key.get(key).copied();
+        let last_seen = self.changes(key).last().filter(|last| !last.is_removal).map(|last| last.index);
         if previous != last_seen {
             self.errors.push(format!(
                 "event {index} of {key} follows event {}, but the last one received is {}",
@@ -65,12 +76,8 @@ impl WatchLog {
             ));
         }
         self.indexes.push(index);
-        if event.is_removal() {
-            self.last_by_key.remove(key);
-            self.expired.insert(key.clone(), now);
-        } else {
-            self.last_by_key.insert(key.clone(), index);
-        }
+        let change = Change { index, is_removal: event.is_removal(), received: now };
+        self.changes.entry(key.clone()).or_default().push(change);
         last_seen.is_none()
     }
 

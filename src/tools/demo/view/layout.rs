@@ -95,7 +95,7 @@ fn member(member: &MemberState) -> Line {
 
 fn service(name: &str, service: &ServiceState, now: Instant) -> Line {
     let ttl = Duration::from_secs(TTL);
-    let left = service.last_refresh.map_or(Duration::ZERO, |at| ttl.saturating_sub(now.duration_since(at)));
+    let left = service.last_refresh().map_or(Duration::ZERO, |at| ttl.saturating_sub(now.duration_since(at)));
     let cells = (left.as_millis() as usize * BAR_WIDTH).div_ceil(ttl.as_millis() as usize);
     let bar = format!("{}{}", "█".repeat(cells), "░".repeat(BAR_WIDTH - cells));
     let (style, note) = match (service.stopped, service.ttl) {
@@ -113,7 +113,7 @@ fn service(name: &str, service: &ServiceState, now: Instant) -> Line {
             format!(
                 " {:>5}   {stored_ttl:<5}{:>9}",
                 format!("{:.1} s", left.as_secs_f64()),
-                service.refreshes
+                service.refreshes.len()
             ),
         ),
         (style, note),
