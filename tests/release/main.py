@@ -22,6 +22,7 @@ def steps_of(script, names, prefix=""):
 STEPS = {
     **steps_of("tests/release/steps", "advisories oldest_rust semver publish"),
     "ci": ".ci/run",
+    "busy": "tests/busy.py",
     **steps_of("tests/run", "optimized disk_states comparisons all_checks million benchmarks fleets etcd_suites hosts node limits"),
     **steps_of("tests/installation", "git packages crate", "install_"),
     **steps_of("tests/platforms", "macos aarch64"),
