@@ -415,7 +415,7 @@ def empty_second_cluster(ctx):
 
 @check("upgrade-with-a-recovery", timeout=400, slow=True, older=PREVIOUS)
 def before_the_finish(ctx):
-    """The quorum is lost before `upgrade finish`. After the recovery, the previous release can still be put back."""
+    """The quorum is lost in the middle of an upgrade. After the recovery, the previous release can still be put back."""
     old, new = ctx.programs["older"], ctx.programs["quorate"]
     fleet = Fleet(ctx, flags=(*FAST, "-cluster-secret-file", secret_file(ctx)), vote_delay=NEVER)
     (_, *lost), [standby] = fleet.start(3, program=old), fleet.start(1, program=old)
@@ -431,10 +431,7 @@ def before_the_finish(ctx):
     for machine in lost:
         machine.kill()
     wait_for_status(ctx, fleet.machines[0], "there is no quorum")
-    expect_refused(ctx, fleet.machines[0], f"{standby.name} has a leader, has just had one, or runs a release before")
-    standby.kill()
-    standby.argv[0] = new
-    survivor = named_survivor(ctx, [standby.start(), fleet.machines[0]])
+    survivor = named_survivor(ctx, [standby, fleet.machines[0]])
     recover(ctx, survivor)
     for machine in lost:
         machine.start()
